@@ -848,7 +848,7 @@ SETTLED: Final = Table("settled/", SettledEntry, uint64("event") + text("item"))
 """The items that each late event moved to the end of their histories, for its reversal."""
 DETOUR: Final = Table("detour/", DetourEntry, uint64("event") + text("item"))
 """The late shippings that moved nothing because the rest of their trip was not reported yet, and
-the late unpackings of items that another member had shipped since."""
+the late packings and unpackings of items that another member had moved since."""
 REMARK: Final = Table("remark/", RemarkEntry, uint64("event") + text("item"))
 """The events in an item's history that were late, were repeats, or did not name it."""
 EVENT_NUMBER: Final = Table(

@@ -154,7 +154,7 @@ class Timeline:
 
     def has_arrived_packed(self, item: str, member: str, at_ms: int) -> bool:
         """Returns True if `member` had received `item` in a container before `at_ms`, and had left
-        it there. Its own receipt at that time is then only a second scan."""
+        it there. The item's own receipt at that time is then only a second scan."""
         last, around = self.locate(item, at_ms - 1)
         return bool(around and last and last.is_receipt and last.member == member)
 
@@ -205,12 +205,12 @@ class Timeline:
         return False
 
     def contradicted(self, item: str, number: int) -> Move | None:
-        """Returns another member's shipping that was accepted before the late event `number`, if
+        """Returns another member's move that was accepted before the late event `number`, if
         that member turns out not to have had `item`."""
         moves = self._moves_of(item)
         late = next((it for it in moves if it.number == number), None)
         for move in moves:
-            if late and move > late and move.number < number and move.effect == "ship":
+            if late and move > late and move.number < number:
                 last, _ = self.locate(item, move.at_ms - 1)
                 if move.member != late.member and last and not last.allows(move):
                     return move

@@ -150,10 +150,9 @@ class Late:
 
     def _note_contradiction(self, item: str, later: list[Move]) -> None:
         """Raises an alert if the event takes an item out of a container from which another member
-        has shipped it since. That was a copy, unless further events show how it got there."""
+        has taken it since. That was a copy, unless further events show how it got there."""
         context = self._context
-        is_shipped = any(it.effect == "ship" and it.member != self._member for it in later)
-        if is_shipped and self._effect == "unpack":
+        if self._effect in {"pack", "unpack"} and any(it.member != self._member for it in later):
             DETOUR.put(context.state, context.number, item, entry=DetourEntry(context.number, item))
 
     def _note_receipt(self, item: str) -> None:

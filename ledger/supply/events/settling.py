@@ -125,6 +125,7 @@ def _retract_picks(context: EventContext, item: str) -> None:
         is_receipt = effect in {"receive", "accept"} and event.before is None
         if (is_receipt or effect == "observe") and context.now_ms <= event.recorded_ms + LATE_MS:
             last, around = context.timeline.locate(item, at_ms - 1)
+            # Unlike `Timeline.has_arrived_packed`, this includes a tote that the member filled.
             if around and last and last.effect != "ship" and last.member == event.organization:
                 IMPLIED.put(state, number, item, entry=ImpliedEntry(None, 0))
                 REMARK.put(state, number, item, entry=RemarkEntry("repeated"))

@@ -101,7 +101,7 @@ SupplyAlertKind = Literal[
 - `shipment.unbacked`: the members in the details shipped more of a lot than they got. They, the
   members that have or expect those goods, the manufacturer and regulators see the alert. If the
   details end with an item, the member shipped it, and no events lead from there to its next use.
-  With two members, the second shipped an item that the first says it had taken out of its case.
+  With two members, the second reported an item that the first says it had taken out of its case.
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
 - `stock.low`: the member has less than seven days of supply
@@ -280,7 +280,7 @@ def _detours(view: View, after: bytes) -> Found:
             yield key, ()
             continue
         sender, maker = event.organization, manufacturer_of_item(state, item, found.entry)
-        is_unpacking = rule_of(event).effect == "unpack"
+        is_unpacking = rule_of(event).effect in {"pack", "unpack"}  # A packing implies one.
         rival = Timeline(state).contradicted(item, entry.event) if is_unpacking else None
         # Either member may be lying, so the alert names both.
         named = (sender, rival.member) if rival else (sender,)

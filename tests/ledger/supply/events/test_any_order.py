@@ -4,6 +4,7 @@ Three packs and three totes go back and forth among three members, so that most 
 same goods. A history is a list of lines such as "M shipping K H", in the order of their times.
 """
 
+from collections.abc import Sequence
 from itertools import permutations
 from random import Random
 from typing import Any
@@ -169,7 +170,7 @@ class Gateways:
         action: Any = "ADD" if step == "packing" else "DELETE"
         return self._chain.event("aggregation", action, step, named[1:], parent=named[0], **fields)
 
-    def deliver(self, order: list[int]) -> None:
+    def deliver(self, order: list[int], unbacked: Sequence[tuple[str, ...]] = ()) -> None:
         """Hands over the events in `order`, and then lets the grace period run out."""
         for index in order:
             self._waiting = sorted([*self._waiting, index])
@@ -178,8 +179,12 @@ class Gateways:
         while self._waiting:
             assert self._capture(self._waiting[0], may_wait=False), (self._lines, order)
             self._retry()
-        found = alerts(self._chain.state, "manufacturer", self._chain.timestamp_ms, 99).alerts
-        assert all(each.kind != "shipment.unbacked" for each in found), (self._lines, order)
+        assert self.unbacked("manufacturer") == list(unbacked), (self._lines, order)
+
+    def unbacked(self, member: str) -> list[tuple[str, ...]]:
+        """Returns the details of a member's `shipment.unbacked` alerts."""
+        found = alerts(self._chain.state, member, self._chain.timestamp_ms, 99).alerts
+        return [each.details for each in found if each.kind == "shipment.unbacked"]
 
     def _retry(self) -> None:
         while [each for each in list(self._waiting) if self._capture(each)]:
@@ -286,17 +291,13 @@ def test_a_late_receipt_warns_if_it_cannot_repack_everything(
     assert all(chain.custody(it).containers for it in packs) != is_warned
 
 
-def test_shipping_a_pack_that_was_never_in_the_case_raises_an_alert(chain: SupplyHarness) -> None:
-    item, tote, at_ms = ITEMS["a"], ITEMS["K"], chain.timestamp_ms - 9
-    assert chain.commission("manufacturer", item, pack("b"), event_time_ms=at_ms).ok
-    assert chain.pack("manufacturer", tote, item, pack("b"), event_time_ms=at_ms + 1).ok
-    assert chain.ship("manufacturer", "wholesaler", tote, event_time_ms=at_ms + 3).ok
-    assert chain.ship("wholesaler", "hospital", item, event_time_ms=at_ms + 4).ok
-    assert chain.unpack("manufacturer", tote, item, event_time_ms=at_ms + 2).ok
-    for member in (*MEMBERS.values(), "regulator"):
-        found = alerts(chain.state, member, chain.timestamp_ms, 99).alerts
-        named = [it.details for it in found if it.kind == "shipment.unbacked"]
-        assert named == [("manufacturer", "wholesaler", item)], member
+@pytest.mark.parametrize("removal", ["M unpacking K a", "M packing L a"])
+@pytest.mark.parametrize("use", ["H shipping a W", "H shipping a outside", "H dispensing a"])
+def test_using_a_pack_that_was_not_in_its_case_raises_an_alert(removal: str, use: str) -> None:
+    gateways = Gateways(["M packing K a b", removal, "M shipping K H", use])
+    gateways.deliver([0, 2, 3, 1], unbacked=[("manufacturer", "hospital", ITEMS["a"])])
+    for member in ("hospital", "regulator", *(["wholesaler"] if use.endswith("W") else [])):
+        assert gateways.unbacked(member) == gateways.unbacked("manufacturer"), member
 
 
 @budget(8)
