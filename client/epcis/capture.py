@@ -35,6 +35,8 @@ from client.epcis.planning import (
     CaptureTooLarge,
     PlannedEvent,
     disputes,
+    is_about_goods,
+    packing_recording,
     plan,
     recordings,
 )
@@ -351,6 +353,8 @@ async def _transactions(
 async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str) -> bool:
     """Commits substitutes for `events`, which were rejected with `code`, so that a recall still
     finds their goods. Returns whether any substitute is on the chain."""
+    if is_about_goods(code):
+        await _record_packings(ledger, events, code)
     recorded = False
     for event in events:
         parties, _ = await ledger.owners([await ledger.in_thread(event.parsed)])
@@ -364,6 +368,21 @@ async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str)
                 if substitute.id == event.id:
                     break  # The remaining options stand for the same event.
     return recorded
+
+
+async def _record_packings(ledger: Ledger, events: Sequence[PlannedEvent], code: str) -> None:
+    """Records the packings among `events`. A file can have thousands, so they share transactions
+    unless one is rejected."""
+    packings = []
+    for event in events:
+        found = await ledger.in_thread(partial(packing_recording, event, code))
+        packings += found if found and not await is_captured(ledger, [event]) else ()
+    try:
+        if packings:
+            await _commit_all(ledger, packings, Outcome())
+    except CaptureFailed:
+        for each in packings:
+            await _commit_parts(ledger, each)
 
 
 async def _commit_parts(ledger: Ledger, substitute: PlannedEvent) -> bool:

@@ -32,7 +32,7 @@ from client.redacted import Redacted
 from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
 from ledger.schema.goods import EventContent, ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, QUANTITIES_MAX, DispenseTag
-from ledger.supply.events.steps import is_given
+from ledger.supply.events.steps import is_given, rule_of
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.queries.evidence import EARLY
 
@@ -43,9 +43,10 @@ PLAN_BYTES_MAX: Final = 32 << 20
 EVENT_TOO_LARGE: Final = "epcis.event_too_large"
 BEHIND: Final = "capture.behind"
 """The code for an event that was not tried, because an earlier one about its goods is waiting."""
+REJECTED_PACKING: Final = "urn:medlock:rejected-packing:"
+"""The start of the ID of a recording that only recalls use. Queries omit such a recording."""
 _NO_PRODUCT_KEY: Final = "product.key_not_shared"
 _ABOUT_GOODS: Final = ("supply.", "facts.", "capture.", _NO_PRODUCT_KEY, EVENT_TOO_LARGE)
-"""The prefixes of the error codes that concern an event's content, not its sender's permissions."""
 _ABOUT_ONE_ITEM: Final = (
     *("supply.unknown_item", "supply.final", "supply.not_custodian", "supply.not_receiver"),
     *("supply.in_transit", "supply.not_in_transit", "supply.not_in_container", "supply.contested"),
@@ -239,8 +240,7 @@ def recordings(
     is_sold = parsed.biz_step == "shipping" and not any(
         each.id.gln in parties for each in parsed.destinations
     )
-    is_authorized = code.startswith(_ABOUT_GOODS) and code != "supply.not_dispenser"
-    if not is_authorized or event.vouched:
+    if not is_about_goods(code) or event.vouched:
         return ()
     is_measured = any(each.type == "Temperature" for each in parsed.sensor_reports)
     is_report = event.binding and parsed.error_declaration is None and not (is_dose or is_sold)
@@ -268,6 +268,23 @@ def recordings(
         # A hold cannot keep goods on the shelf that a patient already has.
         return *observed, replace(recording, binding=True, despite_hold=True), recording, fallback
     return *observed, recording, fallback
+
+
+def is_about_goods(code: str) -> bool:
+    """Returns True if a rejection concerns an event's content, not its sender's permissions."""
+    return code.startswith(_ABOUT_GOODS) and code != "supply.not_dispenser"
+
+
+def packing_recording(event: PlannedEvent, code: str = "") -> list[PlannedEvent]:
+    """Returns the recording that lets recalls follow the container of `event`, if that is a packing
+    which was rejected with `code`, or an error declaration for one. Otherwise, returns nothing."""
+    parsed = event.parsed()
+    if event.vouched or not event.binding or rule_of(event.outline(parsed)).effect != "pack":
+        return []
+    event_id = REJECTED_PACKING + _fallback_id(event).removeprefix("urn:uuid:")
+    content = _by_product(parsed) if code == _NO_PRODUCT_KEY else parsed.raw
+    document = canonical({**content, "eventID": event_id})
+    return [replace(event, id=event_id, document=document, binding=False, stepwise=False)]
 
 
 def disputes(event: PlannedEvent, code: str) -> list[PlannedEvent]:

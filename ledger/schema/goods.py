@@ -627,10 +627,12 @@ class OutcomeEntry(Record, frozen=True):
 
 class DispensingEntry(Record, frozen=True):
     """The quantity of a lot that one event dispensed to a patient or shipped out of the consortium.
-    A pack counts even if only part of it was dispensed."""
+    A pack counts even if only part of it was dispensed. If another event, such as a late packing,
+    has `added` goods to it, that is the latest one."""
 
     pieces: Unsigned
     amount: Amount | None
+    added: EventNumber = 0
 
 
 class ShipmentEntry(Record, frozen=True):
@@ -789,6 +791,13 @@ RECORDED_OUTPUT: Final = Table(
 )
 """The first recorded transformation in which a member said that it made goods which the ledger does
 not know as its own. In that member's recordings, they belong to the lot `made/NUMBER`."""
+RECORDED_PACKING: Final = Table(
+    "recorded-packing/",
+    DispensingEntry,
+    terminated("class") + terminated("member") + binary("facts"),
+)
+"""The quantity of each product that a packing has `added` to a container, as long as that packing
+is only recorded. Each packing also has an entry with an empty class, so that one read finds it."""
 DISPENSING: Final = Table(
     "dispensing/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )

@@ -11,15 +11,20 @@ from collections.abc import Iterator
 from ledger.schema.goods import (
     DISPENSING,
     EXPORT,
+    RECORDED_PACKING,
     Content,
     DispensingEntry,
+    EventEntry,
     EventNumber,
+    SupplyCapture,
 )
 from ledger.schema.table import Table
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
+from ledger.supply.custody import item_of
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.events.steps import is_export, names_patient
-from ledger.supply.naming import ANY_GOODS, wider_class
+from ledger.supply.events.facts import facts_of
+from ledger.supply.events.steps import is_export, is_given, names_patient
+from ledger.supply.naming import ANY_GOODS, names_in, wider_class
 from ledger.supply.tallies import Tally
 
 
@@ -32,7 +37,7 @@ def add_dispensing(context: EventContext, given: Tally) -> None:
     """
     state, member = context.state, context.organization
     given = _with_passed(context, given)
-    for index in indexes_of(context):
+    for index in indexes_of(context.action):
         for content in bounded(given) or (Content(ANY_GOODS, 1, None),):
             entry = DispensingEntry(content.pieces, content.amount)
             index.put(state, content.item_class, member, context.number, entry=entry)
@@ -46,10 +51,32 @@ def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) 
     # A non-binding event may have named goods that were commissioned only later.
     names = [*given.classes(), *map(wider_class, given.classes()), ANY_GOODS]
     names += () if context.action.binding else context.named()
-    for index in indexes_of(context):
+    for index in indexes_of(context.action):
         for name in names:
             if index.get(context.state, name, context.organization, number) is not None:
                 index.put(context.state, name, context.organization, number, entry=None)
+
+
+def index_packing(context: EventContext) -> None:
+    """Lists a recorded packing under the products that it names, so that their recalls can follow
+    its container. Accepting the packing, or declaring it an error, removes it from the list."""
+    if context.rule.effect != "pack":
+        return
+    state, action, member = context.state, context.action, context.organization
+    key, goods = (member, facts_of(action)), Tally()
+    is_open = not (action.binding or action.declares_error)
+    if not is_open and RECORDED_PACKING.get(state, "", *key) is None:
+        return
+    for item in names_in(action.items):
+        goods.count(wider_class(item))
+        if (entry := item_of(state, item)) and entry.contains and wider_class(item) != ANY_GOODS:
+            goods.count(ANY_GOODS)  # A kit can contain other products.
+    for each in action.quantities:
+        goods.add_amount(wider_class(each.item_class), each.amount)
+    context.check_lots(len(goods.classes()))
+    for it in (Content("", 0, None), *bounded(goods)):
+        row = DispensingEntry(it.pieces, it.amount, context.number) if is_open else None
+        RECORDED_PACKING.put(state, it.item_class, *key, entry=row)
 
 
 def bounded(given: Tally) -> tuple[Content, ...]:
@@ -67,10 +94,11 @@ def _with_passed(context: EventContext, given: Tally) -> Tally:
     return found
 
 
-def indexes_of(context: EventContext) -> Iterator[Table[DispensingEntry, str, str, int]]:
-    """Yields the indexes in which the current event belongs."""
-    action = context.action
-    if names_patient(action) or (context.rule.who == "dispenser" and action.tag is not None):
+def indexes_of(
+    event: SupplyCapture | EventEntry,
+) -> Iterator[Table[DispensingEntry, str, str, int]]:
+    """Yields the indexes in which an event belongs."""
+    if names_patient(event) or (event.tag is not None and is_given(event)):
         yield DISPENSING
-    if is_export(action):
+    if is_export(event):
         yield EXPORT

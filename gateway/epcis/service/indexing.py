@@ -13,6 +13,7 @@ from functools import partial
 from typing import Final
 
 from client.crypto.category import CategoryKey
+from client.epcis.planning import REJECTED_PACKING
 from client.event_capture import own_key
 from gateway.core.chain import Chain
 from gateway.core.follower import BlockConsumer, FollowedBlock
@@ -109,7 +110,8 @@ class EventIndexer(BlockConsumer):
         def collect(events: Iterable[Opened | Missing]) -> None:
             for each in events:
                 if isinstance(each, Opened):
-                    listings[each.number] = self._listing(each)
+                    if not _is_rejected_packing(each):
+                        listings[each.number] = self._listing(each)
                 elif each.number in seen:
                     awaited.add(each.number)
                 # Flush early to bound memory use and how long other writers wait.
@@ -139,6 +141,11 @@ class EventIndexer(BlockConsumer):
         self.progress = Progress(*map(max, self.progress, progress))
         async with self._progressed:
             self._progressed.notify_all()
+
+
+def _is_rejected_packing(opened: Opened) -> bool:
+    event_id = opened.event.get("eventID")
+    return not opened.entry.binding and str(event_id).startswith(REJECTED_PACKING)
 
 
 def _parts(after: int, last: int) -> Iterable[range]:

@@ -23,7 +23,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.record import CATEGORY
 from ledger.supply.custody import claim_on
-from ledger.supply.dispensings import indexes_of
+from ledger.supply.dispensings import index_packing, indexes_of
 from ledger.supply.events import (
     attaching,
     claims,
@@ -117,6 +117,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     if action.disputes:
         observing.dispute(context)
     _record(context, reversed_event)
+    index_packing(context)
     was_late = context.is_late
     context.timeline.refresh()
     refills.rearrange(context)
@@ -149,7 +150,7 @@ def _check_time(context: EventContext) -> None:
     action = context.action
     # A wrong clock on a ward must not hide a patient from recalls.
     may_be_misdated = not action.binding and (
-        is_given(action) or context.rule.effect == "transform" or list(indexes_of(context))
+        is_given(action) or context.rule.effect in {"pack", "transform"} or list(indexes_of(action))
     )
     if action.event_time_ms > context.now_ms + FUTURE_MS and not may_be_misdated:
         raise Rejected("supply.future_event", "event_time_ms")

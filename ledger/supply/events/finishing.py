@@ -133,7 +133,7 @@ def _is_only_stated(context: EventContext) -> bool:
     action = context.action
     if action.binding:
         return names_patient(action) and context.rule.who != "dispenser" and not is_export(action)
-    return bool(list(indexes_of(context)))
+    return bool(list(indexes_of(action)))
 
 
 def recorded_lot(context: EventContext, name: str) -> str | None:

@@ -83,7 +83,8 @@ def _update(context: EventContext, handover: Move, lot: str, change: Tally) -> N
     old = index.get(*key) or DispensingEntry(0, None)
     pieces = max(old.pieces + change.pieces.get(lot, 0), 0)
     amount = old.amount
-    if more := change.amounts.get(lot):
+    if more := change.amounts.get(lot, 0):
         count = more + (millionths(amount) if amount else 0)
         amount = amount_of(min(max(count, 0), LOT_MILLIONTHS_MAX), change.units[lot])
-    index.put(*key, entry=DispensingEntry(pieces, amount) if pieces or amount else None)
+    added = context.number if pieces > old.pieces or more > 0 else old.added
+    index.put(*key, entry=DispensingEntry(pieces, amount, added) if pieces or amount else None)

@@ -179,7 +179,7 @@ def _output_lot(context: EventContext, name: str) -> str:
 
 
 def _link(context: EventContext, used: list[str], made: list[str], change: int) -> None:
-    """Links the input lots `used`, and the input packs, to the output lots `made`, so that recalls
+    """Links the input lots `used`, and the input items, to the output lots `made`, so that recalls
     reach the outputs. A `change` of 1 adds the links, and -1 removes them."""
     state, action, made = context.state, context.action, list(dict.fromkeys(made))
     if action.transformation is not None:
@@ -189,11 +189,11 @@ def _link(context: EventContext, used: list[str], made: list[str], change: int) 
         link(state, [shared], made, change)
         made = [shared]
     link(state, used, made, change)
-    packs = list(filter(is_pack, names_in(action.items)))
-    if len(packs) * len(made) > LINKS_MAX or any(len(it) > _LINKED_NAME_MAX for it in packs):
-        packs, unnamed = [], used
+    items = [it for it in names_in(action.items) if not is_class(it)]
+    if len(items) * len(made) > LINKS_MAX or any(len(it) > _LINKED_NAME_MAX for it in items):
+        items, unnamed = [], used
     else:
         inside = (it for item in names_in(action.items) for it in context.container(item).contents)
         unnamed = [it.item_class for it in inside] + [it.item_class for it in action.quantities]
-    link(state, packs, made, change)
+    link(state, items, made, change)
     link(state, [lot + SOME_PACKS for lot in unnamed if is_class(lot)], made, change)

@@ -215,7 +215,8 @@ def _of_recall(view: View, recall: bytes, entry: RecallEntry) -> tuple[SupplyAle
         is_answered = answer is not None and min(position, entry.covered - 1) < answer.covered
         after = answer.events if answer is not None and is_answered else 0
         for kind, index in _GIVEN_OUT.items():
-            if any(indexed(view.state, index, lot, view.member, after)):
+            rows = indexed(view.state, index, lot, view.member)
+            if any(max(number, row.added) > after for number, row in rows):
                 lots.setdefault(kind, {})[lot.removesuffix(SOME_PACKS)] = None
     since_ms = answer.acknowledged_ms if answer and answer.covered == entry.covered else 0
     if view.recorded and (of_records := view.recorded(view.state, recall, since_ms)):

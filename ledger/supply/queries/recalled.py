@@ -5,8 +5,12 @@ dispensing events, so the cost depends on the number of lots and members rather 
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from heapq import merge
 from itertools import islice
+from operator import itemgetter
 from typing import Final, Literal, NamedTuple, get_args
+
+from msgspec.structs import replace
 
 from chain.codec import Record
 from ledger.ids import organization_owner
@@ -17,6 +21,8 @@ from ledger.schema.goods import (
     EVENT_NUMBER,
     ITEM,
     LOT,
+    RECORDED_PACKING,
+    REMARK,
     Content,
     DispensingEntry,
     EventEntry,
@@ -26,6 +32,8 @@ from ledger.schema.supply_fields import NESTED_LEVELS_MAX, NO_PATIENT, UNITS_MAX
 from ledger.schema.table import Table
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths, totals_of
+from ledger.supply.dispensings import indexes_of
+from ledger.supply.events.event_context import FUTURE_MS
 from ledger.supply.events.steps import RETURNED, rule_of
 from ledger.supply.histories import latest
 from ledger.supply.naming import (
@@ -37,7 +45,7 @@ from ledger.supply.naming import (
     packaging_levels,
     wider_class,
 )
-from ledger.supply.outcomes import outcomes_of
+from ledger.supply.outcomes import all_outcomes, outcomes_of
 from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, Inventory, inventory_of, lots_of
 from ledger.supply.queries.items import event, is_replaced
@@ -55,6 +63,7 @@ LAST: Final = (1 << 63) - 1
 UNCERTAIN: Final = (1 << 32) - 1
 """The position, after a recall's whole list, of the goods that it may or may not concern."""
 Index = Table[DispensingEntry, str, str, int]
+Row = tuple[int, DispensingEntry]
 
 
 Caution = Literal["refused", "lot_unknown", "no_patient"]
@@ -203,38 +212,91 @@ def searched_lots(
 
 def indexed(
     state: StateReader, index: Index, name: str, member: str, after: int = 0
-) -> Iterator[tuple[int, DispensingEntry]]:
+) -> Iterator[Row]:
     """Yields (event number, quantity) for the events after number `after` in which `member` gave
     out the goods `name`, which is one of the names from `searched_lots`."""
-    if is_pack(name):
-        numbers = sorted(set(_pack_events(state, index, name, member)))
-        yield from ((each, DispensingEntry(1, None)) for each in numbers if each > after)
-        return
     lot = name.removesuffix(SOME_PACKS)
-    for number, entry in _rows(state, index, lot, member, after):
-        if lot == name or entry.amount is not None:
+    listed: Iterable[Row] = ()
+    if is_pack(name):
+        own_lot = _lot_of_pack(state, name)
+        derived = {
+            number: DispensingEntry(1, None, added)
+            for number, added in _handovers(state, index, name, member, own_lot)
+        }
+    else:
+        rows = _rows(state, index, lot, member, after)
+        listed = (it for it in rows if lot == name or it[1].amount is not None)
+        derived = dict(_packed_rows(state, index, lot, member)) if lot == wider_class(lot) else {}
+    # An event that has both kinds of row is yielded once.
+    for number, entry in merge(listed, sorted(derived.items()), key=itemgetter(0)):
+        if number > after:
             yield number, entry
+            after = number
+
+
+def _packed_rows(state: StateReader, index: Index, product: str, member: str) -> Iterator[Row]:
+    """Yields the events in which a member gave out a container, or something made from it, after
+    packing `product` into it in an event that is only recorded."""
+    view, prefix = decoded(state), RECORDED_PACKING.prefix_for(product, member)
+    entries = (RECORDED_PACKING.decode(raw) for _, raw in state.scan(prefix))
+    for entry in sorted(entries, key=lambda it: it.added):
+        packing = event(state, entry.added)
+        if packing is None or (container := packing.parent) is None:
+            continue
+        from_ms, until_ms = time_of(packing), LAST
+        for number, added in _handovers(state, index, container, member, None):
+            at_ms = _time_at(state, number)
+            # The packing may have come first after all, because a clock can be wrong.
+            if from_ms - FUTURE_MS <= at_ms <= until_ms:
+                then = Timeline(view, number)
+                ends = [then.refills(container).get(it, it) for it in then.emptyings(container)]
+                until_ms = min([until_ms, *(it.at_ms for it in ends if it.at_ms > from_ms)])
+                if at_ms <= until_ms:
+                    yield number, replace(entry, added=max(entry.added, added))
+        for lot in all_outcomes(view, container, LAST)[0]:
+            yield from ((number, entry) for number, _ in _rows(state, index, lot, member))
 
 
 def _rows(
     state: StateReader, index: Index, name: str, member: str, after: int = 0
-) -> Iterator[tuple[int, DispensingEntry]]:
+) -> Iterator[Row]:
     prefix = index.prefix_for(name, member)
     for key, raw in state.scan(prefix, index.key(name, member, after)):
         yield int.from_bytes(key[len(prefix) :], "big"), index.decode(raw)
 
 
-def _pack_events(state: StateReader, index: Index, pack: str, member: str) -> Iterator[int]:
-    """Yields the numbers of a member's indexed events that name a pack or a container around it."""
-    view, lot = decoded(state), _lot_of_pack(state, pack)
-    around, packings = _containers_of(state, pack)
-    stays = dict(_last_stays(state, pack, around, packings))
+def _handovers(
+    state: StateReader, index: Index, item: str, member: str, lot: str | None
+) -> Iterator[tuple[int, int]]:
+    """Yields the number of each indexed event of a member that names an item or a container around
+    it, with that of the latest packing that came late for it, or 0. If `lot` is given, a binding
+    event must be indexed under it."""
+    view = decoded(state)
+
+    def is_indexed(number: int, name: str) -> bool:
+        if lot:
+            return index.get(view, lot, member, number) is not None
+        it, remark = event(state, number), REMARK.get(view, number, name)
+        if it is None or (remark is not None and remark.kind in {"unnamed", "retracted"}):
+            return False
+        return it.organization == member and is_effective(it) and index in indexes_of(it)
+
+    around, packings = _containers_of(state, item)
+    stays = dict(_last_stays(state, item, around, packings))
     for name, numbers in around.items():
         found = [number for number, _ in _rows(state, index, name, member)]
-        found += [it for it in numbers if lot and index.get(view, lot, member, it) is not None]
+        found += [it for it in reversed(numbers) if is_indexed(it, name)]
         for number in found:
-            if number in stays.get(name, ()) or _was_in(state, pack, name, number, packings):
-                yield number
+            at_ms = _time_at(state, number)
+            late = [it for it in packings if it > number and _time_at(state, it) <= at_ms]
+            if number in stays.get(name, ()) or _was_in(state, item, name, number, late):
+                yield number, 0 if name == item else max(late, default=0)
+
+
+def _time_at(state: StateReader, number: int) -> int:
+    found = event(state, number)
+    assert found is not None, "an indexed event is missing from the state"
+    return time_of(found)
 
 
 def _last_stays(
@@ -272,17 +334,11 @@ def _containers_of(state: StateReader, pack: str) -> tuple[dict[str, tuple[int, 
     return around, packings
 
 
-def _was_in(
-    state: StateReader, pack: str, container: str, number: int, packings: list[int]
-) -> bool:
+def _was_in(state: StateReader, pack: str, container: str, number: int, late: list[int]) -> bool:
     """Returns True if the ledger ever had a pack in `container` at the time of event `number`, or
-    cannot tell. A backdated unpacking therefore hides no patient."""
-    given = event(state, number)
-    assert given is not None, "an indexed event is missing from the state"
-    at_ms = time_of(given)
-    late = [
-        it for it in packings if it > number and (e := event(state, it)) and time_of(e) <= at_ms
-    ]
+    cannot tell. A backdated unpacking therefore hides no patient. `late` has the earlier packings
+    that arrived after the event."""
+    at_ms = _time_at(state, number)
     # If a clock was wrong, what counts is where the ledger had the pack when an event arrived.
     views: list[tuple[int | None, int]] = [(None, at_ms), (number, at_ms), (number, LAST)]
     views += [(it + 1, then_ms) for it in late for then_ms in (at_ms, LAST)]
@@ -296,12 +352,15 @@ def _was_in(
 def _dispensers(state: StateReader, name: str) -> Iterator[str]:
     """Yields the members that may have dispensed the goods `name`, skipping over their events."""
     lot = _lot_of_pack(state, name) if is_pack(name) else None
-    for each in filter(None, (name.removesuffix(SOME_PACKS), lot)):
-        prefix, after = DISPENSING.prefix_for(each), b""
+    name = name.removesuffix(SOME_PACKS)
+    prefixes = [DISPENSING.prefix_for(each) for each in (name, lot) if each]
+    prefixes += [RECORDED_PACKING.prefix_for(name)] if name == wider_class(name) else []
+    for prefix in prefixes:
+        after = b""
         while row := next(iter(state.scan(prefix, after)), None):
-            member = row[0][len(prefix) :].partition(b"\0")[0].decode("ascii")
-            yield member
-            after = DISPENSING.key(each, member, LAST)
+            member = row[0][len(prefix) :].partition(b"\0")[0]
+            yield member.decode("ascii")
+            after = prefix + member + b"\1"
 
 
 def claimed(state: StateReader, recall: bytes, member: str) -> tuple[list[Content], bool]:
@@ -418,9 +477,10 @@ def dispensings(
                 return DispensingsPage(tuple(found), cursor)
             captured = event(state, number)
             assert captured is not None, "an indexed event is missing from the state"
+            is_unconfirmed = is_product(lot) and not index.get(decoded(state), lot, member, number)
             applies: dict[Caution, bool] = {
                 "refused": captured.despite_hold or not captured.binding,
-                "lot_unknown": position == UNCERTAIN,
+                "lot_unknown": position == UNCERTAIN or is_unconfirmed,
                 "no_patient": captured.tag == NO_PATIENT,
             }
             cautions = tuple(name for name in applies if applies[name])

@@ -1,5 +1,6 @@
 """The gateway divides files and events that are too large for one transaction."""
 
+from itertools import count, takewhile
 from typing import Any
 
 import pytest
@@ -36,8 +37,13 @@ async def test_a_file_that_fails_halfway_is_completed_in_few_transactions(
     assert (job["eventsCaptured"], [each["eventIndex"] for each in job["errors"]]) == (101, [101])
     job = await upload(client, as_xml(load), intake=intake)
     assert (job["eventsCaptured"], job["errors"]) == (len(load), [])
-    assert market.entry(len(load) + 1) is None
-    assert len({market.entry(number + 1).transaction for number in range(len(load))}) <= 4
+    entries = list(takewhile(bool, map(market.entry, count(1))))
+    accepted, recorded = ([it for it in entries if it.binding == each] for each in (True, False))
+    assert len(accepted) == len(load)
+    assert len({each.transaction for each in accepted}) <= 4
+    packings = [each for each in load[101:] if each["bizStep"] == "packing"]
+    assert len(recorded) == (0 if intake else len(packings))
+    assert len({each.transaction for each in recorded}) <= 1
 
 
 async def test_a_delivery_of_many_lots_is_shipped_filed_and_received(market: Market) -> None:

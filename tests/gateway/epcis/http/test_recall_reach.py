@@ -1,9 +1,12 @@
 """A recall lists whatever a member reported as given, mixed or sold, even in a rejected event."""
 
+from itertools import permutations
 from typing import Any
 
 import pytest
 
+from gateway.epcis.service.supply import EpcisSettings
+from ledger.schema.quality import RecallAcknowledge
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import document
 from tests.gateway.epcis.http.market import AT_MS, PRODUCT, B, Market
@@ -82,3 +85,125 @@ async def test_a_rejected_infusion_is_listed_by_its_own_recalls(market: Market, 
     await give(market, "ann", BAGS["ann"])
     for scope, expected in ((SECOND, set()), (vial, {"ann"}), (LOT, {"ann"})):
         assert await found(market, await market.recall(scope)) == expected, scope
+
+
+TOTE, CART, BOX = (names.sscc(number, B) for number in range(3))
+STRAY_PRODUCT = names.gtin(10_104)
+STRAY, STRAY_LOT = names.pack(STRAY_PRODUCT, "S9"), names.lot(STRAY_PRODUCT, "L9")
+STRAY_PACKING = events.packing(B, TOTE, [STRAY], AT_MS + 2) | {"eventID": "urn:example:packing"}
+STRAY_AMOUNT = {"childQuantityList": [{"epcClass": names.link(STRAY_LOT), "quantity": 2}]}
+with_any_grace_period = pytest.mark.parametrize(
+    "market", [EpcisSettings(grace_ms=0), EpcisSettings()], indirect=True, ids=["final", "waiting"]
+)
+
+
+async def fill_tote(market: Market) -> None:
+    """Gives the hospital a tote with a vial. The ledger has `STRAY` at its manufacturer."""
+    await deliver(market)
+    await market.register(STRAY_PRODUCT)
+    await market.a.captured(
+        events.commissioning("manufacturer", [STRAY], "L9", "2031-06-30", AT_MS)
+    )
+    await market.b.captured(events.packing(B, TOTE, [VIAL], AT_MS + 1))
+
+
+@pytest.mark.parametrize(
+    "rejected",
+    [
+        [STRAY_PACKING],
+        [events.packing(B, TOTE, [], AT_MS + 2) | STRAY_AMOUNT],
+        [events.packing(B, BOX, [STRAY], AT_MS + 1), events.packing(B, TOTE, [BOX], AT_MS + 2)],
+        [events.receiving(B, [UNKNOWN], AT_MS), STRAY_PACKING],
+    ],
+    ids=["pack", "quantity", "box", "rolled back"],
+)
+async def test_a_rejected_packing_reaches_the_patient(market: Market, rejected: list[Any]) -> None:
+    await fill_tote(market)
+    before = await market.b.ids("eventType=AggregationEvent")
+    assert not (await market.b.capture(*rejected))["success"]
+    assert await market.b.ids("eventType=AggregationEvent") == before
+    await give(market, "ann", names.link(TOTE))
+    # The tote comes back empty, so its next patient is not affected.
+    await market.b.captured(events.packing(B, TOTE, [SECOND], AT_MS + 10))
+    next_time = events.dispensing(B, [], AT_MS + 11)["eventTime"]
+    assert (await give(market, "bob", names.link(TOTE), eventTime=next_time)).status == 201
+    for scope in (STRAY, STRAY_LOT, f"01/{STRAY_PRODUCT}"):
+        (row,) = await market.patients(await market.recall(scope), BAGS, limit=1)
+        assert (row["patient"], row["dispensing"]["cautions"]) == ("ann", ["lot_unknown"])
+
+
+async def test_a_rejected_packing_can_begin_a_refill(market: Market) -> None:
+    await fill_tote(market)
+    await give(market, "ann", names.link(TOTE))
+    await market.b.capture(events.packing(B, TOTE, [STRAY], AT_MS + 10))
+    await market.b.captured(events.packing(B, TOTE, [SECOND], AT_MS + 11))
+    next_time = events.dispensing(B, [], AT_MS + 12)["eventTime"]
+    await give(market, "bob", names.link(TOTE), eventTime=next_time)
+    assert "bob" in await found(market, await market.recall(STRAY_LOT))
+
+
+@with_any_grace_period
+@pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)
+async def test_a_rejected_packing_counts_in_any_order(market: Market, order: list[int]) -> None:
+    await fill_tote(market)
+    steps = [
+        lambda: market.b.post("/events", document(STRAY_PACKING)),
+        lambda: market.b.post("/events", document(events.packing(B, CART, [TOTE], AT_MS + 3))),
+        lambda: give(market, "ann", names.link(CART)),
+    ]
+    await market.b.captured(events.packing(B, CART, [SECOND], AT_MS + 1))
+    for index in order:
+        await steps[index]()
+    recall = await market.recall(STRAY_LOT)
+    assert await found(market, recall) == {"ann"}
+    await market.pass_grace_period()
+    assert await found(market, recall) == {"ann"}
+
+
+@with_any_grace_period
+async def test_a_rejected_packing_reaches_what_was_made_from_it(market: Market) -> None:
+    await fill_tote(market)
+    await market.b.post("/events", document(STRAY_PACKING))
+    goods = {"inputEPCList": [names.link(TOTE)], "outputEPCList": [BAGS["ann"]]}
+    await mix(market, **goods, eventTime=events.dispensing(B, [], AT_MS + 3)["eventTime"])
+    await give(market, "ann", BAGS["ann"])
+    assert await found(market, await market.recall(STRAY_LOT)) == {"ann"}
+
+
+@with_any_grace_period
+@pytest.mark.parametrize("is_mistake", [False, True])
+async def test_a_corrected_packing_is_no_longer_in_doubt(market: Market, is_mistake: bool) -> None:
+    await fill_tote(market)
+    await market.b.post("/events", document(STRAY_PACKING))
+    await give(market, "ann", names.link(TOTE))
+    recall = await market.recall(names.lot(STRAY_PRODUCT, "OTHER"))
+    assert await found(market, recall) == {"ann"}
+    if is_mistake:
+        declaration = {"errorDeclaration": {"declarationTime": STRAY_PACKING["eventTime"]}}
+        await market.b.post("/events", document(STRAY_PACKING | declaration))
+    else:
+        await market.a.captured(events.shipping("manufacturer", [STRAY], B, AT_MS + 1))
+        await market.b.post("/events", document(STRAY_PACKING))
+    await market.retried()
+    assert await found(market, recall) == set()
+
+
+@pytest.mark.parametrize("scope", [STRAY, STRAY_LOT])
+@pytest.mark.parametrize("is_shipped", [False, True])
+async def test_a_late_packing_renews_the_alert(
+    market: Market, is_shipped: bool, scope: str
+) -> None:
+    async def is_alerted() -> bool:
+        page = await market.b.get(market.b.hospital.runner.url + "/v1/supply/alerts")
+        return any(each["kind"] == "recall.dispensed" for each in page.document["alerts"])
+
+    await fill_tote(market)
+    if is_shipped:
+        await market.a.captured(events.shipping("manufacturer", [STRAY], B, AT_MS + 1))
+    await give(market, "ann", names.link(TOTE))
+    answer = RecallAcknowledge(bytes.fromhex(await market.recall(scope)), (), (), 0, 0)
+    await market.harness.submit(market.b.hospital.staff["service"], answer)
+    assert ((await market.b.post("/events", document(STRAY_PACKING))).status == 201) == is_shipped
+    assert await is_alerted()
+    await market.harness.submit(market.b.hospital.staff["service"], answer)
+    assert not await is_alerted()

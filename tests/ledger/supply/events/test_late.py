@@ -66,7 +66,10 @@ def goods(chain: SupplyHarness) -> list[Any]:
         [(each.containers, each.custodian, bool(each.shipment), each.status) for each in found],
         [(each.holds, each.entry.uses) for each in found if each.status == "active"],
         items.holders(chain.state, lot(), limit=9),
-        [sorted(str(it) for _, it in table.scan(chain.state)) for table in (DISPENSING, EXPORT)],
+        [
+            sorted(f"{it.pieces} {it.amount}" for _, it in table.scan(chain.state))
+            for table in (DISPENSING, EXPORT)
+        ],
     ]
 
 
