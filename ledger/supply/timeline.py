@@ -204,15 +204,13 @@ class Timeline:
                 return bool(last and is_next and last.allows(move))
         return False
 
-    def contradicted(self, item: str, number: int) -> Move | None:
-        """Returns another member's move that was accepted before the late event `number`, if
+    def contradicted(self, item: str, number: int, late: EventEntry) -> Move | None:
+        """Returns another member's move that was accepted before the `late` event `number`, if
         that member turns out not to have had `item`."""
-        moves = self._moves_of(item)
-        late = next((it for it in moves if it.number == number), None)
-        for move in moves:
-            if late and move > late and move.number < number:
+        for move in self.after(item, time_of(late)):
+            if move.number < number:
                 last, _ = self.locate(item, move.at_ms - 1)
-                if move.member != late.member and last and not last.allows(move):
+                if move.member != late.organization and last and not last.allows(move):
                     return move
         return None
 
@@ -437,7 +435,7 @@ class Timeline:
             return None  # An emptying does not say which items were inside.
         if is_guess:
             effect = "unpack"
-        is_scan = effect in ("receive", "accept") or (effect == "pack" and not is_child)
+        is_scan = effect in ("receive", "accept", "void") or (effect == "pack" and not is_child)
         return Move(
             time_of(event),
             number,

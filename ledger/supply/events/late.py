@@ -26,6 +26,7 @@ from ledger.schema.goods import (
 from ledger.schema.stock import Filling
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.amounts import millionths
+from ledger.supply.custody import item_of
 from ledger.supply.events.draws import drawn_from, is_drawn_later
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.fillings import empty_late, level_at
@@ -73,6 +74,8 @@ class Late:
         self._hands_over = is_use or is_export(context.action)
         self._is_return = self._effect == "receive" and context.action.disposition == RETURNED
         self._parent = context.action.parent if self._effect in {"pack", "unpack"} else None
+        is_listed = context.action.items or context.action.quantities
+        self._is_emptying = self._effect == "unpack" and not is_listed
 
     def arrange(self) -> None:
         """Skips the items that have later events, and takes back those that left only on paper."""
@@ -89,6 +92,9 @@ class Late:
         if not action.vouched:
             settle_missing(self._context)
         self._find_unsettled()
+        if self._parent is not None:
+            for item in [self._parent] if self._is_emptying else items:
+                self._note_contradictions(item)
         if self._parent is not None and self._is_late(self._parent):
             self._arrange_parent(self._parent)
         for item in items:
@@ -120,6 +126,7 @@ class Late:
         later = self._later(item)
         if item == self._parent or not self._had(item):
             self._check_order(item)
+            self._note_receipt(item)
         elif self._effect in _RECEIPTS and self._timeline.has_arrived_packed(
             item, self._member, self._context.at_ms
         ):
@@ -130,7 +137,6 @@ class Late:
         elif later:
             self._pass_over(item)
             self._note_receipt(item)
-            self._note_contradiction(item, later)
         elif self._has_left(item, listed):
             self._take_back(item)
         elif self._effect == "pack" and self._context.borrowed:
@@ -148,12 +154,20 @@ class Late:
         if is_sent_on or last.status != found.status != "active":
             raise overtaken()
 
-    def _note_contradiction(self, item: str, later: list[Move]) -> None:
+    def _note_contradictions(self, item: str, levels: int = NESTED_LEVELS_MAX) -> None:
         """Raises an alert if the event takes an item out of a container from which another member
-        has taken it since. That was a copy, unless further events show how it got there."""
-        context = self._context
-        if self._effect in {"pack", "unpack"} and any(it.member != self._member for it in later):
+        has taken it, or something inside it, since. That was a copy, unless further events show how
+        it got there."""
+        context, entry = self._context, item_of(self._context.state, item)
+        is_moved = entry is not None and entry.dated_ms > context.at_ms
+        later = self._timeline.after(item, context.at_ms) if is_moved else []
+        if item != self._parent and any(it.member != self._member for it in later):
             DETOUR.put(context.state, context.number, item, entry=DetourEntry(context.number, item))
+        elif levels and entry is not None and entry.contains:
+            is_opened = context.container(item).ahead_ms > context.at_ms
+            if is_opened or any(it.effect == "unpack" for it in later):
+                for each in self._timeline.contents(item, context.at_ms) or ():
+                    self._note_contradictions(each, levels - 1)
 
     def _note_receipt(self, item: str) -> None:
         """Notes an item's receipt on the containers that it was in at the time. If a container's
@@ -170,14 +184,15 @@ class Late:
 
     def _find_unsettled(self) -> None:
         """Touches the items for which the event may be the link to a later one."""
-        context, action = self._context, self._context.action
-        is_emptying = self._effect == "unpack" and not (action.items or action.quantities)
+        context = self._context
         for item in context.named():
             is_moved = self._effect in {"ship", "pack"} and item != self._parent
             is_overtaken = self._is_return and context.container(item).ahead_ms > context.at_ms
+            if self._effect == "unpack" and (entry := item_of(context.state, item)):
+                is_overtaken = bool(entry.uses)  # It may have missed its tote's trip to a ward.
             if self._is_late(item) or is_overtaken or (is_moved and self._later_receivers(item)):
                 self._touch(item)
-            if is_emptying or (self._effect == "ship" and item in context.unsettled):
+            if self._is_emptying or (self._effect == "ship" and item in context.unsettled):
                 self._touch_contents(item, NESTED_LEVELS_MAX)
             elif self._effect in _RECEIPTS:
                 self._touch_scanned(item, NESTED_LEVELS_MAX)
@@ -293,9 +308,6 @@ class Late:
 
     def _borrow(self, parent: str) -> None:
         context, later = self._context, self._later(parent)
-        is_listed = self._effect == "pack" or bool(
-            context.action.items or context.action.quantities
-        )
         first = min(self._timeline.after(parent, -1), key=lambda it: it.number)
         is_foreign = first in later and first.member != self._member
         for each in context.action.quantities if is_foreign and self._effect == "unpack" else ():
@@ -306,10 +318,10 @@ class Late:
         # Its contents may also have become used, or have been taken out for a return.
         entry = context.known(parent)
         is_opened = entry.status != "active" and self._timeline.openings(parent, 0)
-        if (is_reused or is_opened or entry.uses) and not is_listed:
+        if (is_reused or is_opened or entry.uses) and self._is_emptying:
             self._empty(parent)
         else:
-            if not is_listed:
+            if self._is_emptying:
                 self._spare_seen(parent)
             context.borrowed = parent
             self._remark(parent, RemarkEntry("borrowed"))

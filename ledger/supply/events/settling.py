@@ -5,6 +5,7 @@ reads the moves in the order of their times, so their order of arrival does not 
 """
 
 from functools import cache
+from itertools import pairwise
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -17,12 +18,14 @@ from ledger.schema.goods import (
     REMARK,
     SETTLED,
     SHIPMENT,
+    EventEntry,
     ImpliedEntry,
     Receipt,
     RemarkEntry,
     SettledEntry,
 )
 from ledger.schema.identity import ORGANIZATION
+from ledger.schema.stock import DRAWN
 from ledger.supply.custody import item_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.handovers import add_contents
@@ -33,6 +36,7 @@ from ledger.supply.events.relocating import (
     move_to,
     packed_in,
     place_in,
+    place_of,
     relocate,
 )
 from ledger.supply.events.shipping import TRANSIT_MS, new_shipment, write_shipment
@@ -91,6 +95,7 @@ def settle(context: EventContext) -> None:
     """Moves each item in `EventContext.unsettled` to the end of its course."""
     for item in context.unsettled:
         _retract_picks(context, item)
+        _retract_openings(context, item)
         if was := settle_item(context, item):
             known = SETTLED.get(context.state, context.number, item)
             SETTLED.put(
@@ -111,6 +116,45 @@ def settle(context: EventContext) -> None:
         _note_packed(context)
 
 
+def _retract_openings(context: EventContext, case: str) -> None:
+    """Notes that a case stayed on its pallet, if the items for which it was assumed to have been
+    taken off had left it earlier."""
+    timeline = context.timeline
+    for opening in timeline.openings(case, context.at_ms) if context.known(case).contains else ():
+        _, around = timeline.locate(case, opening.at_ms)
+        for inner, outer in pairwise((case, *around)):
+            is_open = context.now_ms <= opening.recorded_ms + LATE_MS
+            if not (is_open and _stayed_shut(context, inner, opening)):
+                break
+            REMARK.put(context.state, opening.number, inner, entry=RemarkEntry("retracted"))
+            timeline.forget(inner)
+            add_contents(context, outer, opening.at_ms, [inner], Tally())
+            if was := settle_item(context, inner):
+                SETTLED.put(context.state, context.number, inner, entry=was)
+
+
+def is_drawn(context: EventContext, member: str, container: str) -> bool:
+    """Returns True if `member` is assumed to have taken a quantity out of `container`."""
+    entry = DRAWN.get(context.state, container)
+    cards = (context.card(member, lot) for lot in (entry.lots if entry else ()))
+    return any(it.container == container for card in cards for it in card.draws)
+
+
+def _stayed_shut(context: EventContext, case: str, opening: Move) -> bool:
+    """Returns True if nothing left a case between its own moves before and after `opening`."""
+    timeline, moves = context.timeline, context.timeline.after(case, -1)
+    from_ms = max((it.at_ms for it in moves if it < opening), default=opening.at_ms)
+    until = min((it for it in moves if it > opening), default=None)
+    if from_ms == opening.at_ms or opening not in timeline.openings(case, from_ms):
+        return False
+    items = None if is_drawn(context, opening.member, case) else timeline.contents(case, from_ms)
+    return items is not None and all(
+        move.is_rescan or (until is not None and move[:2] >= until[:2])
+        for item in items
+        for move in (*timeline.after(item, from_ms), *timeline.openings(item, from_ms))
+    )
+
+
 def _retract_picks(context: EventContext, item: str) -> None:
     """Notes that a scan did not take an item out of a delivery, if its container turns out to have
     arrived before that."""
@@ -118,12 +162,12 @@ def _retract_picks(context: EventContext, item: str) -> None:
     for number in entry.history.events if entry.dated_ms > context.at_ms else ():
         implied, event = IMPLIED.get(state, number, item), EVENT.get(state, number)
         remark = REMARK.get(state, number, item)
-        is_out = remark.kind == "passed" if remark else implied and implied.packed
-        if not (is_out and event):
+        if event is None or (remark and remark.kind != "passed"):
             continue
         effect, at_ms = rule_of(event).effect, time_of(event)
         is_receipt = effect in {"receive", "accept"} and event.before is None
-        if (is_receipt or effect == "observe") and context.now_ms <= event.recorded_ms + LATE_MS:
+        is_pick = effect == "observe" and (remark or (implied and implied.packed))
+        if (is_receipt or is_pick) and context.now_ms <= event.recorded_ms + LATE_MS:
             last, around = context.timeline.locate(item, at_ms - 1)
             # Unlike `Timeline.has_arrived_packed`, this includes a tote that the member filled.
             if around and last and last.effect != "ship" and last.member == event.organization:
@@ -131,6 +175,18 @@ def _retract_picks(context: EventContext, item: str) -> None:
                 REMARK.put(state, number, item, entry=RemarkEntry("repeated"))
                 context.timeline.forget(item)
                 add_contents(context, around[0], at_ms, [item], Tally())
+                _reopen_shipment(context, item, event)
+
+
+def _reopen_shipment(context: EventContext, item: str, scan: EventEntry) -> None:
+    """Puts an item back on its way, if a second scan was taken for the end of a later trip."""
+    start, later = context.timeline.since_applied(item)
+    if start is None or later or start.number != scan.shipment:
+        return
+    if place_of(context, item) == Place(scan.organization) and (
+        way := place_underway(context, start)
+    ):
+        move_to(context, item, way, shipment=start.number)
 
 
 def _note_packed(context: EventContext) -> None:

@@ -282,7 +282,7 @@ def _detours(view: View, after: bytes) -> Found:
             continue
         sender, maker = event.organization, manufacturer_of_item(state, item, found.entry)
         is_unpacking = rule_of(event).effect in {"pack", "unpack"}  # A packing implies one.
-        rival = Timeline(state).contradicted(item, entry.event) if is_unpacking else None
+        rival = Timeline(state).contradicted(item, entry.event, event) if is_unpacking else None
         # Either member may be lying, so the alert names both.
         named = (sender, rival.member) if rival else (sender,)
         is_party = view.member in {*named, event.receiver, maker} or _is_regulator(view)

@@ -274,8 +274,8 @@ def _handovers(
     view = decoded(state)
 
     def is_indexed(number: int, name: str) -> bool:
-        if lot:
-            return index.get(view, lot, member, number) is not None
+        if lot and index.get(view, lot, member, number) is None:
+            return False
         it, remark = event(state, number), REMARK.get(view, number, name)
         if it is None or (remark is not None and remark.kind in {"unnamed", "retracted"}):
             return False

@@ -291,13 +291,31 @@ def test_a_late_receipt_warns_if_it_cannot_repack_everything(
     assert all(chain.custody(it).containers for it in packs) != is_warned
 
 
-@pytest.mark.parametrize("removal", ["M unpacking K a", "M packing L a"])
+@pytest.mark.parametrize(
+    "delivery",
+    [
+        "M unpacking K a, M shipping K H",
+        "M packing L a, M shipping K H",
+        "M unpacking K, M shipping K H",
+        "M unpacking K, M packing K c, M shipping K H",
+        "M unpacking K, M shipping K H, H unpacking K",
+        "M unpacking P K, M shipping P H",
+        "M unpacking P, M shipping P H",
+        "M packing L K, M shipping P H",
+    ],
+)
 @pytest.mark.parametrize("use", ["H shipping a W", "H shipping a outside", "H dispensing a"])
-def test_using_a_pack_that_was_not_in_its_case_raises_an_alert(removal: str, use: str) -> None:
-    gateways = Gateways(["M packing K a b", removal, "M shipping K H", use])
-    gateways.deliver([0, 2, 3, 1], unbacked=[("manufacturer", "hospital", ITEMS["a"])])
+def test_using_a_pack_that_was_not_in_its_case_raises_an_alert(delivery: str, use: str) -> None:
+    lines = ["M packing K a b", "M packing P K", *delivery.split(", "), use]
+    gateways, order = Gateways(lines), [0, 1, *range(3, len(lines)), 2]
+    gateways.deliver(order, unbacked=[("manufacturer", "hospital", ITEMS["a"])])
     for member in ("hospital", "regulator", *(["wholesaler"] if use.endswith("W") else [])):
         assert gateways.unbacked(member) == gateways.unbacked("manufacturer"), member
+
+
+def test_a_recall_of_a_pack_omits_the_patient_of_its_neighbor() -> None:
+    lines = ["M packing K a b", "M packing P K", "M shipping P H", "H dispensing a"]
+    check(lines, [3, 2, 1, 0], {"a": {3}, "b": set(), "c": set()})
 
 
 @budget(8)
@@ -487,6 +505,36 @@ HISTORIES = {
     "a tote is discarded before its return arrives": """
         1 M packing K a, 2 M shipping K W, 5 W receiving K, 7 W shipping K M, 4 M receiving K,
         6 M unpacking K, 3 M decommissioning K, 0 M shipping a W, 8 W receiving a""",
+    "a second scan seems to end a later trip": """
+        9 M packing K a, 0 M shipping K H, 1 H receiving K, 2 H receiving a,
+        3 H shipping K returned M, 4 M receiving K returned, 5 M packing P K, 6 M unpacking P K,
+        7 M unpacking K, 8 M shipping a returned H""",
+    "a pack's unpacking follows its tote's return from a ward": """
+        0 M packing K a, 1 M shipping K H, 9 H receiving K, 7 H receiving a, 8 H unpacking K a,
+        11 H packing P a, 2 H dispensing K, 10 H unpacking P a, 3 H shipping a M, 4 M receiving a,
+        5 M destroying a, 6 H receiving K returned""",
+    "a second scan looks like an undelivered return": """
+        0 M packing K a, 1 M shipping K returned W, 4 W receiving K returned,
+        3 W shipping K returned M, 5 M receiving K returned, 2 M receiving a returned""",
+    "a second scan hides the sale of its tote": """
+        15 M packing K a, 0 M shipping K W, 1 W receiving K, 2 W receiving a,
+        3 W shipping K outside, 4 W receiving K returned, 5 W unpacking K a, 6 W shipping a H,
+        7 H receiving a, 8 H shipping a returned W, 9 W receiving a returned, 10 W shipping a M,
+        11 W void_shipping a M, 12 W shipping a returned M, 14 M receiving a returned,
+        13 M shipping a W""",
+    "a voiding overtakes an unpacking and a trip to a ward": """
+        0 M packing K a, 1 M packing P K, 2 M unpacking P K, 3 M shipping K H, 4 H receiving K,
+        8 H unpacking K a, 9 H shipping a W, 5 H void_shipping a W, 6 H dispensing K,
+        7 H receiving K returned""",
+    "a pack's use seems to take its case off a pallet": """
+        0 M packing K a b, 1 M shipping K H, 2 H receiving K, 5 H unpacking K a, 3 H packing P K,
+        4 H dispensing a, 6 H shipping P W""",
+    "a case stayed on a pallet that was sold": """
+        0 M packing K a b, 4 M unpacking K a, 1 M packing P K, 2 M shipping a H,
+        3 M shipping P outside""",
+    "a case made a round trip on its pallet after all": """
+        0 M packing K a b, 7 M unpacking K a, 1 M packing P K, 2 M packing L a, 3 M shipping P W,
+        4 W shipping P M, 5 M unpacking P K, 6 M shipping K H""",
 }
 """Each line starts with its place in the order of arrival."""
 
