@@ -11,7 +11,7 @@ from chain.genesis import Genesis
 from chain.history import HistoryProof
 from chain.types import PrincipalId
 from client.models import blocks, consortium, node, patients, stock, supply
-from client.models.paging import GoodsPage, Page, listed
+from client.models.paging import GoodsPage, Page, RecallPage, listed
 from ledger.access.cases import Case
 from ledger.schema.care import CarePlanEntry, EmergencyEntry, GoalReportEntry, HoldEntry
 from ledger.schema.consent import AppointmentEntry, RequestEntry
@@ -117,7 +117,7 @@ PARTY: Final = Endpoint("/v1/parties/{gln}", supply.LocationOwner)
 SHIPMENTS: Final = Listing("/v1/shipments", supply.Shipment, GoodsPage)
 RECALLS: Final = Listing("/v1/recalls", listed("recall", RecallEntry, SupplyId), GoodsPage)
 RECALL: Final = Endpoint("/v1/recalls/{id}", supply.RecallDetails)
-DISPENSINGS: Final = Listing("/v1/recalls/{id}/dispensings", supply.Dispensing, GoodsPage)
+DISPENSINGS: Final = Endpoint("/v1/recalls/{id}/dispensings", RecallPage[supply.Dispensing])
 VERIFICATIONS: Final = Listing(
     "/v1/verifications", listed("verification", VerificationEntry, SupplyId), GoodsPage
 )

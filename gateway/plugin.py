@@ -145,6 +145,7 @@ def extension_of(gateway: Gateway) -> Extension:
             recall_alert, gateway.record_index, gateway.supply.products.key
         )
         app[API].waiting_dispensings = gateway.supply.waiting_dispensings
+        app[API].is_capturing = gateway.supply.is_capturing
 
     async def reindex() -> Mapping[str, int]:
         records = await gateway.record_index.rebuild()

@@ -143,10 +143,13 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
                 "the node can run meanwhile"
             )
             raise
+    print_progress(
+        "Warning: a backup has no waiting or queued supply chain events. Once the node runs, send "
+        "them again. Until then, packs can be dispensed twice and recalls can miss patients."
+    )
     _print(
         found,
         f"The keys' passphrase is in {config.keys_passphrase_file or directory.keys_path}.\n"
-        "A backup has no waiting supply chain events, so send those again once the node runs.\n"
         f"Next: medlock run --dir {path}",
     )
 

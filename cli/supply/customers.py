@@ -9,7 +9,7 @@ from cli.arguments import hex_id
 from cli.output import column_table, print_document
 from cli.session import Session, member_command
 from cli.supply.formatting import format_amount
-from client import endpoints
+from cli.supply.patients import format_gaps, list_dispensings
 from client.committed_events import read_event
 from client.epcis.outsiders import glns_of
 
@@ -25,7 +25,8 @@ async def customers(session: Session, recall: bytes) -> None:
     The customers and orders come from the encrypted EPCIS events that you captured.
     """
     reader, rows = session.api.reader(), list[dict[str, Any]]()
-    async for each in session.api.items(endpoints.DISPENSINGS, recall, to="outside"):
+    sales, gaps = await list_dispensings(session, recall, "outside")
+    for each in sales:
         event = await read_event(reader, session.api, session.network.chain_id, each.event)
         rows.append(
             {
@@ -41,7 +42,7 @@ async def customers(session: Session, recall: bytes) -> None:
         )
     text = column_table(
         rows,
-        "you have not sold any of the recalled goods outside the consortium",
+        "no sale of the recalled goods outside the consortium was found",
         customer=lambda row: ", ".join(row["glns"] or ["unknown: the document is unreadable"]),
         order="orders",
         lot="lot",
@@ -50,4 +51,6 @@ async def customers(session: Session, recall: bytes) -> None:
         shipped="shipped_ms",
         note=lambda row: "; ".join(_NOTES[each] for each in row["cautions"]),
     )
-    print_document({"recall": recall.hex(), "customers": rows}, text)
+    print_document(
+        {"recall": recall.hex(), "customers": rows, "gaps": gaps}, text + format_gaps(gaps)
+    )

@@ -6,7 +6,7 @@ leave this machine. The organization's gateway adds the patients whose records n
 """
 
 import codecs
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from shlex import quote
@@ -21,6 +21,7 @@ from cli.output import format_time, one_line, table
 from cli.session import Session, member_command
 from cli.supply.formatting import format_amount, format_totals, print_goods
 from client import endpoints
+from client.api import PAGE_SIZE
 from client.committed_events import only_event
 from client.crypto.hidden_serials import ProductKeys
 from client.dispensing import patients_of, tag_keys
@@ -46,7 +47,7 @@ _CAUTIONS: Final = {
     "partly_indexed": "possibly affected (too many goods to index)",
     "no_patient": "ask the ward",
 }
-_GAPS: Final = {
+GAPS: Final = {
     "behind": "this node is cut off, catching up or still capturing events; try again later",
     "predecessor": "a former member's records were not searched; search the systems you took over",
     "undecrypted": "some records cannot be decrypted; search the systems that sent them",
@@ -81,11 +82,10 @@ async def patients(session: Session, recall: bytes, names: tuple[str, ...]) -> N
             "finding patients requires an organization's service wallet",
             fix="use --as with the service wallet that captured the dispensing events",
         )
-    # The gaps come first, so that a capture job which ends meanwhile cannot go unnoticed.
-    recorded, gaps = await _recorded(session, recall)
+    recorded, record_gaps = await _recorded(session, recall)
+    listed, gaps = await list_dispensings(session, recall, "patients")
     search = _Search(session, session.api.reader(), session.products())
-    listed = session.api.items(endpoints.DISPENSINGS, recall, organization=member)
-    given = await search.results([each async for each in listed], keys, names)
+    given = await search.results(listed, keys, names)
     aliases = {it for each in recorded for it in (each["patient"], *each["numbers"])}
     progress = to_document(await session.api.get(endpoints.RECALL, recall))["progress"]
     own = [each for each in progress if each["organization"] == member]
@@ -99,10 +99,26 @@ async def patients(session: Session, recall: bytes, names: tuple[str, ...]) -> N
         "organization": member,
         "given": given,
         "recorded": recorded,
-        "gaps": gaps,
+        "gaps": list(dict.fromkeys(gaps + record_gaps)),
         "counts": counts,
     }
     await print_goods(session, result, _text(result))
+
+
+async def list_dispensings(
+    session: Session, recall: bytes, to: str
+) -> tuple[list[Dispensing], list[str]]:
+    """Returns the organization's dispensings or sales of recalled goods, and the list's gaps."""
+    found, gaps = list[Dispensing](), set[str]()
+    pages = session.api.pages(endpoints.DISPENSINGS, "after", recall, to=to, limit=PAGE_SIZE)
+    async for page in pages:
+        found += page.items
+        gaps.update(GAPS[each] for each in page.gaps)
+    return found, sorted(gaps)
+
+
+def format_gaps(gaps: Iterable[str]) -> str:
+    return "".join(f"\nthe list may be incomplete: {each}" for each in gaps)
 
 
 async def _recorded(session: Session, recall: bytes) -> tuple[list[dict[str, Any]], list[str]]:
@@ -112,7 +128,7 @@ async def _recorded(session: Session, recall: bytes) -> tuple[list[dict[str, Any
         async for page in session.api.pages(RECALL_RECORDS, "after", recall):
             found += [to_document(each) for each in page.items]
             unread += page.unread
-            gaps += [_GAPS[each] for each in page.gaps if _GAPS[each] not in gaps]
+            gaps += [GAPS[each] for each in page.gaps]
     except ApiError as error:  # The patients of the dispensing events must still be listed.
         gaps.append(
             f"your medical records were not searched in full ({error.code}); if you keep any here, "
@@ -231,7 +247,7 @@ def _text(result: dict[str, Any]) -> str:
         head = f"no dispensing event of {result['organization']} names the recalled goods"
     else:
         head = f"{result['organization']} has not dispensed any of the recalled goods"
-    head += "".join(f"\nthe list may be incomplete: {each}" for each in result["gaps"])
+    head += format_gaps(result["gaps"])
     unknown = len({each["event"] for each in given if each["patient"] is None})
     lost = f"; the patients of {unknown} events are unknown" if unknown else ""
     return (

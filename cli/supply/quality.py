@@ -30,6 +30,7 @@ from cli.supply.formatting import (
     scanned_product,
     seal_note,
 )
+from cli.supply.patients import GAPS, format_gaps
 from client import endpoints
 from client.errors import ApiError
 from client.recalls import complete_recall, scope_of
@@ -258,6 +259,7 @@ async def show(session: Session, recall: bytes) -> None:
     for share in found["distribution"]:
         if share["place"] == "exported":
             text += f"\nsold outside: {format_amount(share['amount'])}"
+    text += format_gaps(GAPS[each] for each in details.gaps)
     if found["cut"]:
         text += "\nthe recall covers too many lots to count them all, so these figures are too low"
     if entry["lifted"] and entry["unreleased"]:

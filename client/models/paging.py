@@ -1,6 +1,6 @@
 """Generic response types for paginated lists."""
 
-from typing import Annotated, Any, Generic, TypeVar, cast
+from typing import Annotated, Any, Generic, Literal, TypeVar, cast
 
 from msgspec import Meta, defstruct, field
 
@@ -11,6 +11,7 @@ from ledger.schema.supply_fields import Gtin, ProductName
 
 T = TypeVar("T")
 HexBytes = Annotated[bytes, Meta(extra=HEX)]
+EventGaps = tuple[Literal["behind"], ...]
 
 
 class Page(Record, Generic[T], frozen=True):
@@ -24,6 +25,13 @@ class GoodsPage(Page[T], Generic[T], frozen=True):
     """One page of a list about goods. `product_names` has the product name for each listed GTIN."""
 
     product_names: dict[Gtin, ProductName] = field(default_factory=dict)
+
+
+class RecallPage(GoodsPage[T], Generic[T], frozen=True):
+    """One page of a recall's patients or customers. `gaps` has `behind` if some may be missing,
+    because this node may lack blocks or still has queued capture jobs of the organization."""
+
+    gaps: EventGaps = ()
 
 
 class AboutGoods(Record, frozen=True, kw_only=True):

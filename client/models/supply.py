@@ -6,7 +6,7 @@ from msgspec import Meta
 
 from chain.codec import Record
 from chain.types import Hash, Height, MemberId, Milliseconds, PrincipalId, TransactionId, Unsigned
-from client.models.paging import AboutGoods
+from client.models.paging import AboutGoods, EventGaps
 from ledger.schema.goods import (
     Amendment,
     Content,
@@ -329,7 +329,7 @@ class RecallDetails(AboutGoods, frozen=True):
     in stock count as `returned` if their manufacturer has them, even if they never left it.
     Otherwise they are `held` if their custodian has acknowledged the recall, and `unanswered` if
     not. `removed` goods were destroyed or decommissioned, and `exported` ones were sold outside the
-    consortium.
+    consortium. `gaps` has `behind` if events of the caller's organization may be missing.
     """
 
     id: SupplyId
@@ -339,6 +339,7 @@ class RecallDetails(AboutGoods, frozen=True):
     progress: tuple[RecallProgress, ...]
     distribution: tuple[Share, ...]
     cut: bool
+    gaps: EventGaps = ()
 
 
 class Dispensing(Record, frozen=True):

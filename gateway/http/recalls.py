@@ -12,7 +12,7 @@ from chain.errors import InvalidMessage
 from client.crypto.note import open_note
 from client.dispensing import patients_of, tag_keys
 from client.errors import NotARecipient, Tampered
-from client.models.paging import GoodsPage, Page
+from client.models.paging import RecallPage
 from client.models.supply import Dispensing
 from client.recall_records import RECALL_RECORDS, AffectedPatients, RecordGap
 from client.redacted import Redacted
@@ -27,7 +27,7 @@ from ledger.ids import organization_owner
 from ledger.queries import predecessors
 from ledger.supply.queries import quality
 from node.api.auth.access import Scope, fhir, scoped
-from node.api.routes.supply import AFTER_DISPENSING, RECALL_ID, dispensings_of
+from node.api.routes.supply import AFTER_DISPENSING, RECALL_ID, dispensings_of, event_gaps
 from node.api.server.bodies import parse_json, read_bounded
 from node.api.server.calls import JSON, Call
 from node.api.server.paging import or_404, read_state, with_product_names
@@ -68,7 +68,7 @@ class MatchDocument(Redacted, frozen=True):
 @RECALL_ROUTES.route(
     "POST /v1/recalls/{id}/patients",
     fhir("rs", "Patient"),
-    responds_with(GoodsPage[MatchDocument]),
+    responds_with(RecallPage[MatchDocument]),
     RECALL_ID,
     AFTER_DISPENSING,
     number(
@@ -105,7 +105,9 @@ async def find_recall_patients(call: Call) -> web.Response:
     matches = tuple(
         MatchDocument(each, found.get(each.number), each.number in tags) for each in page.items
     )
-    return call.reply(await with_product_names(call, Page(matches, page.next)))
+    return call.reply(
+        await with_product_names(call, RecallPage(matches, page.next, gaps=page.gaps))
+    )
 
 
 @RECALL_ROUTES.get(
@@ -126,8 +128,7 @@ async def find_recall_records(call: Call) -> AffectedPatients:
     caller = Caller(Requester(known.principal, "TREAT"), known.kind == "service", known.scopes)
     _LOG.info("%s searched the records for recall %s", known.principal.hex(), recall.hex())
     await app[SUPPLY].load()
-    is_current = app[CHAIN].can_commit() and not app[SUPPLY].captures.untried
-    gaps: list[RecordGap] = [] if is_current else ["behind"]
+    gaps: list[RecordGap] = [*event_gaps(call, app[CHAIN].member)]
     page = await affected_patients(
         Context(app[RESOURCES], caller),
         recall,

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.sync_api import Browser, Locator, Page, Playwright, expect
+from playwright.sync_api import Browser, Locator, Page, Playwright, Route, expect
 
 from chain.types import DAY_MS
 from cli.dev.sample_stock import CASES, SCARCE
@@ -366,6 +366,25 @@ def test_searches_long_patient_lists_only_at_the_own_node(
     own.get_by_label("Your list of patients").evaluate("(it, text) => { it.value = text }", names)
     click(own, "Find the patients")
     expect(own.get_by_role("cell", name=PATIENT)).to_be_visible()
+
+
+def test_warns_that_patients_may_be_missing(devices: Devices, pharmacist: str) -> None:
+    def behind(route: Route) -> None:
+        route.fulfill(json=route.fetch().json() | {"gaps": ["behind"]})
+
+    page = devices.open(pharmacist, "goods/recalls")
+    warning = page.get_by_text("may not have the latest records")
+    page.route(re.compile(r"/v1/recalls/\w+$"), behind)
+    page.get_by_role("link", name=f"Lot {PACKS['recalled'].lot}").click()
+    expect(warning).to_be_visible()
+    page.get_by_label("Your list of patients").fill(PATIENT)
+    click(page, "Find the patients")
+    expect(warning).to_have_count(0)
+    page.route("**/v1/recalls/*/patients", behind)
+    page.get_by_label("Your list of patients").fill(PATIENT)
+    click(page, "Find the patients")
+    expect(warning).to_be_visible()
+    expect(page.get_by_text("All patients have been identified")).to_have_count(0)
 
 
 def give_saline(consortium: Consortium) -> None:

@@ -132,6 +132,9 @@ class Supply:
         await self.load()
         return [self.captures.waiting.given(), *self.captures.untried.values()]
 
+    def is_capturing(self, member: str) -> bool:
+        return member == self._chain.member and (not self._loaded or bool(self.captures.untried))
+
     def usage(self) -> Iterator[Usage]:
         for table in (self.captures, self.queries, self.subscriptions):
             yield table.usage()

@@ -13,7 +13,7 @@ from typing import Any, Final
 from chain.errors import InvalidMessage
 from chain.transaction import BODY, SIGNED
 from client import endpoints
-from client.models.paging import Page
+from client.models.paging import EventGaps, Page, RecallPage
 from client.models.supply import (
     DerivedLot,
     DerivedLots,
@@ -376,7 +376,7 @@ async def list_recalls(call: Call) -> Page[Any]:
 @ROUTES.get(endpoints.RECALL, COMMON_DATA, RECALL_ID)
 async def get_recall(call: Call) -> RecallDetails:
     """Returns a recall, with each organization's affected stock and acknowledgment."""
-    recall = call.arguments["id"]
+    recall, gaps = call.arguments["id"], event_gaps(call, call.authenticated.member)
 
     def read(state: StateSnapshot) -> RecallDetails:
         entry = or_404(quality.recall(state, recall), "recall", "path.id")
@@ -387,7 +387,7 @@ async def get_recall(call: Call) -> RecallDetails:
         derived = _derived(state, made[:OUTCOMES_LISTED_MAX])
         cut = cut or len(made) > OUTCOMES_LISTED_MAX
         progress = tuple(RecallProgress(*it) for it in rows)
-        return RecallDetails(recall, entry, scope, derived, progress, distribution, cut)
+        return RecallDetails(recall, entry, scope, derived, progress, distribution, cut, gaps)
 
     return await read_state(call, read)
 
@@ -401,7 +401,7 @@ async def get_recall(call: Call) -> RecallDetails:
     AFTER_DISPENSING,
     LIMIT,
 )
-async def list_dispensings(call: Call) -> Page[Dispensing]:
+async def list_dispensings(call: Call) -> RecallPage[Dispensing]:
     """Lists the events in which an organization gave recalled goods to patients, by lot.
 
     A page can be empty without being the last.
@@ -410,9 +410,15 @@ async def list_dispensings(call: Call) -> Page[Dispensing]:
     return await dispensings_of(call, await requested_organization(call), index)
 
 
+def event_gaps(call: Call, member: str) -> EventGaps:
+    """Returns why a recall may miss events of `member`. Call it before reading the state, so that
+    a capture job which ends in between cannot go unnoticed."""
+    return ("behind",) if call.api.is_capturing(member) or not call.backend.can_commit() else ()
+
+
 async def dispensings_of(
     call: Call, member: str, index: Table[DispensingEntry, str, str, int] = DISPENSING
-) -> Page[Dispensing]:
+) -> RecallPage[Dispensing]:
     """Returns a page of the events in which `member` gave out goods that the recall in the
     request's URL affects. `index` is the ledger table to read: that of goods given to patients, or
     that of goods sold outside the consortium."""
@@ -420,8 +426,9 @@ async def dispensings_of(
     if after := call.arguments["after"]:
         position, lot, event = after.split(" ")
         start = recalled.DispensingCursor(int(position, 16), lot, int(event, 16))
+    gaps = event_gaps(call, member)
 
-    def read(state: StateSnapshot) -> Page[Dispensing]:
+    def read(state: StateSnapshot) -> RecallPage[Dispensing]:
         or_404(quality.recall(state, recall), "recall", "path.id")
         found = recalled.dispensings(state, recall, member, limit, start, index)
         items_of = partial(_dispensed_items, state, actions_of(call.backend.store))
@@ -430,9 +437,9 @@ async def dispensings_of(
             for it in found.dispensings
         )
         if (end := found.next) is None:
-            return Page(rows, None)
+            return RecallPage(rows, None, gaps=gaps)
         # Fixed-width numbers, because clients compare cursors as text and stop unless they grow.
-        return Page(rows, f"{end.position:08x} {end.lot} {end.number:016x}")
+        return RecallPage(rows, f"{end.position:08x} {end.lot} {end.number:016x}", gaps=gaps)
 
     return await read_state(call, read)
 

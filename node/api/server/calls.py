@@ -154,6 +154,8 @@ class ApiState:
     """Returns the gateway's key for a GTIN's hidden serial numbers, if any. Does blocking I/O."""
     waiting_dispensings: Callable[[str], Awaitable[list[set[str]]]] | None = None
     """Returns the items whose dispensing by a member waits in the gateway, if there is one."""
+    is_capturing: Callable[[str], bool] = lambda _: False
+    """Returns whether the gateway may have events of a member that it has not tried to commit."""
     recorded_goods: dict[str, Recorded] = field(default_factory=dict)
     """Compares recalls with medical records, for the member whose gateway this node runs."""
     check_writable: Callable[[int | None], None] = lambda _: None

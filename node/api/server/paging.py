@@ -47,7 +47,7 @@ async def with_product_names(call: Call, response: Any) -> Any:
     """Returns the API `response` with the names of the products that it mentions, in the field
     `product_names`. A plain page of a list is first converted to a type that has this field."""
     names = await read_state(call, lambda state: product_names(state, response))
-    if isinstance(response, Page):
+    if type(response) is Page:
         return GoodsPage(response.items, response.next, names)
     return msgspec.structs.replace(response, product_names=names)
 

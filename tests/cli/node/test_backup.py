@@ -120,6 +120,7 @@ def test_each_certificate_is_restored_or_reported_missing(medlock: Terminal) -> 
         each.unlink()
     restored = medlock.run("backup", "restore", *options, NEW)
     assert (created.code, restored.code) == (0, 0)
+    assert "recalls can miss patients" in restored.err
     assert (NEW / "ward.pem").read_text() == "ward"
     for each in lost:
         assert f"{each} is outside" in created.err

@@ -4,10 +4,12 @@ import json
 import re
 from functools import partial
 
+import pytest
+
 from client.wallets.key_replacement import with_pending_organization_key
 from client.wallets.wallet import update_wallet
 from testnet.goods import events, names
-from tests.cli.supply_commands import SupplyCommands
+from tests.cli.supply_commands import PRODUCT, SupplyCommands
 from tests.support import outsiders
 from tests.support.outsiders import AT_MS, CUSTOMER, FOREIGN, FOREIGN_LOT, ORDER, PALLET, STRANGER
 from tests.support.randomness import random_bytes
@@ -50,6 +52,18 @@ def test_goods_come_from_outside_and_a_recall_follows_them_out(cli: SupplyComman
     assert "return.other_partner" in error["cause"]
     cli.capture("wholesaler", outsiders.came_back("wholesaler", [sold], CUSTOMER))
     assert cli.locate(sold)["holds"] == ["recalled"]
+
+
+def test_recall_lists_warn_if_the_node_is_behind(
+    cli: SupplyCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cli.commission(lot="BEHIND")
+    opening = ("supply", "recall", "open", names.lot(PRODUCT, "BEHIND"), "--class", "I")
+    recall = cli.ok(*opening, "--as", "manufacturer-administrator")["recall"]
+    monkeypatch.setattr(cli.command_node, "is_ready", False)
+    for command in ("customers", "patients", "show"):
+        shown = cli.output("supply", "recall", command, recall, "--as", "wholesaler")
+        assert shown.count("may be incomplete: this node is cut off") == 1
 
 
 def test_a_regulator_gives_copied_goods_to_their_holder(cli: SupplyCommands) -> None:

@@ -8,17 +8,18 @@ import { Problem } from "../lib/problems.js";
 import { Samples } from "../lib/samples.js";
 import { Field, Form, Table, html } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
-import { RecordedPatients, recordedPatients } from "./recall-records.js";
+import { Gaps, RecordedPatients, recordedPatients } from "./recall-records.js";
 import { conditionText, goodsName, stockText } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {Recorded} from "./recall-records.js" */
+/** @typedef {{matches: any[], gaps: string[]}} Matched */
 
 /** The maximum number of names per request, as in `gateway/http/recalls.py`. */
 const CANDIDATES_MAX = 100_000;
 
-/** @param {{session: Session, id: string, count: number, cut: boolean, onFound: (patients: number) => void}} props */
-export function Patients({ session, id, count, cut, onFound }) {
-  const [matches, setMatches] = useState(/** @type {any[] | null} */ (null));
+/** @param {{session: Session, id: string, count: number, cut: boolean, gaps: string[], onFound: (patients: number) => void}} props */
+export function Patients({ session, id, count, cut, gaps, onFound }) {
+  const [matched, setMatched] = useState(/** @type {Matched | null} */ (null));
   const [recorded, setRecorded] = useState(/** @type {Recorded | null} */ (null));
   const { kind, organization } = session.wallet;
   // Another member's node would deny the search, but only after receiving the names.
@@ -28,11 +29,11 @@ export function Patients({ session, id, count, cut, onFound }) {
   const hasDispensed = count > 0 || cut;
 
   useEffect(() => {
-    if (matches || recorded) onFound(patientsIn(matches ?? [], recorded?.patients));
-  }, [matches, recorded]);
+    if (matched || recorded) onFound(patientsIn(matched?.matches ?? [], recorded?.patients));
+  }, [matched, recorded]);
 
   /** @param {{names: string}} values */
-  const search = async ({ names }) => setMatches(await matchesOf(session, id, names));
+  const search = async ({ names }) => setMatched(await matchesOf(session, id, names));
   const searchRecords = async () => setRecorded(await recordedPatients(session, id));
 
   return html`
@@ -40,7 +41,7 @@ export function Patients({ session, id, count, cut, onFound }) {
     ${hasDispensed && html`<p>${t("goods.patients.given", { count })}</p>`}
     ${
       maySearch &&
-      hasDispensed &&
+      (hasDispensed || gaps.length > 0) &&
       html`<${Form} submit=${t("goods.patients.search")} action=${search}>
         <${Field}
           type="textarea"
@@ -55,7 +56,10 @@ export function Patients({ session, id, count, cut, onFound }) {
         <${Samples} kind="recipients" name="names" />
       <//>`
     }
-    <div aria-live="polite">${matches && html`<${Matches} matches=${matches} />`}</div>
+    <div aria-live="polite">
+      <${Gaps} gaps=${matched?.gaps ?? gaps} />
+      ${matched && html`<${Matches} ...${matched} />`}
+    </div>
     <p>${t("goods.patients.records_hint")}</p>
     ${
       maySearch
@@ -86,18 +90,20 @@ async function matchesOf(session, id, text) {
   const names = [...new Set(lines.flatMap((line) => [line, line.trim()]))];
   if (!names.length) throw new Problem("recall.no_names");
   const found = new Map();
+  const gaps = [];
   for (let start = 0; start < names.length; start += CANDIDATES_MAX) {
-    const matches = await session.list(`/v1/recalls/${id}/patients`, {
+    const pages = await session.pages(`/v1/recalls/${id}/patients`, {
       method: "POST",
       headers: { "Content-Type": "application/json" },
       body: JSON.stringify({ patients: names.slice(start, start + CANDIDATES_MAX) }),
     });
-    for (const match of matches) {
+    gaps.push(...pages.flatMap((page) => page.gaps));
+    for (const match of pages.flatMap((page) => page.items)) {
       const key = `${match.dispensing.number} ${match.dispensing.lot}`;
       if (!found.get(key)?.patient) found.set(key, match);
     }
   }
-  return [...found.values()];
+  return { matches: [...found.values()], gaps };
 }
 
 /** @param {any} dispensing */
@@ -114,8 +120,8 @@ function patientText(patient, readable, cautions) {
   return t(readable ? "goods.patients.not_listed" : "goods.patients.unreadable");
 }
 
-/** @param {{matches: any[]}} props */
-function Matches({ matches }) {
+/** @param {Matched} props */
+function Matches({ matches, gaps }) {
   const open = matches.filter((each) => !each.patient).length;
   const rows = matches.map(({ patient, readable, dispensing }) => [
     html`${patientText(patient, readable, dispensing.cautions)}
@@ -127,9 +133,9 @@ function Matches({ matches }) {
     amountText(dispensing),
   ]);
   return html`
-    <p class="notice ${open ? "warning" : "good"}">
+    <p class="notice ${open || gaps.length ? "warning" : "good"}">
       ${t("goods.patients.found", { count: patientsIn(matches) })}
-      ${" "}${t("goods.patients.open", { count: open })}
+      ${" "}${(open > 0 || !gaps.length) && t("goods.patients.open", { count: open })}
     </p>
     <${Table}
       rows=${rows}

@@ -7,18 +7,19 @@ import { dateTime, t } from "../lib/i18n.js";
 
 /** Searches the records, which logs a read of each. @param {Session} session @param {string} id */
 export async function recordedPatients(session, id) {
-  /** @type {Recorded} */
-  const found = { patients: [], unread: 0, gaps: [] };
-  let query = "";
-  do {
-    const page = await session.get(`/v1/recalls/${id}/records${query}`);
-    found.patients.push(...page.items);
-    found.unread += page.unread;
-    found.gaps = [...new Set([...found.gaps, ...page.gaps])];
-    query = page.next ? `?after=${encodeURIComponent(page.next)}` : "";
-  } while (query);
-  return found;
+  const pages = await session.pages(`/v1/recalls/${id}/records`);
+  return {
+    patients: pages.flatMap((page) => page.items),
+    unread: pages.reduce((sum, page) => sum + page.unread, 0),
+    gaps: pages.flatMap((page) => page.gaps),
+  };
 }
+
+/** Says why a list of patients may be incomplete. @param {{gaps: string[]}} props */
+export const Gaps = ({ gaps }) =>
+  [...new Set(gaps)].map(
+    (each) => html`<p class="notice warning">${t(`goods.patients.gaps.${each}`)}</p>`,
+  );
 
 /** @param {any} person @param {any} record */
 function row({ name, numbers, patient }, record) {
@@ -44,7 +45,7 @@ export function RecordedPatients({ patients, unread, gaps }) {
   return html`
     <p class="notice">${t("goods.patients.recorded", { count: patients.length })}</p>
     ${unread > 0 && html`<p class="notice warning">${t("goods.patients.unread", { count: unread })}</p>`}
-    ${gaps.map((each) => html`<p class="notice warning">${t(`goods.patients.gaps.${each}`)}</p>`)}
+    <${Gaps} gaps=${gaps} />
     ${rows.length > 0 && html`<${Table} rows=${rows} titles=${titles} />`}
   `;
 }

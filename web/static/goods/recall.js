@@ -10,7 +10,7 @@ import { amountsText, expiryText, goodsName, stockText, valueOf } from "./wordin
 
 /**
  * @typedef {{id: string, recall: any, scope: string[], outcomes: any[], progress: any[],
- *   distribution: Share[], cut: boolean}} Progress
+ *   distribution: Share[], cut: boolean, gaps: string[]}} Progress
  * @typedef {{place: string, amount: import("./wording.js").Amount}} Share
  */
 
@@ -47,7 +47,7 @@ function answerOf(session, { recall, progress }) {
 
 /** @param {{session: Session, found: Progress, reload: () => unknown}} props */
 function Parts({ session, found, reload }) {
-  const { id, recall, scope, outcomes, progress, cut } = found;
+  const { id, recall, scope, outcomes, progress, cut, gaps } = found;
   const [identified, setIdentified] = useState(/** @type {number | null} */ (null));
   const own = progress.find((each) => each.organization === session.wallet.organization);
   const isOpen = recall.closed_ms === null;
@@ -75,7 +75,7 @@ function Parts({ session, found, reload }) {
       lots=${own || cut ? [...scope, ...outcomes.map((each) => each.id)] : []}
     />
     <${Patients}
-      ...${{ session, id, cut }}
+      ...${{ session, id, cut, gaps }}
       count=${own?.dispensings ?? 0}
       onFound=${setIdentified}
     />

@@ -147,16 +147,21 @@ export class Session {
    * @param {string} path @param {Options} [options] @returns {Promise<any[]>}
    */
   async list(path, options, field = "items") {
+    return (await this.pages(path, options)).flatMap((page) => page[field]);
+  }
+
+  /** Fetches every page of a list. @param {string} path @param {Options} [options] */
+  async pages(path, options) {
     let page = await this.get(path, options);
-    const entries = [...page[field]];
+    const pages = [page];
     while (page.next) {
       page = await this.get(
         `${path}${path.includes("?") ? "&" : "?"}after=${encodeURIComponent(page.next)}`,
         options,
       );
-      entries.push(...page[field]);
+      pages.push(page);
     }
-    return entries;
+    return pages;
   }
 
   /** Posts JSON and returns the parsed response. @param {string} path @param {unknown} document */

@@ -13,7 +13,7 @@ from ledger.schema.identity import PrincipalBlock
 from ledger.schema.quality import QuarantinePlace
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import Reply, document, encoded, problem
-from tests.gateway.epcis.http.market import AT_MS, PRODUCT, B, Market
+from tests.gateway.epcis.http.market import AT_MS, PRODUCT, A, B, Market
 from tests.gateway.http.harness import hospital
 from tests.support.waiting import async_until
 
@@ -21,6 +21,7 @@ pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True,
 
 LOT = names.lot(PRODUCT, "L1")
 ONE, TWO, THREE = PACKS = [names.pack(PRODUCT, f"S{number}") for number in range(3)]
+CASE = names.sscc(1)
 DECLARED = {"errorDeclaration": {"declarationTime": "2023-11-15T00:00:00Z"}}
 PARTLY = {"action": "OBSERVE", "disposition": "partially_dispensed"}
 
@@ -373,8 +374,7 @@ async def test_scanner_rejects_a_pack_whose_dispensing_no_longer_waits(
     await give(market, "Bob", given(TWO) | PARTLY)
     await market.pass_grace_period()
     await ship(market, goods, TWO)
-    receipt = events.receiving(B, [goods], AT_MS + 2)
-    await market.b.captured(receipt)
+    await market.b.captured(receipt(goods))
     assert [await findings(market, each) for each in (ONE, TWO)] == [["dispensed"], []]
 
     if ending == "returned":
@@ -410,13 +410,105 @@ async def test_scanner_rejects_a_pack_whose_job_waits_for_a_quorum(
 
 async def test_recall_warns_while_a_job_has_untried_events(market: Market) -> None:
     await make(market)
-    path = f"recalls/{await market.recall(LOT)}/records"
+    path = f"recalls/{await market.recall(LOT)}"
+
+    async def gaps() -> list[list[str]]:
+        routes = ("", "/records", "/dispensings", "/dispensings?to=outside")
+        pages = [await read(market, path + each) for each in routes]
+        url = f"{market.b.hospital.runner.url}/v1/{path}/patients"
+        pages.append((await market.b.post(url, {"patients": ["Ann"]})).document)
+        return [each["gaps"] for each in pages]
+
     # The claim delays the job, as a long job of the same caller would.
     async with market.b.hospital.gateway.supply.captures._claims.claimed([ONE]):
-        await market.b.post("/capture", document(given(ONE)), headers={"Medlock-Patient": "Ann"})
-        assert (await read(market, path))["gaps"] == ["behind"]
+        headers = {"Medlock-Patient": "Ann"}
+        job = await market.b.post("/capture", document(given(ONE)), headers=headers)
+        assert await gaps() == [["behind"]] * 5
+        assert (await read(market, f"{path}/dispensings", organization=A))["gaps"] == []
+    await market.b.finished(job.headers["Location"])
+    assert await gaps() == [[]] * 5
 
-    async def is_complete() -> bool:
-        return not (await read(market, path))["gaps"]
 
-    await async_until(is_complete)
+def receipt(item: str) -> dict[str, Any]:
+    return events.receiving(B, [item], AT_MS + 2)
+
+
+@pytest.mark.parametrize(
+    ("last", "following", "passes"),
+    [
+        pytest.param(receipt(CASE), receipt(TWO), True, id="other goods"),
+        pytest.param(receipt(TWO), given(TWO), False, id="same pack"),
+        pytest.param(receipt(CASE), given(ONE), False, id="pack in the case"),
+        pytest.param(receipt(ONE), given(CASE), False, id="case around the pack"),
+        pytest.param(receipt(CASE), bags(1, 3), False, id="later quantity"),
+        pytest.param(bags(1, 2), receipt(TWO), False, id="earlier quantity"),
+        pytest.param(receipt(CASE) | DECLARED, receipt(TWO), False, id="declaration"),
+    ],
+)
+async def test_job_passes_a_flood_only_with_other_goods(
+    market: Market, last: Any, following: Any, passes: bool
+) -> None:
+    await make(market)
+    await market.a.captured(events.packing("manufacturer", CASE, [ONE], AT_MS))
+    await ship(market, CASE, TWO)
+    flood = [receipt(names.pack(PRODUCT, f"F{number}")) for number in range(12)]
+    headers = {"GS1-Capture-Error-Behaviour": "proceed"}
+    captures = market.b.hospital.gateway.supply.captures
+    async with captures._claims.claimed([names.pack(PRODUCT, "F0")]):
+        await market.b.post("/capture", document(*flood, last), headers=headers)
+        job = await market.b.post("/capture", document(following))
+        if passes:
+            assert await errors(market, job) == []
+    await async_until(lambda: bytes.fromhex(job.document["captureID"]) not in captures.untried)
+    assert bool(captures.untried) == passes
+
+
+@pytest.mark.parametrize("is_shipped_first", [False, True])
+async def test_resending_after_a_restore_doubles_nothing(
+    market: Market, tmp_path: Path, is_shipped_first: bool
+) -> None:
+    await make(market)
+    await market.a.captured(events.making("manufacturer", LOT, "9", "", "2031-06-30", AT_MS))
+    dose = {"quantityList": [{"epcClass": names.link(LOT), "quantity": 2}]}
+    files = [
+        ("Ann", given(ONE)),
+        ("Bob", given() | dose),
+        ("Eve", given(THREE)),
+        ("Eve", given(THREE) | DECLARED),
+        ("Joe", given(TWO)),
+    ]
+
+    async def send(patient: str, event: Any) -> str:
+        headers = {"Medlock-Patient": patient}
+        reply = await market.b.post("/capture", document(event), headers=headers)
+        return reply.headers["Location"]
+
+    async def deliver() -> None:
+        await ship(market, *PACKS)
+        await market.a.captured(
+            events.shipping_of_amount("manufacturer", LOT, "9", "", B, AT_MS + 1)
+        )
+        await market.b.captured(events.receiving(B, PACKS, AT_MS + 2), bags(9, 2))
+
+    harness = market.harness
+    for each in files[:-1]:
+        await market.b.finished(await send(*each))
+    harness.b.solo.is_ready = False
+    await send(*files[-1])
+    await harness.b.stop()
+    async with hospital(
+        harness.hospitals, tmp_path / "new", harness.solo, B, harness.b.session, EpcisSettings()
+    ) as harness.b:
+        harness.b.solo.is_ready = True
+        assert (await market.b.get("/capture")).document == []
+        if is_shipped_first:
+            await deliver()
+            assert [await findings(market, each) for each in PACKS] == [["dispensed"], [], []]
+        for each in files * 2:
+            await market.b.finished(await send(*each))
+        await deliver()
+        await market.pass_grace_period()
+        assert [market.item(each).status for each in PACKS] == ["dispensed", "dispensed", "active"]
+        assert (await stock(market), await published(market)) == ([(8, 0)], [])
+        rows = await market.patients(await market.recall(LOT), dict(files))
+        assert sorted(each["patient"] for each in rows) == ["Ann", "Bob", "Joe"]
