@@ -2,7 +2,7 @@
 
 A job's events are stored encrypted until they are committed or rejected. Captures are idempotent:
 an event that is already on the chain with the same ID and content counts as captured. Each caller's
-jobs start in order, and overlap only if they are about other goods. Events that lack a predecessor
+jobs run sequentially, in the order in which they were accepted. Events that lack a predecessor
 stay in their job and are tried again until the grace period ends (ADR 0075).
 """
 
@@ -58,7 +58,6 @@ from gateway.epcis.service.waiting import (
     WaitingEvents,
     declared_in,
     fingerprint,
-    may_share_goods,
 )
 from ledger import queries
 from ledger.supply.queries.evidence import may_await_release
@@ -73,8 +72,6 @@ RUNNING_BYTES_MAX: Final = 256 << 20
 JOB_BYTES_MIN: Final = 1 << 20
 """The minimum size that a job counts toward the memory limit for all unfinished capture jobs
 (`RUNNING_BYTES_MAX`), so that this limit also caps the number of jobs."""
-OVERLAPPING_JOBS_MAX: Final = 4
-"""How many jobs of one caller can run at once."""
 RETRY_S_MIN: Final = 0.2
 RETRY_S_MAX: Final = 10.0
 _PAUSE_S_PER_BATCH: Final = 0.001
@@ -93,8 +90,6 @@ class Captures:
         self._storage = storage
         self._seeds = Seeds(chain.random)
         self._caller_locks: dict[bytes, asyncio.Lock] = {}
-        self._started: dict[bytes, dict[asyncio.Task[None], Batch]] = {}
-        """The jobs of each caller that are on their first pass, each with all of its events."""
         self._queue: asyncio.Queue[Job] = asyncio.Queue()
         self._quota = FairBudget(RUNNING_BYTES_MAX)
         """The memory that each caller's unfinished capture jobs may use."""
@@ -239,40 +234,19 @@ class Captures:
             tasks.create_task(self._watch(), name="waiting events")
             while True:
                 job = await self._queue.get()
-                tasks.create_task(self._start(job, tasks), name="queued capture job")
+                tasks.create_task(self._run_job(job), name="capture job")
 
-    async def _start(self, job: Job, tasks: asyncio.TaskGroup) -> None:
+    async def _run_job(self, job: Job) -> None:
         progress = self._running[job.id] = Progress(job)
-        started = self._started.setdefault(job.caller, {})
         async with self._caller_locks.setdefault(job.caller, asyncio.Lock()):
-            whole = await self._batch(progress, job.to_do)
-            while (ahead := dict(started)) and await self._must_follow(whole, [*ahead.values()]):
-                await asyncio.wait(ahead, return_when=asyncio.FIRST_COMPLETED)
-            task = tasks.create_task(self._run_job(whole), name="capture job")
-            started[task] = whole
-            task.add_done_callback(started.pop)
-
-    async def _must_follow(self, whole: Batch, ahead: Sequence[Batch]) -> bool:
-        """Returns whether a job has to wait for one of the running jobs `ahead` of it."""
-        if len(ahead) >= OVERLAPPING_JOBS_MAX:
-            return True
-
-        def look() -> bool:
-            with self._chain.snapshot() as state:
-                return may_share_goods(state, whole, ahead)
-
-        return await _with_retries(partial(self._chain.in_thread, look))
-
-    async def _run_job(self, whole: Batch) -> None:
-        progress, job = whole.progress, whole.progress.job
-        for events in job.batches:
-            batch = whole if events == whole.events else await self._batch(progress, events)
-            await _with_retries(partial(self._advance, batch))
-        del self.untried[job.id]
-        progress.is_tried = True
-        progress.job = replace(progress.job, to_do=())
-        await self._save(progress)
-        self._quota.give_back((job.caller,), _size(job))
+            for events in job.batches:
+                batch = await self._batch(progress, events)
+                await _with_retries(partial(self._advance, batch))
+            del self.untried[job.id]
+            progress.is_tried = True
+            progress.job = replace(progress.job, to_do=())
+            await self._save(progress)
+            self._quota.give_back((job.caller,), _size(job))
 
     async def _batch(self, progress: Progress, events: Sequence[PlannedEvent]) -> Batch:
         number, serial_key = next(self._numbers), cache(self._ledger.serial_key)

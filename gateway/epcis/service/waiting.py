@@ -12,7 +12,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from client.epcis.events import Event, EventType
 from client.epcis.facts import hidden_name
 from client.epcis.identity import event_identity
 from client.epcis.keys import Kind
@@ -94,13 +93,10 @@ class Batch:
         self.declarations: list[PlannedEvent] = []
         self.steps: dict[int, tuple[str, int]] = {}
         """The business step and the time of each event, by its position in the document."""
-        self.is_itemized = not events[0].is_intake
-        """Whether the events affect only the items that they name, and what is packed with them."""
         for planned in events:
             event = planned.parsed()
             outline = planned.outline(event)
             self.steps[planned.index] = outline.step, event.event_time_ms
-            self.is_itemized &= _is_itemized(event)
             if event.error_declaration is not None:
                 self.declarations.append(planned)
                 continue
@@ -255,25 +251,6 @@ def fingerprint(state: DecodedState, member: str, goods: str) -> int:
     holds = (it.get(state, goods, member) for it in (UNMATCHED, HOLD_LOG))
     stock = holdings_of(Overlay(state), goods, member) if is_product(goods) else ()
     return hash((goods, unbacked(state, goods, member), *own, *holds, *holdings, *stock))
-
-
-def _is_itemized(event: Event) -> bool:
-    if event.error_declaration is not None or event.type is EventType.TRANSFORMATION:
-        return False
-    return not (event.quantities or event.child_quantities or event.sensor_reports)
-
-
-def may_share_goods(state: DecodedState, batch: Batch, others: Sequence[Batch]) -> bool:
-    """Returns whether the order of `batch` and any of the `others` can matter. Blocking."""
-    if not all(each.is_itemized for each in (batch, *others)):
-        return True
-
-    def outermost(name: str) -> str:
-        found = custody_of(state, name)
-        return name if found is None else found.outermost
-
-    own = set(map(outermost, batch.names))
-    return any(outermost(name) in own for each in others for name in each.names)
 
 
 def declared_in(batch: Batch, declaration: PlannedEvent) -> PlannedEvent | None:

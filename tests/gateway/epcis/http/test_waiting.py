@@ -21,7 +21,6 @@ pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True,
 
 LOT = names.lot(PRODUCT, "L1")
 ONE, TWO, THREE = PACKS = [names.pack(PRODUCT, f"S{number}") for number in range(3)]
-CASE = names.sscc(1)
 DECLARED = {"errorDeclaration": {"declarationTime": "2023-11-15T00:00:00Z"}}
 PARTLY = {"action": "OBSERVE", "disposition": "partially_dispensed"}
 
@@ -374,7 +373,8 @@ async def test_scanner_rejects_a_pack_whose_dispensing_no_longer_waits(
     await give(market, "Bob", given(TWO) | PARTLY)
     await market.pass_grace_period()
     await ship(market, goods, TWO)
-    await market.b.captured(receipt(goods))
+    receipt = events.receiving(B, [goods], AT_MS + 2)
+    await market.b.captured(receipt)
     assert [await findings(market, each) for each in (ONE, TWO)] == [["dispensed"], []]
 
     if ending == "returned":
@@ -427,40 +427,6 @@ async def test_recall_warns_while_a_job_has_untried_events(market: Market) -> No
         assert (await read(market, f"{path}/dispensings", organization=A))["gaps"] == []
     await market.b.finished(job.headers["Location"])
     assert await gaps() == [[]] * 5
-
-
-def receipt(item: str) -> dict[str, Any]:
-    return events.receiving(B, [item], AT_MS + 2)
-
-
-@pytest.mark.parametrize(
-    ("last", "following", "passes"),
-    [
-        pytest.param(receipt(CASE), receipt(TWO), True, id="other goods"),
-        pytest.param(receipt(TWO), given(TWO), False, id="same pack"),
-        pytest.param(receipt(CASE), given(ONE), False, id="pack in the case"),
-        pytest.param(receipt(ONE), given(CASE), False, id="case around the pack"),
-        pytest.param(receipt(CASE), bags(1, 3), False, id="later quantity"),
-        pytest.param(bags(1, 2), receipt(TWO), False, id="earlier quantity"),
-        pytest.param(receipt(CASE) | DECLARED, receipt(TWO), False, id="declaration"),
-    ],
-)
-async def test_job_passes_a_flood_only_with_other_goods(
-    market: Market, last: Any, following: Any, passes: bool
-) -> None:
-    await make(market)
-    await market.a.captured(events.packing("manufacturer", CASE, [ONE], AT_MS))
-    await ship(market, CASE, TWO)
-    flood = [receipt(names.pack(PRODUCT, f"F{number}")) for number in range(12)]
-    headers = {"GS1-Capture-Error-Behaviour": "proceed"}
-    captures = market.b.hospital.gateway.supply.captures
-    async with captures._claims.claimed([names.pack(PRODUCT, "F0")]):
-        await market.b.post("/capture", document(*flood, last), headers=headers)
-        job = await market.b.post("/capture", document(following))
-        if passes:
-            assert await errors(market, job) == []
-    await async_until(lambda: bytes.fromhex(job.document["captureID"]) not in captures.untried)
-    assert bool(captures.untried) == passes
 
 
 @pytest.mark.parametrize("is_shipped_first", [False, True])
