@@ -202,6 +202,34 @@ def put_back(context: EventContext, member: str, lot: str, draw: Draw, count: in
     context.review(member, lot, draw.at_ms)
 
 
+def close_unopened(context: EventContext) -> None:
+    """Returns containers to their shipments, if they were assumed to have arrived with contents
+    that the stored event shows to have left them before."""
+    timeline = context.timeline
+    for item in context.unsettled:
+        if not timeline.openings(item, 0):
+            continue
+        last, around = timeline.locate(item, context.now_ms)
+        if last is None or around or last.effect != "ship" or last.at_ms <= context.at_ms:
+            continue
+        if _is_intact(context, item, last.holder, last) and _is_unscanned(context, item, last):
+            inside = context.container(item)
+            receipts = tuple([it for it in inside.receipts if it.at_ms <= last.at_ms])
+            context.save_container(item, replace(inside, receipts=receipts))
+            _close(context, item, None, last)
+
+
+def _is_unscanned(context: EventContext, container: str, shipping: Move) -> bool:
+    """Returns True if a container has all that was shipped in it, and none has had events since."""
+    shipped = context.timeline.contents(container, shipping.at_ms)
+    if shipped is None or len(shipped) != context.container(container).children:
+        return False
+    times = [context.known(it).dated_ms for it in shipped]
+    for inside in map(context.container, shipped):
+        times += (inside.scanned_ms, *(it.at_ms for it in inside.receipts))
+    return max(times, default=0) <= shipping.at_ms
+
+
 def close_refilled(context: EventContext) -> None:
     """Returns containers to their pallets and shipments, if only draws that have been put back
     took them from there. The event must have been stored."""

@@ -20,6 +20,7 @@ from ledger.supply.events.draws import (
     NEVER,
     book_loan,
     close_refilled,
+    close_unopened,
     is_changeable,
     lend,
     next_move_ms,
@@ -42,6 +43,7 @@ _ROUNDS_MAX: Final = 2 * DRAWS_MAX
 
 def review(context: EventContext) -> None:
     """Corrects the counts and draws on each card whose past the stored event has changed."""
+    close_unopened(context)
     review_moved(context)
     _review_cards(context)
     match_reports(context)
