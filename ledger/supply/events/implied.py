@@ -41,9 +41,10 @@ from ledger.supply.events.event_context import PACKING, EventContext, is_empty
 from ledger.supply.events.finishing import DISPENSER_ROLES
 from ledger.supply.events.packing import Unpacker
 from ledger.supply.events.picking import custody, pick
-from ledger.supply.events.receiving import Arrivals, explain_surplus
+from ledger.supply.events.receiving import Arrivals, explain_surplus, shipping_of
 from ledger.supply.events.restocking import return_by_lot
 from ledger.supply.events.shipping import read_shipment
+from ledger.supply.events.sources import Source, Sources
 from ledger.supply.events.steps import IN_STOCK, RETURNED, is_export
 from ledger.supply.holdings import holdings_of, location_of
 from ledger.supply.naming import names_in
@@ -434,8 +435,16 @@ class _Amounts:
                 while self._receive(quantity):
                     pass  # What has arrived may be unbacked.
                 self.unpack(quantity, incoming(context.organization))
+                self._unpack_departed(quantity)
             except Rejected as rejection:
                 raise Rejected(rejection.code, f"quantities[{index}].amount") from None
+
+    def _unpack_departed(self, quantity: ClassQuantity) -> None:
+        """Draws on containers that the member had at the event's time, and has passed on since."""
+        context = self._context
+        if (lack := context.lack(quantity)) > 0:
+            past = Sources(context, context.organization, quantity.item_class, context.at_ms)
+            past.take(Source.DEPARTED, context.at_ms, lack)
 
     def _had_enough(self, quantity: ClassQuantity) -> bool:
         """Returns True for a late event whose goods were unpacked and in stock at its time."""
@@ -536,6 +545,8 @@ class _Amounts:
         for number, count in arrivals.drawn(quantity.item_class).items():
             draw = Draw(context.action.event_time_ms, count, None, number)
             draws.note_draw(context, context.organization, quantity.item_class, draw)
+            if shipping_of(context.state, number).event_time_ms > draw.at_ms:
+                context.review(context.organization, quantity.item_class, draw.at_ms)
         self._shipments += len(arrivals.shipments())
         context.check_lots(self._shipments)
         arrivals.close()

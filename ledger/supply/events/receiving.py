@@ -331,7 +331,7 @@ class Arrivals:
             self._lots_read += 1
             context.check_lots(self._lots_read)
             number = int.from_bytes(key[len(prefix) :], "big")
-            age_ms = context.at_ms - time_of(_shipping(context.state, number))
+            age_ms = context.at_ms - time_of(shipping_of(context.state, number))
             if age_ms >= 0 and not self._returning:
                 yield number, entry
             else:
@@ -366,7 +366,7 @@ class Arrivals:
             for name in (*arrival.carried.classes(), *arrival.loose.classes()):
                 _pass_on_expiry(context, name, shipment.sender, custodian)
             for lot in arrival.loose.amounts if custodian == context.organization else ():
-                shipped_ms = _shipping(context.state, number).event_time_ms
+                shipped_ms = shipping_of(context.state, number).event_time_ms
                 line = CardLine(context.action.event_time_ms, shipped_ms=shipped_ms)
                 context.note(custodian, lot, line)
             _date_void(context, number, arrival.loose, 1)
@@ -411,7 +411,7 @@ def _date_void(context: EventContext, number: int, loose: Tally, sign: int) -> N
     if context.rule.effect != "void":
         return
     shipment, at_ms = read_shipment(context.state, number), context.action.event_time_ms
-    shipped_ms = min(_shipping(context.state, number).event_time_ms, at_ms) or at_ms
+    shipped_ms = min(shipping_of(context.state, number).event_time_ms, at_ms) or at_ms
     for lot, count in loose.amounts.items():
         # Only the route's log can say which shipping an unpacked amount belongs to.
         context.redate(shipment.sender, lot, sign * count, shipped_ms, at_ms)
@@ -419,7 +419,7 @@ def _date_void(context: EventContext, number: int, loose: Tally, sign: int) -> N
     context.settle(shipped_ms)
 
 
-def _shipping(state: EntryReader, shipment: int) -> EventEntry:
+def shipping_of(state: EntryReader, shipment: int) -> EventEntry:
     event = EVENT.get(state, shipment)
     assert event is not None, "a shipment's event is missing from the state"
     return event
@@ -427,7 +427,7 @@ def _shipping(state: EntryReader, shipment: int) -> EventEntry:
 
 def _is_return(state: EntryReader, shipment: int) -> bool:
     """Returns True if the shipping event `shipment` marked its goods as returned or unsellable."""
-    event = _shipping(state, shipment)
+    event = shipping_of(state, shipment)
     return event.disposition == RETURNED or verdict_of(event) == "hold"
 
 
@@ -449,7 +449,7 @@ def deliveries(context: EventContext, member: str, lot: str) -> list[tuple[int, 
     for key, entry in islice(state.scan(prefix, SHIPMENT_LOOSE), DRAWS_MAX):
         state.meter.spend(4)
         number = int.from_bytes(key[len(prefix) :], "big")
-        event = _shipping(state, number)
+        event = shipping_of(state, number)
         holding = HOLDING.get(state, lot, in_transit(event.organization, member))
         is_quarantined = has_quarantined(state, event.organization, lot)
         if holding is not None and not (holding.held or is_quarantined):
@@ -497,7 +497,7 @@ def _deliver(context: EventContext, lot: str, number: int, count: int, line: Car
     member, back = shipment.receiver, context.goods(lot, -count)
     _pass_on_expiry(context, lot, shipment.sender, member)
     context.moves.move_loose(back, member, in_transit(shipment.sender, member))
-    context.note(member, lot, replace(line, shipped_ms=_shipping(state, number).event_time_ms))
+    context.note(member, lot, replace(line, shipped_ms=shipping_of(state, number).event_time_ms))
     _reload(context, number, back)
     back.add(shipment.open)
     write_shipment(state, number, replace(shipment, open=back.contents()))

@@ -167,15 +167,14 @@ class _Review:
 
     def _improve(self, draw: Draw) -> None:
         """Replaces a draw, as far as a more likely source had the goods."""
-        at_ms, container = draw.at_ms, draw.container
         if draw not in self._past.card.draws:
             return
-        kind = self._past.source_of(container, at_ms) if container else Source.DELIVERY
+        kind = self._past.kind_of(draw)
         for source in Source:
             if (
                 kind is not None
                 and source < kind
-                and (found := self._past.take(source, at_ms, draw.count))
+                and (found := self._past.take(source, draw.at_ms, draw.count))
             ):
                 self._put_back(draw, found)
                 return

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from enum import IntEnum, auto
 from itertools import islice
 
-from ledger.schema.stock import DRAWS_MAX, CardLine, Draw, Filling
+from ledger.schema.stock import COUNTED, DRAWS_MAX, CardLine, Draw, Filling
 from ledger.supply import cards
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events import fillings
@@ -21,7 +21,7 @@ from ledger.supply.events.draws import (
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
-from ledger.supply.events.receiving import deliveries, imply_arrival
+from ledger.supply.events.receiving import deliveries, imply_arrival, shipping_of
 from ledger.supply.events.recounting import (
     containers_of,
     had_in_stock,
@@ -44,6 +44,8 @@ class Source(IntEnum):
     """A container that has been passed on since, so that a draw changes another member's goods."""
     PACKING = auto()
     """The container that the event itself filled."""
+    UNSENT = auto()
+    """Unpacked goods that had yet to be shipped, unless a clock was wrong."""
 
 
 class Sources:
@@ -131,11 +133,20 @@ class Sources:
         had = had_in_stock(context, self._member, container, at_ms)
         return Source.STOCK if had else Source.INCOMING
 
+    def kind_of(self, draw: Draw) -> Source | None:
+        """Returns what kind of source a draw has used, or None if that was none."""
+        if draw.container is not None:
+            return self.source_of(draw.container, draw.at_ms)
+        is_early = draw.at_ms < shipping_of(self._context.state, draw.shipment).event_time_ms
+        if is_early and not any(cards.underway(self.card, draw.at_ms).values()):
+            return Source.UNSENT
+        return Source.DELIVERY
+
     def take(self, source: Source, at_ms: int, wanted: int | None = None) -> int:
         """Draws up to `wanted` at `at_ms`, or by default what is lacking. Returns how much."""
         if is_nearly_spent(self._context.state, self._context.action):
             self._is_stale = self.is_cut = True
-        if self._is_stale:
+        if self._is_stale or source is Source.UNSENT:
             return 0
         if source is Source.DELIVERY:
             count = 0 if at_ms in self.counts else wanted or self._lack(at_ms, NEVER)
@@ -190,7 +201,10 @@ class Sources:
         """Yields the containers that the member has passed on since a shortfall."""
         context, at_ms = self._context, self._since_ms
         has_shipped = any(it.packed < it.carried for it in self.card.lines if it.at_ms > at_ms)
-        for item in containers_of(context, self._lot) if context.is_late or has_shipped else ():
+        # A trip that was reported late may have left no line on the card.
+        counted = COUNTED.get(context.state, self._member)
+        may_have = context.is_late or has_shipped or (counted and counted.late_ms > at_ms)
+        for item in containers_of(context, self._lot) if may_have else ():
             is_moved = custody(context, item).outer.dated_ms > at_ms
             if is_moved and self._member in context.timeline.holders(item, at_ms):
                 yield item
