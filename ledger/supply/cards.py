@@ -48,6 +48,14 @@ def ask_for_count(state: Overlay, member: str, lot: str, at_ms: int) -> None:
         RECOUNT.put(state, member, lot, entry=RecountEntry(at_ms))
 
 
+def doubted_ms(card: CardEntry) -> int:
+    """Returns the latest time for which a card awaits goods that no event has brought, or 0."""
+    balance = balance_of(card.opening, card.lines)
+    is_overdrawn = card.unverified and balance.stock < balance.packed
+    times = (it.at_ms for it in card.lines if it.awaited or (is_overdrawn and it.counted is None))
+    return max(times, default=0)
+
+
 def balance_of(opening: Balance, lines: Iterable[CardLine]) -> Balance:
     """Returns the balance after `lines`."""
     stock, packed, ward, drawn = opening.stock, opening.packed, opening.ward, opening.drawn

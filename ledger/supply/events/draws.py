@@ -210,7 +210,7 @@ def close_unopened(context: EventContext) -> None:
     that the stored event shows to have left them before."""
     timeline = context.timeline
     for item in context.unsettled:
-        if not timeline.openings(item, 0):
+        if not (context.container(item).receipts or timeline.openings(item, 0)):
             continue
         last, around = timeline.locate(item, context.now_ms)
         if last is None or around or last.effect != "ship" or last.at_ms <= context.at_ms:
@@ -257,9 +257,11 @@ def _is_intact(context: EventContext, item: str, member: str, last: Move) -> boo
     if place != (member, None, "active", ()) or found.holds or inside.held:
         return False
     since_ms = max(openings, key=lambda it: it.number, default=last).at_ms
+    # Draws from an earlier stay with the member say nothing about this delivery.
+    sent_ms = last.at_ms if (last.effect, last.holder) == ("ship", member) else 0
     for lot in (DRAWN.get(context.state, item) or DrawnEntry(())).lots:
         draws = context.card(member, lot).draws
-        if any(it.container == item for it in draws):
+        if any(it.container == item and it.at_ms >= sent_ms for it in draws):
             return False
     # The member may have taken out packs with serial numbers, which leaves no draw.
     before, after = (context.timeline.contents(item, it) for it in (since_ms - 1, context.now_ms))

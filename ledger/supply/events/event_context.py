@@ -625,14 +625,14 @@ class EventContext:
         lines = (*card.lines, *self.card(receiver, lot).lines)
         if not any(it.shipped_ms is not None and it.at_ms > self.at_ms for it in lines):
             return False
-        if short <= 0 or self._sent_before(lot, receiver) <= 0:
+        if short <= 0 or self.sent_before(lot, receiver) <= 0:
             return False
         # In between, the goods may have been in voided shipments to others, which wait as well.
         keys = (key for key, _ in self.state.scan(ORGANIZATION.prefix, ORGANIZATION))
         members = (key.removeprefix(ORGANIZATION.prefix).decode() for key in keys)
-        return short <= sum([max(self._sent_before(lot, it), 0) for it in members])
+        return short <= sum([max(self.sent_before(lot, it), 0) for it in members])
 
-    def _sent_before(self, lot: str, receiver: str) -> int:
+    def sent_before(self, lot: str, receiver: str) -> int:
         """Returns the unpacked amount shipped to `receiver` before the event, less any voided."""
         log = ROUTE_LOG.get(self.state, in_transit(self.organization, receiver), lot)
         return sum([it.sent for it in (log.lines if log else ()) if it.at_ms < self.at_ms])

@@ -36,7 +36,7 @@ from ledger.supply.events.observing import Observer, observe_amounts
 from ledger.supply.events.restocking import Restock
 from ledger.supply.events.shipping import log_route, read_shipment, write_loose, write_shipment
 from ledger.supply.events.steps import RETURNED
-from ledger.supply.holdings import in_transit
+from ledger.supply.holdings import in_transit, loose_at
 from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.quality.holds import place_hold
 from ledger.supply.tallies import Tally
@@ -105,6 +105,24 @@ def void(context: EventContext) -> None:
             raise Rejected("supply.not_sender", "shipper")
         arrivals.take_amounts(context.action.receiver)
     arrivals.close()
+
+
+def dispute_voiding(context: EventContext) -> None:
+    """Asks both members to count if a receipt has taken the quantity of a rejected voiding, and may
+    have meant another delivery. No goods move, because the voiding may be a lie."""
+    sender, receiver, is_disputed = context.organization, context.action.receiver, False
+    if receiver is None:
+        raise Rejected("supply.no_receiver", "receiver")
+    for quantity in context.action.quantities:
+        lot, wanted = quantity.item_class, millionths(quantity.amount)
+        left = loose_at(context.state, lot, in_transit(sender, receiver))
+        is_taken = left < wanted <= context.sent_before(lot, receiver)
+        if is_taken and sum([it for _, _, it in deliveries(context, receiver, lot)]) > left:
+            is_disputed = True
+            for member in (sender, receiver):
+                ask_for_count(context.state, member, lot, context.now_ms - 1)
+    if not is_disputed:
+        raise Rejected("supply.not_taken", "disputes")
 
 
 class _Arrival:

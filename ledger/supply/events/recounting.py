@@ -32,7 +32,9 @@ def review_moved(context: EventContext) -> None:
     if not context.action.binding:
         return
     counted = COUNTED.get(context.state, context.organization) or CountedEntry(0)
-    named = context.named() if context.is_late or context.at_ms < counted.at_ms else ()
+    is_late = context.is_late or context.at_ms < counted.at_ms
+    containers = (it for it in context.named() if _is_container(context, it))
+    named = [it for it in containers if is_late or context.at_ms < context.container(it).ahead_ms]
     for item in dict.fromkeys([*named, *context.unsettled]):
         if lots := lots_in(context, item):
             review_holders(context, item, lots, context.at_ms - 1)

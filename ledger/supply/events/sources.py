@@ -36,6 +36,8 @@ class Source(IntEnum):
 
     STOCK = auto()
     """A container that the member had received."""
+    SHIPPED = auto()
+    """Such a container that has been passed on since."""
     DELIVERY = auto()
     """Unpacked goods that were on their way."""
     INCOMING = auto()
@@ -149,7 +151,9 @@ class Sources:
         if self._is_stale or source is Source.UNSENT:
             return 0
         if source is Source.DELIVERY:
-            count = 0 if at_ms in self.counts else wanted or self._lack(at_ms, NEVER)
+            # Later events may have better sources, so they get their own draws while there is room.
+            until_ms = at_ms if len(self.card.draws) < DRAWS_MAX // 4 else NEVER
+            count = 0 if at_ms in self.counts else wanted or self._lack(at_ms, until_ms)
             return self._take_delivered(at_ms, count)
         context, member, lot, found = self._context, self._member, self._lot, 0
         for container in self._candidates(source):
@@ -190,7 +194,7 @@ class Sources:
             found: Iterator[str] = (
                 it for place in places for it, _ in containers_at(state, self._lot, place)
             )
-            found = self._departed() if source is Source.DEPARTED else found
+            found = self._departed() if source in {Source.SHIPPED, Source.DEPARTED} else found
             first = list(islice(found, DRAWS_MAX + 1))
             self.is_cut = self.is_cut or len(first) > DRAWS_MAX
             drawn = filter(None, (it.container for it in self.card.draws))

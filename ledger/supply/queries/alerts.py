@@ -38,7 +38,7 @@ from ledger.schema.stock import CORRECTED, DEBTS, RECOUNT
 from ledger.schema.supply_fields import RecallClass
 from ledger.schema.table import time_bytes
 from ledger.state import StateReader, decoded
-from ledger.supply.cards import balance_of, card_of
+from ledger.supply.cards import balance_of, card_of, doubted_ms
 from ledger.supply.custody import custody_of, lot_for
 from ledger.supply.events.steps import rule_of
 from ledger.supply.holdings import parts_of
@@ -410,7 +410,7 @@ def _recounts(view: View, after: bytes) -> Found:
     for key, raw in view.state.scan(prefix, after):
         lot, at_ms = key[len(prefix) :].decode("ascii"), RECOUNT.decode(raw).at_ms
         card = card_of(decoded(view.state), view.member, lot)
-        at_ms = max([at_ms, *(it.at_ms for it in card.lines if it.awaited)])
+        at_ms = max(at_ms, doubted_ms(card))
         counted_ms = balance_of(card.opening, card.lines).counted_ms or 0
         is_due = card.lines and at_ms and counted_ms <= at_ms
         yield key, (SupplyAlert("stock.uncertain", lot, at_ms, ()),) if is_due else ()
