@@ -53,7 +53,7 @@ def doubted_ms(card: CardEntry) -> int:
     balance = balance_of(card.opening, card.lines)
     is_overdrawn = card.unverified and balance.stock < balance.packed
     times = (it.at_ms for it in card.lines if it.awaited or (is_overdrawn and it.counted is None))
-    return max(times, default=0)
+    return max([0, *times, *(it.at_ms for it in card.loans)])
 
 
 def balance_of(opening: Balance, lines: Iterable[CardLine]) -> Balance:

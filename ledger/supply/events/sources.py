@@ -5,7 +5,7 @@ All quantities are in millionths of the lot's unit.
 
 from collections.abc import Iterator
 from enum import IntEnum, auto
-from itertools import islice
+from itertools import chain, islice
 
 from ledger.schema.stock import COUNTED, DRAWS_MAX, CardLine, Draw, Filling
 from ledger.supply import cards
@@ -194,7 +194,10 @@ class Sources:
             found: Iterator[str] = (
                 it for place in places for it, _ in containers_at(state, self._lot, place)
             )
-            found = self._departed() if source in {Source.SHIPPED, Source.DEPARTED} else found
+            if source is Source.PACKING:
+                found = chain(found, self._departed())
+            elif source in {Source.SHIPPED, Source.DEPARTED}:
+                found = self._departed()
             first = list(islice(found, DRAWS_MAX + 1))
             self.is_cut = self.is_cut or len(first) > DRAWS_MAX
             drawn = filter(None, (it.container for it in self.card.draws))
