@@ -199,9 +199,6 @@ def put_back(context: EventContext, member: str, lot: str, draw: Draw, count: in
     else:
         fillings.change(context, draw.container, lot, Filling(draw.at_ms, member, count))
         context.refilled[draw.container] = None
-        for line in fillings.fillings_of(context, draw.container, lot):
-            if line.member != member and line.at_ms < draw.at_ms:
-                context.review(line.member, lot, line.at_ms)  # It may have lacked these goods.
     context.review(member, lot, draw.at_ms)
 
 

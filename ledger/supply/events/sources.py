@@ -37,13 +37,13 @@ class Source(IntEnum):
     STOCK = auto()
     """A container that the member had received."""
     SHIPPED = auto()
-    """Such a container that has been passed on since."""
+    """Such a container that has been passed on since, so a draw changes another member's goods."""
     DELIVERY = auto()
     """Unpacked goods that were on their way."""
     INCOMING = auto()
     """A container that was on its way."""
     DEPARTED = auto()
-    """A container that has been passed on since, so that a draw changes another member's goods."""
+    """A container that was on its way, and has been passed on since."""
     PACKING = auto()
     """The container that the event itself filled."""
     UNSENT = auto()
@@ -187,6 +187,8 @@ class Sources:
 
     def _candidates(self, source: Source) -> list[str]:
         """Returns the first containers that may be of the kind `source`."""
+        if source is Source.SHIPPED:
+            source = Source.DEPARTED
         if source not in self._found:
             state, member = self._context.state, self._member
             update_index(state)
@@ -195,8 +197,8 @@ class Sources:
                 it for place in places for it, _ in containers_at(state, self._lot, place)
             )
             if source is Source.PACKING:
-                found = chain(found, self._departed())
-            elif source in {Source.SHIPPED, Source.DEPARTED}:
+                found = chain(found, self._candidates(Source.DEPARTED))
+            elif source is Source.DEPARTED:
                 found = self._departed()
             first = list(islice(found, DRAWS_MAX + 1))
             self.is_cut = self.is_cut or len(first) > DRAWS_MAX
@@ -225,12 +227,13 @@ class Sources:
         is_closed = any(context.now_ms > it.recorded_ms + LATE_MS for it in later)
         if is_closed or any(has_quarantined(context.state, it, self._lot) for it in members):
             return 0
-        draws = [it for it in self.card.draws if it.container == container]
         level = lowest = fillings.level_at(context, container, self._lot, at_ms)
         for line in fillings.fillings_of(context, container, self._lot):
             if line.at_ms > at_ms:
                 if line.wanted is None:
                     return lowest if line.status == "active" else 0  # A ward may have returned it.
+                card = context.card(line.member, self._lot)
+                draws = [it for it in card.draws if it.container == container]
                 level += line.wanted + sum([it.count for it in draws if it.at_ms == line.at_ms])
                 lowest = min(lowest, level)
         return lowest

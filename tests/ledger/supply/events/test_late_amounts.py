@@ -732,6 +732,51 @@ def test_a_voiding_cannot_undo_a_receipt_an_earlier_use_or_a_hold(
     assert not cards.card_of(decoded(chain.state), "pharmacy", lot()).loans
 
 
+@pytest.mark.parametrize(
+    ("other", "voided", "asked"),
+    [("W shipping 4 P", 4, "HP"), ("W shipping 4 P", 5, ""), ("W shipping 4 H", 4, "")],
+)
+def test_a_disputed_voiding_asks_for_counts_and_moves_nothing(
+    chain: SupplyHarness, other: str, voided: int, asked: str
+) -> None:
+    text = f"H shipping 4 W, H shipping 4 P, {other}, H void_shipping {voided} P, P receiving 4"
+    *shippings, (who, voiding), receipt = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (*shippings, receipt))
+    before = items.holders(chain.state, lot(), limit=9)
+    assert chain.capture(who, voiding).code == "supply.not_in_transit"
+    result = chain.capture(who, replace(voiding, binding=False, may_wait=False, disputes=True))
+    assert result.code == ("ok" if asked else "supply.not_taken")
+    assert (uncertain(chain), items.holders(chain.state, lot(), limit=9)) == (asked, before)
+
+
+@pytest.mark.parametrize(
+    ("text", "order", "asked"),
+    [
+        ("H shipping 10 outside, H receiving 4 returned intake, H dispensing 3", "201", "H"),
+        ("H shipping 10 outside, H dispensing 3, H stock_taking 1", "102", "H"),
+        ("H shipping 8 P, H void_shipping 8 P, H shipping 2 P, P dispensing 2", "0312", "P"),
+    ],
+)
+def test_stock_is_uncertain_while_used_goods_have_no_source(
+    chain: SupplyHarness, text: str, order: str, asked: str
+) -> None:
+    story = begin(chain, text)
+    *first, last = (story[int(at)] for at in order)
+    assert all(chain.capture(*each).ok for each in first)
+    assert uncertain(chain) == asked
+    assert chain.capture(*last) == OK
+    assert not uncertain(chain)
+
+
+@pytest.mark.parametrize("use", ["P dispensing 10", "P unpacking case 10"])
+def test_a_backdated_shipping_takes_nothing_that_was_used(chain: SupplyHarness, use: str) -> None:
+    text = f"H packing case 10, H shipping 4 W, H shipping case P, {use}, W receiving 4"
+    packing, late, *rest, receipt = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (packing, *rest, late, receipt))
+    assert cards.kept_by(decoded(chain.state), Moves(), "pharmacy", lot()) == 10 * 10**6
+    assert (debtors(chain), usable(chain, "wholesaler")) == (["hospital"], 0)
+
+
 def test_a_second_shipping_before_the_receipt_is_unbacked(chain: SupplyHarness) -> None:
     text = "H shipping 10 P, H shipping 10 P, H shipping 10 W, P receiving 10, P dispensing 11"
     first, second, elsewhere, receipt, use = begin(chain, text)
