@@ -313,7 +313,7 @@ HOLD_LOG: Final = Table("hold-log/", HoldLogEntry, terminated("class") + text("l
 UNMATCHED: Final = Table("unmatched/", HoldLogEntry, terminated("class") + text("member"))
 """The reports that a member's quarantine of a lot stands in for, if it has no other cause."""
 RECOUNT: Final = Table("recount/", RecountEntry, terminated("member") + text("class"))
-"""The lots of each member for which a limit kept the ledger from working out a late event."""
+"""The lots of each member for which the ledger could not work out a late event."""
 UNNAMED: Final = MeteredTable(
     "unnamed/", UnnamedEntry, terminated("member") + text("class"), lambda it: len(it.lines) // 4
 )

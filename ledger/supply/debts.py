@@ -56,7 +56,9 @@ class Debts:
         for location, change in self._changes.items():
             if change < 0 and self._debts:
                 self._follow(location)
-        for member in dict.fromkeys(filter(None, (*borrowers, *map(_owner, self._changes)))):
+        members = dict.fromkeys(filter(None, (*borrowers, *map(_owner, self._changes))))
+        # Those that gain come last, because only then is it known whether their gain is backed.
+        for member in sorted(members, key=lambda it: self._changes.get(it, 0) > 0):
             self._balance(member, may_borrow=member in borrowers)
         for debtor, location in self._debts:
             if _is_out(location) and self._changes.get(location, 0) > 0:

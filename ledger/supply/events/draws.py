@@ -210,7 +210,7 @@ def close_unopened(context: EventContext) -> None:
         if not (context.container(item).receipts or timeline.openings(item, 0)):
             continue
         last, around = timeline.locate(item, context.now_ms)
-        if last is None or around or last.effect != "ship" or last.at_ms <= context.at_ms:
+        if last is None or around or last.effect != "ship" or last.at_ms < context.at_ms:
             continue
         if _is_intact(context, item, last.holder, last) and _is_unscanned(context, item, last):
             inside = context.container(item)

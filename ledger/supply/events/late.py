@@ -604,7 +604,7 @@ class Late:
     def _leave_received(self, container: str, outer: str) -> None:
         """Moves what was received after the event out of `container`, to where `outer` is."""
         context = self._context
-        items = self._timeline.contents(container, context.now_ms) or []
+        items = self._timeline.contents_since(container, context.at_ms)
         assert context.state.meter is not None, "only events move goods"
         context.state.meter.spend(ITEM_COST * len(items))
         inside = [custody(context, each) for each in items]
