@@ -114,10 +114,9 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     is_used_up = is_given(action) and rule.effect == "finish"
     if action.despite_hold and not (is_used_up and context.is_held):
         raise Rejected("supply.not_held", "despite_hold")
-    if action.disputes and rule.effect == "void":
-        receiving.dispute_voiding(context)
-    elif action.disputes:
-        observing.dispute(context)
+    if action.disputes:
+        dispute = receiving.dispute_voiding if rule.effect == "void" else observing.dispute
+        dispute(context)
     _record(context, reversed_event)
     was_late = context.is_late
     context.timeline.refresh()

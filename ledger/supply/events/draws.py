@@ -262,7 +262,9 @@ def _is_intact(context: EventContext, item: str, member: str, last: Move) -> boo
             return False
     # The member may have taken out packs with serial numbers, which leaves no draw.
     before, after = (context.timeline.contents(item, it) for it in (since_ms - 1, context.now_ms))
-    is_full = before is not None and set(before) <= set(after or ())
+    gone = sorted(set(before or ()) - set(after or ()))
+    exits = (next(iter(context.timeline.after(it, since_ms - 1)), last) for it in gone)
+    is_full = before is not None and all(it.member != member and it.at_ms < sent_ms for it in exits)
     return is_full and not context.timeline.is_observed(item, since_ms)
 
 

@@ -116,8 +116,7 @@ def dispute_voiding(context: EventContext) -> None:
     for quantity in context.action.quantities:
         lot, wanted = quantity.item_class, millionths(quantity.amount)
         left = loose_at(context.state, lot, in_transit(sender, receiver))
-        is_taken = left < wanted <= context.sent_before(lot, receiver)
-        if is_taken and sum([it for _, _, it in deliveries(context, receiver, lot)]) > left:
+        if left < wanted <= context.sent_before(lot, receiver) and context.precedes(receiver, lot):
             is_disputed = True
             for member in (sender, receiver):
                 ask_for_count(context.state, member, lot, context.now_ms - 1)

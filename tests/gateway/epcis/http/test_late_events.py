@@ -238,19 +238,16 @@ async def test_a_warm_or_misdated_report_still_holds_the_members_packs(market: M
 
 
 async def test_a_voiding_that_a_receipt_may_have_overtaken_asks_for_a_count(market: Market) -> None:
-    def shipping(sender: str, count: str, at_ms: int) -> dict[str, Any]:
-        return events.shipping_of_amount(sender, LOT, count, "", "hospital-b", at_ms)
+    def shipping(at_ms: int) -> dict[str, Any]:
+        return events.shipping_of_amount("manufacturer", LOT, "20", "", "hospital-b", at_ms)
 
     await market.register(PRODUCT)
     await market.a.captured(
         events.making("manufacturer", LOT, "30", "", "2031-06-30", AT_MS - 9),
-        shipping("manufacturer", "20", AT_MS - 8),
+        shipping(AT_MS - 8),
     )
-    await market.b.captured(
-        events.receiving("hospital-b", [], AT_MS - 5) | quantity(LOT, 20),
-        shipping("hospital-b", "20", AT_MS - 4),  # This stands in for a third member's delivery.
-    )
-    voiding = shipping("manufacturer", "20", AT_MS - 7) | {"bizStep": "void_shipping"}
+    await market.b.captured(events.receiving("hospital-b", [], AT_MS - 5) | quantity(LOT, 20))
+    voiding = shipping(AT_MS - 7) | {"bizStep": "void_shipping"}
     reply = await market.a.post("/events", document(voiding))
     assert problem(reply)["code"] == "supply.not_in_transit"
     page = (await market.b.get(market.b.hospital.runner.url + "/v1/supply/alerts")).document

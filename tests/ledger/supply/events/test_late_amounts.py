@@ -733,15 +733,19 @@ def test_a_voiding_cannot_undo_a_receipt_an_earlier_use_or_a_hold(
 
 
 @pytest.mark.parametrize(
-    ("other", "voided", "asked"),
-    [("W shipping 4 P", 4, "HP"), ("W shipping 4 P", 5, ""), ("W shipping 4 H", 4, "")],
+    ("text", "asked"),
+    [
+        ("H void_shipping 4 P, P receiving 4", "HP"),
+        ("H void_shipping 5 P, P receiving 4", ""),
+        ("P receiving 4, H void_shipping 4 P", ""),
+    ],
 )
 def test_a_disputed_voiding_asks_for_counts_and_moves_nothing(
-    chain: SupplyHarness, other: str, voided: int, asked: str
+    chain: SupplyHarness, text: str, asked: str
 ) -> None:
-    text = f"H shipping 4 W, H shipping 4 P, {other}, H void_shipping {voided} P, P receiving 4"
-    *shippings, (who, voiding), receipt = begin(chain, text)
-    assert all(chain.capture(*each).ok for each in (*shippings, receipt))
+    story = begin(chain, f"H shipping 4 W, H shipping 4 P, W shipping 4 P, {text}")
+    *others, (who, voiding) = sorted(story, key=lambda it: it[1].step == "void_shipping")
+    assert all(chain.capture(*each).ok for each in others)
     before = items.holders(chain.state, lot(), limit=9)
     assert chain.capture(who, voiding).code == "supply.not_in_transit"
     result = chain.capture(who, replace(voiding, binding=False, may_wait=False, disputes=True))
