@@ -115,7 +115,8 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     if action.despite_hold and not (is_used_up and context.is_held):
         raise Rejected("supply.not_held", "despite_hold")
     if action.disputes:
-        observing.dispute(context)
+        dispute = receiving.dispute_voiding if rule.effect == "void" else observing.dispute
+        dispute(context)
     _record(context, reversed_event)
     index_packing(context)
     was_late = context.is_late

@@ -202,6 +202,34 @@ def put_back(context: EventContext, member: str, lot: str, draw: Draw, count: in
     context.review(member, lot, draw.at_ms)
 
 
+def close_unopened(context: EventContext) -> None:
+    """Returns containers to their shipments, if they were assumed to have arrived with contents
+    that the stored event shows to have left them before."""
+    timeline = context.timeline
+    for item in context.unsettled:
+        if not (context.container(item).receipts or timeline.openings(item, 0)):
+            continue
+        last, around = timeline.locate(item, context.now_ms)
+        if last is None or around or last.effect != "ship" or last.at_ms < context.at_ms:
+            continue
+        if _is_intact(context, item, last.holder, last) and _is_unscanned(context, item, last):
+            inside = context.container(item)
+            receipts = tuple([it for it in inside.receipts if it.at_ms <= last.at_ms])
+            context.save_container(item, replace(inside, receipts=receipts))
+            _close(context, item, None, last)
+
+
+def _is_unscanned(context: EventContext, container: str, shipping: Move) -> bool:
+    """Returns True if a container has all that was shipped in it, and none has had events since."""
+    shipped = context.timeline.contents(container, shipping.at_ms)
+    if shipped is None or len(shipped) != context.container(container).children:
+        return False
+    times = [context.known(it).dated_ms for it in shipped]
+    for inside in map(context.container, shipped):
+        times += (inside.scanned_ms, *(it.at_ms for it in inside.receipts))
+    return max(times, default=0) <= shipping.at_ms
+
+
 def close_refilled(context: EventContext) -> None:
     """Returns containers to their pallets and shipments, if only draws that have been put back
     took them from there. The event must have been stored."""
@@ -226,13 +254,17 @@ def _is_intact(context: EventContext, item: str, member: str, last: Move) -> boo
     if place != (member, None, "active", ()) or found.holds or inside.held:
         return False
     since_ms = max(openings, key=lambda it: it.number, default=last).at_ms
+    # Draws from an earlier stay with the member say nothing about this delivery.
+    sent_ms = last.at_ms if (last.effect, last.holder) == ("ship", member) else 0
     for lot in (DRAWN.get(context.state, item) or DrawnEntry(())).lots:
         draws = context.card(member, lot).draws
-        if any(it.container == item for it in draws):
+        if any(it.container == item and it.at_ms >= sent_ms for it in draws):
             return False
     # The member may have taken out packs with serial numbers, which leaves no draw.
     before, after = (context.timeline.contents(item, it) for it in (since_ms - 1, context.now_ms))
-    is_full = before is not None and set(before) <= set(after or ())
+    gone = sorted(set(before or ()) - set(after or ()))
+    exits = (next(iter(context.timeline.after(it, since_ms - 1)), last) for it in gone)
+    is_full = before is not None and all(it.member != member and it.at_ms < sent_ms for it in exits)
     return is_full and not context.timeline.is_observed(item, since_ms)
 
 

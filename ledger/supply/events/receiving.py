@@ -36,7 +36,7 @@ from ledger.supply.events.observing import Observer, observe_amounts
 from ledger.supply.events.restocking import Restock
 from ledger.supply.events.shipping import log_route, read_shipment, write_loose, write_shipment
 from ledger.supply.events.steps import RETURNED
-from ledger.supply.holdings import in_transit
+from ledger.supply.holdings import in_transit, loose_at
 from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.quality.holds import place_hold
 from ledger.supply.tallies import Tally
@@ -105,6 +105,23 @@ def void(context: EventContext) -> None:
             raise Rejected("supply.not_sender", "shipper")
         arrivals.take_amounts(context.action.receiver)
     arrivals.close()
+
+
+def dispute_voiding(context: EventContext) -> None:
+    """Asks both members to count if a receipt has taken the quantity of a rejected voiding, and may
+    have meant another delivery. No goods move, because the voiding may be a lie."""
+    sender, receiver, is_disputed = context.organization, context.action.receiver, False
+    if receiver is None:
+        raise Rejected("supply.no_receiver", "receiver")
+    for quantity in context.action.quantities:
+        lot, wanted = quantity.item_class, millionths(quantity.amount)
+        left = loose_at(context.state, lot, in_transit(sender, receiver))
+        if left < wanted <= context.sent_before(lot, receiver) and context.precedes(receiver, lot):
+            is_disputed = True
+            for member in (sender, receiver):
+                ask_for_count(context.state, member, lot, context.now_ms - 1)
+    if not is_disputed:
+        raise Rejected("supply.not_taken", "disputes")
 
 
 class _Arrival:
@@ -331,7 +348,7 @@ class Arrivals:
             self._lots_read += 1
             context.check_lots(self._lots_read)
             number = int.from_bytes(key[len(prefix) :], "big")
-            age_ms = context.at_ms - time_of(_shipping(context.state, number))
+            age_ms = context.at_ms - time_of(shipping_of(context.state, number))
             if age_ms >= 0 and not self._returning:
                 yield number, entry
             else:
@@ -366,7 +383,7 @@ class Arrivals:
             for name in (*arrival.carried.classes(), *arrival.loose.classes()):
                 _pass_on_expiry(context, name, shipment.sender, custodian)
             for lot in arrival.loose.amounts if custodian == context.organization else ():
-                shipped_ms = _shipping(context.state, number).event_time_ms
+                shipped_ms = shipping_of(context.state, number).event_time_ms
                 line = CardLine(context.action.event_time_ms, shipped_ms=shipped_ms)
                 context.note(custodian, lot, line)
             _date_void(context, number, arrival.loose, 1)
@@ -411,7 +428,7 @@ def _date_void(context: EventContext, number: int, loose: Tally, sign: int) -> N
     if context.rule.effect != "void":
         return
     shipment, at_ms = read_shipment(context.state, number), context.action.event_time_ms
-    shipped_ms = min(_shipping(context.state, number).event_time_ms, at_ms) or at_ms
+    shipped_ms = min(shipping_of(context.state, number).event_time_ms, at_ms) or at_ms
     for lot, count in loose.amounts.items():
         # Only the route's log can say which shipping an unpacked amount belongs to.
         context.redate(shipment.sender, lot, sign * count, shipped_ms, at_ms)
@@ -419,7 +436,7 @@ def _date_void(context: EventContext, number: int, loose: Tally, sign: int) -> N
     context.settle(shipped_ms)
 
 
-def _shipping(state: EntryReader, shipment: int) -> EventEntry:
+def shipping_of(state: EntryReader, shipment: int) -> EventEntry:
     event = EVENT.get(state, shipment)
     assert event is not None, "a shipment's event is missing from the state"
     return event
@@ -427,7 +444,7 @@ def _shipping(state: EntryReader, shipment: int) -> EventEntry:
 
 def _is_return(state: EntryReader, shipment: int) -> bool:
     """Returns True if the shipping event `shipment` marked its goods as returned or unsellable."""
-    event = _shipping(state, shipment)
+    event = shipping_of(state, shipment)
     return event.disposition == RETURNED or verdict_of(event) == "hold"
 
 
@@ -449,7 +466,7 @@ def deliveries(context: EventContext, member: str, lot: str) -> list[tuple[int, 
     for key, entry in islice(state.scan(prefix, SHIPMENT_LOOSE), DRAWS_MAX):
         state.meter.spend(4)
         number = int.from_bytes(key[len(prefix) :], "big")
-        event = _shipping(state, number)
+        event = shipping_of(state, number)
         holding = HOLDING.get(state, lot, in_transit(event.organization, member))
         is_quarantined = has_quarantined(state, event.organization, lot)
         if holding is not None and not (holding.held or is_quarantined):
@@ -497,7 +514,7 @@ def _deliver(context: EventContext, lot: str, number: int, count: int, line: Car
     member, back = shipment.receiver, context.goods(lot, -count)
     _pass_on_expiry(context, lot, shipment.sender, member)
     context.moves.move_loose(back, member, in_transit(shipment.sender, member))
-    context.note(member, lot, replace(line, shipped_ms=_shipping(state, number).event_time_ms))
+    context.note(member, lot, replace(line, shipped_ms=shipping_of(state, number).event_time_ms))
     _reload(context, number, back)
     back.add(shipment.open)
     write_shipment(state, number, replace(shipment, open=back.contents()))

@@ -20,6 +20,7 @@ from ledger.supply.events.draws import (
     NEVER,
     book_loan,
     close_refilled,
+    close_unopened,
     is_changeable,
     lend,
     next_move_ms,
@@ -42,6 +43,7 @@ _ROUNDS_MAX: Final = 2 * DRAWS_MAX
 
 def review(context: EventContext) -> None:
     """Corrects the counts and draws on each card whose past the stored event has changed."""
+    close_unopened(context)
     review_moved(context)
     _review_cards(context)
     match_reports(context)
@@ -165,15 +167,14 @@ class _Review:
 
     def _improve(self, draw: Draw) -> None:
         """Replaces a draw, as far as a more likely source had the goods."""
-        at_ms, container = draw.at_ms, draw.container
         if draw not in self._past.card.draws:
             return
-        kind = self._past.source_of(container, at_ms) if container else Source.DELIVERY
+        kind = self._past.kind_of(draw)
         for source in Source:
             if (
                 kind is not None
                 and source < kind
-                and (found := self._past.take(source, at_ms, draw.count))
+                and (found := self._past.take(source, draw.at_ms, draw.count))
             ):
                 self._put_back(draw, found)
                 return
@@ -188,8 +189,11 @@ class _Review:
                     self._past.take(source, at_ms)
 
     def _warn(self) -> None:
-        """Asks for a count if a limit may have hidden a spare draw, or a source."""
+        """Asks for a count if a limit may have hidden a spare draw or a source, and for as long as
+        a shortfall has no source."""
         context, at_ms = self._context, self._past.card.forgotten_ms
+        if cards.doubted_ms(self._past.card):
+            cards.ask_for_count(context.state, self._member, self._lot, 0)
         is_spare = at_ms > context.at_ms and self._past.lowest(self._past.levels, at_ms, NEVER) > 0
         times = (it for it in self._past.own_levels if it >= self._since_ms)
         if is_spare or (self._past.is_cut and any(map(self._past.needs_container, times))):

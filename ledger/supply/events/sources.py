@@ -5,9 +5,9 @@ All quantities are in millionths of the lot's unit.
 
 from collections.abc import Iterator
 from enum import IntEnum, auto
-from itertools import islice
+from itertools import chain, islice
 
-from ledger.schema.stock import DRAWS_MAX, CardLine, Draw, Filling
+from ledger.schema.stock import COUNTED, DRAWS_MAX, CardLine, Draw, Filling
 from ledger.supply import cards
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events import fillings
@@ -21,7 +21,7 @@ from ledger.supply.events.draws import (
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
-from ledger.supply.events.receiving import deliveries, imply_arrival
+from ledger.supply.events.receiving import deliveries, imply_arrival, shipping_of
 from ledger.supply.events.recounting import (
     containers_of,
     had_in_stock,
@@ -36,14 +36,18 @@ class Source(IntEnum):
 
     STOCK = auto()
     """A container that the member had received."""
+    SHIPPED = auto()
+    """Such a container that has been passed on since, so a draw changes another member's goods."""
     DELIVERY = auto()
     """Unpacked goods that were on their way."""
     INCOMING = auto()
     """A container that was on its way."""
     DEPARTED = auto()
-    """A container that has been passed on since, so that a draw changes another member's goods."""
+    """A container that was on its way, and has been passed on since."""
     PACKING = auto()
     """The container that the event itself filled."""
+    UNSENT = auto()
+    """Unpacked goods that had yet to be shipped, unless a clock was wrong."""
 
 
 class Sources:
@@ -131,14 +135,25 @@ class Sources:
         had = had_in_stock(context, self._member, container, at_ms)
         return Source.STOCK if had else Source.INCOMING
 
+    def kind_of(self, draw: Draw) -> Source | None:
+        """Returns what kind of source a draw has used, or None if that was none."""
+        if draw.container is not None:
+            return self.source_of(draw.container, draw.at_ms)
+        is_early = draw.at_ms < shipping_of(self._context.state, draw.shipment).event_time_ms
+        if is_early and not any(cards.underway(self.card, draw.at_ms).values()):
+            return Source.UNSENT
+        return Source.DELIVERY
+
     def take(self, source: Source, at_ms: int, wanted: int | None = None) -> int:
         """Draws up to `wanted` at `at_ms`, or by default what is lacking. Returns how much."""
         if is_nearly_spent(self._context.state, self._context.action):
             self._is_stale = self.is_cut = True
-        if self._is_stale:
+        if self._is_stale or source is Source.UNSENT:
             return 0
         if source is Source.DELIVERY:
-            count = 0 if at_ms in self.counts else wanted or self._lack(at_ms, NEVER)
+            # Later events may have better sources, so they get their own draws while there is room.
+            until_ms = at_ms if len(self.card.draws) < DRAWS_MAX // 4 else NEVER
+            count = 0 if at_ms in self.counts else wanted or self._lack(at_ms, until_ms)
             return self._take_delivered(at_ms, count)
         context, member, lot, found = self._context, self._member, self._lot, 0
         for container in self._candidates(source):
@@ -172,6 +187,8 @@ class Sources:
 
     def _candidates(self, source: Source) -> list[str]:
         """Returns the first containers that may be of the kind `source`."""
+        if source is Source.SHIPPED:
+            source = Source.DEPARTED
         if source not in self._found:
             state, member = self._context.state, self._member
             update_index(state)
@@ -179,7 +196,10 @@ class Sources:
             found: Iterator[str] = (
                 it for place in places for it, _ in containers_at(state, self._lot, place)
             )
-            found = self._departed() if source is Source.DEPARTED else found
+            if source is Source.PACKING:
+                found = chain(found, self._candidates(Source.DEPARTED))
+            elif source is Source.DEPARTED:
+                found = self._departed()
             first = list(islice(found, DRAWS_MAX + 1))
             self.is_cut = self.is_cut or len(first) > DRAWS_MAX
             drawn = filter(None, (it.container for it in self.card.draws))
@@ -190,7 +210,10 @@ class Sources:
         """Yields the containers that the member has passed on since a shortfall."""
         context, at_ms = self._context, self._since_ms
         has_shipped = any(it.packed < it.carried for it in self.card.lines if it.at_ms > at_ms)
-        for item in containers_of(context, self._lot) if context.is_late or has_shipped else ():
+        # A trip that was reported late may have left no line on the card.
+        counted = COUNTED.get(context.state, self._member)
+        may_have = context.is_late or has_shipped or (counted and counted.late_ms > at_ms)
+        for item in containers_of(context, self._lot) if may_have else ():
             is_moved = custody(context, item).outer.dated_ms > at_ms
             if is_moved and self._member in context.timeline.holders(item, at_ms):
                 yield item
@@ -204,12 +227,13 @@ class Sources:
         is_closed = any(context.now_ms > it.recorded_ms + LATE_MS for it in later)
         if is_closed or any(has_quarantined(context.state, it, self._lot) for it in members):
             return 0
-        draws = [it for it in self.card.draws if it.container == container]
         level = lowest = fillings.level_at(context, container, self._lot, at_ms)
         for line in fillings.fillings_of(context, container, self._lot):
             if line.at_ms > at_ms:
                 if line.wanted is None:
                     return lowest if line.status == "active" else 0  # A ward may have returned it.
+                card = context.card(line.member, self._lot)
+                draws = [it for it in card.draws if it.container == container]
                 level += line.wanted + sum([it.count for it in draws if it.at_ms == line.at_ms])
                 lowest = min(lowest, level)
         return lowest
