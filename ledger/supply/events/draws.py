@@ -28,7 +28,7 @@ from ledger.supply.events.relocating import (
     packed_in,
     place_in,
 )
-from ledger.supply.events.settling import place_underway
+from ledger.supply.events.settling import is_drawn, place_underway
 from ledger.supply.events.shipping import read_shipment
 from ledger.supply.holdings import free_at, in_transit, loose_at
 from ledger.supply.tallies import Tally
@@ -256,10 +256,8 @@ def _is_intact(context: EventContext, item: str, member: str, last: Move) -> boo
     since_ms = max(openings, key=lambda it: it.number, default=last).at_ms
     # Draws from an earlier stay with the member say nothing about this delivery.
     sent_ms = last.at_ms if (last.effect, last.holder) == ("ship", member) else 0
-    for lot in (DRAWN.get(context.state, item) or DrawnEntry(())).lots:
-        draws = context.card(member, lot).draws
-        if any(it.container == item and it.at_ms >= sent_ms for it in draws):
-            return False
+    if is_drawn(context, member, item, sent_ms):
+        return False
     # The member may have taken out packs with serial numbers, which leaves no draw.
     before, after = (context.timeline.contents(item, it) for it in (since_ms - 1, context.now_ms))
     gone = sorted(set(before or ()) - set(after or ()))

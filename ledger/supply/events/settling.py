@@ -133,11 +133,13 @@ def _retract_openings(context: EventContext, case: str) -> None:
                 SETTLED.put(context.state, context.number, inner, entry=was)
 
 
-def is_drawn(context: EventContext, member: str, container: str) -> bool:
-    """Returns True if `member` is assumed to have taken a quantity out of `container`."""
+def is_drawn(context: EventContext, member: str, container: str, since_ms: int) -> bool:
+    """Returns True if `member` seems to have taken a quantity from `container` since a time."""
     entry = DRAWN.get(context.state, container)
     cards = (context.card(member, lot) for lot in (entry.lots if entry else ()))
-    return any(it.container == container for card in cards for it in card.draws)
+    return any(
+        it.container == container and it.at_ms >= since_ms for card in cards for it in card.draws
+    )
 
 
 def _stayed_shut(context: EventContext, case: str, opening: Move) -> bool:
@@ -147,7 +149,9 @@ def _stayed_shut(context: EventContext, case: str, opening: Move) -> bool:
     until = min((it for it in moves if it > opening), default=None)
     if from_ms == opening.at_ms or opening not in timeline.openings(case, from_ms):
         return False
-    items = None if is_drawn(context, opening.member, case) else timeline.contents(case, from_ms)
+    if is_drawn(context, opening.member, case, from_ms):
+        return False
+    items = timeline.contents(case, from_ms)
     return items is not None and all(
         move.is_rescan or (until is not None and move[:2] >= until[:2])
         for item in items

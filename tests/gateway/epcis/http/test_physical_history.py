@@ -2,7 +2,7 @@
 (invariant 14 in docs/ledger.md)."""
 
 from bisect import insort
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from datetime import datetime
 from typing import Any
@@ -163,13 +163,15 @@ async def attempts(market: Market) -> set[tuple[str, str]]:
     return {(each["organization"], it) for each in page["attempts"] for it in each["things"]}
 
 
-async def check_reality(market: Market, history: History) -> None:
+async def check_reality(market: Market, history: History, suspects: Collection[str] = ()) -> None:
     for member in MEMBERS:
         rows = (await read(market, member, "stock"))["rows"]
         found = {it["id"]: (it["usable"], it["held"], it["on_the_way"]) for it in rows}
         for product in history.products:
             truth = sum(history.stock(member, lot) for lot in history.lots if product in lot)
-            assert found.get(f"01/{product}", (0, 0, 0)) == (truth, 0, 0), (member, product)
+            held = sum(product in it and history.place.get(it) == member for it in suspects)
+            expected = truth - held, held, 0
+            assert found.get(f"01/{product}", (0, 0, 0)) == expected, (member, product)
     for pack in history.lot_of:
         traced = await read(market, HOSPITAL, f"items/{quote(pack, safe='')}/trace")
         steps = [each["event"] for each in traced["trace"]["legs"][0]["steps"][1:]]
@@ -195,8 +197,9 @@ async def test_the_order_of_arrival_does_not_matter(
 
 
 @with_grace_period
+# In history 13, the receipt of a copy disputes a pack that a late event took back.
 # In history 26, a fraud is accepted because the ledger still has its pack in a delivered case.
-@pytest.mark.parametrize("number", sorted({*range(campaign.rounds(2)), 26}))
+@pytest.mark.parametrize("number", sorted({*range(campaign.rounds(2)), 13, 26}))
 async def test_a_dishonest_member_is_caught(market: Market, number: int) -> None:
     history = await begin(market, number)
     frauds = history.frauds()
@@ -216,7 +219,10 @@ async def test_a_dishonest_member_is_caught(market: Market, number: int) -> None
     for _, pack in accepted:  # An accepted fraud stays in its pack's trace.
         claimed = datetime.fromisoformat(frauds[pack].event["eventTime"])
         insort(history.journeys[pack], round(claimed.timestamp() * 1000))
-    await check_reality(market, history)
+    # The hospital insists that it received the copies, which can put an original on hold.
+    suspects = {it["details"][0] for it in alerts if it["kind"] == "suspect"}
+    assert suspects <= set(frauds)
+    await check_reality(market, history, suspects)
 
 
 @pytest.mark.parametrize("number", range(campaign.rounds(2)))
