@@ -275,11 +275,12 @@ def is_about_goods(code: str) -> bool:
     return code.startswith(_ABOUT_GOODS) and code != "supply.not_dispenser"
 
 
-def packing_recording(event: PlannedEvent, code: str = "") -> list[PlannedEvent]:
+def packing_recording(event: PlannedEvent, code: str) -> list[PlannedEvent]:
     """Returns the recording that lets recalls follow the container of `event`, if that is a packing
-    which was rejected with `code`, or an error declaration for one. Otherwise, returns nothing."""
+    which was rejected with `code`. Otherwise, returns nothing."""
     parsed = event.parsed()
-    if event.vouched or not event.binding or rule_of(event.outline(parsed)).effect != "pack":
+    is_own_report = event.binding and not event.vouched and parsed.error_declaration is None
+    if not is_own_report or rule_of(event.outline(parsed)).effect != "pack":
         return []
     event_id = REJECTED_PACKING + _fallback_id(event).removeprefix("urn:uuid:")
     content = _by_product(parsed) if code == _NO_PRODUCT_KEY else parsed.raw

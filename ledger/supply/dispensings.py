@@ -59,13 +59,13 @@ def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) 
 
 def index_packing(context: EventContext) -> None:
     """Lists a recorded packing under the products that it names, so that their recalls can follow
-    its container. Accepting the packing, or declaring it an error, removes it from the list."""
-    if context.rule.effect != "pack":
+    its container. Accepting the packing removes it from the list. An error declaration does not,
+    because it may concern only a duplicate."""
+    if context.rule.effect != "pack" or context.action.declares_error:
         return
     state, action, member = context.state, context.action, context.organization
     key, goods = (member, facts_of(action)), Tally()
-    is_open = not (action.binding or action.declares_error)
-    if not is_open and RECORDED_PACKING.get(state, "", *key) is None:
+    if action.binding and RECORDED_PACKING.get(state, "", *key) is None:
         return
     for item in names_in(action.items):
         goods.count(wider_class(item))
@@ -75,7 +75,7 @@ def index_packing(context: EventContext) -> None:
         goods.add_amount(wider_class(each.item_class), each.amount)
     context.check_lots(len(goods.classes()))
     for it in (Content("", 0, None), *bounded(goods)):
-        row = DispensingEntry(it.pieces, it.amount, context.number) if is_open else None
+        row = None if action.binding else DispensingEntry(it.pieces, it.amount, context.number)
         RECORDED_PACKING.put(state, it.item_class, *key, entry=row)
 
 

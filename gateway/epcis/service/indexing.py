@@ -22,6 +22,7 @@ from gateway.epcis.service.event_documents import Committed, EventDocuments, Mis
 from gateway.epcis.service.event_index import CURSOR, TERMS_MAX, EventIndex, Listing, Progress
 from ledger.actions import Action
 from ledger.schema.goods import EventEntry, SupplyCapture
+from ledger.supply.events.steps import rule_of
 from node.backend import Busy
 from node.containment import failing, in_short
 
@@ -144,8 +145,8 @@ class EventIndexer(BlockConsumer):
 
 
 def _is_rejected_packing(opened: Opened) -> bool:
-    event_id = opened.event.get("eventID")
-    return not opened.entry.binding and str(event_id).startswith(REJECTED_PACKING)
+    is_marked = str(opened.event.get("eventID")).startswith(REJECTED_PACKING)
+    return is_marked and not opened.entry.binding and rule_of(opened.entry).effect == "pack"
 
 
 def _parts(after: int, last: int) -> Iterable[range]:

@@ -173,6 +173,9 @@ def _retract_picks(context: EventContext, item: str) -> None:
         is_pick = effect == "observe" and (remark or (implied and implied.packed))
         if (is_receipt or is_pick) and context.now_ms <= event.recorded_ms + LATE_MS:
             last, around = context.timeline.locate(item, at_ms - 1)
+            if last is not None and last.effect == "ship":  # A case can arrive without its pallet.
+                moves = [it for each in around for it in context.timeline.after(each, last.at_ms)]
+                last = max((it for it in moves if it.is_receipt and it.at_ms < at_ms), default=last)
             # Unlike `Timeline.has_arrived_packed`, this includes a tote that the member filled.
             if around and last and last.effect != "ship" and last.member == event.organization:
                 IMPLIED.put(state, number, item, entry=ImpliedEntry(None, 0))

@@ -139,6 +139,14 @@ class Overview(NamedTuple):
     distribution: tuple[Share, ...]
 
 
+class _Packing(NamedTuple):
+    """A recorded packing of `goods`, with the earliest and latest time that it may have had."""
+
+    first_ms: int
+    last_ms: int
+    goods: DispensingEntry
+
+
 _PLACES: Final[dict[str, Place]] = {
     IN_TRANSIT: "in_transit",
     **dict.fromkeys(TO_PATIENTS, "dispensed"),
@@ -237,24 +245,35 @@ def indexed(
 def _packed_rows(state: StateReader, index: Index, product: str, member: str) -> Iterator[Row]:
     """Yields the events in which a member gave out a container, or something made from it, after
     packing `product` into it in an event that is only recorded."""
-    view, prefix = decoded(state), RECORDED_PACKING.prefix_for(product, member)
-    entries = (RECORDED_PACKING.decode(raw) for _, raw in state.scan(prefix))
-    for entry in sorted(entries, key=lambda it: it.added):
-        packing = event(state, entry.added)
-        if packing is None or (container := packing.parent) is None:
-            continue
-        from_ms, until_ms = time_of(packing), LAST
-        for number, added in _handovers(state, index, container, member, None):
-            at_ms = _time_at(state, number)
-            # The packing may have come first after all, because a clock can be wrong.
-            if from_ms - FUTURE_MS <= at_ms <= until_ms:
-                then = Timeline(view, number)
-                ends = [then.refills(container).get(it, it) for it in then.emptyings(container)]
-                until_ms = min([until_ms, *(it.at_ms for it in ends if it.at_ms > from_ms)])
-                if at_ms <= until_ms:
-                    yield number, replace(entry, added=max(entry.added, added))
-        for lot in all_outcomes(view, container, LAST)[0]:
-            yield from ((number, entry) for number, _ in _rows(state, index, lot, member))
+    by_container: dict[str, list[_Packing]] = {}
+    for _, raw in state.scan(RECORDED_PACKING.prefix_for(product, member)):
+        goods = RECORDED_PACKING.decode(raw)
+        if (it := event(state, goods.added)) and it.parent is not None:
+            # A clock can be slightly wrong, and one that is far ahead says nothing.
+            is_dated = it.event_time_ms <= it.recorded_ms + FUTURE_MS
+            period = (time_of(it) - FUTURE_MS, time_of(it)) if is_dated else (0, LAST)
+            by_container.setdefault(it.parent, []).append(_Packing(*period, goods))
+    for container, packings in by_container.items():
+        packings.sort(key=lambda it: it.goods.added, reverse=True)
+        yield from _rows_after(state, index, container, member, packings)
+        for name in _containers_of(state, container)[0]:
+            for lot in all_outcomes(decoded(state), name, LAST)[0]:
+                yield from ((it, packings[0].goods) for it, _ in _rows(state, index, lot, member))
+
+
+def _rows_after(
+    state: StateReader, index: Index, container: str, member: str, packings: list[_Packing]
+) -> Iterator[Row]:
+    """Yields the events that gave out a container between one of `packings` and its emptying."""
+    handovers = _handovers(state, index, container, member, None)
+    for at_ms, number, added in sorted((_time_at(state, it[0]), *it) for it in handovers):
+        if any(it.first_ms <= at_ms for it in packings):
+            then = Timeline(decoded(state), number)
+            ends = (then.refills(container).get(it, it).at_ms for it in then.emptyings(container))
+            emptied_ms = max((it for it in ends if it < at_ms), default=0)
+            packings = [it for it in packings if it.last_ms >= emptied_ms]
+        if goods := next((it.goods for it in packings if it.first_ms <= at_ms), None):
+            yield number, replace(goods, added=max(goods.added, added))
 
 
 def _rows(
@@ -283,12 +302,13 @@ def _handovers(
 
     around, packings = _containers_of(state, item)
     stays = dict(_last_stays(state, item, around, packings))
+    times = {it: _time_at(state, it) for it in packings}
     for name, numbers in around.items():
         found = [number for number, _ in _rows(state, index, name, member)]
         found += [it for it in reversed(numbers) if is_indexed(it, name)]
         for number in found:
             at_ms = _time_at(state, number)
-            late = [it for it in packings if it > number and _time_at(state, it) <= at_ms]
+            late = [it for it in packings if it > number and times[it] <= at_ms]
             if number in stays.get(name, ()) or _was_in(state, item, name, number, late):
                 yield number, 0 if name == item else max(late, default=0)
 

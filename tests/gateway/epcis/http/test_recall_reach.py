@@ -91,6 +91,7 @@ TOTE, CART, BOX = (names.sscc(number, B) for number in range(3))
 STRAY_PRODUCT = names.gtin(10_104)
 STRAY, STRAY_LOT = names.pack(STRAY_PRODUCT, "S9"), names.lot(STRAY_PRODUCT, "L9")
 STRAY_PACKING = events.packing(B, TOTE, [STRAY], AT_MS + 2) | {"eventID": "urn:example:packing"}
+DECLARED = {"errorDeclaration": {"declarationTime": STRAY_PACKING["eventTime"]}}
 STRAY_AMOUNT = {"childQuantityList": [{"epcClass": names.link(STRAY_LOT), "quantity": 2}]}
 with_any_grace_period = pytest.mark.parametrize(
     "market", [EpcisSettings(grace_ms=0), EpcisSettings()], indirect=True, ids=["final", "waiting"]
@@ -161,29 +162,45 @@ async def test_a_rejected_packing_counts_in_any_order(market: Market, order: lis
 
 
 @with_any_grace_period
-async def test_a_rejected_packing_reaches_what_was_made_from_it(market: Market) -> None:
+@pytest.mark.parametrize("used", [TOTE, CART])
+async def test_a_rejected_packing_reaches_what_was_made_from_it(market: Market, used: str) -> None:
     await fill_tote(market)
+    await market.b.captured(events.packing(B, CART, [TOTE], AT_MS + 2))
     await market.b.post("/events", document(STRAY_PACKING))
-    goods = {"inputEPCList": [names.link(TOTE)], "outputEPCList": [BAGS["ann"]]}
+    goods = {"inputEPCList": [names.link(used)], "outputEPCList": [BAGS["ann"]]}
     await mix(market, **goods, eventTime=events.dispensing(B, [], AT_MS + 3)["eventTime"])
     await give(market, "ann", BAGS["ann"])
     assert await found(market, await market.recall(STRAY_LOT)) == {"ann"}
 
 
 @with_any_grace_period
-@pytest.mark.parametrize("is_mistake", [False, True])
-async def test_a_corrected_packing_is_no_longer_in_doubt(market: Market, is_mistake: bool) -> None:
+@pytest.mark.parametrize(
+    "changes",
+    [
+        [{}, DECLARED, {}],
+        [{}, {"eventID": "urn:example:again"}, DECLARED],
+        [{"eventTime": "2040-01-01T00:00:00Z"}],
+    ],
+    ids=["sent again", "duplicate", "wrong clock"],
+)
+async def test_a_mishandled_packing_hides_no_patient(market: Market, changes: list[Any]) -> None:
+    await fill_tote(market)
+    await market.pass_time(3_600)
+    for each in changes:
+        await market.b.post("/events", document(STRAY_PACKING | each))
+    await give(market, "ann", names.link(TOTE))
+    assert await found(market, await market.recall(STRAY_LOT)) == {"ann"}
+
+
+@with_any_grace_period
+async def test_an_accepted_packing_is_no_longer_in_doubt(market: Market) -> None:
     await fill_tote(market)
     await market.b.post("/events", document(STRAY_PACKING))
     await give(market, "ann", names.link(TOTE))
     recall = await market.recall(names.lot(STRAY_PRODUCT, "OTHER"))
     assert await found(market, recall) == {"ann"}
-    if is_mistake:
-        declaration = {"errorDeclaration": {"declarationTime": STRAY_PACKING["eventTime"]}}
-        await market.b.post("/events", document(STRAY_PACKING | declaration))
-    else:
-        await market.a.captured(events.shipping("manufacturer", [STRAY], B, AT_MS + 1))
-        await market.b.post("/events", document(STRAY_PACKING))
+    await market.a.captured(events.shipping("manufacturer", [STRAY], B, AT_MS + 1))
+    await market.b.post("/events", document(STRAY_PACKING))
     await market.retried()
     assert await found(market, recall) == set()
 

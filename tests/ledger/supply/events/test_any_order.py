@@ -535,6 +535,9 @@ HISTORIES = {
     "a case made a round trip on its pallet after all": """
         0 M packing K a b, 7 M unpacking K a, 1 M packing P K, 2 M packing L a, 3 M shipping P W,
         4 W shipping P M, 5 M unpacking P K, 6 M shipping K H""",
+    "a pack's observation overtakes the receipt of its case from a pallet": """
+        0 M packing K b, 1 M packing P K, 2 M shipping P returned W, 4 W receiving K returned,
+        3 W storing b, 5 W shipping K H""",
 }
 """Each line starts with its place in the order of arrival."""
 
