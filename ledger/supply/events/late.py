@@ -6,7 +6,7 @@ traveled on inside a container was never seen there, so the event takes it back.
 `ledger.supply.events.settling` moves each item to where its history ends.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
@@ -52,7 +52,7 @@ from ledger.supply.products import check_prefix
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.roles import classes_in, may_hold
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import LATE_MS, Move
+from ledger.supply.timeline import LATE_MS, Move, Timeline
 
 _REPACKED_MAX: Final = 256
 """How many scanned items a late receipt puts back into their containers."""
@@ -93,8 +93,7 @@ class Late:
             settle_missing(self._context)
         self._find_unsettled()
         if self._parent is not None:
-            for item in [self._parent] if self._is_emptying else items:
-                self._note_contradictions(item)
+            self._note_contradictions([self._parent] if self._is_emptying else items)
         if self._parent is not None and self._is_late(self._parent):
             self._arrange_parent(self._parent)
         for item in items:
@@ -154,20 +153,37 @@ class Late:
         if is_sent_on or last.status != found.status != "active":
             raise overtaken()
 
-    def _note_contradictions(self, item: str, levels: int = NESTED_LEVELS_MAX) -> None:
-        """Raises an alert if the event takes an item out of a container from which another member
-        has taken it, or something inside it, since. That was a copy, unless further events show how
-        it got there."""
-        context, entry = self._context, item_of(self._context.state, item)
-        is_moved = entry is not None and entry.dated_ms > context.at_ms
-        later = self._timeline.after(item, context.at_ms) if is_moved else []
-        if item != self._parent and any(it.member != self._member for it in later):
-            DETOUR.put(context.state, context.number, item, entry=DetourEntry(context.number, item))
-        elif levels and entry is not None and entry.contains:
-            is_opened = context.container(item).ahead_ms > context.at_ms
-            if is_opened or any(it.effect == "unpack" for it in later):
-                for each in self._timeline.contents(item, context.at_ms) or ():
-                    self._note_contradictions(each, levels - 1)
+    def _note_contradictions(self, items: Iterable[str]) -> None:
+        """Raises an alert if the event takes `items` out of a container from which another member
+        has taken them, or something inside them, since. That was a copy, unless further events show
+        how it got there."""
+        try:
+            self._search_moved(items)
+        except Rejected as rejection:
+            # If the search runs out of reads, `shipment.corrected` still alerts the receiver.
+            if rejection.code != "supply.overtaken":
+                raise
+
+    def _search_moved(self, items: Iterable[str]) -> None:
+        context, queue = self._context, [(it, NESTED_LEVELS_MAX) for it in items]
+        timeline = Timeline(context.state)  # The search must not use up the event's own reads.
+        while queue:
+            item, levels = queue.pop()
+            if (entry := item_of(context.state, item)) is None:
+                continue
+            later = timeline.after(item, context.at_ms) if entry.dated_ms > context.at_ms else []
+            if item != self._parent and any(it.member != self._member for it in later):
+                detour = DetourEntry(context.number, item)
+                DETOUR.put(context.state, context.number, item, entry=detour)
+                continue
+            if later and not entry.packed and entry.custodian != self._member:
+                context.unsettled[item] = None  # A second scan may have closed its next shipment.
+            if levels and entry.contains:
+                is_opened = context.container(item).ahead_ms > context.at_ms
+                if is_opened or any(it.effect == "unpack" for it in later):
+                    queue += (
+                        (it, levels - 1) for it in timeline.contents(item, context.at_ms) or ()
+                    )
 
     def _note_receipt(self, item: str) -> None:
         """Notes an item's receipt on the containers that it was in at the time. If a container's

@@ -18,7 +18,6 @@ from ledger.schema.goods import (
     REMARK,
     SETTLED,
     SHIPMENT,
-    EventEntry,
     ImpliedEntry,
     Receipt,
     RemarkEntry,
@@ -36,7 +35,6 @@ from ledger.supply.events.relocating import (
     move_to,
     packed_in,
     place_in,
-    place_of,
     relocate,
 )
 from ledger.supply.events.shipping import TRANSIT_MS, new_shipment, write_shipment
@@ -182,18 +180,6 @@ def _retract_picks(context: EventContext, item: str) -> None:
                 REMARK.put(state, number, item, entry=RemarkEntry("repeated"))
                 context.timeline.forget(item)
                 add_contents(context, around[0], at_ms, [item], Tally())
-                _reopen_shipment(context, item, event)
-
-
-def _reopen_shipment(context: EventContext, item: str, scan: EventEntry) -> None:
-    """Puts an item back on its way, if a second scan was taken for the end of a later trip."""
-    start, later = context.timeline.since_applied(item)
-    if start is None or later or start.number != scan.shipment:
-        return
-    if place_of(context, item) == Place(scan.organization) and (
-        way := place_underway(context, start)
-    ):
-        move_to(context, item, way, shipment=start.number)
 
 
 def _note_packed(context: EventContext) -> None:
@@ -305,13 +291,25 @@ def _loose_destination(
     is_refuted = is_back and (
         context.container(item).children or not context.timeline.openings(item, last.at_ms)
     )
-    if last == course.start and not (has_arrived or is_refuted):
+    if last == course.start and not (has_arrived or is_refuted or _is_unreceived(context, item)):
         return None
     if last.effect == "ship" and not has_arrived:
         is_there = found.shipment and not found.containers and _is_reflected(context, item, last)
         return None if is_there else place_underway(context, last)
     is_there = (found.custodian, found.shipment, found.containers) == (last.holder, None, ())
     return None if is_there and found.status == "active" else Place(last.holder)
+
+
+def _is_unreceived(context: EventContext, item: str) -> bool:
+    """Returns True if an item's last shipment was closed by a second scan from an earlier trip."""
+    start, _ = context.timeline.since_applied(item)
+    if start is None or start.effect != "ship":
+        return False
+    scans = (it for it in context.timeline.after(item, -1) if it.is_rescan and it < start)
+    events = filter(None, (EVENT.get(context.state, it.number) for it in scans))
+    # Unless the item came back in between, its sender may have postdated the shipping.
+    before, _ = context.timeline.locate(item, start.at_ms - 1)
+    return bool(before and before.allows(start)) and start.number in (it.shipment for it in events)
 
 
 def _is_misdated(context: EventContext, move: Move) -> bool:

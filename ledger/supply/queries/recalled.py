@@ -5,7 +5,7 @@ dispensing events, so the cost depends on the number of lots and members rather 
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from heapq import merge
+from heapq import heappop, heappush, merge
 from itertools import islice
 from operator import itemgetter
 from typing import Final, Literal, NamedTuple, get_args
@@ -40,6 +40,7 @@ from ledger.supply.naming import (
     ANY_GOODS,
     SOME_PACKS,
     is_class,
+    is_lot,
     is_pack,
     is_product,
     packaging_levels,
@@ -219,10 +220,11 @@ def searched_lots(
 
 
 def indexed(
-    state: StateReader, index: Index, name: str, member: str, after: int = 0
+    state: StateReader, index: Index, name: str, member: str, after: int = 0, *, packed: bool = True
 ) -> Iterator[Row]:
     """Yields (event number, quantity) for the events after number `after` in which `member` gave
-    out the goods `name`, which is one of the names from `searched_lots`."""
+    out the goods `name`, which is one of the names from `searched_lots`. With `packed`, it also
+    follows the member's rejected packings."""
     lot = name.removesuffix(SOME_PACKS)
     listed: Iterable[Row] = ()
     if is_pack(name):
@@ -234,7 +236,8 @@ def indexed(
     else:
         rows = _rows(state, index, lot, member, after)
         listed = (it for it in rows if lot == name or it[1].amount is not None)
-        derived = dict(_packed_rows(state, index, lot, member)) if lot == wider_class(lot) else {}
+        is_followed = packed and lot == wider_class(lot)
+        derived = dict(_packed_rows(state, index, lot, member)) if is_followed else {}
     # An event that has both kinds of row is yielded once.
     for number, entry in merge(listed, sorted(derived.items()), key=itemgetter(0)):
         if number > after:
@@ -254,11 +257,11 @@ def _packed_rows(state: StateReader, index: Index, product: str, member: str) ->
             period = (time_of(it) - FUTURE_MS, time_of(it)) if is_dated else (0, LAST)
             by_container.setdefault(it.parent, []).append(_Packing(*period, goods))
     for container, packings in by_container.items():
-        packings.sort(key=lambda it: it.goods.added, reverse=True)
+        newest = max((it.goods for it in packings), key=lambda it: it.added)
         yield from _rows_after(state, index, container, member, packings)
         for name in _containers_of(state, container)[0]:
             for lot in all_outcomes(decoded(state), name, LAST)[0]:
-                yield from ((it, packings[0].goods) for it, _ in _rows(state, index, lot, member))
+                yield from ((it, newest) for it, _ in _rows(state, index, lot, member))
 
 
 def _rows_after(
@@ -266,13 +269,19 @@ def _rows_after(
 ) -> Iterator[Row]:
     """Yields the events that gave out a container between one of `packings` and its emptying."""
     handovers = _handovers(state, index, container, member, None)
+    coming = sorted(packings, key=lambda it: it.first_ms, reverse=True)
+    inside: list[tuple[int, _Packing]] = []
     for at_ms, number, added in sorted((_time_at(state, it[0]), *it) for it in handovers):
-        if any(it.first_ms <= at_ms for it in packings):
-            then = Timeline(decoded(state), number)
-            ends = (then.refills(container).get(it, it).at_ms for it in then.emptyings(container))
-            emptied_ms = max((it for it in ends if it < at_ms), default=0)
-            packings = [it for it in packings if it.last_ms >= emptied_ms]
-        if goods := next((it.goods for it in packings if it.first_ms <= at_ms), None):
+        while coming and coming[-1].first_ms <= at_ms:
+            packing = coming.pop()
+            heappush(inside, (-packing.goods.added, packing))  # The newest one renews alerts.
+        then = Timeline(decoded(state), number)
+        emptyings = then.emptyings(container) if inside else []
+        ends = [then.refills(container).get(it, it).at_ms for it in emptyings]
+        while inside and any(inside[0][1].last_ms < it < at_ms for it in ends):
+            heappop(inside)
+        if inside:
+            goods = inside[0][1].goods
             yield number, replace(goods, added=max(goods.added, added))
 
 
@@ -372,15 +381,12 @@ def _was_in(state: StateReader, pack: str, container: str, number: int, late: li
 def _dispensers(state: StateReader, name: str) -> Iterator[str]:
     """Yields the members that may have dispensed the goods `name`, skipping over their events."""
     lot = _lot_of_pack(state, name) if is_pack(name) else None
-    name = name.removesuffix(SOME_PACKS)
-    prefixes = [DISPENSING.prefix_for(each) for each in (name, lot) if each]
-    prefixes += [RECORDED_PACKING.prefix_for(name)] if name == wider_class(name) else []
-    for prefix in prefixes:
-        after = b""
+    for each in filter(None, (name.removesuffix(SOME_PACKS), lot)):
+        prefix, after = DISPENSING.prefix_for(each), b""
         while row := next(iter(state.scan(prefix, after)), None):
-            member = row[0][len(prefix) :].partition(b"\0")[0]
-            yield member.decode("ascii")
-            after = prefix + member + b"\1"
+            member = row[0][len(prefix) :].partition(b"\0")[0].decode("ascii")
+            yield member
+            after = DISPENSING.key(each, member, LAST)
 
 
 def claimed(state: StateReader, recall: bytes, member: str) -> tuple[list[Content], bool]:
@@ -393,8 +399,9 @@ def claimed(state: StateReader, recall: bytes, member: str) -> tuple[list[Conten
     return found, len(rows) > CLAIMS_READ_MAX
 
 
-def progress_of(state: StateReader, recall: bytes) -> Overview:  # noqa: C901 - one sum per source
-    """Returns each member's progress in a recall, and where the recalled goods are."""
+def progress_of(state: StateReader, recall: bytes, viewer: str = "") -> Overview:  # noqa: C901 - one sum per source
+    """Returns each member's progress in a recall, and where the recalled goods are. Only the
+    rejected packings of the member `viewer` are followed, so that no other can make this slow."""
     answers = dict(acknowledgments(state, recall))
     sums: dict[Place, dict[str, int]] = {place: {} for place in get_args(Place)}
     found: dict[str, _Figures] = {}
@@ -412,8 +419,10 @@ def progress_of(state: StateReader, recall: bytes) -> Overview:  # noqa: C901 - 
                 _add(figures.held, each.pieces, each.amount)
             elif each.state in TO_PATIENTS:
                 _add(figures.dispensed, each.pieces, each.amount)
-        for member in dict.fromkeys(_dispensers(state, lot)):
-            entries = (event(state, it) for it, _ in indexed(state, DISPENSING, lot, member))
+        packers = [viewer] if viewer and not is_lot(lot) else []
+        for member in dict.fromkeys([*_dispensers(state, lot), *packers]):
+            rows = indexed(state, DISPENSING, lot, member, packed=member == viewer)
+            entries = (event(state, it) for it, _ in rows)
             if count := sum(1 for it in entries if it and not is_replaced(state, it)):
                 found.setdefault(member, _Figures()).dispensings += count
     result = []
@@ -524,7 +533,7 @@ def _is_superseded(state: StateReader, index: Index, lot: str, captured: EventEn
         return False
     if is_replaced(state, captured):
         return True  # This holds even if its lot was still unknown, or the event has been reversed.
-    following = islice(indexed(state, index, lot, member, twin.number - 1), 1)
+    following = islice(indexed(state, index, lot, member, twin.number - 1, packed=False), 1)
     is_listed = twin.number in dict(following)
     return is_listed and captured.tag in {accepted.tag, NO_PATIENT}
 

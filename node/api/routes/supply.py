@@ -380,7 +380,7 @@ async def get_recall(call: Call) -> RecallDetails:
 
     def read(state: StateSnapshot) -> RecallDetails:
         entry = or_404(quality.recall(state, recall), "recall", "path.id")
-        rows, cut, distribution = recalled.progress_of(state, recall)
+        rows, cut, distribution = recalled.progress_of(state, recall, call.authenticated.member)
         covered = [each for _, each in recalled.covered(state, recall)]
         scope = tuple(each.item_class for each in covered if each.source is None)
         made = [(each.item_class, each.source) for each in covered if each.source is not None]

@@ -129,8 +129,12 @@ async def test_a_rejected_packing_reaches_the_patient(market: Market, rejected: 
     next_time = events.dispensing(B, [], AT_MS + 11)["eventTime"]
     assert (await give(market, "bob", names.link(TOTE), eventTime=next_time)).status == 201
     for scope in (STRAY, STRAY_LOT, f"01/{STRAY_PRODUCT}"):
-        (row,) = await market.patients(await market.recall(scope), BAGS, limit=1)
+        recall = await market.recall(scope)
+        (row,) = await market.patients(recall, BAGS, limit=1)
         assert (row["patient"], row["dispensing"]["cautions"]) == ("ann", ["lot_unknown"])
+    for viewer, count in ((market.b, 1), (market.third, 0)):
+        shown = await viewer.get(f"{viewer.hospital.runner.url}/v1/recalls/{recall}")
+        assert sum(each["dispensings"] for each in shown.document["progress"]) == count
 
 
 async def test_a_rejected_packing_can_begin_a_refill(market: Market) -> None:

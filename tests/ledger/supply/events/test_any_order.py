@@ -313,6 +313,22 @@ def test_using_a_pack_that_was_not_in_its_case_raises_an_alert(delivery: str, us
         assert gateways.unbacked(member) == gateways.unbacked("manufacturer"), member
 
 
+@pytest.mark.slow
+def test_a_pallet_that_is_too_large_to_search_can_be_emptied_late(chain: SupplyHarness) -> None:
+    cases = {f"urn:{case}": [pack(f"{case}-{it}") for it in range(1_000)] for case in range(12)}
+    pallet, at_ms = ITEMS["P"], chain.timestamp_ms - 9
+    for case, packs in cases.items():
+        assert chain.commission("manufacturer", *packs, event_time_ms=at_ms).ok
+        assert chain.pack("manufacturer", case, *packs, event_time_ms=at_ms + 1).ok
+    assert chain.pack("manufacturer", pallet, *cases, event_time_ms=at_ms + 2).ok
+    assert chain.ship("manufacturer", "hospital", pallet, event_time_ms=at_ms + 4).ok
+    for packs in cases.values():
+        assert chain.ship("hospital", "wholesaler", packs[0], event_time_ms=at_ms + 5).ok
+    assert chain.unpack("manufacturer", pallet, event_time_ms=at_ms + 3).ok
+    found = alerts(chain.state, "hospital", chain.timestamp_ms, 99).alerts
+    assert "shipment.unbacked" in {each.kind for each in found}
+
+
 def test_a_recall_of_a_pack_omits_the_patient_of_its_neighbor() -> None:
     lines = ["M packing K a b", "M packing P K", "M shipping P H", "H dispensing a"]
     check(lines, [3, 2, 1, 0], {"a": {3}, "b": set(), "c": set()})

@@ -524,6 +524,14 @@ def test_postdating_takes_back_no_scanned_pack(chain: SupplyHarness, lie: str, s
     assert chain.custody(pack("a")).custodian == "hospital"
 
 
+def test_a_false_packing_reopens_no_postdated_shipment(chain: SupplyHarness) -> None:
+    truth = "M shipping case H, H receiving case, H receiving c, M shipping c H"
+    story = begin(chain, f"M packing case c, {truth}")
+    assert all(chain.capture(*story[each]).ok for each in (1, 2, 4, 3))
+    chain.capture(*story[0])
+    assert chain.custody(pack("c")).custodian == "hospital"
+
+
 @pytest.mark.parametrize("lie", ["unpacking case a", "shipping a P"])
 def test_a_member_can_hold_a_pack_that_was_taken_from_it(chain: SupplyHarness, lie: str) -> None:
     late, *rest = begin(chain, f"M {lie}, M shipping case H, H receiving case")
