@@ -373,7 +373,7 @@ async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str)
 async def _record_packings(ledger: Ledger, events: Sequence[PlannedEvent], code: str) -> None:
     """Records the packings among `events`. A file can have thousands, so they share transactions
     unless one is rejected."""
-    packings = []
+    packings: list[PlannedEvent] = []
     for event in events:
         found = await ledger.in_thread(partial(packing_recording, event, code))
         packings += found if found and not await is_captured(ledger, [event]) else ()
