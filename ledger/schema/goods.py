@@ -795,7 +795,7 @@ not know as its own. In that member's recordings, they belong to the lot `made/N
 RECORDED_PACKING: Final = Table(
     "recorded-packing/",
     DispensingEntry,
-    terminated("class") + terminated("member") + binary("facts"),
+    terminated("member") + terminated("class") + binary("facts"),
 )
 """The quantity of each product that a packing has `added` to a container, as long as that packing
 is only recorded. Each packing also has an entry with an empty class, so that one read finds it."""

@@ -64,8 +64,8 @@ def index_packing(context: EventContext) -> None:
     if context.rule.effect != "pack" or context.action.declares_error:
         return
     state, action, member = context.state, context.action, context.organization
-    key, goods = (member, facts_of(action)), Tally()
-    if action.binding and RECORDED_PACKING.get(state, "", *key) is None:
+    facts, goods = facts_of(action), Tally()
+    if action.binding and RECORDED_PACKING.get(state, member, "", facts) is None:
         return
     for item in names_in(action.items):
         goods.count(wider_class(item))
@@ -76,7 +76,7 @@ def index_packing(context: EventContext) -> None:
     context.check_lots(len(goods.classes()))
     for it in (Content("", 0, None), *bounded(goods)):
         row = None if action.binding else DispensingEntry(it.pieces, it.amount, context.number)
-        RECORDED_PACKING.put(state, it.item_class, *key, entry=row)
+        RECORDED_PACKING.put(state, member, it.item_class, facts, entry=row)
 
 
 def bounded(given: Tally) -> tuple[Content, ...]:

@@ -18,6 +18,7 @@ from ledger.schema.goods import (
     DISPENSING,
     EVENT,
     EXPORT,
+    RECORDED_PACKING,
     SHIPMENT,
     SHIPMENT_FROM,
     SHIPMENT_TO,
@@ -200,6 +201,7 @@ def _of_recall(view: View, recall: bytes, entry: RecallEntry) -> tuple[SupplyAle
         "recall.unclear": dict.fromkeys(entry.scope if has_more else ()),
     }
     answer = ACKNOWLEDGMENT.get(decoded(view.state), recall, organization_owner(view.member))
+    has_packings = any(view.state.scan(RECORDED_PACKING.prefix_for(view.member)))
     for count, (position, lot, is_recalled) in enumerate(searched_lots(view.state, recall)):
         if count >= LOTS_READ_MAX:
             lots["recall.unclear"] = dict.fromkeys(entry.scope)
@@ -215,7 +217,7 @@ def _of_recall(view: View, recall: bytes, entry: RecallEntry) -> tuple[SupplyAle
         is_answered = answer is not None and min(position, entry.covered - 1) < answer.covered
         after = answer.events if answer is not None and is_answered else 0
         for kind, index in _GIVEN_OUT.items():
-            rows = indexed(view.state, index, lot, view.member)
+            rows = indexed(view.state, index, lot, view.member, packed=has_packings)
             if any(max(number, row.added) > after for number, row in rows):
                 lots.setdefault(kind, {})[lot.removesuffix(SOME_PACKS)] = None
     since_ms = answer.acknowledged_ms if answer and answer.covered == entry.covered else 0

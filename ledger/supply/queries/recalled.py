@@ -249,7 +249,7 @@ def _packed_rows(state: StateReader, index: Index, product: str, member: str) ->
     """Yields the events in which a member gave out a container, or something made from it, after
     packing `product` into it in an event that is only recorded."""
     by_container: dict[str, list[_Packing]] = {}
-    for _, raw in state.scan(RECORDED_PACKING.prefix_for(product, member)):
+    for _, raw in state.scan(RECORDED_PACKING.prefix_for(member, product)):
         goods = RECORDED_PACKING.decode(raw)
         if (it := event(state, goods.added)) and it.parent is not None:
             # A clock can be slightly wrong, and one that is far ahead says nothing.
