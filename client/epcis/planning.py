@@ -32,7 +32,7 @@ from client.redacted import Redacted
 from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
 from ledger.schema.goods import EventContent, ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, QUANTITIES_MAX, DispenseTag
-from ledger.supply.events.steps import is_given, rule_of
+from ledger.supply.events.steps import is_given, is_packing
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.queries.evidence import EARLY
 
@@ -279,13 +279,18 @@ def packing_recording(event: PlannedEvent, code: str) -> list[PlannedEvent]:
     """Returns the recording that lets recalls follow the container of `event`, if that is a packing
     which was rejected with `code`. Otherwise, returns nothing."""
     parsed = event.parsed()
-    is_own_report = event.binding and not event.vouched and parsed.error_declaration is None
-    if not is_own_report or rule_of(event.outline(parsed)).effect != "pack":
+    outline = event.outline(parsed)
+    if not event.binding or parsed.error_declaration is not None or not is_packing(outline):
+        return []
+    if outline.devices and not (outline.items or outline.quantities):
         return []
     event_id = REJECTED_PACKING + _fallback_id(event).removeprefix("urn:uuid:")
     content = _by_product(parsed) if code == _NO_PRODUCT_KEY else parsed.raw
     document = canonical({**content, "eventID": event_id})
-    return [replace(event, id=event_id, document=document, binding=False, stepwise=False)]
+    # The event's patient tags would match nobody under this ID.
+    recording = PlannedEvent(event.index, event_id, document, False, event.visibility, ())
+    # `may_wait` tells the ledger that the packing was meant to be binding.
+    return [replace(recording, vouched=event.vouched, may_wait=True)]
 
 
 def disputes(event: PlannedEvent, code: str) -> list[PlannedEvent]:

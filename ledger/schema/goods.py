@@ -795,10 +795,11 @@ not know as its own. In that member's recordings, they belong to the lot `made/N
 RECORDED_PACKING: Final = Table(
     "recorded-packing/",
     DispensingEntry,
-    terminated("member") + terminated("class") + binary("facts"),
+    terminated("reader") + terminated("class") + terminated("member") + binary("facts"),
 )
 """The quantity of each product that a packing has `added` to a container, as long as that packing
-is only recorded. Each packing also has an entry with an empty class, so that one read finds it."""
+is only recorded. The reader is the member whose recalls follow it, or empty for all members. Each
+packing also has an entry with an empty class, so that one read finds it."""
 DISPENSING: Final = Table(
     "dispensing/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )

@@ -8,6 +8,8 @@ same form, with which a recall finds outside customers.
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from ledger.schema.goods import (
     DISPENSING,
     EXPORT,
@@ -23,7 +25,7 @@ from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.custody import item_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.facts import facts_of
-from ledger.supply.events.steps import is_export, is_given, names_patient
+from ledger.supply.events.steps import is_export, is_given, is_packing, names_patient
 from ledger.supply.naming import ANY_GOODS, names_in, wider_class
 from ledger.supply.tallies import Tally
 
@@ -61,11 +63,15 @@ def index_packing(context: EventContext) -> None:
     """Lists a recorded packing under the products that it names, so that their recalls can follow
     its container. Accepting the packing removes it from the list. An error declaration does not,
     because it may concern only a duplicate."""
-    if context.rule.effect != "pack" or context.action.declares_error:
+    if (
+        context.action.parent is None
+        or not is_packing(context.action)
+        or context.action.declares_error
+    ):
         return
     state, action, member = context.state, context.action, context.organization
-    facts, goods = facts_of(action), Tally()
-    if action.binding and RECORDED_PACKING.get(state, member, "", facts) is None:
+    facts, goods = facts_of(replace(action, tag=None)), Tally()
+    if action.binding and RECORDED_PACKING.get(state, member, "", member, facts) is None:
         return
     for item in names_in(action.items):
         goods.count(wider_class(item))
@@ -74,9 +80,12 @@ def index_packing(context: EventContext) -> None:
     for each in action.quantities:
         goods.add_amount(wider_class(each.item_class), each.amount)
     context.check_lots(len(goods.classes()))
+    # A member that only records its events must not make the others' alerts slow.
+    is_shared = action.binding or action.may_wait or item_of(state, context.action.parent)
     for it in (Content("", 0, None), *bounded(goods)):
         row = None if action.binding else DispensingEntry(it.pieces, it.amount, context.number)
-        RECORDED_PACKING.put(state, member, it.item_class, facts, entry=row)
+        for reader in (member, "") if is_shared else (member,):
+            RECORDED_PACKING.put(state, reader, it.item_class, member, facts, entry=row)
 
 
 def bounded(given: Tally) -> tuple[Content, ...]:

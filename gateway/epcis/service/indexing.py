@@ -22,7 +22,7 @@ from gateway.epcis.service.event_documents import Committed, EventDocuments, Mis
 from gateway.epcis.service.event_index import CURSOR, TERMS_MAX, EventIndex, Listing, Progress
 from ledger.actions import Action
 from ledger.schema.goods import EventEntry, SupplyCapture
-from ledger.supply.events.steps import rule_of
+from ledger.supply.events.steps import is_packing
 from node.backend import Busy
 from node.containment import failing, in_short
 
@@ -146,7 +146,7 @@ class EventIndexer(BlockConsumer):
 
 def _is_rejected_packing(opened: Opened) -> bool:
     is_marked = str(opened.event.get("eventID")).startswith(REJECTED_PACKING)
-    return is_marked and not opened.entry.binding and rule_of(opened.entry).effect == "pack"
+    return is_marked and not opened.entry.binding and is_packing(opened.entry)
 
 
 def _parts(after: int, last: int) -> Iterable[range]:

@@ -49,7 +49,7 @@ from ledger.supply.events.facts import facts_of
 from ledger.supply.events.late import Late
 from ledger.supply.events.metering import metered
 from ledger.supply.events.relocating import note_corrections
-from ledger.supply.events.steps import is_count, is_given, rule_of
+from ledger.supply.events.steps import is_count, is_given, is_packing, rule_of
 from ledger.supply.histories import next_event
 from ledger.supply.naming import subjects_at
 from ledger.supply.quality.cold_chain import measure
@@ -151,7 +151,10 @@ def _check_time(context: EventContext) -> None:
     action = context.action
     # A wrong clock on a ward must not hide a patient from recalls.
     may_be_misdated = not action.binding and (
-        is_given(action) or context.rule.effect in {"pack", "transform"} or list(indexes_of(action))
+        is_given(action)
+        or is_packing(action)
+        or context.rule.effect == "transform"
+        or list(indexes_of(action))
     )
     if action.event_time_ms > context.now_ms + FUTURE_MS and not may_be_misdated:
         raise Rejected("supply.future_event", "event_time_ms")

@@ -176,6 +176,11 @@ def is_given(event: SupplyCapture | EventEntry) -> bool:
     return rule_of(event).who == "dispenser"
 
 
+def is_packing(event: SupplyCapture | EventEntry) -> bool:
+    """Returns True if an event adds its goods to a container, by aggregation or association."""
+    return rule_of(event).effect in {"pack", "attach"}
+
+
 def is_movement(action: SupplyCapture) -> bool:
     """Returns True if an event changes its goods or reports a step of their transport."""
     rule = rule_of(action)

@@ -18,7 +18,6 @@ from ledger.schema.goods import (
     DISPENSING,
     EVENT,
     EXPORT,
-    RECORDED_PACKING,
     SHIPMENT,
     SHIPMENT_FROM,
     SHIPMENT_TO,
@@ -45,9 +44,10 @@ from ledger.supply.events.steps import rule_of
 from ledger.supply.holdings import parts_of
 from ledger.supply.naming import SOME_PACKS, is_class, is_product
 from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item, may_hold
+from ledger.supply.queries.given import Index, RecordedPackings
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
 from ledger.supply.queries.quality import is_open, subject_of
-from ledger.supply.queries.recalled import LOTS_READ_MAX, Index, claimed, indexed, searched_lots
+from ledger.supply.queries.recalled import LOTS_READ_MAX, claimed, indexed, searched_lots
 from ledger.supply.timeline import LOOK_BACK_MAX, Timeline, is_effective
 from ledger.supply.usage import measures
 
@@ -187,21 +187,23 @@ def _recalls(view: View, after: bytes) -> Found:
         for recall, entry in RECALL.scan(view.state)
         if entry.closed_ms is None
     }
+    packings = RecordedPackings(view.state, view.member)
     for key, (recall, entry) in sorted(ranked.items()):
         if key > after:
-            yield key, _of_recall(view, recall, entry)
+            yield key, _of_recall(view, recall, entry, packings)
             # Any member can open large recalls, so their size counts toward the page's limit.
             yield from [(key, ())] * (entry.covered // OPEN_RECALL_COST)
 
 
-def _of_recall(view: View, recall: bytes, entry: RecallEntry) -> tuple[SupplyAlert, ...]:
+def _of_recall(
+    view: View, recall: bytes, entry: RecallEntry, packings: RecordedPackings
+) -> tuple[SupplyAlert, ...]:
     goods, has_more = claimed(view.state, recall, view.member)
     lots: dict[SupplyAlertKind, dict[str, None]] = {
         "recall.held": dict.fromkeys(each.item_class for each in goods),
         "recall.unclear": dict.fromkeys(entry.scope if has_more else ()),
     }
     answer = ACKNOWLEDGMENT.get(decoded(view.state), recall, organization_owner(view.member))
-    has_packings = any(view.state.scan(RECORDED_PACKING.prefix_for(view.member)))
     for count, (position, lot, is_recalled) in enumerate(searched_lots(view.state, recall)):
         if count >= LOTS_READ_MAX:
             lots["recall.unclear"] = dict.fromkeys(entry.scope)
@@ -217,7 +219,7 @@ def _of_recall(view: View, recall: bytes, entry: RecallEntry) -> tuple[SupplyAle
         is_answered = answer is not None and min(position, entry.covered - 1) < answer.covered
         after = answer.events if answer is not None and is_answered else 0
         for kind, index in _GIVEN_OUT.items():
-            rows = indexed(view.state, index, lot, view.member, packed=has_packings)
+            rows = indexed(view.state, index, lot, view.member, packings=packings)
             if any(max(number, row.added) > after for number, row in rows):
                 lots.setdefault(kind, {})[lot.removesuffix(SOME_PACKS)] = None
     since_ms = answer.acknowledged_ms if answer and answer.covered == entry.covered else 0

@@ -5,35 +5,27 @@ dispensing events, so the cost depends on the number of lots and members rather 
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from heapq import heappop, heappush, merge
+from heapq import merge
 from itertools import islice
 from operator import itemgetter
 from typing import Final, Literal, NamedTuple, get_args
-
-from msgspec.structs import replace
 
 from chain.codec import Record
 from ledger.ids import organization_owner
 from ledger.schema.goods import (
     CLAIM,
     DISPENSING,
-    EMPTIED,
     EVENT_NUMBER,
     ITEM,
     LOT,
-    RECORDED_PACKING,
-    REMARK,
     Content,
     DispensingEntry,
     EventEntry,
 )
 from ledger.schema.quality import RECALL, RECALL_COVERED, AcknowledgmentEntry, CoveredEntry
-from ledger.schema.supply_fields import NESTED_LEVELS_MAX, NO_PATIENT, UNITS_MAX, Amount, Totals
-from ledger.schema.table import Table
+from ledger.schema.supply_fields import NO_PATIENT, UNITS_MAX, Amount, Totals
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths, totals_of
-from ledger.supply.dispensings import indexes_of
-from ledger.supply.events.event_context import FUTURE_MS
 from ledger.supply.events.steps import RETURNED, rule_of
 from ledger.supply.histories import latest
 from ledger.supply.naming import (
@@ -46,13 +38,14 @@ from ledger.supply.naming import (
     packaging_levels,
     wider_class,
 )
-from ledger.supply.outcomes import all_outcomes, outcomes_of
+from ledger.supply.outcomes import outcomes_of
 from ledger.supply.quality.roles import manufacturer_of_class
+from ledger.supply.queries.given import LAST, Index, RecordedPackings, Row, handovers_of, index_rows
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, Inventory, inventory_of, lots_of
 from ledger.supply.queries.items import event, is_replaced
 from ledger.supply.queries.quality import acknowledgments
 from ledger.supply.queries.trace import ActionAt
-from ledger.supply.timeline import LOOK_BACK_MAX, Timeline, is_effective, time_of
+from ledger.supply.timeline import LOOK_BACK_MAX, is_effective
 from ledger.supply.usage import PIECE
 
 LOTS_READ_MAX: Final = 10_000
@@ -60,11 +53,8 @@ LOTS_READ_MAX: Final = 10_000
 short."""
 CLAIMS_READ_MAX: Final = 1_000
 TO_PATIENTS: Final = ("administered", "dispensed")
-LAST: Final = (1 << 63) - 1
 UNCERTAIN: Final = (1 << 32) - 1
 """The position, after a recall's whole list, of the goods that it may or may not concern."""
-Index = Table[DispensingEntry, str, str, int]
-Row = tuple[int, DispensingEntry]
 
 
 Caution = Literal["refused", "lot_unknown", "no_patient"]
@@ -140,14 +130,6 @@ class Overview(NamedTuple):
     distribution: tuple[Share, ...]
 
 
-class _Packing(NamedTuple):
-    """A recorded packing of `goods`, with the earliest and latest time that it may have had."""
-
-    first_ms: int
-    last_ms: int
-    goods: DispensingEntry
-
-
 _PLACES: Final[dict[str, Place]] = {
     IN_TRANSIT: "in_transit",
     **dict.fromkeys(TO_PATIENTS, "dispensed"),
@@ -220,162 +202,34 @@ def searched_lots(
 
 
 def indexed(
-    state: StateReader, index: Index, name: str, member: str, after: int = 0, *, packed: bool = True
+    state: StateReader,
+    index: Index,
+    name: str,
+    member: str,
+    after: int = 0,
+    *,
+    packings: RecordedPackings | None = None,
 ) -> Iterator[Row]:
     """Yields (event number, quantity) for the events after number `after` in which `member` gave
-    out the goods `name`, which is one of the names from `searched_lots`. With `packed`, it also
-    follows the member's rejected packings."""
+    out the goods `name`, which is one of the names from `searched_lots`. It also follows the
+    recorded `packings`, if given."""
     lot = name.removesuffix(SOME_PACKS)
     listed: Iterable[Row] = ()
     if is_pack(name):
         own_lot = _lot_of_pack(state, name)
         derived = {
             number: DispensingEntry(1, None, added)
-            for number, added in _handovers(state, index, name, member, own_lot)
+            for number, added in handovers_of(state, index, name, member, own_lot)
         }
     else:
-        rows = _rows(state, index, lot, member, after)
+        rows = index_rows(state, index, lot, member, after)
         listed = (it for it in rows if lot == name or it[1].amount is not None)
-        is_followed = packed and lot == wider_class(lot)
-        derived = dict(_packed_rows(state, index, lot, member)) if is_followed else {}
+        derived = packings.rows(index, lot) if packings and lot == wider_class(lot) else {}
     # An event that has both kinds of row is yielded once.
     for number, entry in merge(listed, sorted(derived.items()), key=itemgetter(0)):
         if number > after:
             yield number, entry
             after = number
-
-
-def _packed_rows(state: StateReader, index: Index, product: str, member: str) -> Iterator[Row]:
-    """Yields the events in which a member gave out a container, or something made from it, after
-    packing `product` into it in an event that is only recorded."""
-    by_container: dict[str, list[_Packing]] = {}
-    for _, raw in state.scan(RECORDED_PACKING.prefix_for(member, product)):
-        goods = RECORDED_PACKING.decode(raw)
-        if (it := event(state, goods.added)) and it.parent is not None:
-            # A clock can be slightly wrong, and one that is far ahead says nothing.
-            is_dated = it.event_time_ms <= it.recorded_ms + FUTURE_MS
-            period = (time_of(it) - FUTURE_MS, time_of(it)) if is_dated else (0, LAST)
-            by_container.setdefault(it.parent, []).append(_Packing(*period, goods))
-    for container, packings in by_container.items():
-        newest = max((it.goods for it in packings), key=lambda it: it.added)
-        yield from _rows_after(state, index, container, member, packings)
-        for name in _containers_of(state, container)[0]:
-            for lot in all_outcomes(decoded(state), name, LAST)[0]:
-                yield from ((it, newest) for it, _ in _rows(state, index, lot, member))
-
-
-def _rows_after(
-    state: StateReader, index: Index, container: str, member: str, packings: list[_Packing]
-) -> Iterator[Row]:
-    """Yields the events that gave out a container between one of `packings` and its emptying."""
-    handovers = _handovers(state, index, container, member, None)
-    coming = sorted(packings, key=lambda it: it.first_ms, reverse=True)
-    inside: list[tuple[int, _Packing]] = []
-    for at_ms, number, added in sorted((_time_at(state, it[0]), *it) for it in handovers):
-        while coming and coming[-1].first_ms <= at_ms:
-            packing = coming.pop()
-            heappush(inside, (-packing.goods.added, packing))  # The newest one renews alerts.
-        then = Timeline(decoded(state), number)
-        emptyings = then.emptyings(container) if inside else []
-        ends = [then.refills(container).get(it, it).at_ms for it in emptyings]
-        while inside and any(inside[0][1].last_ms < it < at_ms for it in ends):
-            heappop(inside)
-        if inside:
-            goods = inside[0][1].goods
-            yield number, replace(goods, added=max(goods.added, added))
-
-
-def _rows(
-    state: StateReader, index: Index, name: str, member: str, after: int = 0
-) -> Iterator[Row]:
-    prefix = index.prefix_for(name, member)
-    for key, raw in state.scan(prefix, index.key(name, member, after)):
-        yield int.from_bytes(key[len(prefix) :], "big"), index.decode(raw)
-
-
-def _handovers(
-    state: StateReader, index: Index, item: str, member: str, lot: str | None
-) -> Iterator[tuple[int, int]]:
-    """Yields the number of each indexed event of a member that names an item or a container around
-    it, with that of the latest packing that came late for it, or 0. If `lot` is given, a binding
-    event must be indexed under it."""
-    view = decoded(state)
-
-    def is_indexed(number: int, name: str) -> bool:
-        if lot and index.get(view, lot, member, number) is None:
-            return False
-        it, remark = event(state, number), REMARK.get(view, number, name)
-        if it is None or (remark is not None and remark.kind in {"unnamed", "retracted"}):
-            return False
-        return it.organization == member and is_effective(it) and index in indexes_of(it)
-
-    around, packings = _containers_of(state, item)
-    stays = dict(_last_stays(state, item, around, packings))
-    times = {it: _time_at(state, it) for it in packings}
-    for name, numbers in around.items():
-        found = [number for number, _ in _rows(state, index, name, member)]
-        found += [it for it in reversed(numbers) if is_indexed(it, name)]
-        for number in found:
-            at_ms = _time_at(state, number)
-            late = [it for it in packings if it > number and times[it] <= at_ms]
-            if number in stays.get(name, ()) or _was_in(state, item, name, number, late):
-                yield number, 0 if name == item else max(late, default=0)
-
-
-def _time_at(state: StateReader, number: int) -> int:
-    found = event(state, number)
-    assert found is not None, "an indexed event is missing from the state"
-    return time_of(found)
-
-
-def _last_stays(
-    state: StateReader, name: str, around: Mapping[str, tuple[int, ...]], packings: list[int]
-) -> Iterator[tuple[str, range]]:
-    """Yields an item and its last containers, each with the event numbers of its stay inside."""
-    view, first, last = decoded(state), 0, LAST
-    for _ in range(NESTED_LEVELS_MAX + 1):
-        yield name, range(first, last)
-        entry = ITEM.get(view, name)
-        if entry is None or (packed := entry.packed) is None:
-            return
-        shared = set(packings).intersection(around.get(name, ()), around.get(packed.container, ()))
-        name, first = packed.container, max([first, *shared])
-        if emptied := EMPTIED.get(view, name, packed.generation):
-            last = min(last, emptied.event)
-
-
-def _containers_of(state: StateReader, pack: str) -> tuple[dict[str, tuple[int, ...]], list[int]]:
-    """Returns the event numbers of a pack and of each container that may ever have been around it,
-    and the numbers of the events that packed any of them."""
-    view, level = decoded(state), [pack]
-    around, packings = dict[str, tuple[int, ...]](), list[int]()
-    for _ in range(NESTED_LEVELS_MAX + 1):
-        outer = []
-        for name in level:
-            entry = ITEM.get(view, name)
-            around[name] = latest(view, name, entry.history, LAST) if entry else ()
-            for number in around[name]:
-                it = event(state, number)
-                if it and it.action == "ADD" and it.parent is not None and it.parent != name:
-                    outer.append(it.parent)
-                    packings.append(number)
-        level = [each for each in dict.fromkeys(outer) if each not in around]
-    return around, packings
-
-
-def _was_in(state: StateReader, pack: str, container: str, number: int, late: list[int]) -> bool:
-    """Returns True if the ledger ever had a pack in `container` at the time of event `number`, or
-    cannot tell. A backdated unpacking therefore hides no patient. `late` has the earlier packings
-    that arrived after the event."""
-    at_ms = _time_at(state, number)
-    # If a clock was wrong, what counts is where the ledger had the pack when an event arrived.
-    views: list[tuple[int | None, int]] = [(None, at_ms), (number, at_ms), (number, LAST)]
-    views += [(it + 1, then_ms) for it in late for then_ms in (at_ms, LAST)]
-    for before, then_ms in views:
-        last, around = Timeline(decoded(state), before).locate(pack, then_ms)
-        if container in around or (last is None and before is not None):
-            return True
-    return False
 
 
 def _dispensers(state: StateReader, name: str) -> Iterator[str]:
@@ -400,8 +254,9 @@ def claimed(state: StateReader, recall: bytes, member: str) -> tuple[list[Conten
 
 
 def progress_of(state: StateReader, recall: bytes, viewer: str = "") -> Overview:  # noqa: C901 - one sum per source
-    """Returns each member's progress in a recall, and where the recalled goods are. Only the
-    rejected packings of the member `viewer` are followed, so that no other can make this slow."""
+    """Returns each member's progress in a recall, and where the recalled goods are. Rejected
+    packings are followed only for the member `viewer`, so that no other can make this slow."""
+    packings = {viewer: RecordedPackings(state, viewer)}
     answers = dict(acknowledgments(state, recall))
     sums: dict[Place, dict[str, int]] = {place: {} for place in get_args(Place)}
     found: dict[str, _Figures] = {}
@@ -421,7 +276,7 @@ def progress_of(state: StateReader, recall: bytes, viewer: str = "") -> Overview
                 _add(figures.dispensed, each.pieces, each.amount)
         packers = [viewer] if viewer and not is_lot(lot) else []
         for member in dict.fromkeys([*_dispensers(state, lot), *packers]):
-            rows = indexed(state, DISPENSING, lot, member, packed=member == viewer)
+            rows = indexed(state, DISPENSING, lot, member, packings=packings.get(member))
             entries = (event(state, it) for it, _ in rows)
             if count := sum(1 for it in entries if it and not is_replaced(state, it)):
                 found.setdefault(member, _Figures()).dispensings += count
@@ -496,12 +351,12 @@ def dispensings(
     with one result per event and lot. `after` is the previous page's cursor. If `index` is the
     table `EXPORT`, it lists shipments out of the consortium instead."""
     found: list[Dispensing] = []
-    cursor = after
+    cursor, packings = after, RecordedPackings(state, member)
     for examined, (position, lot) in enumerate(_from(state, recall, after)):
         if examined > LOTS_READ_MAX:
             return DispensingsPage(tuple(found), cursor)
         start = after.number if lot == after.lot else 0
-        for number, entry in indexed(state, index, lot, member, start):
+        for number, entry in indexed(state, index, lot, member, start, packings=packings):
             if len(found) == limit:
                 return DispensingsPage(tuple(found), cursor)
             captured = event(state, number)
@@ -533,7 +388,7 @@ def _is_superseded(state: StateReader, index: Index, lot: str, captured: EventEn
         return False
     if is_replaced(state, captured):
         return True  # This holds even if its lot was still unknown, or the event has been reversed.
-    following = islice(indexed(state, index, lot, member, twin.number - 1, packed=False), 1)
+    following = islice(indexed(state, index, lot, member, twin.number - 1), 1)
     is_listed = twin.number in dict(following)
     return is_listed and captured.tag in {accepted.tag, NO_PATIENT}
 
@@ -547,7 +402,7 @@ def unapplied_dispensing(
     goods came back. Partial dispensings and those of final requests do not count.
     """
     for name in names:
-        for number, _ in _rows(state, DISPENSING, name, member):
+        for number, _ in index_rows(state, DISPENSING, name, member):
             found = event(state, number)
             assert found is not None, "an indexed event is missing from the state"
             is_open = found.error is None and not is_replaced(state, found)

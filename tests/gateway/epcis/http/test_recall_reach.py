@@ -9,7 +9,7 @@ from gateway.epcis.service.supply import EpcisSettings
 from ledger.schema.quality import RecallAcknowledge
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import document
-from tests.gateway.epcis.http.market import AT_MS, PRODUCT, B, Market
+from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, A, B, Market
 
 LOT, OTHER_LOT = names.lot(PRODUCT, "L1"), names.lot(PRODUCT, "L2")
 VIAL, SECOND, UNSENT, UNKNOWN = (names.pack(PRODUCT, f"S{number}") for number in range(4))
@@ -115,8 +115,9 @@ async def fill_tote(market: Market) -> None:
         [events.packing(B, TOTE, [], AT_MS + 2) | STRAY_AMOUNT],
         [events.packing(B, BOX, [STRAY], AT_MS + 1), events.packing(B, TOTE, [BOX], AT_MS + 2)],
         [events.receiving(B, [UNKNOWN], AT_MS), STRAY_PACKING],
+        [STRAY_PACKING | {"type": "AssociationEvent", "bizStep": "assembling"}],
     ],
-    ids=["pack", "quantity", "box", "rolled back"],
+    ids=["pack", "quantity", "box", "rolled back", "assembled"],
 )
 async def test_a_rejected_packing_reaches_the_patient(market: Market, rejected: list[Any]) -> None:
     await fill_tote(market)
@@ -228,3 +229,54 @@ async def test_a_late_packing_renews_the_alert(
     assert await is_alerted()
     await market.harness.submit(market.b.hospital.staff["service"], answer)
     assert not await is_alerted()
+
+
+@pytest.mark.parametrize("kind", ["AggregationEvent", "AssociationEvent"])
+async def test_a_rejected_packing_lists_no_unknown_patient(market: Market, kind: str) -> None:
+    await fill_tote(market)
+    packing = document(STRAY_PACKING | {"type": kind})
+    await market.b.post("/events", packing, headers={"Medlock-Patient": "ann"})
+    assert await found(market, await market.recall(STRAY_LOT)) == {"ann"}
+
+
+@with_any_grace_period
+@pytest.mark.parametrize("position", range(5))
+async def test_a_suppliers_rejected_packing_is_followed(market: Market, position: int) -> None:
+    await deliver(market)
+    await market.register(STRAY_PRODUCT)
+    case, pallet = names.sscc(1), names.sscc(2)
+    steps = [
+        lambda: market.a.capture(events.packing(A, case, [UNSENT], AT_MS + 1)),
+        lambda: market.a.capture(events.packing(A, pallet, [case], AT_MS + 3)),
+        lambda: market.a.capture(events.shipping(A, [pallet], B, AT_MS + 4)),
+        lambda: give(market, "ann", names.link(pallet)),
+    ]
+    steps.insert(position, lambda: market.a.capture(events.packing(A, case, [STRAY], AT_MS + 2)))
+    for each in steps:
+        await each()
+    await market.pass_grace_period()
+    assert market.item(pallet).status == "dispensed"
+    assert await found(market, await market.recall(STRAY_LOT)) == {"ann"}
+    page = await market.b.get(market.b.hospital.runner.url + "/v1/supply/alerts")
+    assert "recall.dispensed" in [each["kind"] for each in page.document["alerts"]]
+
+
+async def test_a_strangers_rejected_packing_lists_no_patient(market: Market) -> None:
+    await fill_tote(market)
+    await market.third.capture(events.packing(THIRD, TOTE, [STRAY], AT_MS + 2))
+    await give(market, "ann", names.link(TOTE))
+    assert await found(market, await market.recall(STRAY_LOT)) == set()
+
+
+async def test_a_rejected_packing_in_an_intake_is_followed(market: Market) -> None:
+    await fill_tote(market)
+    bought = names.pack("04012345123456", "S1")
+    file = document(
+        events.commissioning(B, [bought], "L5", "2031-06-30", AT_MS),
+        events.packing(B, BOX, [bought], AT_MS + 1),
+        events.packing(B, BOX, [names.pack(STRAY_PRODUCT, "S8")], AT_MS + 2),
+    )
+    reply = await market.b.post("/capture", file, headers={"Medlock-Intake": "true"})
+    assert not (await market.b.finished(reply.headers["Location"]))["success"]
+    assert (await give(market, "ann", names.link(BOX))).status == 201
+    assert await found(market, await market.recall(STRAY_LOT)) == {"ann"}
