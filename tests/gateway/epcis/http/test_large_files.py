@@ -42,7 +42,7 @@ async def test_a_file_that_fails_halfway_is_completed_in_few_transactions(
     assert len(accepted) == len(load)
     assert len({each.transaction for each in accepted}) <= 4
     packings = [each for each in load[101:] if each["bizStep"] == "packing"]
-    assert len(recorded) == (0 if intake else len(packings))
+    assert len(recorded) == len(packings)
     assert len({each.transaction for each in recorded}) <= 1
 
 

@@ -240,19 +240,19 @@ async def test_an_intake_that_was_refused_halfway_continues(market: Market) -> N
     await market.harness.submit(market.harness.a.staff["service"], product)
     job = await take_in(market.b, file)
     assert [each["code"] for each in job["errors"]] == ["supply.intake_not_allowed"]
-    assert written(market) == (1, 1)
+    assert written(market) == (2, 1)  # The packing is recorded for recalls.
     await market.harness.submit(market.harness.a.staff["service"], replace(product, intake=True))
     await market.settled()
     again = await take_in(market.b, file)
     assert (again["success"], again["intakeRecord"]) == (True, job["intakeRecord"])
-    assert written(market) == (4, 1)
+    assert written(market) == (5, 1)
 
     # A corrected file is kept too, although it starts and ends with the same events.
     more = outsiders.made([names.pack(FOREIGN, "d")])
     file["epcisBody"]["eventList"].append(more)
     corrected = await take_in(market.b, file)
     assert corrected["intakeRecord"] != job["intakeRecord"]
-    assert written(market) == (5, 2)
+    assert written(market) == (6, 2)
 
 
 async def test_a_customer_returns_no_more_of_a_lot_than_it_still_has(market: Market) -> None:
