@@ -22,7 +22,7 @@ from ledger.ids import intake_record
 from ledger.schema.goods import ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import QUANTITIES_MAX, Amount
 from ledger.supply.amounts import millionths
-from ledger.supply.events.steps import INTAKE_EFFECTS, RETURNED, SURPLUS, is_export, rule_of
+from ledger.supply.events.steps import RETURNED, SURPLUS, fits_intake, is_export, rule_of
 from ledger.supply.naming import names_in
 
 Exports = Callable[[str], AsyncIterator[tuple[Event | None, Amount | None]]]
@@ -66,7 +66,7 @@ def as_intake(
         found.append(
             replace(
                 each,
-                binding=each.binding and effect in INTAKE_EFFECTS,
+                binding=each.binding and fits_intake(outline),
                 visibility="parties",
                 tags=(),
                 stepwise=True,

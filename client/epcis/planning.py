@@ -282,8 +282,6 @@ def packing_recording(event: PlannedEvent, code: str) -> list[PlannedEvent]:
     outline = event.outline(parsed)
     if not event.binding or parsed.error_declaration is not None or not is_packing(outline):
         return []
-    if outline.devices and not (outline.items or outline.quantities):
-        return []
     event_id = REJECTED_PACKING + _fallback_id(event).removeprefix("urn:uuid:")
     content = _by_product(parsed) if code == _NO_PRODUCT_KEY else parsed.raw
     document = canonical({**content, "eventID": event_id})

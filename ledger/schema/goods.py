@@ -230,6 +230,11 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
         """True if this is an error declaration, which reverses an earlier event."""
         return self.declaration is not None
 
+    @property
+    def only_devices(self) -> bool:
+        """True if the event attaches or detaches measuring devices, and lists no goods."""
+        return bool(self.devices) and not (self.items or self.quantities)
+
 
 class ClaimDecide(Record, frozen=True, tag="claim.decide"):
     """Decides a `claim` of `organization` to goods that another member took in first. If it is
@@ -694,6 +699,7 @@ class EventEntry(Record, frozen=True):
     vouched: bool = False
     late: bool = False
     excursion: bool = False
+    only_devices: bool = False
 
 
 class LinksEntry(Record, frozen=True):

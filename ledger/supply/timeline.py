@@ -33,7 +33,6 @@ _STEPS_PER_READ: Final = 4
 """Going through this many moves again, to follow an item, counts as reading one entry."""
 _CHAIN_MAX: Final = 32
 """How many totes are followed if each was sold or used inside the next."""
-_LIKE_PACKING: Final[dict[Effect, Effect]] = {"attach": "pack", "detach": "unpack"}
 
 
 class Move(NamedTuple):
@@ -423,9 +422,7 @@ class Timeline:
         rule, is_child = rule_of(event), event.parent not in (None, item)
         kind, effect = remark and remark.kind, rule.effect
         is_guess = kind == "unnamed"
-        if is_child:
-            effect = _LIKE_PACKING.get(effect, effect)
-        if effect in ("observe", "attach", "detach") or kind == "retracted":
+        if effect in ("observe", "detach") or kind == "retracted":
             return None
         if kind == "held" and rule.status == "decommissioned":
             return None

@@ -1,6 +1,6 @@
-"""Attaches measuring devices and assets to items (EPCIS 2.0 association events).
+"""Attaches measuring devices to items (EPCIS 2.0 association events).
 
-An associated asset behaves like a packed item. A device is a principal that signs its readings, and
+Associated goods follow the rules for packing. A device is a principal that signs its readings, and
 is attached to one item at a time. Its own organization can detach it even after another member has
 received the item.
 """
@@ -14,14 +14,33 @@ from ledger.schema.identity import PRINCIPAL
 from ledger.schema.supply_fields import DEVICES_MAX
 from ledger.supply.devices import device_to_attach, device_to_detach
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.events.packing import pack, parent_of, take_out, unpack
+from ledger.supply.events.packing import parent_of, take_out
+from ledger.supply.events.picking import custody
+from ledger.supply.events.relocating import overtaken
 from ledger.supply.quality.cold_chain import check_reporting_gap
 
 
+def update_devices(context: EventContext) -> None:
+    """Attaches or detaches the devices of an association event. A removal that lists nothing
+    detaches all of them."""
+    action = context.action
+    if action.kind != "association":
+        return
+    if action.action == "ADD":
+        attach(context)
+    elif action.action == "DELETE":
+        is_listed = action.items or action.quantities or action.devices
+        attached = context.container(parent_of(context)).devices
+        detach_devices(context, action.devices if is_listed else attached)
+
+
 def attach(context: EventContext) -> None:
-    """Attaches the event's sensor devices and assets to its parent item."""
-    pack(context)
+    """Attaches the event's measuring devices, if any, to its parent item."""
+    if not context.action.devices:
+        return
     parent, state = parent_of(context), context.state
+    if custody(context, parent).custodian != context.organization:
+        raise overtaken()  # A backdated sensor could put another member's goods on hold.
     container = context.container(parent)
     devices = list(container.devices)
     for index, name in enumerate(context.action.devices):
@@ -37,40 +56,32 @@ def attach(context: EventContext) -> None:
         devices.append(device)
     if len(devices) > DEVICES_MAX:
         raise Rejected("supply.too_many_devices", "devices")
-    if context.action.devices and container.reported_ms is None:
+    if container.reported_ms is None:
         container = replace(container, reported_ms=context.action.event_time_ms)
     container = replace(container, devices=tuple(sorted(devices)))
     CONTAINER.put(state, parent, entry=container)
 
 
-def detach(context: EventContext) -> None:
-    """Detaches the listed devices and assets from the event's parent item. If the event lists none,
-    detaches all of them."""
-    action, parent = context.action, parent_of(context)
-    if action.items or action.quantities or not _owns(context):
-        unpack_named(context)
+def open_parent(context: EventContext) -> None:
+    """Checks that the member may detach the event's devices: it must own them or have the item."""
+    if _owns(context):
+        context.at("parent", lambda item: _release(context, item), parent_of(context))
     else:
-        context.at("parent", lambda item: _release(context, item), parent)
-    devices = action.devices
-    if not (action.items or action.quantities or devices):
-        devices = context.container(parent).devices
-    detach_devices(context, parent, devices)
-
-
-def unpack_named(context: EventContext) -> None:
-    """Detaches the assets that the event lists from its parent item. If the event lists neither
-    assets nor measuring devices, detaches all assets."""
-    if context.action.devices:
         take_out(context)
-    else:
-        unpack(context)
 
 
-def detach_devices(context: EventContext, parent: str, devices: tuple[PrincipalId, ...]) -> None:
-    """Detaches the measuring `devices` from the item `parent`. If no device remains, the item's
-    temperature is no longer monitored."""
+def detach_devices(context: EventContext, devices: tuple[PrincipalId, ...]) -> None:
+    """Detaches the measuring `devices` from the event's parent item. If no device remains, the
+    item's temperature is no longer monitored."""
+    if not devices:
+        return
+    parent = parent_of(context)
     state, container = context.state, context.container(parent)
     devices = tuple(device_to_detach(container.devices, context.organization, it) for it in devices)
+    if context.is_late:  # A device that was attached after the event stays.
+        attached = {it: ATTACHED_DEVICE.get(state, it) for it in container.devices}
+        later = [it for it, entry in attached.items() if entry and entry.since_ms > context.at_ms]
+        devices = tuple(it for it in devices if it not in later)
     for index, device in enumerate(devices):
         if device not in container.devices:
             raise Rejected("supply.device_not_attached", f"devices[{index}]")

@@ -60,7 +60,7 @@ from ledger.supply.quality.verdicts import (
     leaving_quarantine,
 )
 
-_ADDING: Final = ("commission", "pack", "attach")
+_ADDING: Final = ("commission", "pack")
 """Kinds of event that create items, add contents or attach devices. Their temperature readings are
 applied after that change, so that the new goods and devices are taken into account."""
 _REMOVING: Final = ("unpack", "detach")
@@ -213,6 +213,7 @@ def apply_event(context: EventContext) -> int | None:
         if not implied.is_repeat(context):
             with late.borrowing():
                 _perform(context)
+        attaching.update_devices(context)
         context.skipped.clear()
         leaving = leaving_quarantine(context)
         context.settle()
@@ -250,10 +251,8 @@ def _perform(context: EventContext) -> None:  # noqa: C901, PLR0912 - one visibl
             finishing.use(context)
         case "transform":
             transforming.transform(context)
-        case "attach":
-            attaching.attach(context)
         case "detach":
-            attaching.detach(context)
+            attaching.open_parent(context)
         case "observe":
             observing.observe(context)
         case _:
@@ -291,6 +290,7 @@ def _record(context: EventContext, error: int | None) -> None:
         despite_hold=action.despite_hold,
         late=context.is_late,
         excursion=context.excursion,
+        only_devices=action.only_devices,
     )
     number = NumberEntry(context.number)
     EVENT.put(state, context.number, entry=entry)

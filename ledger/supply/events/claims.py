@@ -23,7 +23,7 @@ from ledger.supply.events.facts import facts_of
 from ledger.supply.events.packing import Unpacker
 from ledger.supply.events.picking import pick
 from ledger.supply.events.receiving import Arrivals
-from ledger.supply.events.steps import INTAKE_EFFECTS
+from ledger.supply.events.steps import fits_intake
 from ledger.supply.holdings import NOWHERE, ended, location_of, loose_at
 from ledger.supply.tallies import Tally
 
@@ -67,7 +67,7 @@ def check_sold(context: EventContext) -> None:
 def contest(context: EventContext) -> bool:
     """Opens a claim and returns True if another member's intake is in the way of this one.
     Otherwise, closes the event's claim, if it has one. Rejects a claim that is already open."""
-    if context.rule.effect not in INTAKE_EFFECTS:
+    if not fits_intake(context.action):
         return False
     state, member, facts = context.state, context.organization, facts_of(context.action)
     claim = CLAIM.get(state, member, facts)

@@ -74,7 +74,7 @@ FUTURE_MS: Final = 10 * MINUTE_MS
 """How far ahead of block time an event or a sensor reading may be dated."""
 _SCAN_COST: Final = 16
 """The work of updating an outer container (`ledger.supply.events.metering`)."""
-PACKING: Final = ("pack", "unpack", "attach", "detach")
+PACKING: Final = ("pack", "unpack", "detach")
 EMPTY: Final = ContainerEntry(0, 0, 0, 0, (), (), 0, (), None, (), 0)
 
 
@@ -670,9 +670,9 @@ class EventContext:
         rule, action = self.rule, self.action
         if rule.effect == "ship":
             return action.declares_error or self.ships_held
-        if action.declares_error and rule.effect in {"unpack", "detach"}:
+        if action.declares_error and rule.effect == "unpack":
             return False  # The goods would lose their hold inside the container.
-        may_be = rule.held and rule.effect not in {"pack", "attach"}
+        may_be = rule.held and rule.effect != "pack"
         return action.declares_error or action.despite_hold or may_be
 
     @property

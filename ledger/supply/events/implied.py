@@ -59,7 +59,7 @@ from ledger.supply.usage import measures
 _OPEN_VIAL_MS: Final = 28 * DAY_MS
 """How long an opened multiple-dose vial may be used (USP <797>). A later use suggests a clone."""
 _ARRIVING: Final = ("receive", "accept", "void")
-_TAKING: Final = ("ship", "finish", "use", "transform", "pack", "attach")
+_TAKING: Final = ("ship", "finish", "use", "transform", "pack")
 """The kinds of event whose goods without serial numbers must be unpacked and in stock."""
 _SKIPPED: Final = ImpliedEntry(None, 0)
 
@@ -152,7 +152,7 @@ def _may_imply(context: EventContext) -> bool:
     if effect == "observe":
         return action.step in IN_STOCK and context.verdict != "hold"
     # Taking a logger off a case says nothing about where the case is.
-    return effect != "detach" or bool(action.items or action.quantities or not action.devices)
+    return effect != "detach"
 
 
 def _subjects(context: EventContext) -> list[str]:
@@ -191,7 +191,7 @@ class _Steps:
                 context.skipped[each.item] = None
                 self._date_arrival(each)
                 self._note(each, is_inside=is_inside)
-            elif effect not in {"commission", "unpack", "detach"}:
+            elif effect not in {"commission", "unpack"}:
                 self._plan(each)
         if parent is not None and parent != context.borrowed and not is_repeat(context):
             for each in self._unusual([parent]):
@@ -251,7 +251,7 @@ class _Steps:
         """Returns the custody records of the `items` that need a closer look: they may have to be
         unpacked or received first, or the event may say nothing new about them."""
         state, member = self._context.state, self._context.organization
-        may_repeat = self._effect in {"commission", "unpack", "detach", *_ARRIVING}
+        may_repeat = self._effect in {"commission", "unpack", *_ARRIVING}
         found = []
         for item in items:
             entry = state.read(ITEM.key(item), ITEM)
@@ -279,9 +279,9 @@ class _Steps:
         match self._effect:
             case "commission":
                 repeats = is_active and _has_lot(context, found)
-            case "pack" | "attach":
+            case "pack":
                 repeats = is_active and found.containers[:1] == (action.parent,)
-            case "unpack" | "detach":
+            case "unpack":
                 is_out = action.parent not in found.containers
                 # An item that has left can be unpacked again only after it has come back.
                 is_gone = action.may_wait and not (is_active and receiver is None)
@@ -328,7 +328,7 @@ class _Steps:
     def _moves_with(self, found: Custody, subjects: dict[str, None]) -> bool:
         """Returns True if the item `found` stays packed, because the event also lists a container
         around it in `subjects`."""
-        if self._effect in {"commission", "unpack", "detach", "use", "observe"}:
+        if self._effect in {"commission", "unpack", "use", "observe"}:
             return False
         # Only an empty container can be decommissioned.
         is_emptied = self._context.rule.status == "decommissioned"

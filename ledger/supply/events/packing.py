@@ -81,13 +81,14 @@ def link_packaging(context: EventContext, change: int, *, is_new: bool = False) 
     figures. So that this cannot hide others' stock, an intake sets the mark only if the member
     itself brought the case in and fills it for the first time (`is_new`).
 
-    A `change` of 1 adds the links and the mark, and -1 removes them.
+    A `change` of 1 adds the links and the mark, and -1 removes them. An assembly of parts
+    (an association event) is a product, not packaging, so it gets neither.
     """
     state, member = context.state, context.organization
     parent = context.known(parent_of(context))
     outer = parent.lot
     is_own = manufacturer_of_class(state, outer) == member
-    if not outer or not (is_own or context.action.vouched):
+    if not outer or context.action.kind == "association" or not (is_own or context.action.vouched):
         return
     named = [each.item_class for each in context.action.quantities]
     lots = dict.fromkeys(each for each in named if each not in context.unmatched)

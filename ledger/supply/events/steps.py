@@ -21,7 +21,6 @@ Effect = Literal[
     "finish",
     "use",
     "transform",
-    "attach",
     "detach",
     "observe",
 ]
@@ -44,15 +43,18 @@ class Rule(NamedTuple):
 class Row(NamedTuple):
     """A pattern of EPCIS events, and the `rule` for those that match. If `actions` is empty, the
     event must have no EPCIS action. If `steps` is empty, any business step matches. If there are
-    `dispositions`, the event must have one of them, persistent or not."""
+    `dispositions`, the event must have one of them, persistent or not. With `only_devices`, it must
+    list measuring devices and no goods."""
 
     kinds: tuple[EventKind, ...]
     actions: tuple[EventAction, ...]
     steps: tuple[str, ...]
     rule: Rule
     dispositions: tuple[str, ...] = ()
+    only_devices: bool = False
 
 
+NESTING: Final[tuple[EventKind, ...]] = ("aggregation", "association")
 _MOVED: Final[tuple[EventKind, ...]] = ("object", "aggregation", "transaction")
 _SEEN: Final[tuple[EventAction, ...]] = ("OBSERVE", "ADD")
 """The values of the EPCIS `action` field in events about existing items. EPCIS transaction events
@@ -67,10 +69,9 @@ _OBSERVED: Final = Rule("observe", "custodian", held=True)
 
 TABLE: Final[tuple[Row, ...]] = (
     Row(("object",), ("ADD",), (), Rule("commission", "manufacturer", held=True)),
-    Row(("aggregation",), ("ADD",), (), Rule("pack", "custodian", held=True)),
-    Row(("aggregation",), ("DELETE",), (), Rule("unpack", "custodian", held=True)),
-    Row(("association",), ("ADD",), (), Rule("attach", "custodian", held=True)),
-    Row(("association",), ("DELETE",), (), Rule("detach", "custodian", held=True)),
+    Row(NESTING, ("ADD",), (), Rule("pack", "custodian", held=True)),
+    Row(NESTING, ("DELETE",), (), Rule("detach", "custodian", held=True), only_devices=True),
+    Row(NESTING, ("DELETE",), (), Rule("unpack", "custodian", held=True)),
     Row(("transformation",), (), (), Rule("transform", "custodian", held=False, status="consumed")),
     # This only unlinks an order from items, and leaves the items unchanged.
     Row(("transaction",), ("DELETE",), (), _OBSERVED),
@@ -137,10 +138,6 @@ TABLE: Final[tuple[Row, ...]] = (
     ),
 )
 
-INTAKE_EFFECTS: Final = ("commission", "pack", "unpack", "observe", "ship")
-"""The kinds of event, besides returns, that a file from a supplier outside the consortium may
-contain. Its shipping events must be addressed to the member that submits the file."""
-
 IN_STOCK: Final = ("picking", "stocking", "storing")
 """The business steps of observations that imply that the goods have been received."""
 RETURNED: Final = "returned"
@@ -161,6 +158,7 @@ def rule_of(event: SupplyCapture | EventEntry) -> Rule:
             and (event.action in row.actions if row.actions else event.action is None)
             and (not row.steps or step in row.steps)
             and (not row.dispositions or any(each in row.dispositions for each in terms))
+            and (not row.only_devices or event.only_devices)
         ):
             return row.rule
     return _OBSERVED
@@ -177,8 +175,17 @@ def is_given(event: SupplyCapture | EventEntry) -> bool:
 
 
 def is_packing(event: SupplyCapture | EventEntry) -> bool:
-    """Returns True if an event adds its goods to a container, by aggregation or association."""
-    return rule_of(event).effect in {"pack", "attach"}
+    """Returns True if an event adds goods to a container, by aggregation or association."""
+    return rule_of(event).effect == "pack" and not event.only_devices
+
+
+def fits_intake(event: SupplyCapture) -> bool:
+    """Returns True for the kinds of event, besides returns, that take effect in a file from a
+    supplier outside the consortium."""
+    effect = rule_of(event).effect
+    if event.kind == "association":
+        return effect == "observe"  # The supplier's sensors are not enrolled.
+    return effect in {"commission", "pack", "unpack", "observe", "ship"}
 
 
 def is_movement(action: SupplyCapture) -> bool:

@@ -27,7 +27,7 @@ from ledger.supply.events.finishing import (
 )
 from ledger.supply.events.implied import is_repeat, load_steps
 from ledger.supply.events.late import Late
-from ledger.supply.events.packing import link_packaging, pack, parent_of, take_out
+from ledger.supply.events.packing import link_packaging, pack, take_out
 from ledger.supply.events.picking import put_back
 from ledger.supply.events.receiving import return_all
 from ledger.supply.events.restocking import return_by_lot, reverse_restock
@@ -137,7 +137,7 @@ class _Guard:
         return found
 
 
-def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # noqa: C901, PLR0912 - one match
+def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # noqa: C901 - one match
     action = context.action
     named = bool(action.items or action.quantities)
     match context.rule.effect:
@@ -146,8 +146,10 @@ def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # 
         case "pack":
             take_out(context)
             link_packaging(context, -1)
-        case "unpack" if named:
+            detach_devices(context, action.devices)
+        case "unpack" | "detach" if named or action.devices:
             pack(context)
+            attach(context)
         case "ship" if action.receiver is None:
             remove_dispensing(context, number, restore_all(context, "exported", "active"))
         case "ship":
@@ -162,11 +164,6 @@ def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # 
             reverse_use(context, number)
         case "transform":
             reverse_transformation(context)
-        case "attach":
-            take_out(context)
-            detach_devices(context, parent_of(context), action.devices)
-        case "detach" if named or action.devices:
-            attach(context)
         case "observe" | "accept":
             _mark(context)
         case _:

@@ -26,7 +26,7 @@ from ledger.schema.supply_fields import ClassQuantity, Status
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.custody import Custody, custody_of, lot_of, product_of
 from ledger.supply.events.event_context import EventContext, is_empty
-from ledger.supply.events.steps import INTAKE_EFFECTS, RETURNED
+from ledger.supply.events.steps import RETURNED, fits_intake
 from ledger.supply.holdings import ended, parts_of
 from ledger.supply.naming import is_under
 from ledger.supply.packed_amounts import note_change
@@ -40,7 +40,7 @@ def check_intake(context: EventContext) -> None:
     file must not be able to use up the member's goods or ship them elsewhere."""
     effect = context.rule.effect
     is_return = effect == "receive" and context.action.disposition == RETURNED
-    if effect not in INTAKE_EFFECTS and not is_return:
+    if not fits_intake(context.action) and not is_return:
         raise Rejected("supply.not_intake", "step")
     if effect == "ship" and context.action.receiver != context.organization:
         raise Rejected("supply.not_intake", "receiver")

@@ -20,6 +20,7 @@ from ledger.schema.supply_fields import (
     Totals,
 )
 from ledger.supply.amounts import is_canonical
+from ledger.supply.events.steps import NESTING
 from ledger.supply.naming import is_pack
 
 ITEM_BYTES_MAX: Final = 160
@@ -27,7 +28,6 @@ ITEM_BYTES_MAX: Final = 160
 _TRADE_ITEM: Final = "01/"
 _PACKS: Final = re.compile(r"01/[0-9]{14}/(21|235)\Z")
 _CLASS: Final = re.compile(rf"01/[0-9]{{14}}(/10/[^/]{{1,{LOT_NUMBER_CHARACTERS_MAX}}})?\Z")
-_NESTING: Final = ("aggregation", "association")
 
 
 def check_product(action: ProductRegister, field: str) -> None:
@@ -110,7 +110,7 @@ def _check_kind(action: SupplyCapture, field: str) -> None:
         raise InvalidMessage(
             "capture.unfit_field", f"{field}.parent", "this event type has no parent"
         )
-    nests = action.kind in _NESTING and action.action != "OBSERVE"
+    nests = action.kind in NESTING and action.action != "OBSERVE"
     if action.parent is None and nests and action.binding:
         raise InvalidMessage("capture.no_parent", f"{field}.parent", "a container is required")
     if action.devices and action.kind != "association":

@@ -24,7 +24,7 @@ from ledger.schema.stock import PACKED_AMOUNT, PackedChange
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import amount_of
-from ledger.supply.events.steps import rule_of
+from ledger.supply.events.steps import is_packing, rule_of
 from ledger.supply.histories import next_event, numbers_between
 from ledger.supply.naming import names_in
 from ledger.supply.queries.trace import ActionAt, numbers_before, stays_packed
@@ -93,7 +93,7 @@ class Manifest:
         for number, event in self._before(container):
             if number < emptied:
                 break
-            if event.parent == container and rule_of(event).effect == "pack":
+            if event.parent == container and is_packing(event):
                 events.append(number)
                 named = names_in(self.action(event).items)
                 items |= dict.fromkeys(each for each in named if self._is_in(each, container))
@@ -194,7 +194,7 @@ class CorrectedManifest(Manifest):
             number
             for number in self._since(container, 0)
             if is_effective(event := self.event(number)) and is_earlier(number, time_of(event))
-            if event.parent == container and rule_of(event).effect == "pack"
+            if event.parent == container and is_packing(event)
         ]
         if items is None or not packings:
             return recorded

@@ -26,7 +26,7 @@ from ledger.schema.quality import RECALL, RECALL_COVERED, AcknowledgmentEntry, C
 from ledger.schema.supply_fields import NO_PATIENT, UNITS_MAX, Amount, Totals
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths, totals_of
-from ledger.supply.events.steps import RETURNED, rule_of
+from ledger.supply.events.steps import RETURNED, is_packing, rule_of
 from ledger.supply.histories import latest
 from ledger.supply.naming import (
     ANY_GOODS,
@@ -421,7 +421,7 @@ def _came_back(state: StateReader, names: Sequence[str], given: EventEntry) -> b
             it = event(state, number)
             if it is None or it.organization != given.organization or not is_effective(it):
                 continue
-            is_back = it.disposition == RETURNED or rule_of(it).effect == "pack"
+            is_back = it.disposition == RETURNED or is_packing(it)
             if is_back and it.event_time_ms > given.event_time_ms:
                 return True
     return False

@@ -32,7 +32,7 @@ from ledger.schema.goods import (
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Reading
 from ledger.state import StateReader, decoded
 from ledger.supply.events.event_context import PACKING
-from ledger.supply.events.steps import is_export, rule_of
+from ledger.supply.events.steps import NESTING, is_export, rule_of
 from ledger.supply.histories import latest, numbers_between
 from ledger.supply.naming import names_in
 from ledger.supply.timeline import HANDED_OVER, LOOK_BACK_MAX, is_effective, time_of
@@ -285,7 +285,7 @@ class _Tracer:
 
     def _packed_by(self, subject: str, event: EventEntry) -> str | None:
         """Returns the container into which `event` packed `subject`, if any."""
-        if event.parent in (None, subject) or rule_of(event).effect not in ("pack", "attach"):
+        if event.parent in (None, subject) or rule_of(event).effect != "pack":
             return None
         # An event is also in the history of a container that it only takes goods from.
         if CONTAINER.get(decoded(self.state), subject) is not None:
@@ -307,7 +307,7 @@ class _Tracer:
                 rule, is_parent = rule_of(event), event.parent == container
                 if is_parent and is_away and rule.effect == "pack" and moment != stay.start:
                     return replace(stay, end=moment)  # The container came back empty.
-                if is_parent and event.action == "DELETE":
+                if is_parent and event.action == "DELETE" and not event.only_devices:
                     action = self.action_at(event.transaction, event.action_index)
                     if action is not None and not action.items and not action.quantities:
                         stay = replace(stay, end=moment, emptied=True)
@@ -422,5 +422,5 @@ def _stayed(state: StateReader, item: str, number: int, event: EventEntry) -> bo
 def _concerns_content(event: EventEntry, container: str) -> bool:
     """Returns True if a container's event belongs in the trace of an item inside it. Packing or
     unpacking other items does not, unless the event has temperature readings."""
-    others = event.kind in {"aggregation", "association"} and event.parent == container
+    others = event.kind in NESTING and event.parent == container
     return not (others and event.action in {"ADD", "DELETE"}) or event.min_mc is not None
