@@ -257,6 +257,8 @@ def recordings(
         return ()  # The event that this error declaration corrects is not a recording.
     untagged = (NO_PATIENT,) if is_dose else ()
     recording = replace(event, binding=False, tags=event.tags or untagged)
+    if is_mixed and event.binding:
+        recording = replace(recording, may_wait=True)  # See `packing_recording`.
     # Events without IDs are identical if two patients get the same medicine at the same time.
     fallback_id = _fallback_id(event)
     content = _by_product(parsed) if code == _NO_PRODUCT_KEY else parsed.raw
@@ -287,7 +289,7 @@ def packing_recording(event: PlannedEvent, code: str) -> list[PlannedEvent]:
     document = canonical({**content, "eventID": event_id})
     # The event's patient tags would match nobody under this ID.
     recording = PlannedEvent(event.index, event_id, document, False, event.visibility, ())
-    # `may_wait` tells the ledger that the packing was meant to be binding.
+    # `may_wait` says that the event was meant to be binding, so other members' recalls follow it.
     return [replace(recording, vouched=event.vouched, may_wait=True)]
 
 

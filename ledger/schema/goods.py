@@ -668,7 +668,8 @@ class EventEntry(Record, frozen=True):
     number of the event that reversed this one or, if `declares_error` is set, of the event that
     this one reverses. `holds_stock` is true if it quarantined its organization's whole stock of a
     lot. `excursion` is true if it revealed a temperature excursion.
-    `late` is true if it was put before events that had arrived first.
+    `late` is true if it was put before events that had arrived first, and `only_devices` if it
+    lists measuring devices but no goods.
     """
 
     transaction: Hash
@@ -805,7 +806,13 @@ RECORDED_PACKING: Final = Table(
 )
 """The quantity of each product that a packing has `added` to a container, as long as that packing
 is only recorded. The reader is the member whose recalls follow it, or empty for all members. Each
-packing also has an entry with an empty class, so that one read finds it."""
+packing also has an entry with an empty class, so that one read finds it. A recorded transformation
+whose inputs could be any goods is listed too."""
+RECORDED_PACK: Final = Table("recorded-pack/", NumberEntry, text("item"))
+"""The packs without contents that a recording has given out or consumed. If one turns out to be a
+kit, its packings are listed in `RECORDED_PACKING` although they were accepted."""
+KIT: Final = Table("kit/", NumberEntry, terminated("class") + text("kit"))
+"""The products that a product, or a lot without a GTIN, has ever been packed into."""
 DISPENSING: Final = Table(
     "dispensing/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )

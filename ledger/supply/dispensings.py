@@ -8,12 +8,9 @@ same form, with which a recall finds outside customers.
 
 from collections.abc import Iterator
 
-from msgspec.structs import replace
-
 from ledger.schema.goods import (
     DISPENSING,
     EXPORT,
-    RECORDED_PACKING,
     Content,
     DispensingEntry,
     EventEntry,
@@ -22,11 +19,9 @@ from ledger.schema.goods import (
 )
 from ledger.schema.table import Table
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
-from ledger.supply.custody import item_of
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.events.facts import facts_of
-from ledger.supply.events.steps import is_export, is_given, is_packing, names_patient
-from ledger.supply.naming import ANY_GOODS, names_in, wider_class
+from ledger.supply.events.steps import is_export, is_given, names_patient
+from ledger.supply.naming import ANY_GOODS, wider_class
 from ledger.supply.tallies import Tally
 
 
@@ -57,35 +52,6 @@ def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) 
         for name in names:
             if index.get(context.state, name, context.organization, number) is not None:
                 index.put(context.state, name, context.organization, number, entry=None)
-
-
-def index_packing(context: EventContext) -> None:
-    """Lists a recorded packing under the products that it names, so that their recalls can follow
-    its container. Accepting the packing removes it from the list. An error declaration does not,
-    because it may concern only a duplicate."""
-    if (
-        context.action.parent is None
-        or not is_packing(context.action)
-        or context.action.declares_error
-    ):
-        return
-    state, action, member = context.state, context.action, context.organization
-    facts, goods = facts_of(replace(action, tag=None)), Tally()
-    if action.binding and RECORDED_PACKING.get(state, member, "", member, facts) is None:
-        return
-    for item in names_in(action.items):
-        goods.count(wider_class(item))
-        if (entry := item_of(state, item)) and entry.contains and wider_class(item) != ANY_GOODS:
-            goods.count(ANY_GOODS)  # A kit can contain other products.
-    for each in action.quantities:
-        goods.add_amount(wider_class(each.item_class), each.amount)
-    context.check_lots(len(goods.classes()))
-    # A member that only records its events must not make the others' alerts slow.
-    is_shared = action.binding or action.may_wait or item_of(state, context.action.parent)
-    for it in (Content("", 0, None), *bounded(goods)):
-        row = None if action.binding else DispensingEntry(it.pieces, it.amount, context.number)
-        for reader in (member, "") if is_shared else (member,):
-            RECORDED_PACKING.put(state, reader, it.item_class, member, facts, entry=row)
 
 
 def bounded(given: Tally) -> tuple[Content, ...]:

@@ -103,6 +103,12 @@ def own_lot(number: int) -> str:
     return f"made/{number}"
 
 
+def unknown_inputs(number: int) -> str:
+    """Returns a name for the inputs of the recorded transformation `number` that could be any
+    goods. Links from `ANY_GOODS` itself would make every recall search all such outputs forever."""
+    return f"{own_lot(number)}/inputs"
+
+
 def shared_lot(organization: str, transformation: bytes) -> str:
     """Returns a placeholder lot that links the ingredients and products of a manufacturing step
     that is reported in several events, which share the ID `transformation`."""

@@ -23,7 +23,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.record import CATEGORY
 from ledger.supply.custody import claim_on
-from ledger.supply.dispensings import index_packing, indexes_of
+from ledger.supply.dispensings import indexes_of
 from ledger.supply.events import (
     attaching,
     claims,
@@ -31,6 +31,7 @@ from ledger.supply.events import (
     counting,
     draws,
     finishing,
+    gaps,
     handovers,
     implied,
     observing,
@@ -118,7 +119,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
         dispute = receiving.dispute_voiding if rule.effect == "void" else observing.dispute
         dispute(context)
     _record(context, reversed_event)
-    index_packing(context)
+    gaps.index_gaps(context)
     was_late = context.is_late
     context.timeline.refresh()
     refills.rearrange(context)

@@ -25,7 +25,7 @@ from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.events.observing import observe_amounts
 from ledger.supply.events.steps import is_export, names_patient
 from ledger.supply.holdings import ended, location_of, note_doses
-from ledger.supply.naming import gtin_of, names_in, wider_class
+from ledger.supply.naming import ANY_GOODS, gtin_of, names_in, wider_class
 from ledger.supply.outcomes import own_lot
 from ledger.supply.quality.conditions import terms_of
 from ledger.supply.quality.roles import may_hold
@@ -159,6 +159,8 @@ def stated(context: EventContext) -> Tally:
         # The entry of a claimed item is another member's word, and may have a false lot.
         if entry is not None and claim_on(context.state, context.organization, item) is None:
             context.tally(item, entry, given)
+            if entry.contains and not context.action.binding:
+                given.count(ANY_GOODS)  # A late packing does not update a recording.
         elif made and gtin_of(item) is None:
             continue
         elif item != parent or not (context.action.items or context.action.quantities):

@@ -36,7 +36,7 @@ from ledger.supply.events.finishing import (
     use_by_lot,
 )
 from ledger.supply.naming import ANY_GOODS, SOME_PACKS, gtin_of, is_class, is_pack, names_in
-from ledger.supply.outcomes import LINKS_MAX, link, own_lot, shared_lot
+from ledger.supply.outcomes import LINKS_MAX, link, own_lot, shared_lot, unknown_inputs
 from ledger.supply.quality.classes import lot_or_new
 from ledger.supply.quality.recalls import recall_outputs
 from ledger.supply.quality.roles import manufacturer_of_class
@@ -120,7 +120,8 @@ def record(context: EventContext) -> None:
     inputs' recalls to them."""
     action = context.action
     named = [each.item_class for each in action.quantities if is_class(each.item_class)]
-    used = [it for it in dict.fromkeys(stated(context).classes() + named) if it != ANY_GOODS]
+    inputs = dict.fromkeys(stated(context).classes() + named)
+    used = [unknown_inputs(context.number) if it == ANY_GOODS else it for it in inputs]
     made = list(dict.fromkeys([_output_lot(context, name) for name in _outputs(context)]))
     context.check_lots(len(used) + len(made))
     for lot in made:

@@ -47,7 +47,7 @@ from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_i
 from ledger.supply.queries.given import Index, RecordedPackings
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
 from ledger.supply.queries.quality import is_open, subject_of
-from ledger.supply.queries.recalled import LOTS_READ_MAX, claimed, indexed, searched_lots
+from ledger.supply.queries.recalled import LOTS_READ_MAX, claimed, indexed, listed, searched_lots
 from ledger.supply.timeline import LOOK_BACK_MAX, Timeline, is_effective
 from ledger.supply.usage import measures
 
@@ -220,7 +220,8 @@ def _of_recall(
         after = answer.events if answer is not None and is_answered else 0
         for kind, index in _GIVEN_OUT.items():
             rows = indexed(view.state, index, lot, view.member, packings=packings)
-            if any(max(number, row.added) > after for number, row in rows):
+            new = ((number, row) for number, row in rows if max(number, row.added) > after)
+            if any(listed(view.state, recall, index, lot, view.member, new)):
                 lots.setdefault(kind, {})[lot.removesuffix(SOME_PACKS)] = None
     since_ms = answer.acknowledged_ms if answer and answer.covered == entry.covered else 0
     if view.recorded and (of_records := view.recorded(view.state, recall, since_ms)):

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from ledger.schema.goods import (
     EMPTIED,
     ITEM,
+    KIT,
     RECORDED_PACKING,
     REMARK,
     DispensingEntry,
@@ -24,7 +25,8 @@ from ledger.state import StateReader, decoded
 from ledger.supply.dispensings import indexes_of
 from ledger.supply.events.event_context import FUTURE_MS
 from ledger.supply.histories import latest
-from ledger.supply.outcomes import outcomes_of
+from ledger.supply.naming import ANY_GOODS, is_lot, is_product, wider_class
+from ledger.supply.outcomes import outcomes_of, unknown_inputs
 from ledger.supply.queries.items import event
 from ledger.supply.timeline import LOOK_BACK_MAX, Timeline, is_effective, time_of
 
@@ -83,34 +85,39 @@ class RecordedPackings:
 
     def _follow(self, index: Index, product: str) -> Iterator[Row]:
         state, member, work = self._state, self._member, 0
-        searched, made, listed = set[str](), set[str](), set[str]()
-        for container, packings in self._packings(product).items():
+        searched, made, listed = set[str](), {product, ANY_GOODS}, set[str]()
+        queue = list(self._packings(product).items())
+        for container, packings in queue:
             newest = packings[0].goods
-            for name in _reachable([container], self._outer, searched):
-                for lot in _reachable(outcomes_of(state, name), partial(outcomes_of, state), made):
+            for name in reachable([container], self._outer, searched):
+                # A kit can be in a recording that the ledger indexed under its product alone.
+                starts = [*outcomes_of(state, name), wider_class(name)]
+                for lot in reachable(starts, partial(possible_outcomes, state), made):
                     yield from ((it, newest) for it, _ in index_rows(state, index, lot, member))
+                    queue += self._packings(lot).items() if is_product(lot) else ()
             if not self._is_given(index, container, NESTED_LEVELS_MAX):
                 continue
             if work < WORK_MAX:
                 yield from _rows_after(state, index, container, member, packings)
-                for name in _reachable([container], self._outer, set()):
+                for name in reachable([container], self._outer, set()):
                     work += len(self._history(name).numbers)
                     work += len(self._given(index, name)) * LOOK_BACK_MAX
             else:
-                for name in _reachable([container], self._outer, listed):
+                for name in reachable([container], self._outer, listed):
                     yield from ((it, newest) for it in self._given(index, name))
 
     def _packings(self, product: str) -> dict[str, list[_Packing]]:
         """Returns the recorded packings of `product` by container, newest first. Another member's
-        packing counts only if that member has had the container."""
+        packing counts only if that member has had the container, or if nobody has."""
         prefixes = (RECORDED_PACKING.prefix_for(it, product) for it in self._readers)
         rows = {raw for prefix in prefixes for _, raw in self._state.scan(prefix)}
         found: dict[str, list[_Packing]] = {}
         for goods in sorted(map(RECORDED_PACKING.decode, rows), key=lambda it: -it.added):
             it = event(self._state, goods.added)
             assert it is not None, "an indexed event is missing from the state"
-            container = it.parent or ""
-            if it.organization in {self._member, *self._holders(container, NESTED_LEVELS_MAX)}:
+            container = it.parent or unknown_inputs(goods.added)
+            holders = self._holders(container, NESTED_LEVELS_MAX)
+            if not holders or it.organization in {self._member, *holders}:
                 # A clock can be slightly wrong, and one that is far ahead says nothing.
                 is_dated = it.event_time_ms <= it.recorded_ms + FUTURE_MS
                 period = (time_of(it) - FUTURE_MS, time_of(it)) if is_dated else (0, LAST)
@@ -132,7 +139,20 @@ class RecordedPackings:
         return bool(self._given(index, item)) or any(around)
 
 
-def _reachable(
+def possible_outcomes(state: StateReader, name: str) -> list[str]:
+    """Returns the names under which events may be indexed that gave out something containing the
+    lot or product `name`: its product, its kits and the lots made from it."""
+    wider = [wider_class(name)] if is_lot(name) else kits_of(state, name)
+    return [*outcomes_of(decoded(state), name), *wider]
+
+
+def kits_of(state: StateReader, name: str) -> list[str]:
+    """Returns the products that a product, or a lot without a GTIN, has been packed into."""
+    prefix = KIT.prefix_for(name)
+    return [key[len(prefix) :].decode("ascii") for key, _ in state.scan(prefix)]
+
+
+def reachable(
     names: Iterable[str], following: Callable[[str], Iterable[str]], seen: set[str]
 ) -> Iterator[str]:
     """Yields `names` and all that follow from them, except those in `seen`, to which it adds."""

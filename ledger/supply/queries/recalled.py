@@ -5,6 +5,7 @@ dispensing events, so the cost depends on the number of lots and members rather 
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cache, partial
 from heapq import merge
 from itertools import islice
 from operator import itemgetter
@@ -31,6 +32,7 @@ from ledger.supply.histories import latest
 from ledger.supply.naming import (
     ANY_GOODS,
     SOME_PACKS,
+    gtin_of,
     is_class,
     is_lot,
     is_pack,
@@ -38,9 +40,18 @@ from ledger.supply.naming import (
     packaging_levels,
     wider_class,
 )
-from ledger.supply.outcomes import outcomes_of
 from ledger.supply.quality.roles import manufacturer_of_class
-from ledger.supply.queries.given import LAST, Index, RecordedPackings, Row, handovers_of, index_rows
+from ledger.supply.queries.given import (
+    LAST,
+    Index,
+    RecordedPackings,
+    Row,
+    handovers_of,
+    index_rows,
+    kits_of,
+    possible_outcomes,
+    reachable,
+)
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, Inventory, inventory_of, lots_of
 from ledger.supply.queries.items import event, is_replaced
 from ledger.supply.queries.quality import acknowledgments
@@ -180,7 +191,7 @@ def searched_lots(
     recall's goods may be indexed, resuming at `position` after the name `after`.
 
     The recalled packs and lots come first. The other names stand for goods whose product, lot or
-    serial number is unknown, and for the lots that were made from such goods.
+    serial number is unknown, and for the lots and kits that were made from such goods.
     """
     yield from ((at, lot, True) for at, lot in covered_lots(state, recall, position, after))
     names = {each.item_class for _, each in covered(state, recall)}
@@ -192,11 +203,10 @@ def searched_lots(
         if product not in names:
             vague.update(it + SOME_PACKS for it in lots if it not in names and it not in vague)
     entry = RECALL.get(decoded(state), recall)
-    waiting = list(vague - names) if entry is not None and entry.outcomes else []
-    while waiting:
-        made = set(outcomes_of(decoded(state), waiting.pop())) - vague - names
-        vague |= made
-        waiting += made
+    contents = {wider_class(it) if gtin_of(it) else it for it in names}
+    vague.update(kit for it in contents for kit in kits_of(state, it))
+    following = possible_outcomes if entry is not None and entry.outcomes else kits_of
+    vague = set(reachable(vague, partial(following, state), set(names)))
     seen = after if position == UNCERTAIN else ""
     yield from ((UNCERTAIN, it, False) for it in sorted({ANY_GOODS, *vague} - names) if it > seen)
 
@@ -214,7 +224,7 @@ def indexed(
     out the goods `name`, which is one of the names from `searched_lots`. It also follows the
     recorded `packings`, if given."""
     lot = name.removesuffix(SOME_PACKS)
-    listed: Iterable[Row] = ()
+    stored: Iterable[Row] = ()
     if is_pack(name):
         own_lot = _lot_of_pack(state, name)
         derived = {
@@ -223,13 +233,33 @@ def indexed(
         }
     else:
         rows = index_rows(state, index, lot, member, after)
-        listed = (it for it in rows if lot == name or it[1].amount is not None)
+        stored = (it for it in rows if lot == name or it[1].amount is not None)
         derived = packings.rows(index, lot) if packings and lot == wider_class(lot) else {}
     # An event that has both kinds of row is yielded once.
-    for number, entry in merge(listed, sorted(derived.items()), key=itemgetter(0)):
+    for number, entry in merge(stored, sorted(derived.items()), key=itemgetter(0)):
         if number > after:
             yield number, entry
             after = number
+
+
+def listed(
+    state: StateReader, recall: bytes, index: Index, name: str, member: str, rows: Iterable[Row]
+) -> Iterator[tuple[int, DispensingEntry, EventEntry]]:
+    """Yields those `rows` from `indexed` that a recall lists, counts and alerts on, each with its
+    event. It omits reversed and superseded events, and the unknown goods of an event that it lists
+    for recalled goods anyway."""
+
+    @cache
+    def certain() -> set[int]:
+        lots = islice(covered_lots(state, recall), LOTS_READ_MAX)
+        return {number for _, lot in lots for number, _ in indexed(state, index, lot, member)}
+
+    for number, entry in rows:
+        captured = event(state, number)
+        assert captured is not None, "an indexed event is missing from the state"
+        stands = captured.error is None and not _is_superseded(state, index, name, captured)
+        if stands and (name != ANY_GOODS or number not in certain()):
+            yield number, entry, captured
 
 
 def _dispensers(state: StateReader, name: str) -> Iterator[str]:
@@ -277,8 +307,7 @@ def progress_of(state: StateReader, recall: bytes, viewer: str = "") -> Overview
         packers = [viewer] if viewer and not is_lot(lot) else []
         for member in dict.fromkeys([*_dispensers(state, lot), *packers]):
             rows = indexed(state, DISPENSING, lot, member, packings=packings.get(member))
-            entries = (event(state, it) for it, _ in rows)
-            if count := sum(1 for it in entries if it and not is_replaced(state, it)):
+            if count := sum(1 for _ in listed(state, recall, DISPENSING, lot, member, rows)):
                 found.setdefault(member, _Figures()).dispensings += count
     result = []
     for name, acknowledgment in answers.items():
@@ -356,11 +385,10 @@ def dispensings(
         if examined > LOTS_READ_MAX:
             return DispensingsPage(tuple(found), cursor)
         start = after.number if lot == after.lot else 0
-        for number, entry in indexed(state, index, lot, member, start, packings=packings):
+        rows = indexed(state, index, lot, member, start, packings=packings)
+        for number, entry, captured in listed(state, recall, index, lot, member, rows):
             if len(found) == limit:
                 return DispensingsPage(tuple(found), cursor)
-            captured = event(state, number)
-            assert captured is not None, "an indexed event is missing from the state"
             is_unconfirmed = is_product(lot) and not index.get(decoded(state), lot, member, number)
             applies: dict[Caution, bool] = {
                 "refused": captured.despite_hold or not captured.binding,
@@ -368,11 +396,8 @@ def dispensings(
                 "no_patient": captured.tag == NO_PATIENT,
             }
             cautions = tuple(name for name in applies if applies[name])
-            if captured.error is None and not _is_superseded(state, index, lot, captured):
-                name = lot.removesuffix(SOME_PACKS)
-                found.append(
-                    Dispensing(name, number, captured, entry.pieces, entry.amount, cautions)
-                )
+            name = lot.removesuffix(SOME_PACKS)
+            found.append(Dispensing(name, number, captured, entry.pieces, entry.amount, cautions))
             cursor = DispensingCursor(position, lot, number)
         cursor = DispensingCursor(position, lot, LAST)
     return DispensingsPage(tuple(found), None)

@@ -280,3 +280,26 @@ async def test_a_rejected_packing_in_an_intake_is_followed(market: Market) -> No
     assert not (await market.b.finished(reply.headers["Location"]))["success"]
     assert (await give(market, "ann", names.link(BOX))).status == 201
     assert await found(market, await market.recall(STRAY_LOT)) == {"ann"}
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize("is_mixed", [False, True])
+@pytest.mark.parametrize("is_known", [False, True])
+async def test_an_event_that_waited_leaves_no_doubt(
+    market: Market, is_known: bool, is_mixed: bool
+) -> None:
+    await deliver(market)
+    case = names.sscc(1)
+    late = [events.packing(A, case, [UNSENT], AT_MS), events.shipping(A, [case], B, AT_MS)]
+    if is_known:
+        await market.a.captured(late[0])
+    if is_mixed:
+        await mix(market, inputEPCList=[names.link(case)], outputEPCList=[BAGS["ann"]])
+    await give(market, "ann", BAGS["ann"] if is_mixed else names.link(case))
+    recall = await market.recall(OTHER_LOT)
+    assert await found(market, recall) == {"ann"}
+    await market.a.captured(*late)
+    await market.retried()
+    assert await found(market, recall) == set()
+    page = await market.b.get(market.b.hospital.runner.url + "/v1/supply/alerts")
+    assert "recall.dispensed" not in [each["kind"] for each in page.document["alerts"]]

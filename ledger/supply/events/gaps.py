@@ -1,0 +1,84 @@
+"""Indexes what a recall needs to follow goods across events that the ledger has not accepted.
+
+These indexes reject no event and place no hold. `ledger.supply.queries.given` follows them.
+"""
+
+from msgspec.structs import replace
+
+from ledger.schema.goods import (
+    KIT,
+    RECORDED_PACK,
+    RECORDED_PACKING,
+    Content,
+    DispensingEntry,
+    NumberEntry,
+)
+from ledger.supply.custody import item_of
+from ledger.supply.dispensings import bounded, indexes_of
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.facts import facts_of
+from ledger.supply.events.finishing import stated
+from ledger.supply.events.picking import custody
+from ledger.supply.events.steps import is_packing
+from ledger.supply.naming import ANY_GOODS, gtin_of, is_same_trade_item, names_in, wider_class
+from ledger.supply.tallies import Tally
+
+
+def index_gaps(context: EventContext) -> None:
+    """Updates the indexes for the current event. An error declaration removes nothing, because it
+    may concern only a duplicate."""
+    state, action = context.state, context.action
+    if action.declares_error:
+        return
+    if action.parent is not None and is_packing(action):
+        around = custody(context, action.parent).containers if context.is_late else ()
+        kits = [it for it in (action.parent, *around) if action.binding and gtin_of(it)]
+        for kit in kits:
+            _index_kit(context, kit)
+        is_missed = any(RECORDED_PACK.get(state, it) for it in kits)
+        _index_event(context, is_gap=is_missed or not action.binding)
+    is_mixed = context.rule.effect == "transform"
+    if is_mixed and (action.binding or ANY_GOODS in stated(context).classes()):
+        _index_event(context, is_gap=not action.binding)
+    if not action.binding and (is_mixed or list(indexes_of(action))):
+        for item in context.named():
+            if gtin_of(item) and (entry := item_of(state, item)) and not entry.contains:
+                RECORDED_PACK.put(state, item, entry=NumberEntry(0))
+
+
+def _index_event(context: EventContext, *, is_gap: bool) -> None:
+    """Lists the event under the products that it may concern, or removes its earlier recording."""
+    state, action, member = context.state, context.action, context.organization
+    facts = facts_of(replace(action, tag=None))
+    if not is_gap and RECORDED_PACKING.get(state, member, "", member, facts) is None:
+        return
+    goods = (Content(ANY_GOODS, 1, None),) if action.parent is None else _packed(context)
+    # A member that only records its events must not make the others' alerts slow.
+    is_shared = action.binding or action.may_wait or item_of(state, action.parent or "")
+    for it in (Content("", 0, None), *goods):
+        row = DispensingEntry(it.pieces, it.amount, context.number) if is_gap else None
+        for reader in (member, "") if is_shared else (member,):
+            RECORDED_PACKING.put(state, reader, it.item_class, member, facts, entry=row)
+
+
+def _packed(context: EventContext) -> tuple[Content, ...]:
+    """Returns the goods that a packing lists, by product."""
+    goods = Tally()
+    for item in names_in(context.action.items):
+        goods.count(wider_class(item))
+        if (entry := item_of(context.state, item)) and entry.contains and gtin_of(item):
+            goods.count(ANY_GOODS)  # A kit can contain other products.
+    for each in context.action.quantities:
+        goods.add_amount(wider_class(each.item_class), each.amount)
+    context.check_lots(len(goods.classes()))
+    return bounded(goods)
+
+
+def _index_kit(context: EventContext, kit: str) -> None:
+    """Notes which products a kit contains. A recording that named the kit before the ledger knew it
+    is indexed only under the kit's product."""
+    for content in context.container(kit).contents:
+        lot = content.item_class
+        key = context.state, wider_class(lot) if gtin_of(lot) else lot, wider_class(kit)
+        if not is_same_trade_item(lot, kit) and KIT.get(*key) is None:
+            KIT.put(*key, entry=NumberEntry(0))
