@@ -17,7 +17,8 @@ FILLER, MIXTURE, KIT = map(names.gtin, range(10_104, 10_107))
 LOT, VIAL = names.lot(PRODUCT, "L1"), names.pack(PRODUCT, "S1")
 FILLERS = {member: [names.pack(FILLER, f"{member}{it}") for it in range(4)] for member in (A, B)}
 EXPIRY = "2031-06-30"
-RARE_SEEDS = ()
+RARE_SEEDS = (14, 15, 36, 39, 91, 104, 157, 163, 261, 313, 341, 369, 395)
+"""Histories with rare combinations of kits, mixtures and rejected steps."""
 
 
 def way_to_patient(random: Random, *, has_serial: bool) -> Iterator[tuple[str, dict[str, Any]]]:
