@@ -103,7 +103,8 @@ class _Review:
     def _spare(self, draw: Draw) -> int:
         context, container, at_ms = self._context, draw.container, draw.at_ms
         if container is None:
-            return self._movable(self._past.lowest(self._past.own_levels, at_ms, NEVER))
+            until_ms = self._past.horizon_ms(at_ms)
+            return self._movable(self._past.lowest(self._past.own_levels, at_ms, until_ms))
         if not is_changeable(context, container):
             return 0
         spare = self._past.lowest(
@@ -184,7 +185,7 @@ class _Review:
         for at_ms in [at for at, level in self._past.own_levels.items() if level < 0]:
             for source in Source if at_ms >= self._since_ms else [Source.DELIVERY]:
                 if self._past.own_levels.get(at_ms, 0) < 0 and (
-                    source is Source.DELIVERY or self._past.needs_container(at_ms)
+                    source <= Source.DELIVERY or self._past.needs_container(at_ms)
                 ):
                     self._past.take(source, at_ms)
 

@@ -98,6 +98,11 @@ class Sources:
     def _lack(self, from_ms: int, until_ms: int) -> int:
         return max(-self.lowest(self.own_levels, from_ms, until_ms), 0)
 
+    def horizon_ms(self, at_ms: int) -> int:
+        """Returns until when a draw on a delivery at `at_ms` has to last. Later events may have
+        better sources, so they get their own draws while there is room."""
+        return at_ms if len(self.card.draws) < DRAWS_MAX // 4 else NEVER
+
     def needs_container(self, at_ms: int) -> bool:
         """Returns True if more was lacking at `at_ms` than a later receipt explains. A delivery is
         often booked after its goods were put to use."""
@@ -151,8 +156,7 @@ class Sources:
         if self._is_stale or source is Source.UNSENT:
             return 0
         if source is Source.DELIVERY:
-            # Later events may have better sources, so they get their own draws while there is room.
-            until_ms = at_ms if len(self.card.draws) < DRAWS_MAX // 4 else NEVER
+            until_ms = self.horizon_ms(at_ms)
             count = 0 if at_ms in self.counts else wanted or self._lack(at_ms, until_ms)
             return self._take_delivered(at_ms, count)
         context, member, lot, found = self._context, self._member, self._lot, 0
@@ -181,6 +185,26 @@ class Sources:
             if (part := min(there, wanted - found)) > 0:
                 note_draw(context, member, lot, Draw(at_ms, part, None, number))
                 imply_arrival(context, lot, number, at_ms, part)
+                self.read()
+                found += part
+        return found + self._bring_forward(at_ms, wanted - found)
+
+    def _bring_forward(self, at_ms: int, wanted: int) -> int:
+        """Moves up to `wanted` of the later draws on deliveries to `at_ms`, because the earliest
+        need comes first. Returns how much."""
+        context, member, lot, found = self._context, self._member, self._lot, 0
+        for draw in self.card.draws:
+            part = min(draw.count, wanted - found)
+            if part <= 0 or draw.container or draw.at_ms <= at_ms:
+                continue
+            shipped_ms = shipping_of(context.state, draw.shipment).event_time_ms
+            if shipped_ms <= at_ms:
+                context.cards[member, lot] = cards.without_draw(self.card, draw, part)
+                note_draw(context, member, lot, Draw(at_ms, part, None, draw.shipment))
+                for line_ms, count in ((draw.at_ms, -part), (at_ms, part)):
+                    line = CardLine(line_ms, count, implied=count, shipped_ms=shipped_ms)
+                    context.note(member, lot, line)
+                context.settle(is_correction=True)
                 self.read()
                 found += part
         return found
