@@ -219,6 +219,12 @@ class CountedEntry(Record, frozen=True):
     late_ms: Milliseconds = 0
 
 
+class FoundEntry(Record, frozen=True):
+    """The event time of the count that found a container."""
+
+    at_ms: Milliseconds
+
+
 class RecountEntry(Record, frozen=True):
     """Only a count after the event time `at_ms` makes a member's stock of a lot certain."""
 
@@ -312,6 +318,8 @@ HOLD_LOG: Final = Table("hold-log/", HoldLogEntry, terminated("class") + text("l
 """The latest holds and releases of each unpacked amount."""
 UNMATCHED: Final = Table("unmatched/", HoldLogEntry, terminated("class") + text("member"))
 """The reports that a member's quarantine of a lot stands in for, if it has no other cause."""
+FOUND: Final = Table("found/", FoundEntry, uint64("shipment") + text("container"))
+"""The containers of each shipment that are assumed to have arrived because of a count's surplus."""
 RECOUNT: Final = Table("recount/", RecountEntry, terminated("member") + text("class"))
 """The lots of each member for which the ledger could not work out a late event."""
 UNNAMED: Final = MeteredTable(

@@ -76,6 +76,18 @@ def balance_at(card: CardEntry, at_ms: int) -> Balance:
     return balance_of(card.opening, [each for each in card.lines if each.at_ms <= at_ms])
 
 
+def last_surplus(card: CardEntry) -> tuple[int, int]:
+    """Returns the time of the latest count that found too much, and that surplus, or zeros."""
+    balance, found = card.opening, (0, 0)
+    for line in card.lines:
+        if line.counted is not None:
+            expected = balance_of(balance, [replace(line, counted=None)]).stock
+            if line.counted > expected:
+                found = line.at_ms, line.counted - expected
+        balance = balance_of(balance, [line])
+    return found
+
+
 def with_line(card: CardEntry, new: CardLine) -> CardEntry:
     """Returns `card` with the movements of `new`, added to any that have the same time."""
     lines = {each.at_ms: each for each in card.lines}

@@ -8,6 +8,7 @@ from ledger.schema.stock import COUNTED, CardEntry, CardLine, CountedEntry
 from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply import cards
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
+from ledger.supply.events.draws import fetch_counted
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.implied import unpack_loss
 from ledger.supply.events.recounting import date_containers
@@ -37,6 +38,8 @@ def count(context: EventContext) -> None:
             latest = COUNTED.get(state, member) or CountedEntry(0)
             COUNTED.put(state, member, entry=replace(latest, at_ms=max(latest.at_ms, at_ms)))
             context.cards[member, name] = _counted(context, card, quantity, lot.unit, field)
+            if not action.may_wait:
+                fetch_counted(context, name)
             unpack_loss(context, name, lot.unit or "")
             context.cards[member, name] = context.card(member, name)  # Write off what is unpacked.
     context.settle()

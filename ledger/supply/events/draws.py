@@ -5,21 +5,21 @@ If an event needs more than the unpacked stock, the ledger *draws* on a containe
 (`ledger.supply.events.reviewing`).
 """
 
+from itertools import islice
 from typing import Final
 
 from msgspec.structs import replace
 
 from ledger.schema.goods import ITEM, REMARK, RemarkEntry
-from ledger.schema.stock import DRAWN, DRAWS_MAX, Draw, DrawnEntry, Filling, Loan
+from ledger.schema.stock import DRAWN, DRAWS_MAX, FOUND, Draw, DrawnEntry, Filling, FoundEntry, Loan
 from ledger.supply import cards
 from ledger.supply.amounts import millionths
+from ledger.supply.custody import has_quarantined
 from ledger.supply.events import fillings
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
-from ledger.supply.events.receiving import imply_arrival
-from ledger.supply.events.recounting import (
-    lots_in,
-)
+from ledger.supply.events.receiving import deliveries, imply_arrival
+from ledger.supply.events.recounting import MOVED_MAX, lots_in
 from ledger.supply.events.relocating import (
     Place,
     holder_of,
@@ -31,6 +31,8 @@ from ledger.supply.events.relocating import (
 from ledger.supply.events.settling import is_drawn, place_underway
 from ledger.supply.events.shipping import read_shipment
 from ledger.supply.holdings import free_at, in_transit, loose_at
+from ledger.supply.packed_amounts import containers_at, incoming, update_index
+from ledger.supply.quality.roles import classes_in
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, Move
 
@@ -168,6 +170,35 @@ def fetch(context: EventContext, member: str, container: str, at_ms: int) -> Non
         ITEM.put(
             context.state, container, entry=replace(entry, dated_ms=max(entry.dated_ms, at_ms))
         )
+
+
+def fetch_counted(context: EventContext, lot: str) -> None:
+    """Assumes that containers had arrived without a receipt, as far as that brings the member's
+    stock closer to its count. Otherwise, their goods would be in stock twice."""
+    state, member = context.state, context.organization
+    at_ms, surplus = cards.last_surplus(context.card(member, lot))
+    if not surplus:
+        return
+    loose = sum([it for _, sent_ms, it in deliveries(context, member, lot) if sent_ms <= at_ms])
+    update_index(state)
+    cases = islice(containers_at(state, lot, incoming(member)), MOVED_MAX)
+    outer = (custody(context, it).outermost for it, _ in cases)
+    sizes = {it: Tally(context.container(it).contents).amounts[lot] for it in outer}
+    for item in sorted(sizes, key=lambda it: (sizes[it] > surplus, -sizes[it])):
+        found, unexplained = custody(context, item), surplus - loose
+        fits = sizes[item] == surplus or max(sizes[item] - surplus, 0) < unexplained
+        if not fits or found.shipment is None or next_move_ms(context, item, at_ms) != NEVER:
+            continue
+        lots = classes_in(state, item, found.entry)
+        if any(has_quarantined(state, found.custodian, it) for it in lots):
+            continue  # Only a receipt passes the sender's quarantine on.
+        FOUND.put(state, found.shipment, item, entry=FoundEntry(at_ms))
+        fetch(context, member, item, at_ms)
+        for each, count in Tally(context.container(item).contents).amounts.items():
+            card = context.card(member, each)
+            context.cards[member, each] = cards.with_receipt(card, at_ms, count)
+        context.settle(is_correction=True)
+        surplus -= sizes[item]
 
 
 def is_drawn_later(context: EventContext, member: str, container: str) -> bool:

@@ -29,7 +29,7 @@ from ledger.schema.goods import (
     PackedItemsEntry,
     RemarkEntry,
 )
-from ledger.schema.stock import BLOCKED, Draw, Filling
+from ledger.schema.stock import BLOCKED, FOUND, Draw, Filling
 from ledger.schema.supply_fields import Amount, ClassQuantity, Status
 from ledger.supply.amounts import millionths
 from ledger.supply.cards import balance_at, past_stock, with_receipt
@@ -42,6 +42,7 @@ from ledger.supply.events.finishing import DISPENSER_ROLES
 from ledger.supply.events.packing import Unpacker
 from ledger.supply.events.picking import custody, pick
 from ledger.supply.events.receiving import Arrivals, explain_surplus, shipping_of
+from ledger.supply.events.recounting import lots_in
 from ledger.supply.events.restocking import return_by_lot
 from ledger.supply.events.shipping import read_shipment
 from ledger.supply.events.sources import Source, Sources
@@ -214,12 +215,16 @@ class _Steps:
 
     def _date_arrival(self, found: Custody) -> None:
         """Gives the implied arrival of a container's amounts the time of its late receipt, so that
-        a count in between includes them."""
+        a count includes them only if it came after that."""
         context, at_ms = self._context, self._context.action.event_time_ms
         if self._effect not in {"receive", "accept"} or not found.entry.contains:
             return
         last, _ = context.timeline.locate(found.item, at_ms)
         shipment = None if last is None else SHIPMENT.get(context.state, last.number)
+        if last is not None and (counted := FOUND.get(context.state, last.number, found.item)):
+            FOUND.put(context.state, last.number, found.item, entry=None)
+            lots = lots_in(context, found.item)
+            fillings.review_holders(context, found.item, lots, min(at_ms, counted.at_ms))
         if last is None or shipment is None or last.number in self._dated:
             return
         self._dated[last.number] = None
@@ -422,6 +427,7 @@ class _Amounts:
         for index, quantity in enumerate(context.action.quantities):
             name = quantity.item_class
             if context.rule.effect == "ship" and not context.action.may_wait:
+                draws.fetch_counted(context, name)
                 explain_surplus(context, name)
             if name in context.skipped or name in context.unmatched or self._lack(quantity) <= 0:
                 continue

@@ -10,7 +10,16 @@ from itertools import islice
 from typing import Final
 
 from ledger.schema.goods import ITEM
-from ledger.schema.stock import COUNTED, DRAWN, FILLED, FILLINGS, CardLine, CountedEntry, DrawnEntry
+from ledger.schema.stock import (
+    COUNTED,
+    DRAWN,
+    FILLED,
+    FILLINGS,
+    FOUND,
+    CardLine,
+    CountedEntry,
+    DrawnEntry,
+)
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.cards import ask_for_count
 from ledger.supply.events.event_context import EventContext
@@ -144,6 +153,9 @@ def had_in_stock(context: EventContext, member: str, item: str, at_ms: int) -> b
         return None
     had = last.holder == member and last.status == "active"
     if had and last.effect == "ship":
+        found = (FOUND.get(context.state, last.number, it) for it in (item, *around))
+        if any(it and it.at_ms <= at_ms for it in found):
+            return True
         return _was_opened(context, member, item, last.at_ms, at_ms) or any(
             context.timeline.is_stored(it, member, last.at_ms, at_ms) for it in (item, *around)
         )

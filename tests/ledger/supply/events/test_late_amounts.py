@@ -326,6 +326,37 @@ def test_a_rare_order_gives_the_true_stock(chain: SupplyHarness, number: int) ->
     assert not faults(chain, lines, [at for _, at in arrivals], real), RARE_ORDERS[number]
 
 
+@pytest.mark.parametrize(
+    ("text", "left"),
+    [
+        ("P stock_taking 7, P shipping 7 W", 0),
+        ("P stock_taking 7, P shipping case W", 1),
+        ("P stock_taking 6, P shipping 6 W", 0),
+        ("P stock_taking 3, P shipping tote W", 1),
+        ("P stock_taking 9, P unpacking case, P shipping tote W, P shipping 7 W", 0),
+        ("P stock_taking 2, P unpacking tote", 4),
+        ("P stock_taking 7, P receiving case", 13),
+    ],
+)
+def test_a_surplus_is_a_case_whose_receipt_is_not_reported(
+    chain: SupplyHarness, text: str, left: int
+) -> None:
+    sent = "H shipping 1 P, P receiving 1, H packing case 6, H packing tote 2"
+    for who, event in begin(chain, f"{sent}, H shipping case tote P, {text}"):
+        assert chain.capture(who, replace(event, may_wait=False)) == OK
+    assert (usable(chain, "pharmacy"), debtors(chain)) == (left, [])
+
+
+def test_a_case_that_was_counted_before_its_shipping_arrived_can_be_sold(
+    chain: SupplyHarness,
+) -> None:
+    text = "H shipping 1 P, P receiving 1, H packing case 6, H shipping case P, P stock_taking 7"
+    *story, late, count, (who, sale) = begin(chain, f"{text}, P shipping 5 W")
+    assert all(chain.capture(*each).ok for each in (*story, count, late))
+    assert chain.capture(who, replace(sale, may_wait=False)) == OK
+    assert (usable(chain, who), debtors(chain)) == (2, [])
+
+
 def uncertain(chain: SupplyHarness) -> str:
     """Returns the letters of the members that are asked to count again."""
     return "".join(
