@@ -42,7 +42,7 @@ ALERTS: Final = {
     "suspect": "the goods were reported as suspect",
     "verification": "a member is asking you whether this pack is genuine",
     "stock.low": "your stock of this medicine lasts for less than 7 days",
-    "stock.uncertain": "late events may have made your stock of this lot wrong: count it again",
+    "stock.uncertain": "late or missing events may have made this stock wrong: count it again",
     "notice.shortage": "a shortage was announced for a medicine that you use",
     "notice.offer": "a member offers a medicine that you need",
     "notice.need": "a member needs a medicine that you will not use before it expires",

@@ -7,6 +7,7 @@ balance. An error declaration has the time of its event, so their lines cancel o
 are in millionths of the lot's unit.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from itertools import zip_longest
 from typing import Final
@@ -42,7 +43,8 @@ def card_of(state: EntryReader, member: str, lot: str) -> CardEntry:
 
 
 def ask_for_count(state: Overlay, member: str, lot: str, at_ms: int) -> None:
-    """Gives a member the alert `stock.uncertain` until it has counted a lot after `at_ms`."""
+    """Gives a member the alert `stock.uncertain` until it has counted a lot after `at_ms`. With
+    a time of 0, the alert shows only while the card gives a reason for doubt."""
     old = RECOUNT.get(state, member, lot)
     if old is None or old.at_ms < at_ms:
         RECOUNT.put(state, member, lot, entry=RecountEntry(at_ms))
@@ -54,6 +56,17 @@ def doubted_ms(card: CardEntry) -> int:
     is_overdrawn = card.unverified and balance.stock < balance.packed
     times = (it.at_ms for it in card.lines if it.awaited or (is_overdrawn and it.counted is None))
     return max([0, *times, *(it.at_ms for it in card.loans)])
+
+
+def departed_ms(card: CardEntry) -> int:
+    """Returns when goods last left the stock inside a container, after a draw on one, or 0."""
+    drawn = Counter[int]()
+    for draw in card.draws:
+        if draw.container is not None:
+            drawn[draw.at_ms] += draw.count
+    since_ms = min(drawn, default=0)
+    later = (it for it in card.lines if drawn and it.at_ms >= since_ms and it.change < 0)
+    return max((it.at_ms for it in later if it.packed < -drawn[it.at_ms]), default=0)
 
 
 def balance_of(opening: Balance, lines: Iterable[CardLine]) -> Balance:
@@ -250,6 +263,8 @@ def post(
         opening, lines, card.lost - found, unverified, card.barred, draws, loans, forgotten_ms
     )
     _check_range(card)
+    if departed_ms(card):
+        ask_for_count(state, member, lot, 0)
     CARD.put(state, member, lot, entry=card)
     return unverified
 

@@ -17,6 +17,7 @@ from ledger.supply.amounts import millionths
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events import fillings
 from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
 from ledger.supply.events.receiving import deliveries, imply_arrival
 from ledger.supply.events.recounting import MOVED_MAX, lots_in
@@ -76,6 +77,7 @@ def refill(context: EventContext, item: str) -> None:
     if not (entry and entry.contains) or item in context.skipped:
         return
     for lot in _drawn_lots(context, item):
+        cards.ask_for_count(context.state, member, lot, 0)  # An earlier draw may be wrong too.
         if context.precedes(member, lot):
             context.review(member, lot, context.at_ms)
         if context.card(member, lot).forgotten_ms > context.at_ms:
@@ -184,7 +186,9 @@ def fetch_counted(context: EventContext, lot: str) -> None:
     cases = islice(containers_at(state, lot, incoming(member)), MOVED_MAX)
     outer = (custody(context, it).outermost for it, _ in cases)
     sizes = {it: Tally(context.container(it).contents).amounts[lot] for it in outer}
-    for item in sorted(sizes, key=lambda it: (sizes[it] > surplus, -sizes[it])):
+    for item in sorted(sizes, key=lambda it: abs(sizes[it] - surplus)):
+        if is_nearly_spent(state, context.action):
+            break
         found, unexplained = custody(context, item), surplus - loose
         fits = sizes[item] == surplus or max(sizes[item] - surplus, 0) < unexplained
         if not fits or found.shipment is None or next_move_ms(context, item, at_ms) != NEVER:

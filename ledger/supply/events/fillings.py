@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import EMPTIED, ITEM
+from ledger.schema.goods import CONTAINER, EMPTIED, ITEM
 from ledger.schema.stock import (
     COUNTED,
     DRAWN,
@@ -26,10 +26,11 @@ from ledger.schema.stock import (
     Loan,
     PackedChange,
 )
+from ledger.state import EntryReader
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.cards import ask_for_count, past_stock
 from ledger.supply.custody import has_quarantined
-from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.event_context import EMPTY, EventContext
 from ledger.supply.events.picking import custody
 from ledger.supply.events.relocating import (
     LOT_COST,
@@ -66,10 +67,15 @@ def latest_ms(context: EventContext, container: str, lot: str) -> int:
     return max([context.at_ms, *(it.at_ms for it in fillings_of(context, container, lot))])
 
 
-def level_at(context: EventContext, container: str, lot: str, at_ms: int) -> int:
+def level_in(state: EntryReader, container: str, lot: str, at_ms: int) -> int:
     """Returns how much of a lot was directly in `container` at `at_ms`."""
-    later = [it.change for it in fillings_of(context, container, lot) if it.at_ms > at_ms]
-    return Tally(context.container(container).loose).amounts.get(lot, 0) - sum(later)
+    lines = (FILLINGS.get(state, container, lot) or _NONE).lines
+    later = [it.change for it in lines if it.at_ms > at_ms]
+    return Tally((CONTAINER.get(state, container) or EMPTY).loose).amounts.get(lot, 0) - sum(later)
+
+
+def level_at(context: EventContext, container: str, lot: str, at_ms: int) -> int:
+    return level_in(context.state, container, lot, at_ms)
 
 
 def enter(context: EventContext, container: str, goods: Tally, sign: int, at_ms: int) -> Tally:

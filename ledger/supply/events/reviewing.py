@@ -191,9 +191,9 @@ class _Review:
 
     def _warn(self) -> None:
         """Asks for a count if a limit may have hidden a spare draw or a source, and for as long as
-        a shortfall has no source."""
+        a shortfall has no source, or a doubtful one."""
         context, at_ms = self._context, self._past.card.forgotten_ms
-        if cards.doubted_ms(self._past.card):
+        if cards.doubted_ms(self._past.card) or any(it.container for it in self._past.card.draws):
             cards.ask_for_count(context.state, self._member, self._lot, 0)
         is_spare = at_ms > context.at_ms and self._past.lowest(self._past.levels, at_ms, NEVER) > 0
         times = (it for it in self._past.own_levels if it >= self._since_ms)

@@ -35,12 +35,13 @@ from ledger.schema.quality import (
     VERIFICATION_OPEN,
     RecallEntry,
 )
-from ledger.schema.stock import CORRECTED, DEBTS, RECOUNT
+from ledger.schema.stock import CORRECTED, DEBTS, RECOUNT, CardEntry
 from ledger.schema.supply_fields import RecallClass
 from ledger.schema.table import time_bytes
 from ledger.state import StateReader, decoded
-from ledger.supply.cards import balance_of, card_of, doubted_ms
+from ledger.supply.cards import balance_at, balance_of, card_of, departed_ms, doubted_ms
 from ledger.supply.custody import custody_of, lot_for
+from ledger.supply.events.fillings import level_in
 from ledger.supply.events.steps import rule_of
 from ledger.supply.holdings import parts_of
 from ledger.supply.naming import SOME_PACKS, is_class, is_product
@@ -106,7 +107,7 @@ SupplyAlertKind = Literal[
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
 - `stock.low`: the member has less than seven days of supply
-- `stock.uncertain`: the ledger could not work out a late event, so the lot must be counted again
+- `stock.uncertain`: the ledger could not work out where goods came from, so count the lot again
 - `notice.…`: a shortage of a medicine that the member uses, an offer of one that it needs or is low
   on, or another member's need for one that would otherwise expire in this member's stock
 """
@@ -413,10 +414,28 @@ def _recounts(view: View, after: bytes) -> Found:
     for key, raw in view.state.scan(prefix, after):
         lot, at_ms = key[len(prefix) :].decode("ascii"), RECOUNT.decode(raw).at_ms
         card = card_of(decoded(view.state), view.member, lot)
-        at_ms = max(at_ms, doubted_ms(card))
+        at_ms = max(at_ms, doubted_ms(card), _guessed_ms(view, lot, card))
         counted_ms = balance_of(card.opening, card.lines).counted_ms or 0
         is_due = card.lines and at_ms and counted_ms <= at_ms
         yield key, (SupplyAlert("stock.uncertain", lot, at_ms, ()),) if is_due else ()
+
+
+def _guessed_ms(view: View, lot: str, card: CardEntry) -> int:
+    """Returns the time after which a count is needed because the ledger had to guess which of
+    several containers was opened, and one of them may have left since. Otherwise, returns 0."""
+    state, times, left_ms = decoded(view.state), [0], departed_ms(card)
+    for draw in card.draws:
+        if draw.container is None or (found := custody_of(state, draw.container)) is None:
+            continue
+        is_here = (found.custodian, found.shipment, found.status) == (view.member, None, "active")
+        if left_ms >= draw.at_ms or not is_here:
+            inside = level_in(state, draw.container, lot, draw.at_ms - 1)
+            if not is_here:  # The card shows a late draw as packed until its container has left.
+                same = (it for it in card.draws if it.container == draw.container)
+                inside += sum([it.count for it in same if it.at_ms < draw.at_ms])
+            if balance_at(card, draw.at_ms - 1).packed > inside:
+                times += (draw.at_ms, left_ms)
+    return max(times)
 
 
 def _is_regulator(view: View) -> bool:

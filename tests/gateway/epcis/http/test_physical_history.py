@@ -111,7 +111,8 @@ async def test_a_recall_finds_everyone_who_physically_got_the_goods(
 
 
 # In history 13, a member counts a delivery whose receipt it does not report, and then ships it.
-@pytest.mark.parametrize("number", sorted({*range(campaign.rounds(3)), 13}))
+# In history 32, that delivery is a box.
+@pytest.mark.parametrize("number", sorted({*range(campaign.rounds(3)), 13, 32}))
 async def test_an_honest_history_without_implied_steps_is_accepted(
     market: Market, number: int
 ) -> None:

@@ -367,6 +367,22 @@ def uncertain(chain: SupplyHarness) -> str:
     )
 
 
+@pytest.mark.parametrize("shipped", ["case", "tote"])
+@pytest.mark.parametrize("used", [1, 5])
+def test_stock_is_uncertain_if_either_case_may_have_been_opened(
+    chain: SupplyHarness, shipped: str, used: int
+) -> None:
+    """The events are the same whether the shipped container is full or not."""
+    text = f"H packing case 5, H packing tote 5, H dispensing {used}, H shipping {shipped} P"
+    first, second, use, shipping, (who, count) = begin(chain, f"{text}, H stock_taking 5")
+    assert chain.capture(*first) == chain.capture(*second) == OK
+    start = dict(chain.state.scan(b""))
+    for order in permutations((use, shipping)):
+        chain.state = DictState(dict(start))
+        assert [(chain.capture(*it), uncertain(chain)) for it in order] == [(OK, ""), (OK, "H")]
+        assert (chain.capture(who, count), uncertain(chain)) == (OK, "")
+
+
 TRIP = (
     "H packing case 4, H shipping case P, P receiving case, H stock_taking 5, P shipping case H, "
     "H receiving case, H unpacking case 1, H unpacking case 1, H unpacking case 1"
