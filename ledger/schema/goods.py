@@ -230,6 +230,11 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
         """True if this is an error declaration, which reverses an earlier event."""
         return self.declaration is not None
 
+    @property
+    def only_devices(self) -> bool:
+        """True if the event attaches or detaches measuring devices, and lists no goods."""
+        return bool(self.devices) and not (self.items or self.quantities)
+
 
 class ClaimDecide(Record, frozen=True, tag="claim.decide"):
     """Decides a `claim` of `organization` to goods that another member took in first. If it is
@@ -694,6 +699,7 @@ class EventEntry(Record, frozen=True):
     vouched: bool = False
     late: bool = False
     excursion: bool = False
+    only_devices: bool = False
 
 
 class LinksEntry(Record, frozen=True):
@@ -795,10 +801,11 @@ not know as its own. In that member's recordings, they belong to the lot `made/N
 RECORDED_PACKING: Final = Table(
     "recorded-packing/",
     DispensingEntry,
-    terminated("member") + terminated("class") + binary("facts"),
+    terminated("reader") + terminated("class") + terminated("member") + binary("facts"),
 )
 """The quantity of each product that a packing has `added` to a container, as long as that packing
-is only recorded. Each packing also has an entry with an empty class, so that one read finds it."""
+is only recorded. The reader is the member whose recalls follow it, or empty for all members. Each
+packing also has an entry with an empty class, so that one read finds it."""
 DISPENSING: Final = Table(
     "dispensing/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )

@@ -49,7 +49,7 @@ from ledger.supply.events.facts import facts_of
 from ledger.supply.events.late import Late
 from ledger.supply.events.metering import metered
 from ledger.supply.events.relocating import note_corrections
-from ledger.supply.events.steps import is_count, is_given, rule_of
+from ledger.supply.events.steps import is_count, is_given, is_packing, rule_of
 from ledger.supply.histories import next_event
 from ledger.supply.naming import subjects_at
 from ledger.supply.quality.cold_chain import measure
@@ -60,7 +60,7 @@ from ledger.supply.quality.verdicts import (
     leaving_quarantine,
 )
 
-_ADDING: Final = ("commission", "pack", "attach")
+_ADDING: Final = ("commission", "pack")
 """Kinds of event that create items, add contents or attach devices. Their temperature readings are
 applied after that change, so that the new goods and devices are taken into account."""
 _REMOVING: Final = ("unpack", "detach")
@@ -151,7 +151,10 @@ def _check_time(context: EventContext) -> None:
     action = context.action
     # A wrong clock on a ward must not hide a patient from recalls.
     may_be_misdated = not action.binding and (
-        is_given(action) or context.rule.effect in {"pack", "transform"} or list(indexes_of(action))
+        is_given(action)
+        or is_packing(action)
+        or context.rule.effect == "transform"
+        or list(indexes_of(action))
     )
     if action.event_time_ms > context.now_ms + FUTURE_MS and not may_be_misdated:
         raise Rejected("supply.future_event", "event_time_ms")
@@ -210,6 +213,7 @@ def apply_event(context: EventContext) -> int | None:
         if not implied.is_repeat(context):
             with late.borrowing():
                 _perform(context)
+        attaching.update_devices(context)
         context.skipped.clear()
         leaving = leaving_quarantine(context)
         context.settle()
@@ -247,10 +251,8 @@ def _perform(context: EventContext) -> None:  # noqa: C901, PLR0912 - one visibl
             finishing.use(context)
         case "transform":
             transforming.transform(context)
-        case "attach":
-            attaching.attach(context)
         case "detach":
-            attaching.detach(context)
+            attaching.open_parent(context)
         case "observe":
             observing.observe(context)
         case _:
@@ -288,6 +290,7 @@ def _record(context: EventContext, error: int | None) -> None:
         despite_hold=action.despite_hold,
         late=context.is_late,
         excursion=context.excursion,
+        only_devices=action.only_devices,
     )
     number = NumberEntry(context.number)
     EVENT.put(state, context.number, entry=entry)
