@@ -103,7 +103,8 @@ class _Review:
     def _spare(self, draw: Draw) -> int:
         context, container, at_ms = self._context, draw.container, draw.at_ms
         if container is None:
-            return self._movable(self._past.lowest(self._past.own_levels, at_ms, NEVER))
+            until_ms = self._past.horizon_ms(at_ms)
+            return self._movable(self._past.lowest(self._past.own_levels, at_ms, until_ms))
         if not is_changeable(context, container):
             return 0
         spare = self._past.lowest(
@@ -184,15 +185,15 @@ class _Review:
         for at_ms in [at for at, level in self._past.own_levels.items() if level < 0]:
             for source in Source if at_ms >= self._since_ms else [Source.DELIVERY]:
                 if self._past.own_levels.get(at_ms, 0) < 0 and (
-                    source is Source.DELIVERY or self._past.needs_container(at_ms)
+                    source <= Source.DELIVERY or self._past.needs_container(at_ms)
                 ):
                     self._past.take(source, at_ms)
 
     def _warn(self) -> None:
         """Asks for a count if a limit may have hidden a spare draw or a source, and for as long as
-        a shortfall has no source."""
+        a shortfall has no source, or a doubtful one."""
         context, at_ms = self._context, self._past.card.forgotten_ms
-        if cards.doubted_ms(self._past.card):
+        if cards.doubted_ms(self._past.card) or any(it.container for it in self._past.card.draws):
             cards.ask_for_count(context.state, self._member, self._lot, 0)
         is_spare = at_ms > context.at_ms and self._past.lowest(self._past.levels, at_ms, NEVER) > 0
         times = (it for it in self._past.own_levels if it >= self._since_ms)
