@@ -20,6 +20,7 @@ from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
 from ledger.state import EntryReader
 from ledger.supply.events.steps import IN_STOCK, RETURNED, Effect, is_export, rule_of
 from ledger.supply.histories import NO_HISTORY, latest
+from ledger.supply.quality.conditions import verdict_of
 
 LATE_MS: Final = 3 * DAY_MS
 """For how long after an event was recorded an earlier one can still be put before it."""
@@ -29,6 +30,7 @@ READS_MAX: Final = 32_768
 """How many history entries one event may read to be judged, and again to settle its items."""
 HANDED_OVER: Final[tuple[Status, ...]] = ("exported", "dispensed", "administered", "consumed")
 """The statuses of goods whose recipients or products a recall has to find."""
+_FURTHER_USES: Final = (("dispensed", "administered"), ("consumed", "consumed"))
 _STEPS_PER_READ: Final = 4
 """Going through this many moves again, to follow an item, counts as reading one entry."""
 _CHAIN_MAX: Final = 32
@@ -69,6 +71,12 @@ class Move(NamedTuple):
         """Returns True if this move leaves the item at the disposal of the member of `move`."""
         return move.member == self.holder or (move.effect == "void" and move.member == self.member)
 
+    def rules_out(self, move: "Move") -> bool:
+        """Returns True if this move sold or used the item, so that `move` cannot be its next."""
+        is_back = self.allows(move) and (move.is_return or move.is_filling or move.is_rescan)
+        goes_on = (self.status, move.status) in _FURTHER_USES
+        return self.status in HANDED_OVER and not (is_back or goes_on)
+
     def stays_in(self, container: str) -> bool:
         """Returns True if the event may have left the item in `container`."""
         return self.is_rescan or self.is_filling or self.container == container
@@ -84,12 +92,30 @@ def is_effective(event: EventEntry) -> bool:
     return event.binding and event.error is None and not event.declares_error
 
 
+def _shows_custody(event: EventEntry) -> bool:
+    """Returns True for an observation that only the member who has the goods can report."""
+    is_report = event.min_mc is not None or verdict_of(event) == "hold"
+    return event.step in IN_STOCK and not (is_report or event.vouched)
+
+
 def _repeats(move: Move, number: int, event: EventEntry) -> bool:
     """Returns True if `move` only repeated the event `number`, and so was reversed with it."""
     if move.is_applied or not number < move.number < (event.error or 0):
         return False
     is_same = (move.member, move.effect) == (event.organization, rule_of(event).effect)
     return is_same and move.at_ms >= time_of(event)
+
+
+def _without_paperwork(moves: list[Move]) -> list[Move]:
+    """Omits receipts and voidings that a member booked after it had given the item to a patient.
+    They would make it look unused. After a sale, a receipt may belong to an intake."""
+    kept: list[Move] = []
+    for move in moves:
+        is_given = bool(kept) and kept[-1].status in {"dispensed", "administered"}
+        is_booking = (move.is_receipt or move.effect == "void") and not move.is_return
+        if not (is_given and is_booking and move.member == kept[-1].member):
+            kept.append(move)
+    return kept
 
 
 class Timeline:
@@ -205,13 +231,14 @@ class Timeline:
         return False
 
     def contradicted(self, item: str, number: int, late: EventEntry) -> Move | None:
-        """Returns another member's move that was accepted before the `late` event `number`, if
-        that member turns out not to have had `item`."""
+        """Returns a move that was accepted before the `late` event `number`, if `item` turns out to
+        have been gone by then, or if the move is another member's that did not have it."""
         for move in self.after(item, time_of(late)):
-            if move.number < number:
-                last, _ = self.locate(item, move.at_ms - 1)
-                if move.member != late.organization and last and not last.allows(move):
-                    return move
+            last = self.locate(item, move.at_ms - 1)[0] if move.number < number else None
+            if last is None:
+                continue
+            if last.rules_out(move) or not (move.member == late.organization or last.allows(move)):
+                return move
         return None
 
     def is_observed(self, item: str, at_ms: int) -> bool:
@@ -411,7 +438,7 @@ class Timeline:
                 event = EVENT.get(self._state, number)
                 if event is not None and event.error is not None:
                     moves = [it for it in moves if not _repeats(it, number, event)]
-            self._moves[item] = [each for each in moves if not each.is_guess]
+            self._moves[item] = _without_paperwork([it for it in moves if not it.is_guess])
             self._guesses[item] = [each for each in moves if each.is_guess]
         return self._moves[item]
 
@@ -425,6 +452,8 @@ class Timeline:
         is_guess = kind == "unnamed"
         if is_child:
             effect = _LIKE_PACKING.get(effect, effect)
+        if effect == "observe" and _shows_custody(event) and not is_guess:
+            effect, kind = "accept", "repeated"  # It says as much as a second scan.
         if effect in ("observe", "attach", "detach") or kind == "retracted":
             return None
         if kind == "held" and rule.status == "decommissioned":

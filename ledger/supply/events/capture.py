@@ -58,6 +58,8 @@ from ledger.supply.quality.verdicts import (
     hold_lots,
     hold_unmatched,
     leaving_quarantine,
+    restore_write_offs,
+    suspend_write_offs,
 )
 
 _ADDING: Final = ("commission", "pack", "attach")
@@ -97,6 +99,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
             _check_new(context)
     elif action.awaits_sale and rule.effect == "receive" and not action.declares_error:
         vouching.check_announced(context)
+    written_off = suspend_write_offs(context)
     try:
         reversed_event = apply_event(context)
     except Rejected as rejection:
@@ -124,6 +127,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     refills.rearrange(context)
     settling.settle(context)
     refills.recount_uses(context)
+    restore_write_offs(context, written_off)
     if context.is_late and not was_late:
         _record(context, reversed_event)
     reviewing.review(context)

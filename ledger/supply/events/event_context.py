@@ -16,7 +16,6 @@ from ledger.request import Request
 from ledger.schema.goods import (
     CONTAINER,
     EVENT,
-    HELD_BY_EVENT,
     HOLDING,
     ITEM,
     LOT,
@@ -57,7 +56,7 @@ from ledger.supply.custody import (
 )
 from ledger.supply.debts import Debts
 from ledger.supply.events.metering import reject_excess
-from ledger.supply.events.steps import RETURNED, Rule, is_count
+from ledger.supply.events.steps import RETURNED, Rule, is_count, is_export
 from ledger.supply.histories import append_event
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import Moves, ended, in_transit, note_doses, parts_of
@@ -416,10 +415,7 @@ class EventContext:
 
     def _check_free(self, item: str, entry: ItemEntry) -> None:
         of_lot = self._class_hold(entry.lot, origin_of(entry)) if entry.lot else None
-        bits = entry.holds
-        if bits & HELD_BY_EVENT and self._precedes_write_off(item):
-            bits &= ~HELD_BY_EVENT
-        if bits and (own := self._first_hold(item, holds_in(bits))):
+        if entry.holds and (own := self._first_hold(item, holds_in(entry.holds))):
             found = [own, of_lot]
             reject_for_hold(min((each for each in found if each is not None), key=ORDER.index))
         if entry.uses and self.rule.effect == "ship":
@@ -432,13 +428,6 @@ class EventContext:
                 self.check_class(content.item_class, origin=origin_of(entry) or None)
             if container.held and not self.onsets.passes_contents:
                 raise Rejected("supply.held_inside")
-
-    def _precedes_write_off(self, item: str) -> bool:
-        """Returns True if the event ships an item to a member before its reported destruction. The
-        hold that the report placed goes along."""
-        is_shipping = self.rule.effect == "ship" and self.action.receiver is not None
-        later = self.timeline.after(item, self.at_ms) if is_shipping else ()
-        return any(each.status == "destroyed" for each in later)
 
     def check_class(self, item_class: str, field: str = "", origin: Origin = None) -> None:
         """Rejects the event if the organization's goods of a lot are on quality hold. `origin`
@@ -674,6 +663,12 @@ class EventContext:
             return False  # The goods would lose their hold inside the container.
         may_be = rule.held and rule.effect not in {"pack", "attach"}
         return action.declares_error or action.despite_hold or may_be
+
+    @property
+    def hands_over(self) -> bool:
+        """True if the event gives its goods to a patient or an outsider, or consumes them."""
+        rule = self.rule
+        return rule.who == "dispenser" or rule.effect == "transform" or is_export(self.action)
 
     @property
     def ships_held(self) -> bool:

@@ -6,7 +6,7 @@ traveled on inside a container was never seen there, so the event takes it back.
 `ledger.supply.events.settling` moves each item to where its history ends.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
@@ -26,7 +26,7 @@ from ledger.schema.goods import (
 from ledger.schema.stock import Filling
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.amounts import millionths
-from ledger.supply.custody import item_of
+from ledger.supply.custody import custody_of, item_of
 from ledger.supply.events.draws import drawn_from, is_drawn_later
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.fillings import empty_late, level_at
@@ -70,8 +70,7 @@ class Late:
         self._taken: dict[str, RemarkEntry] = {}
         self._effect = context.rule.effect
         self._member = context.organization
-        is_use = context.rule.who == "dispenser" or self._effect == "transform"
-        self._hands_over = is_use or is_export(context.action)
+        self._hands_over = context.hands_over
         self._is_return = self._effect == "receive" and context.action.disposition == RETURNED
         self._parent = context.action.parent if self._effect in {"pack", "unpack"} else None
         is_listed = context.action.items or context.action.quantities
@@ -92,8 +91,8 @@ class Late:
         if not action.vouched:
             settle_missing(self._context)
         self._find_unsettled()
-        if self._parent is not None:
-            self._note_contradictions([self._parent] if self._is_emptying else items)
+        if self._parent is not None or self._hands_over:
+            self._review_moved(list(self._context.named() if self._is_emptying else items))
         if self._parent is not None and self._is_late(self._parent):
             self._arrange_parent(self._parent)
         for item in items:
@@ -153,37 +152,54 @@ class Late:
         if is_sent_on or last.status != found.status != "active":
             raise overtaken()
 
-    def _note_contradictions(self, items: Iterable[str]) -> None:
-        """Raises an alert if the event takes `items` out of a container from which another member
-        has taken them, or something inside them, since. That was a copy, unless further events show
-        how it got there."""
-        try:
-            self._search_moved(items)
-        except Rejected as rejection:
-            # If the search runs out of reads, `shipment.corrected` still alerts the receiver.
-            if rejection.code != "supply.overtaken":
-                raise
-
-    def _search_moved(self, items: Iterable[str]) -> None:
-        context, queue = self._context, [(it, NESTED_LEVELS_MAX) for it in items]
-        timeline = Timeline(context.state)  # The search must not use up the event's own reads.
-        while queue:
-            item, levels = queue.pop()
-            if (entry := item_of(context.state, item)) is None:
-                continue
-            later = timeline.after(item, context.at_ms) if entry.dated_ms > context.at_ms else []
-            if item != self._parent and any(it.member != self._member for it in later):
+    def _review_moved(self, items: list[str]) -> None:
+        """Notes which of `items` and their contents may have copies, because they have moved since
+        the event (`Timeline.contradicted`). Has the others settled, if they have left."""
+        context = self._context
+        parent = custody_of(context.state, self._parent or "") if self._effect == "pack" else None
+        is_ended = self._hands_over or (parent is not None and parent.status != "active")
+        for item, is_foreign in self._search(items):
+            entry = context.known(item)
+            if is_foreign or is_ended:
                 detour = DetourEntry(context.number, item)
                 DETOUR.put(context.state, context.number, item, entry=detour)
-                continue
-            if later and not entry.packed and entry.custodian != self._member:
+            if not (is_foreign or entry.packed) and entry.custodian != self._member:
                 context.unsettled[item] = None  # A second scan may have closed its next shipment.
-            if levels and entry.contains:
-                is_opened = context.container(item).ahead_ms > context.at_ms
-                if is_opened or any(it.effect == "unpack" for it in later):
-                    queue += (
-                        (it, levels - 1) for it in timeline.contents(item, context.at_ms) or ()
-                    )
+            elif context.rule.status == "dispensed":
+                context.unsettled[item] = None  # Its return may have been from the ward.
+
+    def _search(self, items: list[str]) -> Iterator[tuple[str, bool]]:
+        """Yields each of `items` and their contents that has later moves, and whether any is
+        another member's. If there are too many, asks those who had the rest to check by hand."""
+        context = self._context
+        timeline = Timeline(context.state)  # The search must not use up the event's own reads.
+        for index, item in enumerate(items):
+            try:
+                yield from self._moved_in(timeline, item, NESTED_LEVELS_MAX)
+            except Rejected as rejection:
+                if rejection.code != "supply.overtaken":
+                    raise
+                for rest in items[index:]:
+                    for member in self._timeline.holders(rest, context.at_ms):
+                        alert_corrected(context, member, self._parent or rest, is_loss=False)
+                return
+
+    def _moved_in(self, timeline: Timeline, item: str, levels: int) -> Iterator[tuple[str, bool]]:
+        context, at_ms = self._context, self._context.at_ms
+        if (entry := item_of(context.state, item)) is None or entry.status == "undone":
+            return
+        later = timeline.after(item, at_ms) if entry.dated_ms > at_ms else []
+        is_foreign = item != self._parent and any(it.member != self._member for it in later)
+        is_unpacked = any(it.effect == "unpack" and entry.contains for it in later)
+        is_judged = self._hands_over and levels == NESTED_LEVELS_MAX  # See `_leads_to`.
+        if is_unpacked or (later and not is_judged):
+            yield item, is_foreign
+        if not (levels and entry.contains) or (is_foreign and not self._hands_over):
+            return
+        if is_unpacked or context.container(item).ahead_ms > at_ms:
+            inside = timeline.contents(item, at_ms)
+            for each in timeline.packed_before(item, at_ms) if inside is None else inside:
+                yield from self._moved_in(timeline, each, levels - 1)
 
     def _note_receipt(self, item: str) -> None:
         """Notes an item's receipt on the containers that it was in at the time. If a container's
@@ -376,7 +392,9 @@ class Late:
         """Returns the moves of an item after the event, unless they are only paperwork."""
         at_ms, member = self._context.at_ms, self._member
         later = self._timeline.after(item, at_ms)
-        course = course_of(self._context, item) if later and self._has(item) else None
+        # A use would block the events that have yet to bring the item here.
+        is_use = self._context.rule.who == "dispenser"
+        course = course_of(self._context, item) if later and (is_use or self._has(item)) else None
         if course is not None and course.until_ms <= at_ms:
             return []  # The item has yet to catch up with these moves.
         # A delivery is often booked, or announced again, after the goods were put to use.
@@ -384,7 +402,7 @@ class Late:
             it.holder == member and it.effect in {"ship", *_RECEIPTS} and it.status == "active"
             for it in later
         )
-        is_leaving = self._context.rule.who == "dispenser" or is_export(self._context.action)
+        is_leaving = is_use or is_export(self._context.action)
         is_round_trip = any(
             it.member == self._context.action.receiver or (is_leaving and it.is_return)
             for it in later

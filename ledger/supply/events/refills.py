@@ -39,7 +39,8 @@ def recount_uses(context: EventContext) -> None:
     from a ward."""
     timeline, now_ms = context.timeline, context.now_ms
     items = dict.fromkeys((*context.unsettled, *context.passed))
-    if not (context.action.declares_error or any(custody(context, it).outer.uses for it in items)):
+    may_add = context.action.declares_error or context.rule.status == "dispensed"
+    if not (may_add or any(custody(context, it).outer.uses for it in items)):
         return
     assert context.state.meter is not None, "only events use goods"
     for item in (queue := list(items)):

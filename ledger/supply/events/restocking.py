@@ -141,7 +141,7 @@ def reverse_restock(context: EventContext, before: Status) -> None:
     def give_up(item: str) -> None:
         entry = context.in_hand(item)
         context.tally(item, entry, tally)
-        uses = entry.uses - (before == "dispensed")
+        uses = max(entry.uses - (before == "dispensed"), 0)
         context.write(item, replace(entry, status=before, uses=uses))
 
     context.each_subject(give_up)

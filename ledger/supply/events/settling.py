@@ -38,10 +38,11 @@ from ledger.supply.events.relocating import (
     relocate,
 )
 from ledger.supply.events.shipping import TRANSIT_MS, new_shipment, write_shipment
-from ledger.supply.events.steps import rule_of
+from ledger.supply.events.steps import RETURNED, rule_of
+from ledger.supply.histories import latest
 from ledger.supply.naming import names_in
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import HANDED_OVER, LATE_MS, Move, time_of
+from ledger.supply.timeline import HANDED_OVER, LATE_MS, LOOK_BACK_MAX, Move, time_of
 
 
 class Course(NamedTuple):
@@ -69,10 +70,22 @@ def course_of(context: EventContext, item: str) -> Course | None:
         if not ((had and is_possible) or stands or _is_reflected(context, item, move)):
             continue
         until_ms = move.at_ms
+        before = _arrival(context, before, containers, move.at_ms)
         is_at_hand = had and before is not None and before.effect != "ship"
         if not (containers and is_at_hand and (move.is_receipt or move.is_filling)):
             end = move
     return Course(start, end, until_ms)
+
+
+def _arrival(
+    context: EventContext, last: Move | None, around: list[str], at_ms: int
+) -> Move | None:
+    """Returns the move `last`, unless it is a shipping and one of the containers `around` an item
+    was received before `at_ms`. A case can arrive without its pallet."""
+    if last is None or last.effect != "ship":
+        return last
+    moves = [it for each in around for it in context.timeline.after(each, last.at_ms)]
+    return max((it for it in moves if it.is_receipt and it.at_ms < at_ms), default=last)
 
 
 def _is_reflected(context: EventContext, item: str, move: Move) -> bool:
@@ -161,7 +174,9 @@ def _retract_picks(context: EventContext, item: str) -> None:
     """Notes that a scan did not take an item out of a delivery, if its container turns out to have
     arrived before that."""
     state, entry = context.state, context.known(item)
-    for number in entry.history.events if entry.dated_ms > context.at_ms else ():
+    if entry.dated_ms <= context.at_ms:
+        return
+    for number in sorted(latest(state, item, entry.history, LOOK_BACK_MAX)):
         implied, event = IMPLIED.get(state, number, item), EVENT.get(state, number)
         remark = REMARK.get(state, number, item)
         if event is None or (remark and remark.kind != "passed"):
@@ -171,9 +186,9 @@ def _retract_picks(context: EventContext, item: str) -> None:
         is_pick = effect == "observe" and (remark or (implied and implied.packed))
         if (is_receipt or is_pick) and context.now_ms <= event.recorded_ms + LATE_MS:
             last, around = context.timeline.locate(item, at_ms - 1)
-            if last is not None and last.effect == "ship":  # A case can arrive without its pallet.
-                moves = [it for each in around for it in context.timeline.after(each, last.at_ms)]
-                last = max((it for it in moves if it.is_receipt and it.at_ms < at_ms), default=last)
+            last = _arrival(context, last, around, at_ms)
+            if last and last.status != "active" and event.disposition == RETURNED:
+                continue  # The item came back without its container.
             # Unlike `Timeline.has_arrived_packed`, this includes a tote that the member filled.
             if around and last and last.effect != "ship" and last.member == event.organization:
                 IMPLIED.put(state, number, item, entry=ImpliedEntry(None, 0))

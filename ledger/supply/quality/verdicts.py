@@ -14,13 +14,20 @@ from itertools import chain, islice
 
 from msgspec.structs import replace
 
-from ledger.schema.goods import HELD_BY_CUSTODIAN, HELD_BY_EVENT, LOT
+from ledger.schema.goods import (
+    DETOUR,
+    HELD_BY_CUSTODIAN,
+    HELD_BY_EVENT,
+    HELD_BY_WRITE_OFF,
+    LOT,
+    DetourEntry,
+)
 from ledger.schema.quality import QUARANTINE
 from ledger.schema.stock import DRAWS_MAX, HOLD_LINES_MAX, UNMATCHED, HoldLine, HoldLogEntry
 from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.cards import balance_at, past_stock
-from ledger.supply.custody import custody_of, has_quarantined, lot_of
+from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import is_export
 from ledger.supply.hold_log import HoldLog
@@ -205,6 +212,37 @@ def hold_lots(context: EventContext, lots: Leaving) -> None:
         _apply(context, lots, holds=True)
 
 
+def suspend_write_offs(context: EventContext) -> list[str]:
+    """Lifts the holds of destructions that happened after the event, so that they neither block it
+    nor pass to what it unpacks. Returns the items for `restore_write_offs`."""
+    state, action, at_ms = context.state, context.action, context.at_ms
+    if not action.binding or action.declares_error or action.despite_hold or action.vouched:
+        return []
+    is_checked = not (context.rule.held or context.onsets.passes_contents or context.ships_held)
+    items, lifted = dict.fromkeys(context.named()), []
+    for item in (queue := list(items)):
+        if (entry := item_of(state, item)) is None:
+            continue
+        is_only_hold = entry.holds & HELD_BY_EVENT == HELD_BY_WRITE_OFF
+        later = context.timeline.after(item, at_ms) if is_only_hold else ()
+        if any(it.status == "destroyed" for it in later):
+            lift_hold(state, item, HELD_BY_WRITE_OFF)
+            lifted.append(item)
+            if context.hands_over:  # Unless it comes back, one of the two was a copy.
+                DETOUR.put(state, context.number, item, entry=DetourEntry(context.number, item))
+        near = [entry.packed.container] if entry.packed else []
+        if is_checked and entry.contains and context.container(item).held:
+            near += context.timeline.contents(item, at_ms) or ()
+        queue += [it for it in near if it not in items]
+        items |= dict.fromkeys(near)
+    return lifted
+
+
+def restore_write_offs(context: EventContext, items: list[str]) -> None:
+    for item in items:
+        place_hold(context.state, item, HELD_BY_WRITE_OFF)
+
+
 def apply_verdict(context: EventContext) -> None:
     """Places or lifts the quality hold that an event implies, on the organization's goods."""
     if context.verdict is not None:
@@ -215,7 +253,8 @@ def _apply(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:
     """Puts the event's goods on quality hold if `holds` is true, and otherwise releases them. If
     `lots` is given, only goods of those lots are affected, and the hold is recorded as a quarantine
     by their custodian."""
-    bit = HELD_BY_CUSTODIAN if lots else HELD_BY_EVENT
+    own = HELD_BY_WRITE_OFF if context.rule.status == "destroyed" else HELD_BY_EVENT
+    bit = HELD_BY_CUSTODIAN if lots else own
     if not (lots and context.verdict == "hold"):
         _apply_to_amounts(context, lots, holds=holds)
     # An exported item keeps its hold, because it can come back.
@@ -228,7 +267,7 @@ def _apply(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:
             continue
         if item in passed:
             continue  # The item has come back since this event.
-        is_held = bool(found.entry.holds & bit)
+        is_held = found.entry.holds & bit == bit if holds else bool(found.entry.holds & bit)
         if is_held == holds or not may_hold(context.state, found.outer, context.organization):
             continue
         if is_held and found.shipment is not None:

@@ -41,7 +41,7 @@ from ledger.schema.table import time_bytes
 from ledger.state import StateReader, decoded
 from ledger.supply.cards import balance_of, card_of, doubted_ms
 from ledger.supply.custody import custody_of, lot_for
-from ledger.supply.events.steps import rule_of
+from ledger.supply.events.steps import is_export, rule_of
 from ledger.supply.holdings import parts_of
 from ledger.supply.naming import SOME_PACKS, is_class, is_product
 from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item, may_hold
@@ -98,11 +98,12 @@ SupplyAlertKind = Literal[
   the members that took the goods in first, and the first item or lot in conflict.
 - `shipment.corrected`: in the last 30 days, a late event of the sender in the details changed how
   much of a lot the member has, expects, or has exported or destroyed. A sender that got back
-  its own used, sold or destroyed packs sees it too, and so does their manufacturer.
+  its own used, sold or destroyed packs sees it too, and so does their manufacturer. If the subject
+  is a container, it had too many packs to search for copies.
 - `shipment.unbacked`: the members in the details shipped more of a lot than they got. They, the
   members that have or expect those goods, the manufacturer and regulators see the alert. If the
-  details end with an item, the member shipped it, and no events lead from there to its next use.
-  With two members, the second reported an item that the first says it had taken out of its case.
+  details end with an item, the member shipped or used it, and no events lead to its next use.
+  With two members, the second reported an item that the first says it had unpacked, sold or used.
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
 - `stock.low`: the member has less than seven days of supply
@@ -283,20 +284,20 @@ def _detours(view: View, after: bytes) -> Found:
             yield key, ()
             continue
         sender, maker = event.organization, manufacturer_of_item(state, item, found.entry)
-        is_unpacking = rule_of(event).effect in {"pack", "unpack"}  # A packing implies one.
-        rival = Timeline(state).contradicted(item, entry.event, event) if is_unpacking else None
+        is_trip = rule_of(event).effect in {"ship", "void"} and not is_export(event)
+        rival = None if is_trip else Timeline(state).contradicted(item, entry.event, event)
         # Either member may be lying, so the alert names both.
-        named = (sender, rival.member) if rival else (sender,)
+        named = (sender, rival.member) if rival and rival.member != sender else (sender,)
         is_party = view.member in {*named, event.receiver, maker} or _is_regulator(view)
         is_party = is_party or may_hold(state, found.outer, view.member)
         is_open_trip = is_party and (
-            rival if is_unpacking else not Timeline(state).is_bridged(item, entry.event)
+            not Timeline(state).is_bridged(item, entry.event) if is_trip else rival
         )
         subject = found.entry.lot or item
         alert = SupplyAlert("shipment.unbacked", subject, event.recorded_ms, (*named, item))
         yield key, (alert,) if is_open_trip else ()
         # Reading the item's history counts toward the page's limit.
-        yield from [(key, ())] * (LOOK_BACK_MAX if is_party or is_unpacking else 0)
+        yield from [(key, ())] * (LOOK_BACK_MAX if is_party or not is_trip else 0)
 
 
 def _expired(view: View, after: bytes) -> Found:

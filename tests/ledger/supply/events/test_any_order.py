@@ -327,6 +327,43 @@ def test_a_pallet_that_is_too_large_to_search_can_be_emptied_late(chain: SupplyH
     assert chain.unpack("manufacturer", pallet, event_time_ms=at_ms + 3).ok
     found = alerts(chain.state, "hospital", chain.timestamp_ms, 99).alerts
     assert "shipment.unbacked" in {each.kind for each in found}
+    for member in ("manufacturer", "hospital"):
+        found = alerts(chain.state, member, chain.timestamp_ms, 99).alerts
+        assert ("shipment.corrected", pallet) in {(it.kind, it.subject) for it in found}
+
+
+def test_a_long_history_of_its_case_hides_no_copy() -> None:
+    lines = ["M packing K a b", *["M inspecting K"] * 64, "M packing P K", "M unpacking P"]
+    gateways = Gateways([*lines, "M shipping P H", "H dispensing a"])
+    gateways.deliver([*range(66), 67, 68, 66], [("manufacturer", "hospital", ITEMS["a"])])
+
+
+@pytest.mark.parametrize(
+    ("use", "between"),
+    [
+        ("H dispensing K", "H inspecting b"),
+        ("H dispensing K", "H receiving K"),
+        ("H shipping K outside", "H inspecting b"),
+    ],
+)
+def test_using_a_pack_after_its_tote_raises_an_alert(use: str, between: str) -> None:
+    lines = ["M packing K a", "M packing K c", "M shipping K b H", "H receiving b", use, between]
+    gateways = Gateways([*lines, "H dispensing a"])
+    gateways.deliver([0, 1, 2, 3, 6, 5, 4], [("hospital", ITEMS["a"])])
+
+
+@pytest.mark.parametrize(
+    ("text", "order", "named"),
+    [
+        ("M packing K a, M shipping K H, H dispensing K, M shipping a W", [0, 2, 3, 4, 1], "M"),
+        ("M shipping a H, H dispensing a, M destroying a", [0, 1, 3, 2], "HM"),
+    ],
+)
+def test_a_pack_that_had_gone_to_a_patient_raises_an_alert(
+    text: str, order: list[int], named: str
+) -> None:
+    gateways = Gateways(["M packing K b", *text.split(", ")])
+    gateways.deliver(order, [(*(MEMBERS[it] for it in named), ITEMS["a"])])
 
 
 def test_a_recall_of_a_pack_omits_the_patient_of_its_neighbor() -> None:
@@ -554,6 +591,33 @@ HISTORIES = {
     "a pack's observation overtakes the receipt of its case from a pallet": """
         0 M packing K b, 1 M packing P K, 2 M shipping P returned W, 4 W receiving K returned,
         3 W storing b, 5 W shipping K H""",
+    "an observed pack came beside its tote": """
+        0 M packing K a b, 4 M unpacking K a, 5 M shipping a H, 1 M shipping K H, 2 H receiving K,
+        3 H storing a""",
+    "a tote's destruction overtakes its voiding and emptying": """
+        0 M packing K a b, 1 M shipping K H, 3 M void_shipping K H, 4 M unpacking K,
+        2 M destroying K""",
+    "a ward's return overtakes a round trip": """
+        0 M packing K a, 1 M unpacking K a, 2 M packing L a, 3 M unpacking L a, 4 M shipping a H,
+        16 H receiving a, 14 H shipping a W, 5 W receiving a, 6 M shipping K W, 7 W receiving K,
+        8 W storing K, 18 W packing K a, 9 W shipping K M, 10 M receiving K, 11 M unpacking K a,
+        12 M shipping a H, 17 H receiving a, 15 H dispensing a, 13 H receiving a returned""",
+    "a pack's destruction overtakes its tote's round trip": """
+        0 M packing K a, 1 M packing P K, 2 M shipping P W, 7 W receiving P, 6 W unpacking P,
+        8 W shipping K M, 3 M receiving K, 4 M unpacking K a, 5 M destroying a""",
+    "a long history follows a second scan": """
+        19 M packing K a, 0 M shipping K W, 1 W receiving K, 2 W receiving a,
+        3 W shipping K outside, 4 W receiving K returned, 5 W unpacking K a, 6 W shipping a H,
+        7 H receiving a, 8 H shipping a returned W, 9 W receiving a returned, 10 W shipping a M,
+        11 W void_shipping a M, 12 W shipping a returned M, 15 M receiving a returned,
+        13 M shipping a W, 14 W receiving a, 16 W storing a, 17 W shipping a H, 18 H receiving a""",
+    "a pack's destruction overtakes its tote's sale": """
+        0 M packing K a, 1 M shipping K W, 6 W receiving K, 5 W shipping K outside,
+        7 W receiving K returned, 4 W shipping K M, 2 M receiving a, 3 M destroying a""",
+    "only an observation ends a round trip": """
+        3 M shipping b W, 0 W receiving b, 1 W shipping b M, 2 M storing b""",
+    "a pack's return overtakes its tote's dispensing": """
+        0 M packing K a b, 1 M shipping K H, 3 H dispensing K, 2 H receiving a returned""",
 }
 """Each line starts with its place in the order of arrival."""
 

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from chain.block import OK
 from ledger.schema.goods import DISPENSING, EXPORT, SupplyCapture
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
-from ledger.supply.events.late import LATE_MS
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import CORRECTED_MS, alerts
 from ledger.supply.queries.recalled import dispensings
+from ledger.supply.timeline import LATE_MS
 from tests.ledger.harness import DictState
 from tests.ledger.supply.harness import TAG, SupplyHarness, groups, lot, pack, quantities
 from tests.ledger.supply.quality_harness import (
@@ -794,3 +794,21 @@ def test_voiding_a_delivered_shipment_takes_nothing(chain: SupplyHarness, cover:
     assert chain.capture(who, replace(voiding, may_wait=True)) == OK
     chain.capture(*lie)
     assert (goods(chain), alerted(chain, "shipment.unbacked")) == (before, "MH")
+
+
+def test_a_backdated_receipt_does_not_make_a_used_pack_new(chain: SupplyHarness) -> None:
+    text = "M shipping c H, H dispensing c, H receiving c, H receiving c returned"
+    *first, late, back = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (*first, back, late))
+    assert chain.ship("hospital", "pharmacy", pack("c")).code == "supply.in_use"
+    assert chain.declare(*back) == OK
+
+
+@pytest.mark.parametrize("order", [(0, 1, 4, 2, 3), (0, 4, 1, 2, 3)])
+def test_goods_keep_the_other_holds_of_a_destroyed_case(
+    chain: SupplyHarness, order: tuple[int, ...]
+) -> None:
+    trip = "M shipping case H, H inspecting case damaged, M void_shipping case H"
+    story = begin(chain, f"{trip}, M unpacking case, M destroying case")
+    assert all(chain.capture(*story[each]).ok for each in order)
+    assert chain.custody(pack("a")).holds
