@@ -811,10 +811,8 @@ is only recorded. The reader is the member whose recalls follow it, or empty for
 packing also has an entry with an empty class, so that one read finds it. A recorded transformation
 whose inputs could be any goods is listed too."""
 RECORDED_PACK: Final = Table("recorded-pack/", NumberEntry, text("item"))
-"""The packs without contents that a recording has given out or consumed. If one turns out to be a
-kit, its packings are listed in `RECORDED_PACKING` although they were accepted."""
-KIT: Final = Table("kit/", NumberEntry, terminated("class") + text("kit"))
-"""The products that a product, or a lot without a GTIN, has ever been packed into."""
+"""The unknown or empty packs that a recording has given out, consumed or packed. If one turns out
+to be a kit, its packings are listed in `RECORDED_PACKING` although they were accepted."""
 DISPENSING: Final = Table(
     "dispensing/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )

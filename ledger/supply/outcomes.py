@@ -25,6 +25,8 @@ from ledger.supply.naming import gtin_of, is_class, is_product, product_name
 LINKS_MAX: Final = 256
 """The maximum number of links between lots that one call of `link` changes. More cause a
 rejection."""
+MADE: Final = "made/"
+"""The prefix of the names that the ledger generates for lots."""
 _END: Final = ""
 
 
@@ -100,7 +102,7 @@ def _with_products(sources: Iterable[str]) -> list[str]:
 def own_lot(number: int) -> str:
     """Returns a lot name, `made/NUMBER`, for the outputs of transformation event `number` that have
     no GTIN. Recalls need this name to reach those outputs."""
-    return f"made/{number}"
+    return f"{MADE}{number}"
 
 
 def unknown_inputs(number: int) -> str:
@@ -112,4 +114,4 @@ def unknown_inputs(number: int) -> str:
 def shared_lot(organization: str, transformation: bytes) -> str:
     """Returns a placeholder lot that links the ingredients and products of a manufacturing step
     that is reported in several events, which share the ID `transformation`."""
-    return f"made/{organization}/{transformation.hex()}"
+    return f"{MADE}{organization}/{transformation.hex()}"

@@ -64,7 +64,7 @@ def attach(context: EventContext) -> None:
 
 def open_parent(context: EventContext) -> None:
     """Checks that the member may detach the event's devices: it must own them or have the item."""
-    if _owns(context):
+    if _owns(context, context.action.devices):
         context.at("parent", lambda item: _release(context, item), parent_of(context))
     else:
         take_out(context)
@@ -82,6 +82,14 @@ def detach_devices(context: EventContext, devices: tuple[PrincipalId, ...]) -> N
         attached = {it: ATTACHED_DEVICE.get(state, it) for it in container.devices}
         later = [it for it, entry in attached.items() if entry and entry.since_ms > context.at_ms]
         devices = tuple(it for it in devices if it not in later)
+        found = custody(context, parent)
+        has_left = (found.custodian, found.shipment, found.status) != (
+            context.organization,
+            None,
+            "active",
+        )
+        if has_left and not _owns(context, devices):
+            raise overtaken()  # A former holder could otherwise hide an excursion.
     for index, device in enumerate(devices):
         if device not in container.devices:
             raise Rejected("supply.device_not_attached", f"devices[{index}]")
@@ -100,14 +108,11 @@ def _release(context: EventContext, parent: str) -> None:
     context.write(parent, context.known(parent))
 
 
-def _owns(context: EventContext) -> bool:
-    """Returns True if the event names measuring devices, and all of them belong to the organization
-    that captures it."""
+def _owns(context: EventContext, devices: tuple[PrincipalId, ...]) -> bool:
+    """Returns True if all of the measuring `devices` belong to the event's organization."""
     attached = context.container(parent_of(context)).devices
     found = [
         PRINCIPAL.get(context.state, device_to_detach(attached, context.organization, name))
-        for name in context.action.devices
+        for name in devices
     ]
-    return bool(found) and all(
-        each is not None and each.organization == context.organization for each in found
-    )
+    return all(each is not None and each.organization == context.organization for each in found)

@@ -6,7 +6,6 @@ These indexes reject no event and place no hold. `ledger.supply.queries.given` f
 from msgspec.structs import replace
 
 from ledger.schema.goods import (
-    KIT,
     RECORDED_PACK,
     RECORDED_PACKING,
     Content,
@@ -20,7 +19,13 @@ from ledger.supply.events.facts import facts_of
 from ledger.supply.events.finishing import stated
 from ledger.supply.events.picking import custody
 from ledger.supply.events.steps import is_packing
-from ledger.supply.naming import ANY_GOODS, gtin_of, is_same_trade_item, names_in, wider_class
+from ledger.supply.naming import (
+    ANY_GOODS,
+    gtin_of,
+    names_in,
+    packaging_levels,
+    wider_class,
+)
 from ledger.supply.tallies import Tally
 
 
@@ -32,17 +37,18 @@ def index_gaps(context: EventContext) -> None:
         return
     if action.parent is not None and is_packing(action):
         around = custody(context, action.parent).containers if context.is_late else ()
-        kits = [it for it in (action.parent, *around) if action.binding and gtin_of(it)]
-        for kit in kits:
-            _index_kit(context, kit)
-        is_missed = any(RECORDED_PACK.get(state, it) for it in kits)
-        _index_event(context, is_gap=is_missed or not action.binding)
+        is_gap = not action.binding or any(
+            _is_missed_kit(context, it) for it in (action.parent, *around)
+        )
+        _index_event(context, is_gap=is_gap)
     is_mixed = context.rule.effect == "transform"
     if is_mixed and (action.binding or ANY_GOODS in stated(context).classes()):
         _index_event(context, is_gap=not action.binding)
-    if not action.binding and (is_mixed or list(indexes_of(action))):
-        for item in context.named():
-            if gtin_of(item) and (entry := item_of(state, item)) and not entry.contains:
+    if not action.binding and (is_mixed or is_packing(action) or list(indexes_of(action))):
+        for item in filter(
+            gtin_of, names_in(action.items) if is_packing(action) else context.named()
+        ):
+            if (entry := item_of(state, item)) is None or not entry.contains:
                 RECORDED_PACK.put(state, item, entry=NumberEntry(0))
 
 
@@ -74,11 +80,10 @@ def _packed(context: EventContext) -> tuple[Content, ...]:
     return bounded(goods)
 
 
-def _index_kit(context: EventContext, kit: str) -> None:
-    """Notes which products a kit contains. A recording that named the kit before the ledger knew it
-    is indexed only under the kit's product."""
-    for content in context.container(kit).contents:
-        lot = content.item_class
-        key = context.state, wider_class(lot) if gtin_of(lot) else lot, wider_class(kit)
-        if not is_same_trade_item(lot, kit) and KIT.get(*key) is None:
-            KIT.put(*key, entry=NumberEntry(0))
+def _is_missed_kit(context: EventContext, container: str) -> bool:
+    """Returns True if a recording took `container` for a plain pack, and a recall of its contents
+    would not cover it as another packaging level."""
+    if not gtin_of(container) or RECORDED_PACK.get(context.state, container) is None:
+        return False
+    levels = packaging_levels(context.known(container).lot)
+    return any(it.item_class not in levels for it in context.container(container).contents)

@@ -14,19 +14,21 @@ from msgspec.structs import replace
 from ledger.schema.goods import (
     EMPTIED,
     ITEM,
-    KIT,
     RECORDED_PACKING,
     REMARK,
     DispensingEntry,
+    EventEntry,
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.schema.table import Table
 from ledger.state import StateReader, decoded
+from ledger.supply.custody import custody_of
 from ledger.supply.dispensings import indexes_of
 from ledger.supply.events.event_context import FUTURE_MS
 from ledger.supply.histories import latest
-from ledger.supply.naming import ANY_GOODS, is_lot, is_product, wider_class
-from ledger.supply.outcomes import outcomes_of, unknown_inputs
+from ledger.supply.naming import ANY_GOODS, is_lot, is_product, is_under, wider_class
+from ledger.supply.outcomes import MADE, outcomes_of, unknown_inputs
+from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.queries.items import event
 from ledger.supply.timeline import LOOK_BACK_MAX, Timeline, is_effective, time_of
 
@@ -44,6 +46,8 @@ class _Packing(NamedTuple):
     first_ms: int
     last_ms: int
     goods: DispensingEntry
+    is_accepted: bool
+    """True for the packing of a kit that a recording had already named."""
 
 
 class _History(NamedTuple):
@@ -72,32 +76,56 @@ class RecordedPackings:
         self._holders = cache(self._find_holders)
         self._given = cache(self._find_given)
         self._is_given = cache(self._find_is_given)
-        self._rows: dict[tuple[bytes, str], dict[int, DispensingEntry]] = {}
+        self._packings = cache(self._find_packings)
+        self._follow = cache(self._find_rows)
 
     def rows(self, index: Index, product: str) -> dict[int, DispensingEntry]:
         """Returns the quantity of `product` that each of the member's events may have given out,
         in a container or in something made from it, by event number."""
-        key = index.prefix, product
-        if key not in self._rows:
-            # The newest packing comes last, because it decides whether alerts are renewed.
-            self._rows[key] = dict(sorted(self._follow(index, product), key=lambda it: it[1].added))
-        return self._rows[key]
+        rows, products = self._follow(index, product)
+        found, seen = list(rows), {product}
+        for start, goods in products.items():
+            for name in reachable([start], lambda it: self._follow(index, it)[1], seen):
+                for number, row in self._follow(index, name)[0]:
+                    found.append((number, replace(goods, added=max(goods.added, row.added))))
+        # The newest packing comes last, because it decides whether alerts are renewed.
+        return dict(sorted(found, key=lambda it: it[1].added))
 
-    def _follow(self, index: Index, product: str) -> Iterator[Row]:
-        state, member, work = self._state, self._member, 0
-        searched, made, listed = set[str](), {product, ANY_GOODS}, set[str]()
-        queue = list(self._packings(product).items())
-        for container, packings in queue:
+    def _find_rows(
+        self, index: Index, product: str
+    ) -> tuple[list[Row], dict[str, DispensingEntry]]:
+        """Returns the rows for the packings of `product`, and the products that it went into, which
+        can have recorded packings in turn."""
+        state, rows = self._state, list(self._container_rows(index, product))
+        searched, made, products = set[str](), set[str](), dict[str, DispensingEntry]()
+        for container, packings in self._packings(product).items():
+            if all(it.is_accepted for it in packings):
+                found = custody_of(state, container)
+                if found is not None and found.status == "consumed":
+                    continue  # The ledger has linked the kit's true lots.
             newest = packings[0].goods
             for name in reachable([container], self._outer, searched):
-                # A kit can be in a recording that the ledger indexed under its product alone.
-                starts = [*outcomes_of(state, name), wider_class(name)]
-                for lot in reachable(starts, partial(possible_outcomes, state), made):
-                    yield from ((it, newest) for it, _ in index_rows(state, index, lot, member))
-                    queue += self._packings(lot).items() if is_product(lot) else ()
+                # A transformation of many unknown kits is linked only to their product.
+                starts = [*outcomes_of(state, name), *outcomes_of(state, wider_class(name))]
+                lots = list(reachable(starts, partial(possible_outcomes, state), made))
+                for lot in lots:
+                    rows += ((it, newest) for it, _ in index_rows(state, index, lot, self._member))
+                for each in filter(is_product, (wider_class(name), *lots)):
+                    products.setdefault(each, newest)
+        return rows, products
+
+    def _container_rows(self, index: Index, product: str) -> Iterator[Row]:
+        """Yields the events that gave out a container of `product`, or one around it."""
+        state, member, work = self._state, self._member, 0
+        kits, listed = set[str](), set[str]()
+        for container, packings in self._packings(product).items():
+            newest = packings[0].goods
             if not self._is_given(index, container, NESTED_LEVELS_MAX):
                 continue
-            if work < WORK_MAX:
+            if all(it.is_accepted for it in packings):  # Only recordings lack these contents.
+                for name in reachable([container], self._outer, kits):
+                    yield from ((it, newest) for it, _ in index_rows(state, index, name, member))
+            elif work < WORK_MAX:
                 yield from _rows_after(state, index, container, member, packings)
                 for name in reachable([container], self._outer, set()):
                     work += len(self._history(name).numbers)
@@ -106,23 +134,38 @@ class RecordedPackings:
                 for name in reachable([container], self._outer, listed):
                     yield from ((it, newest) for it in self._given(index, name))
 
-    def _packings(self, product: str) -> dict[str, list[_Packing]]:
-        """Returns the recorded packings of `product` by container, newest first. Another member's
-        packing counts only if that member has had the container, or if nobody has."""
+    def _find_packings(self, product: str) -> dict[str, list[_Packing]]:
+        """Returns the credible packings of `product` by container, newest first."""
         prefixes = (RECORDED_PACKING.prefix_for(it, product) for it in self._readers)
         rows = {raw for prefix in prefixes for _, raw in self._state.scan(prefix)}
         found: dict[str, list[_Packing]] = {}
         for goods in sorted(map(RECORDED_PACKING.decode, rows), key=lambda it: -it.added):
             it = event(self._state, goods.added)
             assert it is not None, "an indexed event is missing from the state"
-            container = it.parent or unknown_inputs(goods.added)
-            holders = self._holders(container, NESTED_LEVELS_MAX)
-            if not holders or it.organization in {self._member, *holders}:
+            if it.parent is None or self._is_credible(it, it.parent):
                 # A clock can be slightly wrong, and one that is far ahead says nothing.
                 is_dated = it.event_time_ms <= it.recorded_ms + FUTURE_MS
                 period = (time_of(it) - FUTURE_MS, time_of(it)) if is_dated else (0, LAST)
-                found.setdefault(container, []).append(_Packing(*period, goods))
+                container = it.parent or unknown_inputs(goods.added)
+                found.setdefault(container, []).append(_Packing(*period, goods, it.binding))
         return found
+
+    def _is_credible(self, packing: EventEntry, container: str) -> bool:
+        """Returns True if the packer can have filled `container`. Without this check, any member
+        could have every recall list another member's patients."""
+        state, packer = self._state, packing.organization
+        if container.startswith((MADE, ANY_GOODS)):
+            return False  # The indexes use such names for whole lots.
+        if packer in {self._member, manufacturer_of_class(state, wider_class(container))}:
+            return True
+        entry, numbers = ITEM.get(state, container), self._history(container).numbers
+        if entry is None or (first := event(state, numbers[-1])) is None:
+            return False
+        if not entry.contains and entry.lot:
+            return packer == first.organization
+        # A tote without a company prefix may have come from anyone before the ledger knew it.
+        is_earlier = is_under(container, ()) and packing.event_time_ms <= time_of(first)
+        return is_earlier or packer in self._holders(container, NESTED_LEVELS_MAX)
 
     def _outer(self, item: str) -> Iterable[str]:
         return self._history(item).packings.values()
@@ -141,15 +184,9 @@ class RecordedPackings:
 
 def possible_outcomes(state: StateReader, name: str) -> list[str]:
     """Returns the names under which events may be indexed that gave out something containing the
-    lot or product `name`: its product, its kits and the lots made from it."""
-    wider = [wider_class(name)] if is_lot(name) else kits_of(state, name)
+    lot or product `name`: its product and the lots made from it."""
+    wider = [wider_class(name)] if is_lot(name) else []
     return [*outcomes_of(decoded(state), name), *wider]
-
-
-def kits_of(state: StateReader, name: str) -> list[str]:
-    """Returns the products that a product, or a lot without a GTIN, has been packed into."""
-    prefix = KIT.prefix_for(name)
-    return [key[len(prefix) :].decode("ascii") for key, _ in state.scan(prefix)]
 
 
 def reachable(

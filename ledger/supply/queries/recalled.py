@@ -32,7 +32,6 @@ from ledger.supply.histories import latest
 from ledger.supply.naming import (
     ANY_GOODS,
     SOME_PACKS,
-    gtin_of,
     is_class,
     is_lot,
     is_pack,
@@ -48,7 +47,6 @@ from ledger.supply.queries.given import (
     Row,
     handovers_of,
     index_rows,
-    kits_of,
     possible_outcomes,
     reachable,
 )
@@ -191,7 +189,7 @@ def searched_lots(
     recall's goods may be indexed, resuming at `position` after the name `after`.
 
     The recalled packs and lots come first. The other names stand for goods whose product, lot or
-    serial number is unknown, and for the lots and kits that were made from such goods.
+    serial number is unknown, and for the lots that were made from such goods.
     """
     yield from ((at, lot, True) for at, lot in covered_lots(state, recall, position, after))
     names = {each.item_class for _, each in covered(state, recall)}
@@ -203,10 +201,8 @@ def searched_lots(
         if product not in names:
             vague.update(it + SOME_PACKS for it in lots if it not in names and it not in vague)
     entry = RECALL.get(decoded(state), recall)
-    contents = {wider_class(it) if gtin_of(it) else it for it in names}
-    vague.update(kit for it in contents for kit in kits_of(state, it))
-    following = possible_outcomes if entry is not None and entry.outcomes else kits_of
-    vague = set(reachable(vague, partial(following, state), set(names)))
+    if entry is not None and entry.outcomes:
+        vague = set(reachable(vague, partial(possible_outcomes, state), set(names)))
     seen = after if position == UNCERTAIN else ""
     yield from ((UNCERTAIN, it, False) for it in sorted({ANY_GOODS, *vague} - names) if it > seen)
 

@@ -3,10 +3,12 @@
 import cProfile
 
 import pytest
+from msgspec.structs import replace
 
+from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.recalled import dispensings
-from tests.ledger.supply.harness import RIVALS, SupplyHarness, lot, pack
-from tests.ledger.supply.quality_harness import recall, sold_to
+from tests.ledger.supply.harness import RIVALS, TAG, SupplyHarness, lot, pack
+from tests.ledger.supply.quality_harness import acknowledgment, recall, sold_to
 
 MAKER, MEMBER = "manufacturer", "hospital"
 CART = "urn:example:cart"
@@ -63,3 +65,44 @@ def test_a_crowded_cart_hides_no_other_patient(chain: SupplyHarness) -> None:
         assert found == count
         costs.append(calls)
     assert costs[2] < 2 * costs[1]
+
+
+@pytest.mark.parametrize("parent", [pack("sold"), pack("unknown"), pack("invented")])
+def test_a_wholesaler_cannot_turn_packs_into_kits(chain: SupplyHarness, parent: str) -> None:
+    at_ms = chain.timestamp_ms
+    assert chain.commission(MAKER, pack("sold")).ok
+    sold_to(chain, "wholesaler", pack("sold"))
+    assert chain.ship("wholesaler", MEMBER, pack("sold")).ok
+    assert chain.dispense(MEMBER, pack("sold")).ok
+    assert chain.dispense(MEMBER, pack("unknown"), binding=False).ok
+    chain.pack("wholesaler", parent, STRAY, binding=False, may_wait=True, event_time_ms=at_ms)
+    assert listed(chain)[0] == 0
+
+
+def test_a_tote_is_followed_from_before_its_first_event(chain: SupplyHarness) -> None:
+    assert chain.commission(MAKER, pack("a")).ok
+    sold_to(chain, MEMBER, pack("a"))
+    assert chain.pack("wholesaler", CART, STRAY, binding=False, may_wait=True).ok
+    assert chain.pack(MEMBER, CART, pack("a")).ok
+    assert chain.dispense(MEMBER, CART).ok
+    assert listed(chain)[0] == 1
+
+
+@pytest.mark.parametrize("kit_lot", ["K", None])
+def test_a_late_kit_lists_only_its_own_patient(chain: SupplyHarness, kit_lot: str | None) -> None:
+    kit, other, part = pack("kit"), pack("other"), pack("part", RIVALS)
+    assert chain.commission("rival", part).ok
+    assert chain.ship("rival", MAKER, part).ok
+    dispensing = chain.event("object", "OBSERVE", "dispensing", [kit], tag=TAG)
+    assert chain.capture(MEMBER, replace(dispensing, binding=False)).ok
+    assert chain.submit(f"{MEMBER}-admin", acknowledgment()).ok
+    assert chain.commission(MAKER, kit, other, lot=kit_lot).ok
+    assert chain.pack(MAKER, kit, part).ok
+    found = alerts(chain.state, MEMBER, chain.timestamp_ms, 99).alerts
+    assert "recall.dispensed" in [each.kind for each in found]
+    sold_to(chain, MEMBER, kit, other)
+    assert chain.dispense(MEMBER, other).ok
+    assert listed(chain)[0] == 1
+    # Once the dispensing is accepted, the ledger knows that the part's lot is not recalled.
+    assert chain.capture(MEMBER, dispensing).ok
+    assert listed(chain)[0] == 0

@@ -347,6 +347,28 @@ def test_a_surplus_is_a_case_whose_receipt_is_not_reported(
     assert (usable(chain, "pharmacy"), debtors(chain)) == (left, [])
 
 
+COUNTED_CASE = (
+    "H shipping 1 P, P receiving 1, H packing case 6, H shipping case P, P stock_taking 8"
+)
+
+
+def test_a_withdrawn_count_puts_its_case_back_on_the_way(chain: SupplyHarness) -> None:
+    story = [(who, replace(it, may_wait=False)) for who, it in begin(chain, COUNTED_CASE)]
+    assert all(chain.capture(*each).ok for each in story)
+    assert chain.declare(*story[-1]) == OK
+    assert usable(chain, "pharmacy") == 1
+
+
+@pytest.mark.parametrize("is_earlier", [False, True])
+def test_a_count_does_not_block_a_voiding(chain: SupplyHarness, is_earlier: bool) -> None:
+    *lines, count = COUNTED_CASE.split(", ")
+    ending = [count, "H void_shipping case P"][:: -1 if is_earlier else 1]
+    story = begin(chain, ", ".join(lines + ending))
+    for who, event in sorted(story, key=lambda it: it[1].step == "void_shipping"):
+        assert chain.capture(who, replace(event, may_wait=False)) == OK
+    assert (usable(chain, "pharmacy"), debtors(chain)) == (8, [])
+
+
 def test_a_case_that_was_counted_before_its_shipping_arrived_can_be_sold(
     chain: SupplyHarness,
 ) -> None:

@@ -69,3 +69,20 @@ def test_a_late_removal_leaves_a_later_sensor(chain: SupplyHarness, sensors: lis
     late = chain.event("association", "DELETE", "removing", items, parent=CASE, devices=devices)
     chain.capture(MAKER, replace(late, event_time_ms=at_ms))
     assert is_attached(chain)
+
+
+@pytest.mark.parametrize("is_received", [False, True])
+@pytest.mark.parametrize("sensors", [[], [SENSOR]])
+def test_backdating_removes_no_sensor_of_another_member(
+    chain: SupplyHarness, sensors: list[str], is_received: bool
+) -> None:
+    at_ms = fill_case(chain)
+    assert chain.attach(MAKER, CASE, SENSOR, event_time_ms=at_ms).ok
+    assert chain.ship(MAKER, "wholesaler", CASE, PART, event_time_ms=at_ms + 1).ok
+    assert chain.receive("wholesaler", CASE, PART, event_time_ms=at_ms + 2).ok
+    assert chain.ship("wholesaler", "hospital", CASE, event_time_ms=at_ms + 4).ok
+    assert not is_received or chain.receive("hospital", CASE, event_time_ms=at_ms + 5).ok
+    items, devices = [PART] * len(sensors), tuple(map(person, sensors))
+    late = chain.event("association", "DELETE", "removing", items, parent=CASE, devices=devices)
+    assert not chain.capture("wholesaler", replace(late, event_time_ms=at_ms + 3)).ok
+    assert is_attached(chain)
