@@ -8,7 +8,7 @@ from ledger.schema.stock import COUNTED, CardEntry, CardLine, CountedEntry
 from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply import cards
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
-from ledger.supply.events.draws import fetch_counted
+from ledger.supply.events.draws import fetch_counted, unfetch_counted
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.implied import unpack_loss
 from ledger.supply.events.recounting import date_containers
@@ -33,6 +33,7 @@ def count(context: EventContext) -> None:
         if action.declares_error:
             lines = [replace(it, counted=None) if it.at_ms == at_ms else it for it in card.lines]
             context.cards[member, name] = replace(card, lines=tuple(lines))
+            unfetch_counted(context, name)
             context.review(member, name, 0)
         else:
             latest = COUNTED.get(state, member) or CountedEntry(0)

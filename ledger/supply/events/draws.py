@@ -108,6 +108,9 @@ def yield_to_voiding(context: EventContext) -> None:
     """Puts back the receiver's draws on unpacked goods that their sender's late voiding needs. A
     receipt never yields, because the sender could then take back what it has delivered."""
     sender, receiver, action = context.organization, context.action.receiver, context.action
+    for item in context.named() if context.rule.effect == "void" else ():
+        if context.container(item).contents:
+            _unfetch(context, item)
     if context.rule.effect != "void" or not action.may_wait or receiver is None or action.parent:
         return
     for quantity in action.quantities:
@@ -203,6 +206,32 @@ def fetch_counted(context: EventContext, lot: str) -> None:
             context.cards[member, each] = cards.with_receipt(card, at_ms, count)
         context.settle(is_correction=True)
         surplus -= sizes[item]
+
+
+def unfetch_counted(context: EventContext, lot: str) -> None:
+    """Undoes `fetch_counted` for the count that the event declares an error."""
+    for case, _ in list(islice(containers_at(context.state, lot, context.organization), MOVED_MAX)):
+        _unfetch(context, custody(context, case).outermost)
+
+
+def _unfetch(context: EventContext, item: str) -> None:
+    """Returns a container to its shipment if only a count says that it arrived, and the event
+    withdraws that count or voids the shipment."""
+    last, _ = context.timeline.locate(item, context.now_ms)
+    if last is None or (found := FOUND.get(context.state, last.number, item)) is None:
+        return
+    action = context.action
+    applies = (
+        found.at_ms == action.event_time_ms
+        if action.declares_error
+        else last.member == context.organization
+    )
+    if applies and _is_intact(context, item, last.holder, last):
+        FOUND.put(context.state, last.number, item, entry=None)
+        _close(context, item, None, last)
+        fillings.review_holders(
+            context, item, lots_in(context, item), min(found.at_ms, context.at_ms)
+        )
 
 
 def is_drawn_later(context: EventContext, member: str, container: str) -> bool:
