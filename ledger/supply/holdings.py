@@ -383,7 +383,9 @@ class Moves:
         if taken > 0:
             gone.append(HoldLine(since_ms, taken))
         if at in self._targets:
-            gone += log.detach(log.held() - staying)
+            # A write-off's own line ends holds, so taking others along would count it twice.
+            if at not in self._reports:
+                gone += log.detach(log.held() - staying)
             if (excess := log.held() - staying) > 0:
                 log.append(limit)
                 gone.append(HoldLine(since_ms, excess, caused_by=limit.caused_by))

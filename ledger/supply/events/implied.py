@@ -446,11 +446,14 @@ class _Amounts:
                 raise Rejected(rejection.code, f"quantities[{index}].amount") from None
 
     def _unpack_departed(self, quantity: ClassQuantity) -> None:
-        """Draws on containers that the member had at the event's time, and has passed on since."""
+        """Draws on containers that the member has passed on since the event or an earlier draw."""
         context = self._context
         if (lack := context.lack(quantity)) > 0:
             past = Sources(context, context.organization, quantity.item_class, context.at_ms)
-            past.take(Source.DEPARTED, context.at_ms, lack)
+            lack -= past.take(Source.DEPARTED, context.at_ms, lack)
+            past.exchange(context.at_ms, lack)
+            self._is_indexed = False
+            self.unpack(quantity, context.organization)
 
     def _had_enough(self, quantity: ClassQuantity) -> bool:
         """Returns True for a late event whose goods were unpacked and in stock at its time."""

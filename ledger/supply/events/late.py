@@ -432,7 +432,10 @@ class Late:
             return False
         # A sender can still void, repeat or observe a shipping while the goods are underway.
         is_repeat = self._effect == "ship" and move.holder == context.action.receiver
-        is_repeat = is_repeat and not (containers or context.action.quantities)
+        is_repeat = is_repeat and not context.action.quantities
+        if is_repeat and containers:  # A repeat must not take an item out of its container.
+            exits = (it for it in self._later(item)[:1] if not it.stays_in(containers[0]))
+            is_repeat = any(it.member == move.holder for it in exits)
         is_sender = is_repeat or context.rule.who in {"sender", "party"}
         if move.holder != self._member and not (is_sender and self._is_sending(item)):
             return False
@@ -521,6 +524,8 @@ class Late:
         if action.may_wait and (is_voiding or (is_shipping and has_left and not is_repeat)):
             self._pass_over(item)
             DETOUR.put(context.state, context.number, item, entry=DetourEntry(context.number, item))
+        elif action.may_wait and is_shipping and is_repeat and later[0].member == self._member:
+            self._pass_over(item)  # The sender names the same receiver twice, so this is no copy.
         else:
             self._check_order(item)
 

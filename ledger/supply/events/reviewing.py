@@ -83,7 +83,7 @@ class _Review:
         """Gives back what is spare, or else draws what is missing. Either causes a new review."""
         context, member, lot = self._context, self._member, self._lot
         is_quarantined = has_quarantined(context.state, member, lot)
-        steps = (self._give_back, self._improve_all, self._cover, self._warn)
+        steps = (self._give_back, self._improve_all, self._cover, self._exchange, self._warn)
         for step in steps[2:] if is_quarantined or context.action.declares_error else steps:
             if (member, lot) not in context.unreviewed:
                 step()
@@ -188,6 +188,13 @@ class _Review:
                     source <= Source.DELIVERY or self._past.needs_container(at_ms)
                 ):
                     self._past.take(source, at_ms)
+
+    def _exchange(self) -> None:
+        """Corrects the choice of a container, if a later event needs the goods that it took."""
+        for at_ms, level in self._past.own_levels.items():
+            if at_ms >= self._since_ms and self._past.needs_container(at_ms):
+                self._past.exchange(at_ms, -level)
+                return
 
     def _warn(self) -> None:
         """Asks for a count if a limit may have hidden a spare draw or a source, and for as long as

@@ -17,6 +17,7 @@ from ledger.supply.events.draws import (
     is_changeable,
     next_move_ms,
     note_draw,
+    put_back,
 )
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.metering import is_nearly_spent
@@ -159,7 +160,7 @@ class Sources:
             until_ms = self.horizon_ms(at_ms)
             count = 0 if at_ms in self.counts else wanted or self._lack(at_ms, until_ms)
             return self._take_delivered(at_ms, count)
-        context, member, lot, found = self._context, self._member, self._lot, 0
+        context, found = self._context, 0
         for container in self._candidates(source):
             if self._is_stale or found == wanted or not (wanted or self._lack(at_ms, at_ms)):
                 break
@@ -168,13 +169,46 @@ class Sources:
             until_ms = next_move_ms(context, container, at_ms)
             count = wanted - found if wanted else self._lack(at_ms, until_ms)
             if (count := min(count, self._unclaimed(container, at_ms))) > 0:
-                note_draw(context, member, lot, Draw(at_ms, count, container))
-                fetch(context, member, container, at_ms)
-                fillings.change(context, container, lot, Filling(at_ms, member, -count))
-                self.read()
+                self._draw(container, at_ms, count)
                 self._is_stale = bool(self.counts) and (kind, until_ms) != (Source.STOCK, NEVER)
                 found += count
         return found
+
+    def exchange(self, at_ms: int, wanted: int) -> None:
+        """Refills the containers that the member had at `at_ms` with up to `wanted`, by moving
+        earlier draws to containers that had left by then."""
+        context, member, lot = self._context, self._member, self._lot
+        draws = [
+            it
+            for it in self.card.draws
+            if it.container and it.at_ms < at_ms and self.source_of(it.container, at_ms)
+        ]
+        if not draws or self._is_stale or has_quarantined(context.state, member, lot):
+            return
+        departed = list(islice(self._departed(min(it.at_ms for it in draws)), DRAWS_MAX))
+        for draw in draws:
+            found = 0
+            for other in departed:
+                if wanted <= 0 or is_nearly_spent(context.state, context.action):
+                    break
+                was_in_stock = self.source_of(other, draw.at_ms) is Source.STOCK
+                if not was_in_stock or self.was_at_hand(other, at_ms):
+                    continue
+                # Goods that anyone has used since are no better a guess.
+                left = fillings.level_at(context, other, lot, NEVER)
+                count = min(wanted, draw.count - found, left, self._unclaimed(other, draw.at_ms))
+                if count > 0:
+                    self._draw(other, draw.at_ms, count)
+                    found, wanted = found + count, wanted - count
+            put_back(context, member, lot, draw, found)
+        self.read()
+
+    def _draw(self, container: str, at_ms: int, count: int) -> None:
+        context, member, lot = self._context, self._member, self._lot
+        note_draw(context, member, lot, Draw(at_ms, count, container))
+        fetch(context, member, container, at_ms)
+        fillings.change(context, container, lot, Filling(at_ms, member, -count))
+        self.read()
 
     def _take_delivered(self, at_ms: int, wanted: int) -> int:
         """Draws up to `wanted` on what was on its way at `at_ms`. Returns how much."""
@@ -223,16 +257,16 @@ class Sources:
             if source is Source.PACKING:
                 found = chain(found, self._candidates(Source.DEPARTED))
             elif source is Source.DEPARTED:
-                found = self._departed()
+                found = self._departed(self._since_ms)
             first = list(islice(found, DRAWS_MAX + 1))
             self.is_cut = self.is_cut or len(first) > DRAWS_MAX
             drawn = filter(None, (it.container for it in self.card.draws))
             self._found[source] = list(dict.fromkeys([*drawn, *first[:DRAWS_MAX]]))
         return self._found[source]
 
-    def _departed(self) -> Iterator[str]:
-        """Yields the containers that the member has passed on since a shortfall."""
-        context, at_ms = self._context, self._since_ms
+    def _departed(self, at_ms: int) -> Iterator[str]:
+        """Yields the containers that the member has passed on since `at_ms`."""
+        context = self._context
         has_shipped = any(it.packed < it.carried for it in self.card.lines if it.at_ms > at_ms)
         # A trip that was reported late may have left no line on the card.
         counted = COUNTED.get(context.state, self._member)

@@ -383,6 +383,26 @@ def test_stock_is_uncertain_if_either_case_may_have_been_opened(
         assert (chain.capture(who, count), uncertain(chain)) == (OK, "")
 
 
+@pytest.mark.parametrize("shipped", ["case", "tote"])
+@pytest.mark.parametrize("order", ["01234", "01243", "01342"])
+def test_a_later_use_shows_which_case_was_opened(
+    chain: SupplyHarness, shipped: str, order: str
+) -> None:
+    text = f"H packing case 5, H packing tote 5, H dispensing 3, H shipping {shipped} P"
+    story = begin(chain, f"{text}, H dispensing 5, P receiving {shipped}, H dispensing 1")
+    assert all(chain.capture(*story[int(at)]).ok for at in f"{order}5")
+    assert chain.capture(*story[6]).code == "supply.not_enough"
+    assert (usable(chain, "hospital"), usable(chain, "pharmacy"), debtors(chain)) == (0, 2, [])
+
+
+def test_a_late_repeat_takes_no_case_off_its_pallet(chain: SupplyHarness) -> None:
+    text = "H packing case 9, H packing pallet case, H shipping pallet P, H shipping case P"
+    *story, repeat, receipt = begin(chain, f"{text}, P receiving pallet")
+    assert all(chain.capture(*each).ok for each in (*story, receipt))
+    chain.capture(*repeat)
+    assert usable(chain, "pharmacy") == 9
+
+
 TRIP = (
     "H packing case 4, H shipping case P, P receiving case, H stock_taking 5, P shipping case H, "
     "H receiving case, H unpacking case 1, H unpacking case 1, H unpacking case 1"
@@ -619,7 +639,7 @@ LIES = (*LOOSE, *CASES, *PALLETS, *ENDINGS, *VOIDS, *RETURNS, *WRITE_OFFS, "hold
 EXCUSES = (*COUNTS * 2, "decommissioning {n}", "decommissioning {n} unknown", "packing case {n}")
 
 
-@pytest.mark.parametrize("seed", range(campaign.examples(20)))
+@pytest.mark.parametrize("seed", sorted({*range(campaign.examples(20)), 1414, 1464}))
 def test_lies_free_no_held_goods(chain: SupplyHarness, seed: int) -> None:
     """Events that never happened come in any order, and some are postdated or reversed."""
     rng, lines, accepted = Random(seed), list[str](), Story()
@@ -644,6 +664,16 @@ def test_lies_free_no_held_goods(chain: SupplyHarness, seed: int) -> None:
         free = sum(amounts[it] - held.get(it, 0) for it in amounts if b"destroyed" not in it)
         has_invented = has_invented or unverified > 0  # A hold can vanish with such goods.
         assert has_invented or free <= 4 * 10**6
+
+
+def test_a_late_write_off_ends_no_more_holds_than_it_takes_goods(chain: SupplyHarness) -> None:
+    story = begin(
+        chain,
+        "H shipping 2 returned P, H dispensing 4, H holding 6, H void_shipping 2 P, "
+        "H destroying 2, H stock_taking 2, H stock_taking 4",
+    )
+    assert all(chain.capture(*story[int(at)]).ok for at in "2105346")
+    assert usable(chain, "hospital") == 0
 
 
 def test_a_corrected_guess_takes_no_goods_unnoticed(chain: SupplyHarness) -> None:
