@@ -73,12 +73,10 @@ class HoldLog:
     def detach(self, count: int) -> list[HoldLine]:
         """Removes and returns provisional holds on up to `count`, which leave with their goods."""
         parts = []
-        for line in self.provisional():
-            if count <= 0:
-                break
-            before = self.held()
-            self.reduce(line, min(count, line.change))
-            if part := before - self.held():  # Another hold may cover the same goods.
+        # A hold that a limit has cut off is what keeps the hold on the goods that left then.
+        for line in takewhile(lambda it: it.limit is None and it.change >= 0, self._lines[::-1]):
+            if line.caused_by is not None and (part := min(count, line.change)) > 0:
+                self.reduce(line, part)
                 parts.append(replace(line, change=part))
                 count -= part
         return parts
@@ -91,12 +89,15 @@ class HoldLog:
         """Adds a line as of its time."""
         self._save(sorted([*self._lines, line], key=lambda it: it.at_ms))
 
-    def inherit(self, line: HoldLine) -> None:
-        """Adds the hold of goods that come in. It follows every limit, which would cut it off."""
+    def inherit(self, line: HoldLine) -> int:
+        """Adds the hold of goods that come in. It follows every limit, which would cut it off.
+        Returns how much of it later releases and write-offs have ended."""
+        expected = self.held() + line.change
         if any(it.limit is not None and it.at_ms >= line.at_ms for it in self._lines):
             self.append(line)
         else:
             self.insert(line)
+        return expected - self.held()
 
     def append(self, line: HoldLine) -> None:
         """Adds a line that comes after all the others, whatever its time."""

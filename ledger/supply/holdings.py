@@ -6,6 +6,7 @@ across all locations (invariant 10 of docs/ledger.md). *Pieces* are serialized i
 unserialized quantities, and a *loose* amount is one that is not in a container.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from itertools import islice
@@ -138,6 +139,22 @@ def hold_amount(request: Request, item_class: str, location: str, *, held: bool)
     log.append(HoldLine(now_ms, count, count) if held else HoldLine(now_ms, -log.held()))
     put_holding(state, item_class, location, replace(entry, held=loose))
     return entry.held != loose
+
+
+def hold_written_off(state: Overlay, lot: str, member: str, count: int, at_ms: int) -> None:
+    """Passes a late hold on to `count` that a member has written off, because it may come back."""
+    card = CARD.get(state, member, lot)
+    lost = {
+        ended(member, "destroyed"): 0,
+        ended(member, "decommissioned"): card.lost if card else 0,
+    }
+    for place, missing in lost.items():
+        part = min(count, free_at(state, lot, place), loose_at(state, lot, place) - missing)
+        if part > 0 and (entry := HOLDING.get(state, lot, place)) and entry.amount:
+            log = HoldLog(state, lot, place)
+            log.append(HoldLine(at_ms, part))
+            held = amount_of(log.held(), entry.amount.unit)
+            put_holding(state, lot, place, replace(entry, held=held))
 
 
 def trim_holds(state: Overlay, lot: str, member: str, needed: dict[int, int]) -> None:
@@ -305,6 +322,7 @@ class Moves:
         state = request.state
         arrived: dict[tuple[str, str], list[HoldLine]] = {}
         left: dict[tuple[str, str], _Sums] = {}
+        outdated = Counter[tuple[str, str]]()
         # The sort is stable, so every node reports the same short lot.
         for at in sorted(self._changes, key=self._stage):
             pieces, count, packed = self._changes[at]
@@ -324,7 +342,7 @@ class Moves:
             if staying != loose or has_holds:
                 log, target = HoldLog(state, *at), self._targets.get(at)
                 for line in arrived.pop(at, ()):
-                    log.inherit(line)
+                    outdated[at] += log.inherit(line)
                 is_found = parts_of(at[1])[2] == "decommissioned"
                 # Goods that a correction packs or lends would lose their hold.
                 sheds = _is_stock(at[1]) and (_is_stock(target) if target else packed > 0)
@@ -339,6 +357,7 @@ class Moves:
                 gone = self._log_move(log, at, at_ms, limit, held_first=is_first)
                 sums.held = log.held()
                 if gone and target:
+                    gone = _on_arrival(state, at, target, gone)
                     arrived.setdefault((at[0], target), []).extend(gone)
             assert sums.pieces >= 0, "a member's count of serialized items must not be negative"
             assert sums.packed >= 0, "a member's packed amount must not be negative"
@@ -353,6 +372,8 @@ class Moves:
             )
             put_holding(state, *at, after if sums.pieces or sums.count else None)
             _count_unnamed(state, at[1], at[0])
+        for (lot, member), count in (+outdated).items():
+            hold_written_off(state, lot, member, count, at_ms)
         for member, contents, sign in self._blocked:
             count_blocked(state, member, contents, sign)
 
@@ -410,6 +431,16 @@ class Moves:
         if log.held() > loose:
             log.append(_limit(request, at, at_ms, loose, None))
         return log.held()
+
+
+def _on_arrival(
+    state: Overlay, at: tuple[str, str], target: str, holds: list[HoldLine]
+) -> list[HoldLine]:
+    """Dates `holds` that move from a (lot, location) after the known releases and write-offs of
+    `target`. The exception is a late delivery, for which those may have been meant."""
+    is_delivery = parts_of(at[1])[1] is not None and _is_stock(target)
+    since_ms = 0 if is_delivery else HoldLog(state, at[0], target).last_ms
+    return [replace(it, at_ms=max(it.at_ms, since_ms)) for it in holds]
 
 
 def _is_stock(location: str) -> bool:

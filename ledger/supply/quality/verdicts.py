@@ -27,6 +27,7 @@ from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import (
     ended,
     has_goods,
+    hold_written_off,
     holdings_of,
     in_transit,
     loose_at,
@@ -124,12 +125,8 @@ def _hold_as_of(context: EventContext, amounts: Tally, at_ms: int) -> None:
     member = context.organization
     for lot, count in amounts.amounts.items():
         log = HoldLog(context.state, lot, member)
-        # Goods that were written off since then need the hold too, because they may come back.
-        gone = log.held() + count - log.held(HoldLine(at_ms, count))
-        lost = {ended(member, "decommissioned"): context.card(member, lot).lost}
-        for place in (ended(member, "destroyed"), *lost) if gone else ():
-            if (part := min(gone, loose_at(context.state, lot, place) - lost.get(place, 0))) > 0:
-                context.moves.hold(context.goods(lot, part), place, at_ms)
+        if gone := log.held() + count - log.held(HoldLine(at_ms, count)):
+            hold_written_off(context.state, lot, member, gone, at_ms)
     context.moves.report(amounts, member, at_ms, 1)
     context.settle()
 

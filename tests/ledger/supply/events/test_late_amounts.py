@@ -639,12 +639,12 @@ LIES = (*LOOSE, *CASES, *PALLETS, *ENDINGS, *VOIDS, *RETURNS, *WRITE_OFFS, "hold
 EXCUSES = (*COUNTS * 2, "decommissioning {n}", "decommissioning {n} unknown", "packing case {n}")
 
 
-@pytest.mark.parametrize("seed", sorted({*range(campaign.examples(20)), 1414, 1464}))
+@pytest.mark.parametrize("seed", sorted({*range(campaign.examples(20)), 1414, 1464, 11299, 11631}))
 def test_lies_free_no_held_goods(chain: SupplyHarness, seed: int) -> None:
     """Events that never happened come in any order, and some are postdated or reversed."""
     rng, lines, accepted = Random(seed), list[str](), Story()
     for kind in rng.choices([*rng.sample(LIES, 8), *(EXCUSES if seed % 2 else RESENDS * 3)], k=40):
-        who, to = rng.choice(["HP", "HP", "PH"])
+        who, to = rng.choice([("H", "P"), ("H", "P"), ("P", "H")])
         case = rng.choice(CONTAINERS[:2])
         lines.append(f"{who} {kind}".format(n=rng.randint(1, 10), to=to, case=case))
     story, has_invented = begin(chain, ", ".join([*lines[:20], "H holding 6", *lines[20:]])), False
@@ -674,6 +674,15 @@ def test_a_late_write_off_ends_no_more_holds_than_it_takes_goods(chain: SupplyHa
     )
     assert all(chain.capture(*story[int(at)]).ok for at in "2105346")
     assert usable(chain, "hospital") == 0
+
+
+@pytest.mark.parametrize("step", ["destroying", "decommissioning"])
+def test_written_off_goods_get_the_hold_of_a_late_delivery(chain: SupplyHarness, step: str) -> None:
+    text = f"H shipping 4 P, P receiving 4, H shipping 3 damaged P, P receiving 3, P {step} 3"
+    *story, late, write_off = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (*story, write_off, late))
+    assert usable(chain, "pharmacy") == 4
+    assert (chain.declare(*write_off), usable(chain, "pharmacy")) == (OK, 4)
 
 
 def test_a_corrected_guess_takes_no_goods_unnoticed(chain: SupplyHarness) -> None:
