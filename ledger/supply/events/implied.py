@@ -451,9 +451,11 @@ class _Amounts:
         if (lack := context.lack(quantity)) > 0:
             past = Sources(context, context.organization, quantity.item_class, context.at_ms)
             lack -= past.take(Source.DEPARTED, context.at_ms, lack)
+            before = past.card.draws
             past.exchange(context.at_ms, lack)
-            self._is_indexed = False
-            self.unpack(quantity, context.organization)
+            if past.card.draws != before:
+                self._is_indexed = False
+                self.unpack(quantity, context.organization)
 
     def _had_enough(self, quantity: ClassQuantity) -> bool:
         """Returns True for a late event whose goods were unpacked and in stock at its time."""

@@ -178,12 +178,14 @@ class Sources:
         """Refills the containers that the member had at `at_ms` with up to `wanted`, by moving
         earlier draws to containers that had left by then."""
         context, member, lot = self._context, self._member, self._lot
+        if wanted <= 0 or self._is_stale or not cards.departed_ms(self.card):
+            return
         draws = [
             it
             for it in self.card.draws
             if it.container and it.at_ms < at_ms and self.source_of(it.container, at_ms)
         ]
-        if not draws or self._is_stale or has_quarantined(context.state, member, lot):
+        if not draws or has_quarantined(context.state, member, lot):
             return
         departed = list(islice(self._departed(min(it.at_ms for it in draws)), DRAWS_MAX))
         for draw in draws:
