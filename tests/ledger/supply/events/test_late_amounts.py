@@ -405,6 +405,26 @@ def test_stock_is_uncertain_if_either_case_may_have_been_opened(
         assert (chain.capture(who, count), uncertain(chain)) == (OK, "")
 
 
+@pytest.mark.parametrize("shipped", ["case", "tote"])
+@pytest.mark.parametrize("order", ["01234", "01243", "01342"])
+def test_a_later_use_shows_which_case_was_opened(
+    chain: SupplyHarness, shipped: str, order: str
+) -> None:
+    text = f"H packing case 5, H packing tote 5, H dispensing 3, H shipping {shipped} P"
+    story = begin(chain, f"{text}, H dispensing 5, P receiving {shipped}, H dispensing 1")
+    assert all(chain.capture(*story[int(at)]).ok for at in f"{order}5")
+    assert chain.capture(*story[6]).code == "supply.not_enough"
+    assert (usable(chain, "hospital"), usable(chain, "pharmacy"), debtors(chain)) == (0, 2, [])
+
+
+def test_a_late_repeat_takes_no_case_off_its_pallet(chain: SupplyHarness) -> None:
+    text = "H packing case 9, H packing pallet case, H shipping pallet P, H shipping case P"
+    *story, repeat, receipt = begin(chain, f"{text}, P receiving pallet")
+    assert all(chain.capture(*each).ok for each in (*story, receipt))
+    chain.capture(*repeat)
+    assert usable(chain, "pharmacy") == 9
+
+
 TRIP = (
     "H packing case 4, H shipping case P, P receiving case, H stock_taking 5, P shipping case H, "
     "H receiving case, H unpacking case 1, H unpacking case 1, H unpacking case 1"
@@ -641,12 +661,12 @@ LIES = (*LOOSE, *CASES, *PALLETS, *ENDINGS, *VOIDS, *RETURNS, *WRITE_OFFS, "hold
 EXCUSES = (*COUNTS * 2, "decommissioning {n}", "decommissioning {n} unknown", "packing case {n}")
 
 
-@pytest.mark.parametrize("seed", range(campaign.examples(20)))
+@pytest.mark.parametrize("seed", sorted({*range(campaign.examples(20)), 1414, 1464, 11299, 11631}))
 def test_lies_free_no_held_goods(chain: SupplyHarness, seed: int) -> None:
     """Events that never happened come in any order, and some are postdated or reversed."""
     rng, lines, accepted = Random(seed), list[str](), Story()
     for kind in rng.choices([*rng.sample(LIES, 8), *(EXCUSES if seed % 2 else RESENDS * 3)], k=40):
-        who, to = rng.choice(["HP", "HP", "PH"])
+        who, to = rng.choice([("H", "P"), ("H", "P"), ("P", "H")])
         case = rng.choice(CONTAINERS[:2])
         lines.append(f"{who} {kind}".format(n=rng.randint(1, 10), to=to, case=case))
     story, has_invented = begin(chain, ", ".join([*lines[:20], "H holding 6", *lines[20:]])), False
@@ -666,6 +686,25 @@ def test_lies_free_no_held_goods(chain: SupplyHarness, seed: int) -> None:
         free = sum(amounts[it] - held.get(it, 0) for it in amounts if b"destroyed" not in it)
         has_invented = has_invented or unverified > 0  # A hold can vanish with such goods.
         assert has_invented or free <= 4 * 10**6
+
+
+def test_a_late_write_off_ends_no_more_holds_than_it_takes_goods(chain: SupplyHarness) -> None:
+    story = begin(
+        chain,
+        "H shipping 2 returned P, H dispensing 4, H holding 6, H void_shipping 2 P, "
+        "H destroying 2, H stock_taking 2, H stock_taking 4",
+    )
+    assert all(chain.capture(*story[int(at)]).ok for at in "2105346")
+    assert usable(chain, "hospital") == 0
+
+
+@pytest.mark.parametrize("step", ["destroying", "decommissioning"])
+def test_written_off_goods_get_the_hold_of_a_late_delivery(chain: SupplyHarness, step: str) -> None:
+    text = f"H shipping 4 P, P receiving 4, H shipping 3 damaged P, P receiving 3, P {step} 3"
+    *story, late, write_off = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (*story, write_off, late))
+    assert usable(chain, "pharmacy") == 4
+    assert (chain.declare(*write_off), usable(chain, "pharmacy")) == (OK, 4)
 
 
 def test_a_corrected_guess_takes_no_goods_unnoticed(chain: SupplyHarness) -> None:
