@@ -20,7 +20,6 @@ from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
 from ledger.state import EntryReader
 from ledger.supply.events.steps import IN_STOCK, RETURNED, Effect, is_export, rule_of
 from ledger.supply.histories import NO_HISTORY, latest
-from ledger.supply.quality.conditions import verdict_of
 
 LATE_MS: Final = 3 * DAY_MS
 """For how long after an event was recorded an earlier one can still be put before it."""
@@ -50,6 +49,7 @@ class Move(NamedTuple):
     container: str | None
     recorded_ms: int
     is_return: bool
+    is_intake: bool
     is_guess: bool
     """True for an implied opening or arrival, which only guesses where the container was."""
     is_rescan: bool
@@ -91,12 +91,6 @@ def is_effective(event: EventEntry) -> bool:
     return event.binding and event.error is None and not event.declares_error
 
 
-def _shows_custody(event: EventEntry) -> bool:
-    """Returns True for an observation that only the member who has the goods can report."""
-    is_report = event.min_mc is not None or verdict_of(event) == "hold"
-    return event.step in IN_STOCK and not (is_report or event.vouched)
-
-
 def _repeats(move: Move, number: int, event: EventEntry) -> bool:
     """Returns True if `move` only repeated the event `number`, and so was reversed with it."""
     if move.is_applied or not number < move.number < (event.error or 0):
@@ -106,13 +100,14 @@ def _repeats(move: Move, number: int, event: EventEntry) -> bool:
 
 
 def _without_paperwork(moves: list[Move]) -> list[Move]:
-    """Omits receipts and voidings that a member booked after it had given the item to a patient.
-    They would make it look unused. After a sale, a receipt may belong to an intake."""
-    kept: list[Move] = []
-    for move in moves:
-        is_given = bool(kept) and kept[-1].status in {"dispensed", "administered"}
+    """Omits receipts and voidings that a member booked after it had sold or used the item, and that
+    did not bring it back. They would make it look unused."""
+    kept = moves[:1]
+    for move in moves[1:]:
+        last = kept[-1]
         is_booking = (move.is_receipt or move.effect == "void") and not move.is_return
-        if not (is_given and is_booking and move.member == kept[-1].member):
+        is_gone = last.status in HANDED_OVER and not (last.status == "exported" and move.is_intake)
+        if not (is_gone and is_booking and move.member == last.member):
             kept.append(move)
     return kept
 
@@ -239,6 +234,14 @@ class Timeline:
             if last.rules_out(move) or not (move.member == late.organization or last.allows(move)):
                 return move
         return None
+
+    def is_unreturned(self, item: str, at_ms: int) -> bool:
+        """Returns True if `item` itself was sold or used by `at_ms`, and had not come back. If that
+        event is dated before the item's delivery, `locate` overlooks it."""
+        for move in reversed([it for it in self._moves_of(item) if it.at_ms <= at_ms]):
+            if move.status in HANDED_OVER or move.is_return or move.is_intake or move.is_filling:
+                return move.status in HANDED_OVER
+        return False
 
     def is_observed(self, item: str, at_ms: int) -> bool:
         """Returns True if `item` was, or may have been, observed after `at_ms`."""
@@ -449,8 +452,6 @@ class Timeline:
         rule, is_child = rule_of(event), event.parent not in (None, item)
         kind, effect = remark and remark.kind, rule.effect
         is_guess = kind == "unnamed"
-        if effect == "observe" and _shows_custody(event) and not is_guess:
-            effect, kind = "accept", "repeated"  # It says as much as a second scan.
         if effect in ("observe", "detach") or kind == "retracted":
             return None
         if kind == "held" and rule.status == "decommissioned":
@@ -472,6 +473,7 @@ class Timeline:
             event.parent if is_child and effect == "pack" else None,
             event.recorded_ms,
             is_return=effect == "receive" and event.disposition == RETURNED,
+            is_intake=event.vouched,
             is_guess=is_guess,
             is_rescan=is_scan and kind == "repeated",
             is_applied=kind in (None, "unnamed", "taken"),

@@ -55,12 +55,11 @@ from ledger.supply.histories import next_event
 from ledger.supply.naming import subjects_at
 from ledger.supply.quality.cold_chain import measure
 from ledger.supply.quality.verdicts import (
+    WriteOffs,
     apply_verdict,
     hold_lots,
     hold_unmatched,
     leaving_quarantine,
-    restore_write_offs,
-    suspend_write_offs,
 )
 
 _ADDING: Final = ("commission", "pack")
@@ -100,8 +99,9 @@ def _capture(request: Request, action: SupplyCapture) -> None:
             _check_new(context)
     elif action.awaits_sale and rule.effect == "receive" and not action.declares_error:
         vouching.check_announced(context)
-    written_off = suspend_write_offs(context)
+    write_offs = WriteOffs(context)
     try:
+        write_offs.suspend()
         reversed_event = apply_event(context)
     except Rejected as rejection:
         request.state.discard()  # A half-applied event leaves containers that cannot be read.
@@ -128,7 +128,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     refills.rearrange(context)
     settling.settle(context)
     refills.recount_uses(context)
-    restore_write_offs(context, written_off)
+    write_offs.restore()
     if context.is_late and not was_late:
         _record(context, reversed_event)
     reviewing.review(context)

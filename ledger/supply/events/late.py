@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.schema.goods import (
+    CONTAINER,
     DETOUR,
     ITEM,
     REMARK,
@@ -23,7 +24,7 @@ from ledger.schema.goods import (
     RemarkEntry,
     SettledEntry,
 )
-from ledger.schema.stock import Filling
+from ledger.schema.stock import DRAWN, Filling
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import custody_of, item_of
@@ -96,7 +97,7 @@ class Late:
         if self._parent is not None and self._is_late(self._parent):
             self._arrange_parent(self._parent)
         for item in items:
-            if self._is_late(item) or (self._effect == "void" and self._later_receivers(item)):
+            if self._is_late(item) or self._voids_guess(item):
                 self._arrange_item(item, items)
 
     def _arrange_sighting(self) -> None:
@@ -190,13 +191,12 @@ class Late:
             return
         later = timeline.after(item, at_ms) if entry.dated_ms > at_ms else []
         is_foreign = item != self._parent and any(it.member != self._member for it in later)
-        is_unpacked = any(it.effect == "unpack" and entry.contains for it in later)
+        is_unpacked = any(it.effect == "unpack" for it in later)
+        is_opened = entry.contains and (is_unpacked or context.container(item).ahead_ms > at_ms)
         is_judged = self._hands_over and levels == NESTED_LEVELS_MAX  # See `_leads_to`.
-        if is_unpacked or (later and not is_judged):
+        if later and (is_opened or not is_judged):
             yield item, is_foreign
-        if not (levels and entry.contains) or (is_foreign and not self._hands_over):
-            return
-        if is_unpacked or context.container(item).ahead_ms > at_ms:
+        if levels and is_opened and (self._hands_over or not is_foreign):
             inside = timeline.contents(item, at_ms)
             for each in timeline.packed_before(item, at_ms) if inside is None else inside:
                 yield from self._moved_in(timeline, each, levels - 1)
@@ -264,6 +264,20 @@ class Late:
         is_container = entry is not None and entry.status == "active" and entry.contains
         receipts = context.container(item).receipts if is_container else ()
         return [each.member for each in receipts if each.at_ms > context.at_ms]
+
+    def _voids_guess(self, item: str) -> bool:
+        """Returns True if the event voids a container that counts as delivered because of items
+        that were received afterward, or that had left it before it was shipped."""
+        context, timeline = self._context, self._timeline
+        if self._effect != "void" or not CONTAINER.get(context.state, item):
+            return False
+        if self._later_receivers(item):
+            return True
+        sent, around = timeline.locate(item, context.at_ms)
+        if not sent or around or all(it.number < sent.number for it in timeline.openings(item, 0)):
+            return False
+        is_shut = timeline.contents(item, sent.at_ms) == timeline.contents(item, context.at_ms)
+        return is_shut and not (self._is_named(item) or DRAWN.get(context.state, item))
 
     def load(self, number: int) -> None:
         """Prepares the reversal of the late event `number`."""
@@ -444,7 +458,7 @@ class Late:
         move = move or self._origin((item, *containers)[-1])
         # A review can deliver a container for a draw without adding to its history.
         is_drawn = self._effect == "void" and move and is_drawn_later(context, move.holder, item)
-        if move is not None and self._effect == "void" and self._later_receivers(item):
+        if move is not None and self._voids_guess(item):
             later.append(move)  # The receipt of its contents has delivered the container.
         if move is None or not (later or is_drawn):
             return False
@@ -505,6 +519,7 @@ class Late:
             return self._effect == "void" or self._may_come_back(item)
         is_dispensing = self._context.rule.status == "dispensed"
         is_back = first.is_return and (is_dispensing or is_export(action))
+        is_back = is_back and not self._timeline.is_unreturned(item, self._context.at_ms)
         return is_back or (is_dispensing and first.status == "administered")
 
     def _may_come_back(self, item: str) -> bool:

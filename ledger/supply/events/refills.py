@@ -15,6 +15,7 @@ from ledger.supply.events.late import Late
 from ledger.supply.events.picking import custody
 from ledger.supply.events.relocating import ITEM_COST, Place, overtaken, relocate
 from ledger.supply.events.settling import settle_item
+from ledger.supply.events.steps import RETURNED
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Move
 
@@ -39,7 +40,8 @@ def recount_uses(context: EventContext) -> None:
     from a ward."""
     timeline, now_ms = context.timeline, context.now_ms
     items = dict.fromkeys((*context.unsettled, *context.passed))
-    may_add = context.action.declares_error or context.rule.status == "dispensed"
+    is_return = context.rule.effect == "receive" and context.action.disposition == RETURNED
+    may_add = is_return or context.action.declares_error or context.rule.status == "dispensed"
     if not (may_add or any(custody(context, it).outer.uses for it in items)):
         return
     assert context.state.meter is not None, "only events use goods"
@@ -47,7 +49,8 @@ def recount_uses(context: EventContext) -> None:
         entry, real = context.known(item), timeline.uses(item, now_ms)
         # A use stays unless this event refutes it, since a wrong clock or a flood can hide it.
         refuted = max(context.timeline_before.uses(item, now_ms) - real, 0) if entry.uses else 0
-        uses = max(entry.uses - refuted, 0 if entry.packed else real)
+        is_inherited = entry.packed and real <= timeline.uses(entry.packed.container, now_ms)
+        uses = max(entry.uses - refuted, 0 if is_inherited else real)
         if uses != entry.uses:
             context.state.meter.spend(ITEM_COST)
             last, _ = timeline.locate(item, now_ms)

@@ -72,7 +72,8 @@ def course_of(context: EventContext, item: str) -> Course | None:
         until_ms = move.at_ms
         before = _arrival(context, before, containers, move.at_ms)
         is_at_hand = had and before is not None and before.effect != "ship"
-        if not (containers and is_at_hand and (move.is_receipt or move.is_filling)):
+        may_stay = move.is_receipt or move.is_filling or move.is_rescan
+        if not (containers and is_at_hand and may_stay):
             end = move
     return Course(start, end, until_ms)
 

@@ -14,12 +14,14 @@ from itertools import chain, islice
 
 from msgspec.structs import replace
 
+from chain.errors import Rejected
 from ledger.schema.goods import (
     DETOUR,
     HELD_BY_CUSTODIAN,
     HELD_BY_EVENT,
     HELD_BY_WRITE_OFF,
     LOT,
+    Content,
     DetourEntry,
 )
 from ledger.schema.quality import QUARANTINE
@@ -49,7 +51,7 @@ from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.quarantines import impose, withdraw
 from ledger.supply.quality.roles import classes_in, may_hold
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import LATE_MS
+from ledger.supply.timeline import LATE_MS, Timeline
 
 Leaving = dict[str, tuple[int, int | None]]
 """By lot, when the hold on goods from quarantined stock begins, and its cause if provisional."""
@@ -212,36 +214,62 @@ def hold_lots(context: EventContext, lots: Leaving) -> None:
         _apply(context, lots, holds=True)
 
 
-def suspend_write_offs(context: EventContext) -> list[str]:
-    """Lifts the holds of destructions that happened after the event, so that they neither block it
-    nor pass to what it unpacks. Returns the items for `restore_write_offs`."""
-    state, action, at_ms = context.state, context.action, context.at_ms
-    if not action.binding or action.declares_error or action.despite_hold or action.vouched:
-        return []
-    is_checked = not (context.rule.held or context.onsets.passes_contents or context.ships_held)
-    items, lifted = dict.fromkeys(context.named()), []
-    for item in (queue := list(items)):
+class WriteOffs:
+    """Suspends the holds of destructions that happened after an event, so that they neither block
+    it nor pass to what it unpacks."""
+
+    def __init__(self, context: EventContext) -> None:
+        self._context = context
+        self._timeline = Timeline(context.state)  # The event keeps its own reads.
+        self._contents: dict[str, tuple[Content, ...]] = {}
+
+    def suspend(self) -> None:
+        """Lifts those holds from the event's items, their containers and their contents."""
+        context, action = self._context, self._context.action
+        if not action.binding or action.declares_error or action.despite_hold or action.vouched:
+            return
+        is_checked = not (context.rule.held or context.onsets.passes_contents or context.ships_held)
+        try:
+            for item in dict.fromkeys(context.named()):
+                is_filled = context.rule.effect == "pack" and item == action.parent
+                self._lift(item, with_contents=is_checked and not is_filled)
+                entry = item_of(context.state, item)
+                while entry is not None and entry.packed is not None:
+                    self._lift(entry.packed.container, with_contents=False)
+                    entry = context.known(entry.packed.container)
+        except Rejected as rejection:
+            if rejection.code != "supply.overtaken":  # If the reads run out, the other holds stay.
+                raise
+
+    def _lift(self, item: str, *, with_contents: bool) -> None:
+        context, state = self._context, self._context.state
         if (entry := item_of(state, item)) is None:
-            continue
+            return
         is_only_hold = entry.holds & HELD_BY_EVENT == HELD_BY_WRITE_OFF
-        later = context.timeline.after(item, at_ms) if is_only_hold else ()
-        if any(it.status == "destroyed" for it in later):
+        later = self._timeline.after(item, context.at_ms) if is_only_hold else ()
+        recent = (it for it in later if context.now_ms <= it.recorded_ms + LATE_MS)
+        if any(it.status == "destroyed" for it in recent):
             lift_hold(state, item, HELD_BY_WRITE_OFF)
-            lifted.append(item)
+            self._contents[item] = context.container(item).contents
             if context.hands_over:  # Unless it comes back, one of the two was a copy.
                 DETOUR.put(state, context.number, item, entry=DetourEntry(context.number, item))
-        near = [entry.packed.container] if entry.packed else []
-        if is_checked and entry.contains and context.container(item).held:
-            near += context.timeline.contents(item, at_ms) or ()
-        queue += [it for it in near if it not in items]
-        items |= dict.fromkeys(near)
-    return lifted
+        if not (with_contents and entry.contains and context.container(item).held):
+            return
+        assert state.meter is not None, "only events suspend holds"
+        for each in self._timeline.packed_before(item, context.now_ms):
+            state.meter.spend(1)
+            if (packed := context.known(each).packed) and packed.container == item:
+                self._lift(each, with_contents=True)
+                if context.known(each).holds or context.container(each).held:
+                    return  # This hold blocks the container, whatever else is inside.
 
-
-def restore_write_offs(context: EventContext, items: list[str]) -> None:
-    """Puts back the holds that `suspend_write_offs` lifted from `items`."""
-    for item in items:
-        place_hold(context.state, item, HELD_BY_WRITE_OFF)
+    def restore(self) -> None:
+        """Puts the holds back. A change in their packs raises an alert, as it may hide a copy."""
+        context = self._context
+        for item, before in self._contents.items():
+            place_hold(context.state, item, HELD_BY_WRITE_OFF)
+            left = set(context.container(item).contents)
+            context.revived.add(tuple([it for it in before if it not in left]))
 
 
 def apply_verdict(context: EventContext) -> None:

@@ -332,6 +332,26 @@ def test_a_pallet_that_is_too_large_to_search_can_be_emptied_late(chain: SupplyH
         assert ("shipment.corrected", pallet) in {(it.kind, it.subject) for it in found}
 
 
+@pytest.mark.slow
+def test_holds_in_a_large_pallet_block_only_what_they_concern(chain: SupplyHarness) -> None:
+    for case in range(12):
+        packs = [pack(f"{case}-{it}") for it in range(1_000)]
+        assert chain.commission("manufacturer", *packs).ok
+        assert chain.pack("manufacturer", f"urn:{case}", *packs).ok
+        assert chain.pack("manufacturer", ITEMS["P"], f"urn:{case}").ok
+        report = chain.event("object", "OBSERVE", "inspecting", packs[-1:], disposition="damaged")
+        assert chain.capture("manufacturer", report).ok
+    assert chain.ship("manufacturer", "hospital", ITEMS["P"]).code == "supply.held_inside"
+    assert chain.ship("manufacturer", "hospital", pack("0-0")).ok
+
+
+def test_dispensing_a_tote_that_was_shipped_since_raises_an_alert() -> None:
+    trip = ["H dispensing K", "H shipping K W", "H receiving a returned"]
+    gateways = Gateways(["M packing K a", "M shipping K H", *trip])
+    gateways.deliver([0, 1, 3, 4, 2])
+    assert gateways.unbacked("regulator") == [("hospital", ITEMS["K"])]
+
+
 def test_a_long_history_of_its_case_hides_no_copy() -> None:
     lines = ["M packing K a b", *["M inspecting K"] * 64, "M packing P K", "M unpacking P"]
     gateways = Gateways([*lines, "M shipping P H", "H dispensing a"])
@@ -344,6 +364,7 @@ def test_a_long_history_of_its_case_hides_no_copy() -> None:
         ("H dispensing K", "H inspecting b"),
         ("H dispensing K", "H receiving K"),
         ("H shipping K outside", "H inspecting b"),
+        ("H shipping K outside", "H receiving K"),
     ],
 )
 def test_using_a_pack_after_its_tote_raises_an_alert(use: str, between: str) -> None:
@@ -591,9 +612,10 @@ HISTORIES = {
     "a pack's observation overtakes the receipt of its case from a pallet": """
         0 M packing K b, 1 M packing P K, 2 M shipping P returned W, 4 W receiving K returned,
         3 W storing b, 5 W shipping K H""",
-    "an observed pack came beside its tote": """
-        0 M packing K a b, 4 M unpacking K a, 5 M shipping a H, 1 M shipping K H, 2 H receiving K,
-        3 H storing a""",
+    "a pack that was sent ahead seems to deliver a voided tote": """
+        9 M packing K a, 0 M packing K b, 1 M packing P K, 2 M unpacking P K, 11 M unpacking K b,
+        10 M shipping b W, 3 W receiving b, 4 M shipping K W, 5 M void_shipping K W,
+        6 W shipping b H, 7 H receiving b, 8 M unpacking K a""",
     "a tote's destruction overtakes its voiding and emptying": """
         0 M packing K a b, 1 M shipping K H, 3 M void_shipping K H, 4 M unpacking K,
         2 M destroying K""",
@@ -614,8 +636,6 @@ HISTORIES = {
     "a pack's destruction overtakes its tote's sale": """
         0 M packing K a, 1 M shipping K W, 6 W receiving K, 5 W shipping K outside,
         7 W receiving K returned, 4 W shipping K M, 2 M receiving a, 3 M destroying a""",
-    "only an observation ends a round trip": """
-        3 M shipping b W, 0 W receiving b, 1 W shipping b M, 2 M storing b""",
     "a pack's return overtakes its tote's dispensing": """
         0 M packing K a b, 1 M shipping K H, 3 H dispensing K, 2 H receiving a returned""",
 }

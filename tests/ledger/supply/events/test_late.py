@@ -812,3 +812,75 @@ def test_goods_keep_the_other_holds_of_a_destroyed_case(
     story = begin(chain, f"{trip}, M unpacking case, M destroying case")
     assert all(chain.capture(*story[each]).ok for each in order)
     assert chain.custody(pack("a")).holds
+
+
+@pytest.mark.parametrize("escape", ["H unpacking case", "H shipping a W", "M void_shipping a H"])
+def test_taking_a_pack_from_a_written_off_case_raises_an_alert(
+    chain: SupplyHarness, escape: str
+) -> None:
+    shipping, late, write_off = begin(chain, f"M shipping case H, {escape}, M destroying case")
+    assert all(chain.capture(*each).ok for each in (shipping, write_off, late))
+    assert "M" in alerted(chain, "shipment.corrected")
+
+
+def test_an_old_write_off_holds_whatever_the_date(chain: SupplyHarness) -> None:
+    shipping, late, write_off = begin(chain, "M shipping c H, H dispensing c, M destroying c")
+    assert all(chain.capture(*each).ok for each in (shipping, write_off))
+    chain.timestamp_ms += LATE_MS + 1
+    assert chain.capture(*late).code == "supply.quarantined"
+
+
+@pytest.mark.parametrize(
+    ("text", "order", "code"),
+    [
+        ("M shipping c H, M storing c, M shipping c W", "102", "supply.in_transit"),
+        (
+            (
+                "H dispensing c, M shipping c H, H dispensing c, H receiving c returned, "
+                "H dispensing c"
+            ),
+            "10342",
+            "supply.final",
+        ),
+        (
+            (
+                "M shipping c H, H receiving c, H packing pallet c, H dispensing pallet, "
+                "H void_shipping c W, H dispensing c"
+            ),
+            "014235",
+            "supply.final",
+        ),
+        (
+            (
+                "M shipping case H, H dispensing case, H receiving case returned, "
+                "H packing pallet a, H shipping a W"
+            ),
+            "03124",
+            "supply.in_use",
+        ),
+        (
+            (
+                "M shipping case H, H dispensing case, H receiving case returned, "
+                "H unpacking case, H receiving case returned, H shipping a W"
+            ),
+            "043125",
+            "supply.in_use",
+        ),
+    ],
+)
+def test_no_order_of_arrival_frees_a_pack_for_another_use(
+    chain: SupplyHarness, text: str, order: str, code: str
+) -> None:
+    story = begin(chain, text)
+    *first, last = (story[int(each)] for each in order)
+    assert all(chain.capture(*each).ok for each in first)
+    assert chain.capture(*last).code == code
+
+
+def test_a_postdated_shipping_does_not_let_its_sender_void_a_refilled_tote(
+    chain: SupplyHarness,
+) -> None:
+    use = "M shipping a H, H receiving a, M packing pallet c, H receiving c, H packing pallet a"
+    story = begin(chain, f"{use}, M shipping pallet H, M void_shipping pallet H")
+    assert all(chain.capture(*story[each]).ok for each in (0, 1, 2, 5, 3, 4))
+    assert chain.capture(*story[6]).code == "supply.not_in_transit"
