@@ -100,12 +100,12 @@ def _repeats(move: Move, number: int, event: EventEntry) -> bool:
 
 
 def _without_paperwork(moves: list[Move]) -> list[Move]:
-    """Omits receipts and voidings that a member booked after it had sold or used the item, and that
-    did not bring it back. They would make it look unused."""
+    """Omits what a member merely booked after it had sold or used the item, so it stays gone."""
     kept = moves[:1]
     for move in moves[1:]:
         last = kept[-1]
         is_booking = (move.is_receipt or move.effect == "void") and not move.is_return
+        is_booking = is_booking or (move.effect == "unpack" and not move.is_applied)
         is_gone = last.status in HANDED_OVER and not (last.status == "exported" and move.is_intake)
         if not (is_gone and is_booking and move.member == last.member):
             kept.append(move)

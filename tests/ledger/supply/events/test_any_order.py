@@ -352,6 +352,11 @@ def test_dispensing_a_tote_that_was_shipped_since_raises_an_alert() -> None:
     assert gateways.unbacked("regulator") == [("hospital", ITEMS["K"])]
 
 
+def test_a_false_unpacking_of_a_used_tote_hides_no_copy() -> None:
+    lines = ["M packing K a", "M shipping K H", "H dispensing K", "H unpacking P K"]
+    Gateways([*lines, "H dispensing a"]).deliver([0, 1, 4, 2, 3], [("hospital", ITEMS["a"])])
+
+
 def test_a_long_history_of_its_case_hides_no_copy() -> None:
     lines = ["M packing K a b", *["M inspecting K"] * 64, "M packing P K", "M unpacking P"]
     gateways = Gateways([*lines, "M shipping P H", "H dispensing a"])
