@@ -26,7 +26,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.quality import QUARANTINE
 from ledger.schema.stock import DRAWS_MAX, HOLD_LINES_MAX, UNMATCHED, HoldLine, HoldLogEntry
-from ledger.schema.supply_fields import ClassQuantity
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.cards import balance_at, past_stock
 from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
@@ -225,13 +225,20 @@ class WriteOffs:
         context, action = self._context, self._context.action
         if not action.binding or action.declares_error or action.despite_hold or action.vouched:
             return
+        if context.rule.effect == "commission":
+            return
         is_checked = not (context.rule.held or context.onsets.passes_contents or context.ships_held)
         try:
             for item in dict.fromkeys(context.named()):
+                entry = item_of(context.state, item)
+                if entry is None or not (entry.holds or entry.contains or entry.packed):
+                    continue
                 is_filled = context.rule.effect == "pack" and item == action.parent
                 self._lift(item, with_contents=is_checked and not is_filled)
-                entry = item_of(context.state, item)
-                while entry is not None and entry.packed is not None:
+                # An emptied container's items still point to it, so the chain can be any length.
+                for _ in range(NESTED_LEVELS_MAX):
+                    if entry.packed is None:
+                        break
                     self._lift(entry.packed.container, with_contents=False)
                     entry = context.known(entry.packed.container)
         except Rejected as rejection:
