@@ -55,7 +55,7 @@ class _History(NamedTuple):
     `packings` maps the events that packed the item to their containers."""
 
     numbers: tuple[int, ...]
-    members: frozenset[str]
+    members: set[str]
     packings: dict[int, str]
 
 
@@ -170,7 +170,7 @@ class RecordedPackings:
     def _outer(self, item: str) -> Iterable[str]:
         return self._history(item).packings.values()
 
-    def _find_holders(self, item: str, levels: int) -> frozenset[str]:
+    def _find_holders(self, item: str, levels: int) -> set[str]:
         around = (self._holders(it, levels - 1) for it in self._outer(item) if levels)
         return self._history(item).members.union(*around)
 
@@ -211,7 +211,7 @@ def _history_of(state: StateReader, item: str) -> _History:
             members |= {it.organization, it.receiver or it.organization}
             if it.action == "ADD" and it.parent is not None and it.parent != item:
                 packings[number] = it.parent
-    return _History(numbers, frozenset(members), packings)
+    return _History(numbers, members, packings)
 
 
 def _naming(

@@ -199,6 +199,9 @@ class LargeChain(SupplyHarness):
         for kind in ("aggregation", "association"):
             yield sender, self.event(kind, "ADD", "x", [item], parent=self.container())
             yield sender, self.event(kind, "DELETE", "x", parent=item)
+        if inside and inside.devices:
+            devices = inside.devices[:1]
+            yield sender, self.event("association", "DELETE", "x", parent=item, devices=devices)
         yield sender, self.event("aggregation", "DELETE", "x", parent=item, quantities=loose)
         outputs = groups([self.container()])
         yield sender, self.event("transformation", None, "x", [item], outputs=outputs)
