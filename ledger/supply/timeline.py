@@ -106,7 +106,11 @@ def _without_paperwork(moves: list[Move]) -> list[Move]:
         last = kept[-1]
         is_booking = (move.is_receipt or move.effect == "void") and not move.is_return
         is_booking = is_booking or (move.effect == "unpack" and not move.is_applied)
-        is_gone = last.status in HANDED_OVER and not (last.status == "exported" and move.is_intake)
+        # An intake's first events are dated before the sale, and its receipt is an ordinary event.
+        is_back = last.status == "exported" and (
+            move.is_intake or any(it.is_intake and it.number > last.number for it in moves)
+        )
+        is_gone = last.status in HANDED_OVER and not is_back
         if not (is_gone and is_booking and move.member == last.member):
             kept.append(move)
     return kept

@@ -187,6 +187,14 @@ def supply_scenario(chain: SupplyHarness) -> None:
     assert chain.ship(
         "manufacturer", "pharmacy", stray, event_time_ms=made_ms + 30_000, may_wait=True
     ).ok
+    assert chain.dispense("hospital", pack("unknown"), binding=False).ok
+    five, ten = (quantities((lot("counted"), count, 0, "")) for count in (5, 10))
+    assert chain.commission("manufacturer", lot=None, quantities=ten).ok
+    assert chain.pack("manufacturer", "urn:counted", quantities=five).ok
+    assert chain.ship("manufacturer", "pharmacy", "urn:counted", quantities=five).ok
+    assert chain.receive("pharmacy", quantities=five).ok
+    complete = "completeness_verified"
+    assert chain.observe("pharmacy", "stock_taking", disposition=complete, quantities=ten).ok
     actions = (
         recall(lot(gtin=COLD), late),
         acknowledgment(),
