@@ -575,11 +575,12 @@ class SettledEntry(Record, frozen=True):
 
 
 class DetourEntry(Record, frozen=True):
-    """The late shipping `event` sent `item` away, and no events led from there to its next
-    move when the shipping arrived."""
+    """The history of `item` may have a gap since `event` (`ledger.supply.contradictions`). If it
+    `is_trip`, the event is a late shipping or voiding that only further events can explain."""
 
     event: EventNumber
     item: Item
+    is_trip: bool = False
 
 
 class PackedItemsEntry(Record, frozen=True):

@@ -1,6 +1,6 @@
 """Says where an item was at a past time, from its history in the order of event times."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -212,33 +212,6 @@ class Timeline:
         self._count_reads(len(ahead) // _STEPS_PER_READ)
         return start, ahead
 
-    def is_bridged(self, item: str, number: int) -> bool:
-        """Returns True if other members' events lead from the late shipping `number` to the next
-        move of `item` that is the sender's own, or that arrived before the shipping. After a late
-        voiding, the sender's own events are part of the way."""
-        moves = self._moves_of(item)
-        sent = next((it for it in moves if it.number == number), None)
-        if sent is None:
-            return False
-        for move in moves:
-            is_own = move.member == sent.member and sent.effect == "ship"
-            if move > sent and (is_own or move.number < number):
-                last, _ = self.locate(item, move.at_ms - 1)
-                is_next = last and (last > sent or (last == sent and move.effect == "void"))
-                return bool(last and is_next and last.allows(move))
-        return False
-
-    def contradicted(self, item: str, number: int, late: EventEntry) -> Move | None:
-        """Returns a move that was accepted before the `late` event `number`, if `item` turns out to
-        have been gone by then, or if the move is another member's that did not have it."""
-        for move in self.after(item, time_of(late)):
-            last = self.locate(item, move.at_ms - 1)[0] if move.number < number else None
-            if last is None:
-                continue
-            if last.rules_out(move) or not (move.member == late.organization or last.allows(move)):
-                return move
-        return None
-
     def is_unreturned(self, item: str, at_ms: int) -> bool:
         """Returns True if `item` itself was sold or used by `at_ms`, and had not come back. If that
         event is dated before the item's delivery, `locate` overlooks it."""
@@ -351,14 +324,20 @@ class Timeline:
 
     def holders(self, item: str, at_ms: int) -> list[str]:
         """Returns the members that have had `item` since `at_ms`, or a container that it was in."""
-        last, around = self.locate(item, at_ms)
-        found, names = [last.holder] if last else [], [item, *around]
+        last, _ = self.locate(item, at_ms)
+        found = [last.holder] if last else []
+        for move in self.moves_since(item, at_ms):
+            found += (move.member, move.holder)
+        return list(dict.fromkeys(found))
+
+    def moves_since(self, item: str, at_ms: int) -> Iterator[Move]:
+        """Yields the moves after `at_ms` of `item`, and of the containers that it has been in."""
+        names = [item, *self.locate(item, at_ms)[1]]
         for name in names:
             for move in self.after(name, at_ms):
-                found += (move.member, move.holder)
+                yield move
                 if move.container is not None and move.container not in names:
                     names.append(move.container)
-        return list(dict.fromkeys(found))
 
     def openings(self, container: str, at_ms: int) -> list[Move]:
         """Returns the implied openings of `container` after `at_ms`."""

@@ -134,6 +134,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     reviewing.review(context)
     handovers.update_indexes(context)
     note_corrections(context)
+    settling.note_contradictions(context)
 
 
 def _check_content(request: Request, action: SupplyCapture) -> None:

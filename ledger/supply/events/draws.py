@@ -277,8 +277,8 @@ def close_unopened(context: EventContext) -> None:
         if last is None or around or last.effect != "ship" or last.at_ms < context.at_ms:
             continue
         applied, _ = timeline.since_applied(item)
-        if applied is not None and applied.is_receipt and applied.number > last.number:
-            continue  # A postdated shipping must not undo the container's own receipt.
+        if applied is not None and applied.member == last.holder and applied.number > last.number:
+            continue  # A postdated shipping must not undo what its receiver has reported.
         if _is_intact(context, item, last.holder, last) and _is_unscanned(context, item, last):
             inside = context.container(item)
             receipts = tuple([it for it in inside.receipts if it.at_ms <= last.at_ms])

@@ -15,6 +15,7 @@ from chain.types import DAY_MS, MINUTE_MS
 from ledger.request import Request
 from ledger.schema.goods import (
     CONTAINER,
+    DETOUR,
     EVENT,
     HOLDING,
     ITEM,
@@ -23,6 +24,7 @@ from ledger.schema.goods import (
     REMARK,
     ContainerEntry,
     Content,
+    DetourEntry,
     History,
     ItemEntry,
     Receipt,
@@ -344,6 +346,10 @@ class EventContext:
             self.note_inside(entry.packed.container, at_ms, receipts)
         dated_ms = max(entry.dated_ms, at_ms)
         self.state.write(ITEM.key(item), ITEM, replace(entry, history=history, dated_ms=dated_ms))
+
+    def watch(self, item: str, *, is_trip: bool = False) -> None:
+        """Has alerts check the history of `item` since this event (`DetourEntry`)."""
+        DETOUR.put(self.state, self.number, item, entry=DetourEntry(self.number, item, is_trip))
 
     def _scan_time(self, container: str) -> int:
         """Returns when the event saw goods in `container`. That was not before they were shipped

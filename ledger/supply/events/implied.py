@@ -374,6 +374,8 @@ class _Steps:
         context = self._context
         for container, items in self._picked.items():
             pick(context, container, list(dict.fromkeys(items)))
+            for item in (it for it in items if self._effect == "void" or self._arriving.get(it)):
+                context.watch(item)  # A receipt of its container may have yet to arrive.
         for container, items in self._picked.items():
             returning = self._effect == "void" or self._arriving.get(items[0], False)
             found = custody_of(context.state, container)

@@ -15,11 +15,9 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.schema.goods import (
     CONTAINER,
-    DETOUR,
     ITEM,
     REMARK,
     SETTLED,
-    DetourEntry,
     Receipt,
     RemarkEntry,
     SettledEntry,
@@ -27,7 +25,7 @@ from ledger.schema.goods import (
 from ledger.schema.stock import DRAWN, Filling
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.amounts import millionths
-from ledger.supply.custody import custody_of, item_of
+from ledger.supply.custody import item_of
 from ledger.supply.events.draws import drawn_from, is_drawn_later
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.fillings import empty_late, level_at
@@ -92,7 +90,7 @@ class Late:
         if not action.vouched:
             settle_missing(self._context)
         self._find_unsettled()
-        if self._parent is not None or self._hands_over:
+        if self._parent is not None or self._hands_over or self._effect == "ship":
             self._review_moved(list(self._context.named() if self._is_emptying else items))
         if self._parent is not None and self._is_late(self._parent):
             self._arrange_parent(self._parent)
@@ -155,15 +153,14 @@ class Late:
 
     def _review_moved(self, items: list[str]) -> None:
         """Notes which of `items` and their contents may have copies, because they have moved since
-        the event (`Timeline.contradicted`). Has the others settled, if they have left."""
+        the event (`members_at_odds`). Has the others settled, if they have left."""
         context = self._context
-        parent = custody_of(context.state, self._parent or "") if self._effect == "pack" else None
-        is_ended = self._hands_over or (parent is not None and parent.status != "active")
         for item, is_foreign in self._search(items):
             entry = context.known(item)
-            if is_foreign or is_ended:
-                detour = DetourEntry(context.number, item)
-                DETOUR.put(context.state, context.number, item, entry=detour)
+            if is_foreign or self._effect != "unpack":
+                context.watch(item)
+            if self._parent is None and not self._hands_over:
+                continue  # `_touch_contents` finds what a shipping has to settle.
             if not (is_foreign or entry.packed) and entry.custodian != self._member:
                 context.unsettled[item] = None  # A second scan may have closed its next shipment.
             elif context.rule.status == "dispensed":
@@ -193,7 +190,7 @@ class Late:
         is_foreign = item != self._parent and any(it.member != self._member for it in later)
         is_unpacked = any(it.effect == "unpack" for it in later)
         is_opened = entry.contains and (is_unpacked or context.container(item).ahead_ms > at_ms)
-        is_judged = self._hands_over and levels == NESTED_LEVELS_MAX  # See `_leads_to`.
+        is_judged = self._parent is None and levels == NESTED_LEVELS_MAX  # See `_leads_to`.
         if later and (is_opened or not is_judged):
             yield item, is_foreign
         if levels and is_opened and (self._hands_over or not is_foreign):
@@ -289,6 +286,8 @@ class Late:
             elif remark is not None and remark.kind == "taken":
                 self._taken[item] = remark
                 context.unsettled[item] = None
+            elif remark is not None and remark.kind == "repeated":
+                context.unsettled[item] = None  # The repeat may have held up earlier events.
             elif remark is not None and remark.kind == "emptied":
                 raise Rejected("supply.not_undoable", "event")
             elif remark is not None and remark.kind == "borrowed":
@@ -556,7 +555,7 @@ class Late:
         is_voiding = is_voiding and not is_drawn_later(context, later[0].member, item)
         if action.may_wait and (is_voiding or (is_shipping and has_left and not is_repeat)):
             self._pass_over(item)
-            DETOUR.put(context.state, context.number, item, entry=DetourEntry(context.number, item))
+            context.watch(item, is_trip=True)
         elif action.may_wait and is_shipping and is_repeat and later[0].member == self._member:
             self._pass_over(item)  # The sender names the same receiver twice, so this is no copy.
         else:

@@ -81,7 +81,9 @@ def _old_contents(context: EventContext, tote: str, ending: Move, refill: Move) 
 def _leave_behind(context: EventContext, tote: str, ending: Move, refill: Move) -> None:
     """Moves the contents of a tote to where `ending` took them, because it came back empty."""
     for item in _old_contents(context, tote, ending, refill):
-        if not context.timeline.after(item, ending.at_ms):
+        if context.timeline.after(item, ending.at_ms):
+            context.watch(item)
+        else:
             Late(context).check_unseen(item)
         settle_item(context, item)
     emptying = Filling(ending.at_ms, ending.member, None, status=ending.status)

@@ -12,12 +12,14 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.schema.goods import (
+    DETOUR,
     EVENT,
     IMPLIED,
     ITEM,
     REMARK,
     SETTLED,
     SHIPMENT,
+    DetourEntry,
     ImpliedEntry,
     Receipt,
     RemarkEntry,
@@ -25,6 +27,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.identity import ORGANIZATION
 from ledger.schema.stock import DRAWN
+from ledger.supply.contradictions import members_at_odds
 from ledger.supply.custody import item_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.handovers import add_contents
@@ -42,7 +45,7 @@ from ledger.supply.events.steps import RETURNED, rule_of
 from ledger.supply.histories import latest
 from ledger.supply.naming import names_in
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import HANDED_OVER, LATE_MS, LOOK_BACK_MAX, Move, time_of
+from ledger.supply.timeline import HANDED_OVER, LATE_MS, LOOK_BACK_MAX, Move, Timeline, time_of
 
 
 class Course(NamedTuple):
@@ -126,6 +129,19 @@ def settle(context: EventContext) -> None:
             context.note_inside(packed.container, 0, (*own, *context.container(item).receipts))
     if context.rule.effect == "pack" and context.is_late and not context.action.declares_error:
         _note_packed(context)
+
+
+def note_contradictions(context: EventContext) -> None:
+    """Has alerts watch the items whose histories do not add up after the stored event."""
+    state, number = context.state, context.number
+    items = dict.fromkeys((*context.passed, *context.unsettled))
+    if not items or (event := EVENT.get(state, number)) is None:
+        return
+    timeline = Timeline(state)  # The check must not use up the event's own reads.
+    for item in items:
+        is_watched = DETOUR.get(state, number, item) is not None
+        if not is_watched and members_at_odds(timeline, DetourEntry(number, item), event):
+            context.watch(item)
 
 
 def _retract_openings(context: EventContext, case: str) -> None:

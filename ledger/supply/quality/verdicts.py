@@ -16,13 +16,11 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.schema.goods import (
-    DETOUR,
     HELD_BY_CUSTODIAN,
     HELD_BY_EVENT,
     HELD_BY_WRITE_OFF,
     LOT,
     Content,
-    DetourEntry,
 )
 from ledger.schema.quality import QUARANTINE
 from ledger.schema.stock import DRAWS_MAX, HOLD_LINES_MAX, UNMATCHED, HoldLine, HoldLogEntry
@@ -256,7 +254,7 @@ class WriteOffs:
             lift_hold(state, item, HELD_BY_WRITE_OFF)
             self._contents[item] = context.container(item).contents
             if context.hands_over:  # Unless it comes back, one of the two was a copy.
-                DETOUR.put(state, context.number, item, entry=DetourEntry(context.number, item))
+                context.watch(item)
         if not (with_contents and entry.contains and context.container(item).held):
             return
         assert state.meter is not None, "only events suspend holds"

@@ -39,9 +39,9 @@ from ledger.schema.supply_fields import RecallClass
 from ledger.schema.table import time_bytes
 from ledger.state import StateReader, decoded
 from ledger.supply.cards import balance_at, balance_of, card_of, departed_ms, doubted_ms
+from ledger.supply.contradictions import members_at_odds
 from ledger.supply.custody import custody_of, lot_for
 from ledger.supply.events.fillings import level_in
-from ledger.supply.events.steps import is_export, rule_of
 from ledger.supply.holdings import parts_of
 from ledger.supply.naming import SOME_PACKS, is_class, is_product
 from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item, may_hold
@@ -104,7 +104,7 @@ SupplyAlertKind = Literal[
 - `shipment.unbacked`: the members in the details shipped more of a lot than they got. They, the
   members that have or expect those goods, the manufacturer and regulators see the alert. If the
   details end with an item, the member shipped or used it, and no events lead to its next use.
-  With two members, the second reported an item that the first says it had unpacked, sold or used.
+  With two members, their reports of that item contradict each other.
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
 - `stock.low`: the member has less than seven days of supply
@@ -277,31 +277,26 @@ def _debts(view: View, after: bytes) -> Found:
 
 
 def _detours(view: View, after: bytes) -> Found:
-    state = decoded(view.state)
+    state, shown = decoded(view.state), set[str]()
     for key, raw in view.state.scan(DETOUR.prefix, after):
         entry = DETOUR.decode(raw)
         item, event = entry.item, EVENT.get(state, entry.event)
         assert event is not None, "a late shipping is missing from the state"
         is_current = is_effective(event) and view.at_ms < event.recorded_ms + CORRECTED_MS
-        found = custody_of(state, item) if is_current else None
+        found = custody_of(state, item) if is_current and item not in shown else None
         if found is None:
             yield key, ()
             continue
-        sender, maker = event.organization, manufacturer_of_item(state, item, found.entry)
-        is_trip = rule_of(event).effect in {"ship", "void"} and not is_export(event)
-        rival = None if is_trip else Timeline(state).contradicted(item, entry.event, event)
-        # Either member may be lying, so the alert names both.
-        named = (sender, rival.member) if rival and rival.member != sender else (sender,)
+        named = members_at_odds(Timeline(state), entry, event)
+        maker = manufacturer_of_item(state, item, found.entry)
         is_party = view.member in {*named, event.receiver, maker} or _is_regulator(view)
         is_party = is_party or may_hold(state, found.outer, view.member)
-        is_open_trip = is_party and (
-            not Timeline(state).is_bridged(item, entry.event) if is_trip else rival
-        )
-        subject = found.entry.lot or item
-        alert = SupplyAlert("shipment.unbacked", subject, event.recorded_ms, (*named, item))
-        yield key, (alert,) if is_open_trip else ()
+        if named and is_party:
+            shown.add(item)
+            subject, details = found.entry.lot or item, (*named, item)
+            yield key, (SupplyAlert("shipment.unbacked", subject, event.recorded_ms, details),)
         # Reading the item's history counts toward the page's limit.
-        yield from [(key, ())] * (LOOK_BACK_MAX if is_party or not is_trip else 0)
+        yield from [(key, ())] * LOOK_BACK_MAX
 
 
 def _expired(view: View, after: bytes) -> Found:

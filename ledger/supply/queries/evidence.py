@@ -19,6 +19,7 @@ from ledger.schema.quality import QUARANTINE
 from ledger.schema.stock import CORRECTED, UNMATCHED
 from ledger.schema.supply_fields import Hold
 from ledger.state import DecodedState, Overlay
+from ledger.supply.contradictions import is_taken_from
 from ledger.supply.custody import ORDER, container_of, custody_of
 from ledger.supply.events.steps import RETURNED, Effect, rule_of
 from ledger.supply.naming import is_class, subjects_at, wider_class
@@ -123,7 +124,7 @@ def attempts_of(
 
 def _was_taken(state: DecodedState, member: str, name: str) -> bool:
     found = custody_of(state, name)
-    return any(
+    return is_taken_from(state, name, member) or any(
         entry.taken
         for lot in (classes_in(state, name, found.entry) if found else (name,))
         for _, entry in Overlay(state).scan(CORRECTED.prefix_for(member, lot), CORRECTED)

@@ -1,7 +1,6 @@
 """Honest events of serialized goods give the same result in any order of arrival (ADR 0076).
 
-Three packs and three totes go back and forth among three members, so that most events concern the
-same goods. A history is a list of lines such as "M shipping K H", in the order of their times.
+A history is a list of lines such as "M shipping K H", in the order of their times.
 """
 
 from collections.abc import Sequence
@@ -14,134 +13,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from ledger.schema.goods import DISPENSING, EVENT, EXPORT, SupplyCapture
+from ledger.schema.goods import DISPENSING, EVENT, EXPORT
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.recalled import indexed
 from ledger.supply.queries.trace import trace
-from tests.ledger.supply.harness import TAG, SupplyHarness, pack
+from tests.ledger.supply.events.totes import ITEMS, MEMBERS, PACKS, World, event_of
+from tests.ledger.supply.harness import SupplyHarness, pack
 from tests.support.campaign import budget
-
-MEMBERS = {"M": "manufacturer", "W": "wholesaler", "H": "hospital"}
-PACKS, TOTES = "abc", "KLP"
-ITEMS = {**{it: pack(it) for it in PACKS}, **{it: f"urn:{it}" for it in TOTES}}
-
-
-class World:
-    """Moves goods at random, and reports every step in `lines`."""
-
-    def __init__(self, random: Random, length: int) -> None:
-        self.lines: list[str] = []
-        self._random = random
-        self._holder = dict.fromkeys(PACKS, "M")
-        self._tote: dict[str, str] = {}
-        self._seller: dict[str, str] = {}
-        self._retired: set[str] = set()
-        self._on_ward: set[str] = set()
-        self._used: set[str] = set()
-        self.given: dict[str, set[int]] = {it: set() for it in ITEMS}
-        """The lines in which each item went to a patient or an outside customer."""
-        for item, tote in [("a", "K"), ("b", "K"), ("K", "P")][: random.randint(1, 3)]:
-            self._pack(item, tote)
-        steps = [self._ship, self._pack, self._empty, self._dispense, self._sell, self._destroy]
-        steps += [self._void, self._observe]
-        for _ in range(4 * length):
-            item = random.choice("aabcKKLP")
-            if len(self.lines) >= length:
-                break
-            if item in self._seller:
-                spare = [it for it in PACKS if self._holder.get(it) == self._seller[item]]
-                spare = [it for it in spare if it not in self._used | self._retired]
-                if spare and item in TOTES and random.random() < 0.5:
-                    self._pack(spare[0], item)
-                else:
-                    self._take_return(item)
-            elif item in self._holder and not set(PACKS).isdisjoint(self._within(item)):
-                (step,) = random.choices(steps, (8, 4, 2, 5, 2, 0.3, 2, 2))
-                if item in self._used:  # Used goods cannot be shipped or packed.
-                    step = random.choice([self._dispense, self._empty])
-                if item not in self._retired:
-                    step(item)
-
-    def _children(self, tote: str) -> list[str]:
-        return [item for item, around in self._tote.items() if around == tote]
-
-    def _within(self, item: str) -> list[str]:
-        return [item, *(it for child in self._children(item) for it in self._within(child))]
-
-    def _report(self, item: str, step: str, rest: str = "") -> None:
-        """Reports a step of `item`, after unpacking it from the outermost tote inward."""
-        if item in self._tote:
-            self._report(self._tote.pop(item), "unpacking", item)
-        if step:
-            self.lines.append(f"{self._holder[item]} {step} {item} {rest}".strip())
-        for each in self._within(item) if step == "dispensing" or rest == "outside" else ():
-            self.given[each].add(len(self.lines) - 1)
-
-    def _ship(self, item: str) -> None:
-        receiver = self._random.choice([it for it in MEMBERS if it != self._holder[item]])
-        mark = " returned" if self._random.random() < 0.2 else ""
-        self._report(item, "shipping", f"{mark} {receiver}".strip())
-        self._holder.update(dict.fromkeys(self._within(item), receiver))
-        scanned = self._children(item) if self._random.random() < 0.3 else []
-        self.lines.append(f"{receiver} receiving {' '.join(scanned) or item}{mark}")
-        if scanned:  # The receiver scans only the contents, and throws the tote away.
-            self._retired.add(item)
-            self._tote = {it: tote for it, tote in self._tote.items() if tote != item}
-        elif self._children(item) and self._random.random() < 0.2:  # It scans both.
-            self.lines.append(f"{receiver} receiving {self._children(item)[0]}{mark}")
-
-    def _void(self, item: str) -> None:
-        receiver = self._random.choice([it for it in MEMBERS if it != self._holder[item]])
-        self._report(item, "shipping", receiver)
-        self._report(item, "void_shipping", receiver)
-
-    def _observe(self, item: str) -> None:
-        step = self._random.choice(["storing", "inspecting"])
-        self.lines.append(f"{self._holder[item]} {step} {item}")
-
-    def _pack(self, item: str, tote: str = "") -> None:
-        tote, member = tote or self._random.choice(TOTES), self._holder[item]
-        if self._seller.get(tote) == member and item in PACKS:  # The tote has come back empty.
-            self._retired.update(self._within(tote)[1:])
-            self._tote = {it: around for it, around in self._tote.items() if around != tote}
-            self._on_ward.discard(tote)
-            del self._seller[tote]
-        is_sold = any(tote in self._within(each) for each in self._seller)
-        is_at_hand = self._holder.get(tote, member) == member and not is_sold
-        if is_at_hand and tote not in self._retired and (item in PACKS or item < tote):
-            self._holder[tote] = member
-            self._report(item, "")
-            self._report(tote, "packing", item)
-            self._tote[item] = tote
-            self._used.update(self._within(tote) if tote in self._used else ())
-
-    def _empty(self, item: str) -> None:
-        if item in TOTES:
-            self._report(item, "unpacking")
-            self._tote = {it: tote for it, tote in self._tote.items() if tote != item}
-            if self._random.random() < 0.3:
-                self._destroy(item, "decommissioning")
-
-    def _destroy(self, item: str, step: str = "destroying") -> None:
-        self._report(item, step)
-        self._retired.update(self._within(item))
-
-    def _dispense(self, item: str) -> None:
-        if self._holder[item] == "H":
-            self._sell(item, "dispensing", "")
-            self._on_ward.add(item)
-
-    def _sell(self, item: str, step: str = "shipping", rest: str = "outside") -> None:
-        self._report(item, step, rest)
-        self._seller[item] = self._holder[item]
-        for each in self._within(item):
-            del self._holder[each]
-
-    def _take_return(self, item: str) -> None:
-        self._holder.update(dict.fromkeys(self._within(item), self._seller.pop(item)))
-        self._used.update(self._within(item) if item in self._on_ward else ())
-        self._report(item, "receiving", "returned")
 
 
 class Gateways:
@@ -152,23 +31,11 @@ class Gateways:
         assert self._chain.commission("manufacturer", *map(pack, PACKS), event_time_ms=0).ok
         self._lines = lines
         self._start_ms = self._chain.timestamp_ms - len(lines)
-        self._events = [self._event(index) for index in range(len(lines))]
+        self._events = [
+            event_of(self._chain, it, at) for at, it in enumerate(lines, self._start_ms)
+        ]
         self._tried: set[int] = set()
         self._waiting: list[int] = []
-
-    def _event(self, index: int) -> SupplyCapture:
-        _, step, *words = self._lines[index].split()
-        named = [ITEMS[each] for each in words if each in ITEMS]
-        fields: dict[str, Any] = {
-            "event_time_ms": self._start_ms + index,
-            "receiver": MEMBERS.get(words[-1]),
-            "disposition": "returned" if "returned" in words else None,
-            "tag": TAG if step == "dispensing" else None,
-        }
-        if not step.endswith("packing"):
-            return self._chain.event("object", "OBSERVE", step, named, **fields)
-        action: Any = "ADD" if step == "packing" else "DELETE"
-        return self._chain.event("aggregation", action, step, named[1:], parent=named[0], **fields)
 
     def deliver(self, order: list[int], unbacked: Sequence[tuple[str, ...]] = ()) -> None:
         """Hands over the events in `order`, and then lets the grace period run out."""
@@ -381,7 +248,7 @@ def test_using_a_pack_after_its_tote_raises_an_alert(use: str, between: str) -> 
 @pytest.mark.parametrize(
     ("text", "order", "named"),
     [
-        ("M packing K a, M shipping K H, H dispensing K, M shipping a W", [0, 2, 3, 4, 1], "M"),
+        ("M packing K a, M shipping K H, H dispensing K, M shipping a W", [0, 2, 3, 4, 1], "MH"),
         ("M shipping a H, H dispensing a, M destroying a", [0, 1, 3, 2], "HM"),
     ],
 )

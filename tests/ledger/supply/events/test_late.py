@@ -573,12 +573,13 @@ def test_a_pack_that_was_sent_back_between_two_corrections_is_no_loss(
     assert [name for name in "abc" if chain.custody(pack(name)).holds] == ["a", "b"]
 
 
-def test_a_sender_is_told_when_a_receiver_completes_its_shipping(chain: SupplyHarness) -> None:
+def test_withdrawing_a_false_receipt_completes_the_shipping(chain: SupplyHarness) -> None:
     shipping, mistake, use = begin(chain, "M shipping c case H, M receiving c, H dispensing c")
     assert chain.capture(*mistake) == chain.capture(*shipping) == chain.declare(*mistake) == OK
+    assert chain.custody(pack("c")).shipment == chain.custody(CASE).shipment is not None
     assert chain.capture(*use) == OK
-    found = alerts(chain.state, "manufacturer", chain.timestamp_ms, 9).alerts
-    assert [it.details for it in found if it.kind == "shipment.corrected"] == [("hospital",)]
+    found = alerts(chain.state, "hospital", chain.timestamp_ms, 9).alerts
+    assert [it.details for it in found if it.kind == "shipment.corrected"] == [("manufacturer",)]
 
 
 @pytest.mark.parametrize("cover", ["M storing a", "M receiving c", "M unpacking case c"])
@@ -793,7 +794,8 @@ def test_voiding_a_delivered_shipment_takes_nothing(chain: SupplyHarness, cover:
     assert not chain.capture(who, voiding).ok
     assert chain.capture(who, replace(voiding, may_wait=True)) == OK
     chain.capture(*lie)
-    assert (goods(chain), alerted(chain, "shipment.unbacked")) == (before, "MH")
+    told = "MHP" if cover.endswith("P") else "MH"
+    assert (goods(chain), alerted(chain, "shipment.unbacked")) == (before, told)
 
 
 def test_a_backdated_receipt_does_not_make_a_used_pack_new(chain: SupplyHarness) -> None:

@@ -1,0 +1,112 @@
+"""Finds the steps in an item's history that cannot have happened (ADR 0076).
+
+The ledger accepts a late event even if the item's later events do not follow from it, because the
+events in between may be late too. The same history results if a serial number was copied, or a
+member claims another's goods. The alert `shipment.unbacked` therefore lasts until the gap closes.
+"""
+
+from collections.abc import Iterator
+
+from chain.errors import Rejected
+from ledger.schema.goods import DetourEntry, EventEntry
+from ledger.state import EntryReader
+from ledger.supply.events.event_context import FUTURE_MS
+from ledger.supply.timeline import Move, Timeline, time_of
+
+
+def members_at_odds(timeline: Timeline, detour: DetourEntry, event: EventEntry) -> tuple[str, ...]:
+    """Returns the members whose reports of an item contradict each other since `event`, beginning
+    with the event's own, or an empty tuple. A history that is too long to check is suspicious."""
+    try:
+        if detour.is_trip and not _is_bridged(timeline, detour.item, detour.event):
+            return (event.organization,)
+        for last, move in _gaps(timeline, detour.item, time_of(event), detour.event):
+            # Either member may be lying, so both are named.
+            other = last.holder if move.member == event.organization else move.member
+            return tuple(dict.fromkeys((event.organization, other)))
+    except Rejected:
+        return (event.organization,)
+    return ()
+
+
+def is_taken_from(state: EntryReader, item: str, member: str) -> bool:
+    """Returns True if another member has reported `item` at a time when `member` had it."""
+    try:
+        return any(
+            last.holder == member != move.member and last.status == "active"
+            for last, move in _gaps(Timeline(state), item, 0, 0)
+        )
+    except Rejected:
+        return False  # A member must not escape blame by flooding a history.
+
+
+def _gaps(timeline: Timeline, item: str, from_ms: int, until: int) -> Iterator[tuple[Move, Move]]:
+    """Yields each impossible move of `item` since `from_ms`, after the move that it cannot follow.
+    For the events after number `until`, the ledger has already checked that the item was usable."""
+    repeated: dict[Move, Move] = {}
+    for move in timeline.after(item, from_ms - 1):
+        last, around = timeline.locate(item, move.at_ms - 1)
+        if last is None or _was_kept(timeline, [item, *around][:-1], last, move):
+            continue
+        last = repeated.get(last, last)
+        if move.effect == "ship" and move.member != move.holder == last.holder:
+            repeated[move] = last  # Announcing a delivery again gives no right to void it.
+            continue
+        is_allowed = _is_allowed(timeline, item, last, move)
+        is_passed_on = move.effect == "ship" or move.container not in (None, *around[:1])
+        is_spent = last.rules_out(move) or (is_passed_on and timeline.uses(item, move.at_ms - 1))
+        is_taken_in = move.is_intake and last.status == "exported"
+        if not is_taken_in and (not is_allowed or (is_spent and move.number <= until)):
+            yield last, move
+
+
+def _is_allowed(timeline: Timeline, item: str, last: Move, move: Move) -> bool:
+    """Returns True if the member of `move` had the item, or takes it back undelivered."""
+    if last.allows(move) or (move.is_return and move.member == last.member):
+        return True
+    return _is_premature(timeline, item, move, last) or (
+        move.status == "active" and _is_premature(timeline, item, last, move)
+    )
+
+
+def _was_kept(timeline: Timeline, cases: list[str], last: Move, move: Move) -> bool:
+    """Returns True if one of `cases` had been opened, and so taken off its pallet, before the
+    pallet's move `last`. `Timeline.locate` follows only the unpackings that were reported."""
+    for case in cases:
+        times = (it.at_ms for it in timeline.after(case, -1) if it.container)
+        packed_ms = max((it for it in times if it < move.at_ms), default=0)
+        if any(it.at_ms < last.at_ms for it in timeline.openings(case, packed_ms)):
+            return True
+    return False
+
+
+def _is_premature(timeline: Timeline, item: str, early: Move, held: Move) -> bool:
+    """Returns True if the move `early` only seems to precede the item's delivery, because clocks
+    differ: the member that had the item after the move `held` dates that shipping a bit later."""
+    last: Move | None = early
+    while last is not None and last.member == early.member and last.holder == early.holder:
+        last, _ = timeline.locate(item, last.at_ms - 1)
+    if last is not None and last.holder == early.member != last.member:
+        return False  # An earlier shipping explains the move.
+    return any(
+        (it.effect, it.member, it.holder) == ("ship", held.holder, early.member)
+        and early.at_ms <= it.at_ms <= early.at_ms + FUTURE_MS
+        for it in timeline.moves_since(item, held.at_ms)
+    )
+
+
+def _is_bridged(timeline: Timeline, item: str, number: int) -> bool:
+    """Returns True if other members' events lead from the late shipping `number` to the next
+    move of `item` that is the sender's own, or that arrived before the shipping. After a late
+    voiding, the sender's own events are part of the way."""
+    moves = timeline.after(item, -1)
+    sent = next((it for it in moves if it.number == number), None)
+    if sent is None:
+        return False
+    for move in moves:
+        is_own = move.member == sent.member and sent.effect == "ship"
+        if move > sent and (is_own or move.number < number):
+            last, _ = timeline.locate(item, move.at_ms - 1)
+            is_next = last and (last > sent or (last == sent and move.effect == "void"))
+            return bool(last and is_next and last.allows(move))
+    return False

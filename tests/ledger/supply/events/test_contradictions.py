@@ -1,0 +1,161 @@
+"""A member that forges or misdates events cannot take or copy a pack unnoticed (ADR 0076).
+
+A story lists events in their order of arrival. Each starts with its event time.
+"""
+
+from collections.abc import Iterable
+from random import Random
+
+import pytest
+from msgspec.structs import replace
+
+from ledger.supply.queries.alerts import alerts
+from tests.ledger.supply.events.totes import MEMBERS, PACKS, World, event_of
+from tests.ledger.supply.harness import SupplyHarness, pack
+from tests.support.campaign import rounds
+
+Row = tuple[int, str]
+WARNINGS = {"shipment.unbacked", "shipment.corrected", "suspect"}
+
+
+def parse(story: str) -> list[Row]:
+    return [(int(at), line) for at, line in (it.split(maxsplit=1) for it in story.split(","))]
+
+
+class Ledger(SupplyHarness):
+    def __init__(self) -> None:
+        super().__init__()
+        assert self.commission("manufacturer", *map(pack, PACKS), event_time_ms=0).ok
+        self._start_ms = self.timestamp_ms - 900
+
+    def play(self, rows: Iterable[Row]) -> list[Row]:
+        """Captures events, ends the wait of those that have to wait, and returns the rejected."""
+        waiting = [it for it in rows if not self._accepts(*it, may_wait=True)]
+        return [it for it in sorted(waiting) if not self._accepts(*it, may_wait=False)]
+
+    def _accepts(self, at: int, line: str, *, may_wait: bool) -> bool:
+        event = replace(event_of(self, line, self._start_ms + at), may_wait=may_wait)
+        return self.capture(MEMBERS[line[0]], event).ok
+
+    def warnings(self, member: str) -> set[str]:
+        found = alerts(self.state, member, self.timestamp_ms, 99).alerts
+        return WARNINGS & {it.kind for it in found}
+
+
+DELIVERED = "0 M packing K a b, 1 M shipping K H, 2 H receiving K"
+GAPS = {
+    "a pack is sold alone and in its case": (
+        "0 M packing K a b, 5 M shipping a H, 2 M shipping K W, 3 W receiving K",
+        "1 M unpacking K a",
+    ),
+    "a sold pack is packed into a delivered case": (
+        "0 M packing K b, 5 M shipping a H, 3 M shipping K W, 4 W receiving K, 1 M packing K a",
+        "2 M unpacking K a",
+    ),
+    "a receipt makes room for a second sale": (
+        "4 M receiving a, 5 M shipping a H, 6 H receiving a, 1 M shipping a W, 2 W receiving a",
+        "3 W shipping a M",
+    ),
+    "a delivered pack is reported as returned": (
+        "0 M shipping a W, 3 M receiving a returned, 1 W receiving a",
+        "2 W shipping a M",
+    ),
+    "a pack is voided out of a delivered case": (
+        "0 M packing K a b, 1 M shipping K W, 4 M void_shipping a W, 2 W receiving K",
+        "3 W shipping a M",
+    ),
+    "a delivery is announced again and voided": (
+        "4 M shipping a W, 0 M shipping a W, 5 M void_shipping a W, 1 W receiving a",
+        "2 W shipping a M",
+    ),
+    "a dispensed pack refills its own tote": (
+        f"{DELIVERED}, 4 H dispensing K, 6 H receiving K returned, 5 H packing K a, "
+        "7 H shipping K W",
+        "3 H unpacking K a",
+    ),
+    "a sold pack refills its own tote": (
+        "0 M packing K a b, 3 M packing K a, 2 M shipping K outside, 4 M shipping K W",
+        "1 M unpacking K a",
+    ),
+    "a used pack is shipped in a new tote": (
+        f"{DELIVERED}, 6 H packing L a, 4 H dispensing K, 5 H receiving K returned, "
+        "7 H shipping L W",
+        "3 H unpacking K a",
+    ),
+}
+"""Stories that cheat the wholesaler, each with the missing event that would make it honest."""
+
+
+@pytest.mark.parametrize("name", GAPS)
+def test_a_gap_raises_an_alert_until_it_is_closed(name: str) -> None:
+    ledger = Ledger()
+    for story, is_open in zip(GAPS[name], (True, False), strict=True):
+        assert ledger.play(parse(story)) == []
+        for member in ("wholesaler", "manufacturer", "regulator"):
+            assert ("shipment.unbacked" in ledger.warnings(member)) == is_open, member
+        assert not ledger.warnings("pharmacy")
+
+
+@pytest.mark.parametrize(
+    "story",
+    [
+        "0 M packing K b, 5 M shipping K W, 4 W receiving a, 1 M packing K a",
+        "0 M packing K a b, 5 M shipping a W, 2 W receiving a, 3 M unpacking K a",
+        "3 M packing K a, 4 M shipping K W, 2 W receiving K",
+        "0 M packing K b, 2 M packing P K c, 3 M shipping b H, 4 M shipping P H, "
+        "5 M shipping a W, 1 M packing K a",
+    ],
+)
+def test_slow_clocks_and_unreported_unpackings_accuse_no_one(story: str) -> None:
+    ledger = Ledger()
+    assert ledger.play(parse(story)) == []
+    assert not ledger.warnings("regulator")
+
+
+def test_a_postdated_shipping_cannot_be_voided_after_its_receipt() -> None:
+    ledger, voiding = Ledger(), "10 M void_shipping K H"
+    story = f"0 M packing K a b, 9 M shipping K H, 2 H receiving a b, 3 H packing K a b, {voiding}"
+    assert ledger.play(parse(story)) == parse(voiding)
+    assert ledger.custody(pack("a")).custodian == "hospital"
+
+
+def with_lies(random: Random, lines: list[str], liar: str) -> list[Row]:
+    """Returns a history's events, of which the liar delays or misdates some, and its forgeries."""
+    end = 10 * len(lines) + 30
+    times = random.sample([it for it in range(end) if it % 10], len(lines) + 6)
+    rows = []
+    for index, line in enumerate(lines):
+        is_delayed, is_misdated = (line[0] == liar and random.random() < 0.2 for _ in range(2))
+        at = times.pop() if is_misdated else 10 * index
+        rows.append((random.randrange(end) if is_delayed else 10 * index, at, line))
+    for _ in range(6):
+        item, tote = random.choice("aabKKP"), random.choice("KKLP")
+        other = random.choice([it for it in MEMBERS if it != liar])
+        forgeries = [
+            *(f"unpacking {tote}", f"unpacking {tote} {item}", f"packing {tote} {item}"),
+            *(f"shipping {item} {other}", f"void_shipping {item} {other}"),
+            *(f"receiving {item}", f"receiving {item} returned"),
+            *(f"shipping {item} outside", f"dispensing {item}", f"destroying {item}"),
+        ]
+        rows.append((random.randrange(end), times.pop(), f"{liar} {random.choice(forgeries)}"))
+    return [(at, line) for _, at, line in sorted(rows)]
+
+
+def test_no_lie_takes_a_received_pack_unnoticed() -> None:
+    checked = 0
+    for seed in range(rounds(100)):
+        random, ledger = Random(seed), Ledger()
+        lines = World(random, 9).lines
+        liar = random.choice(lines)[0]
+        rows = with_lies(random, lines, liar)
+        kept: dict[str, set[str]] = {it: set() for it in MEMBERS if it != liar}
+        for _, line in sorted(set(rows) - set(ledger.play(rows))):
+            member, step, *words = line.split()
+            if member != liar and step == "receiving":
+                kept[member] |= set(words) & set(PACKS)
+            elif member != liar and step == "shipping":
+                kept[member].clear()
+        for member, name in ((MEMBERS[key], it) for key, names in kept.items() for it in names):
+            checked += 1
+            assert ledger.custody(pack(name)).custodian == member or ledger.warnings(member), rows
+    assert checked
