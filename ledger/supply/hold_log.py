@@ -39,16 +39,16 @@ class HoldLog:
         """Returns the most that the provisional holds of each cause must still cover elsewhere.
         Omits those that no event from `since_ms` on can have changed."""
         limits = (it for it in self._lines if it.limit is not None and it.at_ms >= since_ms)
-        return {
-            it.caused_by: self._cut_off(it.caused_by) for it in limits if it.caused_by is not None
-        }
+        causes = [it.caused_by for it in limits if it.caused_by is not None]
+        # Provisional holds whose goods have come back must not keep each other in place.
+        return {it: min(self._cut_off(it), self._cut_off(*causes)) for it in causes}
 
-    def _cut_off(self, cause: int) -> int:
-        """Returns by how much the holds exceed the limit with `cause`, and the later limits."""
+    def _cut_off(self, *causes: int) -> int:
+        """Returns by how much other holds exceed the limits with `causes`, and the later limits."""
         held, cut, has_begun = 0, 0, False
         for line in self._lines:
-            has_begun = has_begun or line.caused_by == cause
-            held = held if line.caused_by == cause else max(held + line.change, 0)
+            has_begun = has_begun or line.caused_by in causes
+            held = held if line.caused_by in causes else max(held + line.change, 0)
             if line.limit is not None and held > line.limit:
                 cut += held - line.limit if has_begun else 0
                 held = line.limit
@@ -59,10 +59,15 @@ class HoldLog:
         lines = [replace(it, limit=None) for it in self._lines]
         return _total(lines) - _total(sorted([*lines, line], key=lambda it: it.at_ms))
 
-    def provisional(self) -> list[HoldLine]:
-        """Returns the provisional holds, except those that a release may have been meant for."""
-        latest = takewhile(lambda it: it.change >= 0, reversed(self._lines))
-        return [it for it in latest if it.caused_by is not None and it.change]
+    def provisional(self) -> list[tuple[HoldLine, int]]:
+        """Returns the provisional holds, each with the part that no release can have been for."""
+        found, released = [], 0
+        for line in reversed(self._lines):
+            if line.caused_by is not None or line.change < 0:
+                if line.change > released:
+                    found.append((line, line.change - released))
+                released = max(released - line.change, 0)
+        return found
 
     def reduce(self, line: HoldLine, count: int) -> None:
         """Takes `count` off a provisional hold."""
@@ -81,9 +86,16 @@ class HoldLog:
                 count -= part
         return parts
 
-    def began_after(self, at_ms: int) -> bool:
-        """Returns True if nothing was on hold at `at_ms`."""
-        return not _total(it for it in self._lines if it.at_ms <= at_ms)
+    def drop(self, cause: int | None) -> None:
+        """Removes the provisional holds with `cause`, so that its report can take their place."""
+        self._save([it for it in self._lines if it.caused_by != cause])
+
+    def held_at(self, at_ms: int) -> int:
+        return _total(it for it in self._lines if it.at_ms <= at_ms)
+
+    def has_missed(self, at_ms: int) -> bool:
+        """Returns True if goods that left at `at_ms` took no hold along, although there was one."""
+        return bool(self.held_at(at_ms)) and all(it.at_ms != at_ms for it in self._lines)
 
     def insert(self, line: HoldLine) -> None:
         """Adds a line as of its time."""

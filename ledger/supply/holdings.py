@@ -79,12 +79,15 @@ def free_at(state: EntryReader, item_class: str, location: str) -> int:
 
 def within_reach(state: Overlay, lot: str, member: str) -> int:
     """Returns the amount of a lot that `member` has or is to receive, in millionths of a unit."""
-    prefix, total = HOLDING.prefix_for(lot), 0
-    for key, entry in state.scan(prefix, HOLDING):
-        sender, receiver, status = parts_of(key[len(prefix) :].decode())
-        if (receiver or sender, status) == (member, "active"):
-            total += _sums(entry).count
-    return total
+    places = (member, *routes_to(state, lot, member))
+    return sum([_sums(HOLDING.get(state, lot, it)).count for it in places])
+
+
+def routes_to(state: Overlay, lot: str, member: str) -> list[str]:
+    """Returns the locations of the goods of a lot that are on their way to `member`."""
+    prefix = HOLDING.prefix_for(lot)
+    places = (key[len(prefix) :].decode() for key, _ in state.scan(prefix, HOLDING))
+    return [it for it in places if parts_of(it)[1] == member]
 
 
 def holdings_of(state: Overlay, item_class: str, member: str) -> list[HoldingEntry]:
@@ -168,10 +171,10 @@ def trim_holds(state: Overlay, lot: str, member: str, needed: dict[int, int]) ->
         if entry.held is None:
             continue
         log = HoldLog(state, lot, location)
-        for line in log.provisional():
+        for line, count in log.provisional():
             if line.caused_by in needed:
-                kept = min(line.change, needed[line.caused_by])
-                log.reduce(line, line.change - kept)
+                kept = min(count, needed[line.caused_by])
+                log.reduce(line, count - kept)
                 # Goods that another hold covers too do not count.
                 needed[line.caused_by] -= min(kept, log.held() - log.held(replace(line, change=0)))
         held = amount_of(log.held(), entry.held.unit)
@@ -357,6 +360,7 @@ class Moves:
                 gone = self._log_move(log, at, at_ms, limit, held_first=is_first)
                 sums.held = log.held()
                 if gone and target:
+                    gone = [it for it in gone if not self._replaces((at[0], target), it)]
                     gone = _on_arrival(state, at, target, gone)
                     arrived.setdefault((at[0], target), []).extend(gone)
             assert sums.pieces >= 0, "a member's count of serialized items must not be negative"
@@ -376,6 +380,11 @@ class Moves:
             hold_written_off(state, lot, member, count, at_ms)
         for member, contents, sign in self._blocked:
             count_blocked(state, member, contents, sign)
+
+    def _replaces(self, at: tuple[str, str], old: HoldLine) -> bool:
+        """Returns True if all that comes to a (lot, location) gets a hold that outlasts `old`."""
+        new, (_, count, packed) = self._holds.get(at), self._changes[at]
+        return bool(new and new.change == count - packed and new.caused_by in {None, old.caused_by})
 
     def _stage(self, at: tuple[str, str]) -> int:
         """Sorts a (lot, location) so that holds can follow goods through a member's stock."""
@@ -397,7 +406,7 @@ class Moves:
             taken = max(taken, before - log.held())
         elif held_first and (count := min(log.held(), -gain)) > 0:
             # Provisional holds leave last, or ending them would free the damaged goods.
-            firm = max(log.held() - sum([it.change for it in log.provisional()]), 0)
+            firm = max(log.held() - sum([it for _, it in log.provisional()]), 0)
             gone = log.detach(count - firm)
             if (taken := count - sum([it.change for it in gone])) > 0:
                 log.append(HoldLine(since_ms, -taken))
@@ -427,7 +436,8 @@ class Moves:
         for line in arrived:
             log.inherit(line)
         if at in self._holds:
-            log.append(self._holds[at])
+            is_route = parts_of(at[1])[1] is not None  # No release there could end it too soon.
+            (log.inherit if is_route else log.append)(self._holds[at])
         if log.held() > loose:
             log.append(_limit(request, at, at_ms, loose, None))
         return log.held()

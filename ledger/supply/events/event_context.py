@@ -22,6 +22,7 @@ from ledger.schema.goods import (
     RECEIVERS_MAX,
     REMARK,
     ContainerEntry,
+    EventEntry,
     Content,
     History,
     ItemEntry,
@@ -646,11 +647,17 @@ class EventContext:
         action = self.action
         if is_count(action) or action.declares_error:
             return not is_count(action)
+        log = HoldLog(self.state, lot, location)
+        was_held = bool(log.held_at(self.at_ms))
+        if parts_of(location)[1] and self.rule.effect in {"receive", "accept"}:
+            if self.verdict == "hold":
+                return False  # The receipt holds its own goods, and the sender may mean others.
+            shipping = EVENT.get(self.state, self.shipment) if self.shipment else None
+            return was_held or shipping is None or is_unsellable(shipping) or any(log.provisional())
         if parts_of(location)[0] != location:
             is_loss = action.disposition == "unknown" and self.rule.effect == "finish"
             return not (is_loss or action.despite_hold)
-        is_shipping = self.rule.effect == "ship"
-        return is_shipping and not HoldLog(self.state, lot, location).began_after(self.at_ms)
+        return self.rule.effect == "ship" and was_held
 
     @property
     def _moves_held(self) -> bool:
@@ -682,6 +689,11 @@ class EventContext:
         """Rejects an event that moves too many lots, to bound its state writes."""
         if lots > (LOTS_MAX if self.action.heavy else EVENT_LOTS_MAX):
             reject_excess(self.action)
+
+
+def is_unsellable(shipping: EventEntry) -> bool:
+    """Returns True if a shipping event marked its goods as returned or unusable."""
+    return shipping.disposition == RETURNED or verdict_of(shipping) == "hold"
 
 
 def is_empty(container: ContainerEntry) -> bool:

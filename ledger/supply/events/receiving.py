@@ -25,19 +25,19 @@ from ledger.schema.goods import (
     LooseEntry,
     ShipmentEntry,
 )
-from ledger.schema.stock import DRAWS_MAX, CardLine, Draw
+from ledger.schema.stock import DRAWS_MAX, ROUTE_LOG, CardLine, Draw, HoldLine, RouteLogEntry
 from ledger.schema.supply_fields import RECEIPTS_MAX, ClassQuantity
 from ledger.state import EntryReader
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.cards import ask_for_count, underway, with_confirmation, without_draw
 from ledger.supply.custody import has_quarantined
-from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.event_context import EventContext, is_unsellable
 from ledger.supply.events.observing import Observer, observe_amounts
 from ledger.supply.events.restocking import Restock
 from ledger.supply.events.shipping import log_route, read_shipment, write_loose, write_shipment
 from ledger.supply.events.steps import RETURNED
-from ledger.supply.holdings import in_transit, loose_at
-from ledger.supply.quality.conditions import verdict_of
+from ledger.supply.hold_log import HoldLog
+from ledger.supply.holdings import in_transit, loose_at, parts_of, routes_to
 from ledger.supply.quality.holds import place_hold
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import time_of
@@ -241,7 +241,7 @@ class Arrivals:
             it
             for it in sorted(draws, key=attrgetter("at_ms"))
             if sender in {None, read_shipment(context.state, it.shipment).sender}
-            and (not only_returns or _is_return(context.state, it.shipment))
+            and (not only_returns or is_unsellable(shipping_of(context.state, it.shipment)))
         ]
         if not only_returns:
             meant = self._forgotten(quantity, draws) + meant
@@ -322,7 +322,7 @@ class Arrivals:
             sender = self._context.action.shipper or self._context.organization
         route = receiver if sender is None else in_transit(sender, receiver)
         for number, entry in self._open_shipments(route, item_class) if wanted else ():
-            if only_returns and not _is_return(state, number):
+            if only_returns and not is_unsellable(shipping_of(state, number)):
                 continue
             arrival = self._arrival(number)
             there = millionths(entry.amount)
@@ -390,9 +390,31 @@ class Arrivals:
             lots += len(arrival.carried.classes()) + len(arrival.loose.classes())
             self._write(number, arrival)
         context.check_lots(lots)
+        if context.verdict == "hold" and context.rule.effect in {"receive", "accept"}:
+            for (lot, location), (_, loose) in context.moves.amounts().items():
+                if loose < 0 and parts_of(location)[1]:
+                    self._take_over_hold(lot, location, -loose)
         # An implied receipt is never reversed, so neither is an event that confirms one.
         if len(numbers) == 1 and not self._confirms:
             context.shipment = numbers[0]
+
+    def _take_over_hold(self, lot: str, route: str, count: int) -> None:
+        """Ends the holds on a `route` that can only mean the `count` which this receipt holds anew.
+        If a late shipping shows that other goods were on the way, they get those holds."""
+        context, state, at_ms = self._context, self._context.state, self._context.at_ms
+        member, log = context.organization, HoldLog(state, lot, route)
+        if not (held := log.held_at(at_ms)):
+            return
+        # These are the other goods that were on the way, whether or not they have arrived since.
+        routes = [route] if self._shipper else routes_to(state, lot, member)
+        others = sum([context.moves.after(state, lot, it)[1] for it in routes])
+        sent = ROUTE_LOG.get(state, route, lot) or RouteLogEntry(())
+        others -= sum([it.sent for it in sent.lines if it.at_ms > at_ms])
+        for line in context.card(member, lot).lines:
+            if line.shipped_ms is not None and (line.at_ms > at_ms or log.has_missed(line.at_ms)):
+                others += max(line.change - line.packed, line.implied)
+        if others < held:
+            log.insert(HoldLine(at_ms, 0, max(others, held - count, 0)))
 
     def _write(self, number: int, arrival: _Arrival) -> None:
         context, shipment = self._context, arrival.shipment
@@ -440,12 +462,6 @@ def shipping_of(state: EntryReader, shipment: int) -> EventEntry:
     event = EVENT.get(state, shipment)
     assert event is not None, "a shipment's event is missing from the state"
     return event
-
-
-def _is_return(state: EntryReader, shipment: int) -> bool:
-    """Returns True if the shipping event `shipment` marked its goods as returned or unsellable."""
-    event = shipping_of(state, shipment)
-    return event.disposition == RETURNED or verdict_of(event) == "hold"
 
 
 def _reload(context: EventContext, number: int, loose: Tally) -> None:

@@ -65,6 +65,8 @@ def ship(context: EventContext) -> None:
     way = in_transit(context.organization, receiver)
     context.moves.carry(carried, context.organization, way)
     context.moves.move_loose(loose, context.organization, way)
+    if context.verdict == "hold":
+        context.moves.hold(loose, way, context.at_ms)
     _open(context, receiver, count, carried, loose)
 
 

@@ -84,7 +84,7 @@ class Onsets:
     def passes_amounts(self, lots: Iterable[str]) -> bool:
         """Returns whether the event may move the unpacked amounts of `lots` that are on hold."""
         logs = (HoldLog(self._request.state, it, self._request.member) for it in lots)
-        return self._keeps_holds and all(it.began_after(self._at_ms) for it in logs)
+        return self._keeps_holds and not any(it.held_at(self._at_ms) for it in logs)
 
     def _recalls_follow(self, name: str) -> bool:
         state = self._request.state

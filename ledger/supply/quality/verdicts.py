@@ -113,6 +113,7 @@ def match_reports(context: EventContext) -> None:
             if not has_quarantined(context.state, member, lot):
                 trim_holds(context.state, lot, member, {it.caused_by or 0: 0 for it in known.lines})
             for line in known.lines:
+                HoldLog(context.state, lot, member).drop(line.caused_by)
                 _hold_as_of(context, context.goods(lot, line.change), line.at_ms)
                 context.review(member, lot, line.at_ms)  # Draws can go back now.
 
@@ -126,7 +127,10 @@ def can_hold(context: EventContext, lot: str, *reports: HoldLine) -> bool:
         then = balance_at(card, each.at_ms)
         if each.at_ms <= card.opening.at_ms or then.stock - then.packed < each.change:
             return False
-    return HoldLog(state, lot, member).held(*reports) <= loose_at(state, lot, member)
+    log = HoldLog(state, lot, member)
+    # A provisional hold may be on the very goods that the reports mean.
+    ignored = [replace(it, change=0) for it, _ in log.provisional()]
+    return log.held(*reports, *ignored) <= loose_at(state, lot, member)
 
 
 def _hold_as_of(context: EventContext, amounts: Tally, at_ms: int) -> None:
@@ -196,7 +200,8 @@ def quarantined_sources(context: EventContext) -> Leaving:
         member, _, status = parts_of(location)
         if status == "active" and has_quarantined(context.state, member, lot):
             known = UNMATCHED.get(context.state, lot, member)
-            if known is None or lot in found or context.ships_held:
+            is_marked = context.ships_held and context.rule.effect != "finish"
+            if known is None or lot in found or is_marked:
                 found[lot] = context.at_ms, None
             else:
                 first = min(known.lines, key=lambda it: it.at_ms)
@@ -328,9 +333,9 @@ def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: boo
     if effect == "void" and action.shipper not in {None, location}:
         return  # The goods went back to the other member.
     if effect == "ship":
-        if not holds:
-            return  # The held goods on this route may belong to other shipments.
         receiver = action.receiver
+        if not holds or (receiver and not lots):
+            return  # `ship` places its own hold, and those of other shipments must stay.
         location = in_transit(location, receiver) if receiver else ended(location, "exported")
     amounts = Tally()
     for each in action.output_quantities if effect == "transform" else action.quantities:

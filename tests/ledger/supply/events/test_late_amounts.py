@@ -643,6 +643,8 @@ def test_a_late_use_of_held_stock_needs_a_release(chain: SupplyHarness, trip: st
     [
         ("P storing 4", 4),
         ("P holding 3", 1),
+        ("P destroying 1", 3),
+        ("P inspecting 1 conformant", 4),
         ("P holding 4, P inspecting 1 conformant", 1),
         ("P holding 4, P shipping 4 returned W, W receiving 4 returned", 0),
     ],
@@ -705,6 +707,43 @@ def test_written_off_goods_get_the_hold_of_a_late_delivery(chain: SupplyHarness,
     assert all(chain.capture(*each).ok for each in (*story, write_off, late))
     assert usable(chain, "pharmacy") == 4
     assert (chain.declare(*write_off), usable(chain, "pharmacy")) == (OK, 4)
+
+
+DAMAGED = "H shipping 3 damaged P"
+
+
+@pytest.mark.parametrize(
+    ("text", "left", "exact"),
+    [
+        (f"{DAMAGED}, P receiving 3 damaged, P destroying 3", 4, ""),
+        (f"{DAMAGED}, P receiving 1, P receiving 2 damaged", 4, ""),
+        (f"{DAMAGED}, H shipping 2 P, P receiving 5 damaged", 4, ""),
+        (f"{DAMAGED}, H shipping 3 P, P receiving 3 damaged, P receiving 3", 4, ""),
+        (f"{DAMAGED}, P receiving 3, H shipping 3 P, P receiving 3 damaged", 4, ""),
+        (f"{DAMAGED}, P receiving 3 damaged, H shipping 3 P, P receiving 3", 7, "0123 0213"),
+        (f"H shipping 3 P, P receiving 3, {DAMAGED}, P receiving 3 damaged", 7, "0123 0213"),
+        (f"H shipping 2 P, H holding 3, {DAMAGED}, P receiving 5", 6, "0123 1203"),
+    ],
+)
+def test_goods_that_are_reported_twice_are_held_once(
+    chain: SupplyHarness, text: str, left: int, exact: str
+) -> None:
+    """No order holds too little. If `exact` lists orders, the others may hold too much."""
+    shipping, receipt, *story = begin(chain, f"H shipping 4 P, P receiving 4, {text}")
+    assert chain.capture(*shipping) == chain.capture(*receipt) == OK
+    start, found = dict(chain.state.scan(b"")), {}
+    for order in permutations(range(len(story))):
+        chain.state = DictState(dict(start))
+        if all(chain.capture(*story[at]).ok for at in order):
+            found["".join(map(str, order))] = usable(chain, "pharmacy")
+    assert max(found.values()) == left
+    assert {found[it] for it in exact.split() or found} == {left}
+
+
+def test_a_damaged_receipt_leaves_the_hold_of_the_next_delivery(chain: SupplyHarness) -> None:
+    story = begin(chain, f"H shipping 3 P, P receiving 3 damaged, {DAMAGED}, P receiving 3")
+    assert all(chain.capture(*story[at]).ok for at in (0, 2, 1, 3))
+    assert usable(chain, "pharmacy") == 0
 
 
 def test_a_corrected_guess_takes_no_goods_unnoticed(chain: SupplyHarness) -> None:
