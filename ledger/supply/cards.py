@@ -19,17 +19,15 @@ from ledger.schema.goods import LOT
 from ledger.schema.stock import (
     CARD,
     CARD_LINES_MAX,
-    RECOUNT,
     Balance,
     CardEntry,
     CardLine,
     Draw,
-    RecountEntry,
 )
 from ledger.schema.supply_fields import Status
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
-from ledger.supply.holdings import NOWHERE, Moves, ended, loose_at
+from ledger.supply.holdings import NOWHERE, Moves, ask_for_count, ended, loose_at
 
 _BLANK: Final = CardEntry(Balance(0, 0, 0, 0, 0, None), (), 0, 0)
 _KEPT: Final[tuple[Status, ...]] = (
@@ -42,14 +40,6 @@ def card_of(state: EntryReader, member: str, lot: str) -> CardEntry:
     return CARD.get(state, member, lot) or _BLANK
 
 
-def ask_for_count(state: Overlay, member: str, lot: str, at_ms: int) -> None:
-    """Gives a member the alert `stock.uncertain` until it has counted a lot after `at_ms`. With
-    a time of 0, the alert shows only while the card gives a reason for doubt."""
-    old = RECOUNT.get(state, member, lot)
-    if old is None or old.at_ms < at_ms:
-        RECOUNT.put(state, member, lot, entry=RecountEntry(at_ms))
-
-
 def doubted_ms(card: CardEntry) -> int:
     """Returns the latest time for which a card awaits goods that no event has brought, or 0."""
     balance = balance_of(card.opening, card.lines)
@@ -59,14 +49,15 @@ def doubted_ms(card: CardEntry) -> int:
 
 
 def departed_ms(card: CardEntry) -> int:
-    """Returns when goods last left the stock inside a container, after a draw on one, or 0."""
+    """Returns when goods last left the stock inside a container, after a draw, or 0."""
     drawn = Counter[int]()
     for draw in card.draws:
         if draw.container is not None:
             drawn[draw.at_ms] += draw.count
-    since_ms = min(drawn, default=0)
-    later = (it for it in card.lines if drawn and it.at_ms >= since_ms and it.change < 0)
-    return max((it.at_ms for it in later if it.packed < -drawn[it.at_ms]), default=0)
+    since_ms = min((it.at_ms for it in card.draws), default=0)
+    later = (it for it in card.lines if since_ms and it.at_ms >= since_ms)
+    left = (it for it in later if max(it.change, it.packed + drawn[it.at_ms]) < it.carried)
+    return max((it.at_ms for it in left), default=0)
 
 
 def balance_of(opening: Balance, lines: Iterable[CardLine]) -> Balance:
@@ -258,12 +249,14 @@ def post(
     dropped = [each.at_ms for each in card.draws if each.at_ms <= opening.at_ms]
     forgotten_ms = max([card.forgotten_ms, *dropped])
     loans = tuple([each for each in card.loans if each.at_ms > opening.at_ms])
+    if len(loans) < len(card.loans) or any(it.awaited for it in card.lines[:-CARD_LINES_MAX]):
+        ask_for_count(state, member, lot, opening.at_ms)  # The doubt outlasts its line.
     lines = card.lines[-CARD_LINES_MAX:]
     card = CardEntry(
         opening, lines, card.lost - found, unverified, card.barred, draws, loans, forgotten_ms
     )
     _check_range(card)
-    if departed_ms(card):
+    if gain > 0 or departed_ms(card):
         ask_for_count(state, member, lot, 0)
     CARD.put(state, member, lot, entry=card)
     return unverified

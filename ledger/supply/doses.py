@@ -46,6 +46,17 @@ def with_doses(entry: UnnamedEntry, new: DoseLine) -> UnnamedEntry:
     return UnnamedEntry(doses_of(entry.opening, lines[:-DOSE_LINES_MAX]), lines[-DOSE_LINES_MAX:])
 
 
+def is_too_late(entry: UnnamedEntry, new: DoseLine) -> bool:
+    """Returns True if `new` may precede reports that are no longer kept, and the order matters."""
+    if len(entry.lines) < DOSE_LINES_MAX or new.at_ms >= entry.lines[0].at_ms:
+        return False
+    old, lines = entry.opening, (new, *entry.lines)
+    total = doses_of(old, lines)
+    is_given = old.added or any(it.administered or it.named_administered for it in lines)
+    is_dispensed = total.ward or total.named_ward or total.matched
+    return bool((total.issued or total.added) and is_given and is_dispensed)
+
+
 def _bounded(count: int) -> int:
     """Keeps a sum from overflowing, because no rule limits what a member reports by lot."""
     return max(min(count, LOT_MILLIONTHS_MAX), -LOT_MILLIONTHS_MAX)

@@ -17,12 +17,20 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.request import Request
 from ledger.schema.goods import HOLDING, STOCKED, Content, HoldingEntry
-from ledger.schema.stock import CARD, HOLD_LINES_MAX, UNNAMED, DoseLine, HoldLine
+from ledger.schema.stock import (
+    CARD,
+    HOLD_LINES_MAX,
+    RECOUNT,
+    UNNAMED,
+    DoseLine,
+    HoldLine,
+    RecountEntry,
+)
 from ledger.schema.supply_fields import Status
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.blocked import count_blocked
-from ledger.supply.doses import NO_DOSES, doses_of, with_doses
+from ledger.supply.doses import NO_DOSES, doses_of, is_too_late, with_doses
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.naming import is_product
 from ledger.supply.tallies import Tally
@@ -181,9 +189,19 @@ def trim_holds(state: Overlay, lot: str, member: str, needed: dict[int, int]) ->
         put_holding(state, lot, location, replace(entry, held=held))
 
 
+def ask_for_count(state: Overlay, member: str, lot: str, at_ms: int) -> None:
+    """Gives a member the alert `stock.uncertain` until it has counted a lot after `at_ms`. With
+    a time of 0, the alert shows only while the card gives a reason for doubt."""
+    old = RECOUNT.get(state, member, lot)
+    if old is None or old.at_ms < at_ms:
+        RECOUNT.put(state, member, lot, entry=RecountEntry(at_ms))
+
+
 def note_doses(state: Overlay, member: str, lot: str, line: DoseLine) -> None:
     """Adds a `line` to a member's reports about a serialized lot, and updates its stock figure."""
     known = UNNAMED.get(state, member, lot) or NO_DOSES
+    if is_too_late(known, line):
+        ask_for_count(state, member, lot, known.lines[0].at_ms)
     UNNAMED.put(state, member, lot, entry=with_doses(known, line))
     _count_unnamed(state, member, lot)
 

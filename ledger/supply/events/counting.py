@@ -8,7 +8,7 @@ from ledger.schema.stock import COUNTED, CardEntry, CardLine, CountedEntry
 from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply import cards
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
-from ledger.supply.events.draws import fetch_counted, unfetch_counted
+from ledger.supply.events.draws import explain_surplus, unfetch_counted
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.implied import unpack_loss
 from ledger.supply.events.recounting import date_containers
@@ -40,7 +40,7 @@ def count(context: EventContext) -> None:
             COUNTED.put(state, member, entry=replace(latest, at_ms=max(latest.at_ms, at_ms)))
             context.cards[member, name] = _counted(context, card, quantity, lot.unit, field)
             if not action.may_wait:
-                fetch_counted(context, name)
+                explain_surplus(context, name)
             unpack_loss(context, name, lot.unit or "")
             context.cards[member, name] = context.card(member, name)  # Write off what is unpacked.
     context.settle()

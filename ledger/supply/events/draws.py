@@ -31,7 +31,7 @@ from ledger.supply.events.relocating import (
 )
 from ledger.supply.events.settling import is_drawn, place_underway
 from ledger.supply.events.shipping import read_shipment
-from ledger.supply.holdings import free_at, in_transit, loose_at
+from ledger.supply.holdings import ask_for_count, free_at, in_transit, loose_at
 from ledger.supply.packed_amounts import containers_at, incoming, update_index
 from ledger.supply.quality.roles import classes_in
 from ledger.supply.tallies import Tally
@@ -77,12 +77,12 @@ def refill(context: EventContext, item: str) -> None:
     if not (entry and entry.contains) or item in context.skipped:
         return
     for lot in _drawn_lots(context, item):
-        cards.ask_for_count(context.state, member, lot, 0)  # An earlier draw may be wrong too.
+        ask_for_count(context.state, member, lot, 0)  # An earlier draw may be wrong too.
         if context.precedes(member, lot):
             context.review(member, lot, context.at_ms)
         if context.card(member, lot).forgotten_ms > context.at_ms:
             for each in filter(None, (member, context.action.receiver)):
-                cards.ask_for_count(context.state, each, lot, context.now_ms - 1)
+                ask_for_count(context.state, each, lot, context.now_ms - 1)
         for draw in context.card(member, lot).draws:
             if draw.container is not None and draw.at_ms > context.at_ms:
                 found = custody(context, draw.container)
@@ -177,17 +177,36 @@ def fetch(context: EventContext, member: str, container: str, at_ms: int) -> Non
         )
 
 
-def fetch_counted(context: EventContext, lot: str) -> None:
-    """Assumes that containers had arrived without a receipt, as far as that brings the member's
-    stock closer to its count. Otherwise, their goods would be in stock twice."""
-    state, member = context.state, context.organization
+def explain_surplus(context: EventContext, lot: str) -> None:
+    """Assumes that deliveries had arrived without a receipt, as far as that brings the member's
+    stock closer to its count. Otherwise, their goods would be in stock twice. Unpacked goods arrive
+    only once the member ships, because withdrawing the count would not put them back."""
+    member = context.organization
     at_ms, surplus = cards.last_surplus(context.card(member, lot))
     if not surplus:
         return
-    loose = sum([it for _, sent_ms, it in deliveries(context, member, lot) if sent_ms <= at_ms])
-    update_index(state)
-    cases = islice(containers_at(state, lot, incoming(member)), MOVED_MAX)
-    outer = (custody(context, it).outermost for it, _ in cases)
+    loose = {it: n for it, sent_ms, n in deliveries(context, member, lot) if sent_ms <= at_ms}
+    _fetch_counted(context, lot, at_ms, surplus, sum(loose.values()))
+    left = context.card(member, lot).unverified if context.rule.effect == "ship" else 0
+    for number, count in loose.items():
+        if part := min(count, left):
+            imply_arrival(context, lot, number, at_ms, part)
+            left -= part
+
+
+def _outermost(context: EventContext, lot: str, place: str) -> list[str]:
+    """Returns the outermost containers of a lot at `place`. Asks for a count if it omits any."""
+    update_index(context.state)
+    cases = list(islice(containers_at(context.state, lot, place), MOVED_MAX + 1))
+    if len(cases) > MOVED_MAX:
+        ask_for_count(context.state, context.organization, lot, context.action.event_time_ms)
+    return [custody(context, it).outermost for it, _ in cases[:MOVED_MAX]]
+
+
+def _fetch_counted(context: EventContext, lot: str, at_ms: int, surplus: int, loose: int) -> None:
+    """Fetches the containers that best match a `surplus`, of which `loose` may be unpacked."""
+    state, member = context.state, context.organization
+    outer = _outermost(context, lot, incoming(member))
     sizes = {it: Tally(context.container(it).contents).amounts[lot] for it in outer}
     for item in sorted(sizes, key=lambda it: abs(sizes[it] - surplus)):
         if is_nearly_spent(state, context.action):
@@ -209,9 +228,9 @@ def fetch_counted(context: EventContext, lot: str) -> None:
 
 
 def unfetch_counted(context: EventContext, lot: str) -> None:
-    """Undoes `fetch_counted` for the count that the event declares an error."""
-    for case, _ in list(islice(containers_at(context.state, lot, context.organization), MOVED_MAX)):
-        _unfetch(context, custody(context, case).outermost)
+    """Undoes `explain_surplus` for the count that the event declares an error."""
+    for item in _outermost(context, lot, context.organization):
+        _unfetch(context, item)
 
 
 def _unfetch(context: EventContext, item: str) -> None:

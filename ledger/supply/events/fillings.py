@@ -28,7 +28,7 @@ from ledger.schema.stock import (
 )
 from ledger.state import EntryReader
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
-from ledger.supply.cards import ask_for_count, past_stock
+from ledger.supply.cards import past_stock
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events.event_context import EMPTY, EventContext
 from ledger.supply.events.picking import custody
@@ -43,7 +43,7 @@ from ledger.supply.events.relocating import (
     repack,
 )
 from ledger.supply.events.restocking import open_dispensed
-from ledger.supply.holdings import ended, free_at, loose_at
+from ledger.supply.holdings import ask_for_count, ended, free_at, loose_at
 from ledger.supply.naming import ANY_GOODS
 from ledger.supply.packed_amounts import note_change
 from ledger.supply.tallies import Tally

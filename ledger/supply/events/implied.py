@@ -41,7 +41,7 @@ from ledger.supply.events.event_context import PACKING, EventContext, is_empty
 from ledger.supply.events.finishing import DISPENSER_ROLES
 from ledger.supply.events.packing import Unpacker
 from ledger.supply.events.picking import custody, pick
-from ledger.supply.events.receiving import Arrivals, explain_surplus, shipping_of
+from ledger.supply.events.receiving import Arrivals, shipping_of
 from ledger.supply.events.recounting import lots_in
 from ledger.supply.events.restocking import return_by_lot
 from ledger.supply.events.shipping import read_shipment
@@ -427,8 +427,7 @@ class _Amounts:
         for index, quantity in enumerate(context.action.quantities):
             name = quantity.item_class
             if context.rule.effect == "ship" and not context.action.may_wait:
-                draws.fetch_counted(context, name)
-                explain_surplus(context, name)
+                draws.explain_surplus(context, name)
             if name in context.skipped or name in context.unmatched or self._lack(quantity) <= 0:
                 continue
             if self._had_enough(quantity):

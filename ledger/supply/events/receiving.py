@@ -29,7 +29,7 @@ from ledger.schema.stock import DRAWS_MAX, ROUTE_LOG, CardLine, Draw, HoldLine, 
 from ledger.schema.supply_fields import RECEIPTS_MAX, ClassQuantity
 from ledger.state import EntryReader
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
-from ledger.supply.cards import ask_for_count, underway, with_confirmation, without_draw
+from ledger.supply.cards import underway, with_confirmation, without_draw
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events.event_context import EventContext, is_unsellable
 from ledger.supply.events.observing import Observer, observe_amounts
@@ -37,7 +37,7 @@ from ledger.supply.events.restocking import Restock
 from ledger.supply.events.shipping import log_route, read_shipment, write_loose, write_shipment
 from ledger.supply.events.steps import RETURNED
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import in_transit, loose_at, parts_of, routes_to
+from ledger.supply.holdings import ask_for_count, in_transit, loose_at, parts_of, routes_to
 from ledger.supply.quality.holds import place_hold
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import time_of
@@ -498,18 +498,6 @@ def complete_receipts(context: EventContext, member: str, lot: str) -> None:
             if shipped_ms <= line.at_ms and (part := min(count, left)):
                 _deliver(context, lot, number, part, CardLine(line.at_ms, awaited=-part))
                 left -= part
-
-
-def explain_surplus(context: EventContext, lot: str) -> None:
-    """Assumes that the surplus of the member's latest count came from deliveries whose receipts it
-    has not reported. Otherwise, it could never ship those goods."""
-    member = context.organization
-    card = context.card(member, lot)
-    counts, left = [it.at_ms for it in card.lines if it.counted is not None], card.unverified
-    for number, shipped_ms, count in deliveries(context, member, lot) if counts and left else ():
-        if shipped_ms <= counts[-1] and (part := min(count, left)):
-            imply_arrival(context, lot, number, counts[-1], part)
-            left -= part
 
 
 def imply_arrival(context: EventContext, lot: str, number: int, at_ms: int, count: int) -> None:

@@ -34,7 +34,7 @@ from ledger.supply.events.recounting import (
     review_moved,
 )
 from ledger.supply.events.sources import Source, Sources
-from ledger.supply.holdings import ended, free_at, loose_at
+from ledger.supply.holdings import ask_for_count, ended, free_at, loose_at
 from ledger.supply.quality.verdicts import match_reports
 
 _ROUNDS_MAX: Final = 2 * DRAWS_MAX
@@ -57,7 +57,7 @@ def _review_cards(context: EventContext) -> None:
         rounds[member, lot] += 1
         if rounds[member, lot] > _ROUNDS_MAX or is_nearly_spent(context.state, context.action):
             # Rejecting a true event would be worse than leaving some guesses unchecked.
-            cards.ask_for_count(context.state, member, lot, context.now_ms - 1)
+            ask_for_count(context.state, member, lot, context.now_ms - 1)
             del context.unreviewed[member, lot]
             continue
         complete_receipts(context, member, lot)
@@ -201,9 +201,9 @@ class _Review:
         a shortfall has no source, or a doubtful one."""
         context, at_ms = self._context, self._past.card.forgotten_ms
         if cards.doubted_ms(self._past.card) or any(it.container for it in self._past.card.draws):
-            cards.ask_for_count(context.state, self._member, self._lot, 0)
+            ask_for_count(context.state, self._member, self._lot, 0)
         is_spare = at_ms > context.at_ms and self._past.lowest(self._past.levels, at_ms, NEVER) > 0
         times = (it for it in self._past.own_levels if it >= self._since_ms)
         if is_spare or (self._past.is_cut and any(map(self._past.needs_container, times))):
             for each in (self._member, *(it.lender for it in self._past.card.loans)):
-                cards.ask_for_count(context.state, each, self._lot, context.now_ms - 1)
+                ask_for_count(context.state, each, self._lot, context.now_ms - 1)

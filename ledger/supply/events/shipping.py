@@ -30,7 +30,7 @@ from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.dispensings import add_dispensing
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.finishing import finish_all
-from ledger.supply.holdings import in_transit
+from ledger.supply.holdings import ask_for_count, in_transit
 from ledger.supply.tallies import Tally
 
 TRANSIT_MS: Final = 7 * DAY_MS
@@ -95,11 +95,14 @@ def log_route(context: EventContext, shipment: ShipmentEntry, loose: Tally, sign
         key = context.state, in_transit(shipment.sender, shipment.receiver), lot
         lines = (ROUTE_LOG.get(*key) or RouteLogEntry(())).lines
         sent = Counter({it.at_ms: it.sent for it in lines})
-        before = _backdated(sent)
-        sent[context.action.event_time_ms] += sign * count
-        if abs(sent[context.action.event_time_ms]) > 4 * LOT_MILLIONTHS_MAX:
+        before, own_ms = _backdated(sent), context.action.event_time_ms
+        sent[own_ms] += sign * count
+        if abs(sent[own_ms]) > 4 * LOT_MILLIONTHS_MAX:
             raise Rejected("supply.amount_too_large", "quantities")
         changes = _backdated(sent)
+        is_unmatched = sign < 0 and sent[own_ms] < changes[own_ms]
+        if is_unmatched and len(lines) == ROUTE_LINES_MAX:  # A count may include the voided goods.
+            ask_for_count(context.state, shipment.sender, lot, own_ms)
         changes.subtract(before)
         for at_ms, change in changes.items():
             if change:

@@ -6,6 +6,7 @@ number of possible causes, so a short or empty page is not necessarily the last.
 """
 
 from collections.abc import Callable, Iterator
+from functools import cached_property
 from itertools import islice
 from typing import Final, Literal, NamedTuple, TypeAlias, get_args
 
@@ -34,13 +35,21 @@ from ledger.schema.quality import (
     VERIFICATION_OPEN,
     RecallEntry,
 )
-from ledger.schema.stock import CORRECTED, DEBTS, RECOUNT, CardEntry
+from ledger.schema.stock import CORRECTED, COUNTED, DEBTS, RECOUNT, CardEntry, Draw
 from ledger.schema.supply_fields import RecallClass
 from ledger.schema.table import time_bytes
 from ledger.state import StateReader, decoded
-from ledger.supply.cards import balance_at, balance_of, card_of, departed_ms, doubted_ms
+from ledger.supply.cards import (
+    balance_at,
+    balance_of,
+    card_of,
+    departed_ms,
+    doubted_ms,
+    last_surplus,
+)
 from ledger.supply.custody import custody_of, lot_for
 from ledger.supply.events.fillings import level_in
+from ledger.supply.events.receiving import shipping_of
 from ledger.supply.events.steps import is_export, rule_of
 from ledger.supply.holdings import parts_of
 from ledger.supply.naming import SOME_PACKS, is_class, is_product
@@ -414,32 +423,72 @@ def _corrections(view: View, after: bytes) -> Found:
 
 
 def _recounts(view: View, after: bytes) -> Found:
-    prefix = RECOUNT.prefix_for(view.member)
+    prefix, doubts = RECOUNT.prefix_for(view.member), _Doubts(view)
     for key, raw in view.state.scan(prefix, after):
         lot, at_ms = key[len(prefix) :].decode("ascii"), RECOUNT.decode(raw).at_ms
         card = card_of(decoded(view.state), view.member, lot)
-        at_ms = max(at_ms, doubted_ms(card), _guessed_ms(view, lot, card))
+        at_ms = max([at_ms, doubted_ms(card), *doubts.times(lot, card)])
         counted_ms = balance_of(card.opening, card.lines).counted_ms or 0
-        is_due = card.lines and at_ms and counted_ms <= at_ms
+        can_count = card.lines or STOCKED.get(decoded(view.state), view.member, lot)
+        is_due = can_count and at_ms and counted_ms <= at_ms
         yield key, (SupplyAlert("stock.uncertain", lot, at_ms, ()),) if is_due else ()
 
 
-def _guessed_ms(view: View, lot: str, card: CardEntry) -> int:
-    """Returns the time after which a count is needed because the ledger had to guess which of
-    several containers was opened, and one of them may have left since. Otherwise, returns 0."""
-    state, times, left_ms = decoded(view.state), [0], departed_ms(card)
-    for draw in card.draws:
-        if draw.container is None or (found := custody_of(state, draw.container)) is None:
-            continue
-        is_here = (found.custodian, found.shipment, found.status) == (view.member, None, "active")
-        if left_ms >= draw.at_ms or not is_here:
-            inside = level_in(state, draw.container, lot, draw.at_ms - 1)
-            if not is_here:  # The card shows a late draw as packed until its container has left.
-                same = (it for it in card.draws if it.container == draw.container)
-                inside += sum([it.count for it in same if it.at_ms < draw.at_ms])
-            if balance_at(card, draw.at_ms - 1).packed > inside:
-                times += (draw.at_ms, left_ms)
-    return max(times)
+class _Doubts:
+    """Finds where a member's stock depends on receipts and unpackings that it has not reported."""
+
+    def __init__(self, view: View) -> None:
+        self._view, self._state = view, decoded(view.state)
+
+    def times(self, lot: str, card: CardEntry) -> Iterator[int]:
+        """Yields the times after which a count is needed: a surplus may have been a delivery, or
+        the ledger had to guess where goods came from and a container has left since."""
+        (counted_ms, surplus), left_ms = last_surplus(card), departed_ms(card)
+        if surplus:
+            yield self._arrival_ms(lot, card, counted_ms)
+            yield next((it.at_ms for it in card.lines if it.carried and it.at_ms > counted_ms), 0)
+            # A container's trip that was reported late may have left no line on the card.
+            if (
+                counts := COUNTED.get(self._state, self._view.member)
+            ) and counts.late_ms > counted_ms:
+                yield counted_ms
+        for draw in card.draws:
+            if self._had_choice(lot, card, draw, left_ms):
+                yield max(draw.at_ms, left_ms)
+
+    def _had_choice(self, lot: str, card: CardEntry, draw: Draw, left_ms: int) -> bool:
+        if draw.container is None or (found := custody_of(self._state, draw.container)) is None:
+            return any(it.carried for it in card.lines if draw.at_ms < it.at_ms <= left_ms)
+        place = found.custodian, found.shipment, found.status
+        is_here = place == (self._view.member, None, "active")
+        if is_here and left_ms < draw.at_ms:
+            return False
+        inside = level_in(self._state, draw.container, lot, draw.at_ms - 1)
+        if not is_here:  # The card shows a late draw as packed until its container has left.
+            same = (it for it in card.draws if it.container == draw.container)
+            inside += sum([it.count for it in same if it.at_ms < draw.at_ms])
+        carried = sum([it.carried for it in card.lines if it.at_ms >= draw.at_ms])
+        had_others = balance_at(card, draw.at_ms - 1).packed + carried > inside
+        return had_others or bool(self._arrival_ms(lot, card, draw.at_ms))
+
+    def _arrival_ms(self, lot: str, card: CardEntry, at_ms: int) -> int:
+        """Returns when the ledger assumed the arrival of unpacked goods that were on their way at
+        `at_ms`. Otherwise, returns `at_ms` if any goods of that time are still on their way, or 0."""
+        for line in card.lines:
+            if line.implied and (line.shipped_ms or 0) <= at_ms < line.at_ms:
+                return line.at_ms
+        return at_ms if any(it <= at_ms for it in self._shippings.get(lot, ())) else 0
+
+    @cached_property
+    def _shippings(self) -> dict[str, list[int]]:
+        """The event times of the open shipments to the member, by lot."""
+        prefix, found = SHIPMENT_TO.prefix_for(self._view.member), dict[str, list[int]]()
+        for key, _ in self._view.state.scan(prefix):
+            number = int.from_bytes(key[len(prefix) :], "big")
+            shipment, shipping = SHIPMENT.get(self._state, number), shipping_of(self._state, number)
+            for each in shipment.open if shipment else ():
+                found.setdefault(each.item_class, []).append(shipping.event_time_ms)
+        return found
 
 
 def _is_regulator(view: View) -> bool:

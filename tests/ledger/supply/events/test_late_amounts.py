@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from chain.block import OK
 from ledger.schema.goods import HOLDING, SupplyCapture
-from ledger.schema.stock import CARD, DRAWS_MAX
+from ledger.schema.stock import CARD, DOSE_LINES_MAX, DRAWS_MAX, ROUTE_LINES_MAX
 from ledger.state import decoded
 from ledger.supply import cards, packed_amounts, timeline
 from ledger.supply.amounts import millionths
@@ -319,11 +319,12 @@ RARE_ORDERS = [each for each in PARAGRAPHS if not each.startswith("#")]
 
 @pytest.mark.parametrize("number", range(len(RARE_ORDERS)))
 def test_a_rare_order_gives_the_true_stock(chain: SupplyHarness, number: int) -> None:
-    rows = [each.strip().split(maxsplit=1) for each in RARE_ORDERS[number].split(",")]
+    text, *expected = map(str.strip, RARE_ORDERS[number].split(";"))
+    rows = [each.strip().split(maxsplit=1) for each in text.split(",")]
     arrivals = sorted((int(place), at) for at, (place, _) in enumerate(rows) if place != "-")
     lines, real = [line for _, line in rows], Bags()
     assert all(map(real.happen, lines))
-    assert not faults(chain, lines, [at for _, at in arrivals], real), RARE_ORDERS[number]
+    assert faults(chain, lines, [at for _, at in arrivals], real) == expected, text
 
 
 @pytest.mark.parametrize(
@@ -415,6 +416,84 @@ def test_a_later_use_shows_which_case_was_opened(
     assert all(chain.capture(*story[int(at)]).ok for at in f"{order}5")
     assert chain.capture(*story[6]).code == "supply.not_enough"
     assert (usable(chain, "hospital"), usable(chain, "pharmacy"), debtors(chain)) == (0, 2, [])
+
+
+@pytest.mark.parametrize(
+    ("text", "order"),
+    [
+        ("P receiving 2, P receiving case, P stock_taking 8", "01352 4"),
+        ("P receiving 2, P stock_taking 2", "0412 3"),
+        ("P receiving 2, P receiving case, P stock_taking 8, P unpacking case", "012365 4"),
+        ("P receiving case, P receiving 2, P dispensing 1, P shipping case W", "012356 4"),
+        ("P receiving case, P dispensing 1, P shipping case W, P receiving 2", "01245 36"),
+    ],
+)
+def test_stock_is_uncertain_while_a_receipt_could_change_it(
+    chain: SupplyHarness, text: str, order: str
+) -> None:
+    story = begin(chain, f"H shipping 2 P, H packing case 6, H shipping case P, {text}")
+    for part, asked in zip(order.split(), ("P", ""), strict=True):
+        assert all(chain.capture(*story[int(at)]).ok for at in part)
+        assert uncertain(chain) == asked
+
+
+@pytest.mark.parametrize(("limit", "asked"), [(1, "P"), (2, "")])
+@pytest.mark.parametrize("is_withdrawn", [False, True])
+def test_a_count_of_too_many_cases_is_uncertain(
+    chain: SupplyHarness,
+    monkeypatch: pytest.MonkeyPatch,
+    limit: int,
+    asked: str,
+    is_withdrawn: bool,
+) -> None:
+    text = "H packing case 6, H packing tote 2, H shipping case tote P, P stock_taking 8"
+    story = [(who, replace(it, may_wait=False)) for who, it in begin(chain, text)]
+    assert all(chain.capture(*each).ok for each in (story if is_withdrawn else story[:-1]))
+    monkeypatch.setattr(draws, "MOVED_MAX", limit)
+    assert (chain.declare if is_withdrawn else chain.capture)(*story[-1]) == OK
+    assert uncertain(chain) == asked
+
+
+@pytest.mark.parametrize(("extra", "asked"), [(-1, ""), (1, "H")])
+@pytest.mark.parametrize("serialized", [False, True])
+def test_an_event_whose_counterpart_is_forgotten_asks_for_a_count(
+    chain: SupplyHarness, serialized: bool, extra: int, asked: str
+) -> None:
+    if serialized:
+        text, limit = "H storing a, H dispensing 1, H administering 1", DOSE_LINES_MAX
+        churn = ", H dispensing a, H receiving a returned"
+    else:
+        text, limit = "H shipping 2 P, H void_shipping 2 P", ROUTE_LINES_MAX
+        churn = ", H shipping 1 P, H void_shipping 1 P"
+    text += churn * (limit // 2 + extra) + ", H stock_taking 3"
+    first, late, *rest, count = begin(chain, text, serialized=serialized)
+    assert all(chain.capture(*each).ok for each in (first, *rest, late))
+    assert uncertain(chain) == asked
+    if serialized and asked:  # The dose has left the stock twice.
+        one = quantities((lot(), 1, 0, ""))
+        assert chain.receive("hospital", quantities=one, disposition="returned") == OK
+    assert (chain.capture(*count), uncertain(chain)) == (OK, "")
+
+
+def test_a_surplus_may_be_a_tote_whose_trip_was_late(chain: SupplyHarness) -> None:
+    story = begin(
+        chain,
+        "H packing tote 10, H shipping tote P, P shipping tote W, W receiving tote, "
+        "W shipping tote P, P receiving tote, P shipping tote H, H stock_taking 10, "
+        "H shipping tote P",
+    )
+    waiting = [story[int(at)] for at in "085267431"]
+    for _ in story:
+        waiting = [each for each in waiting if not chain.capture(*each).ok]
+    assert (waiting, uncertain(chain)) == ([], "H")
+
+
+def test_a_doubt_outlasts_its_line(chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cards, "CARD_LINES_MAX", 2)
+    text = "H shipping 4 P, H void_shipping 4 P, P dispensing 4"
+    shipping, voiding, use, *rest = begin(chain, text + ", P administering 1" * 3)
+    assert all(chain.capture(*each).ok for each in (shipping, use, voiding, *rest))
+    assert uncertain(chain) == "P"
 
 
 def test_a_late_repeat_takes_no_case_off_its_pallet(chain: SupplyHarness) -> None:
