@@ -448,9 +448,8 @@ class _Doubts:
             yield self._arrival_ms(lot, card, counted_ms)
             yield next((it.at_ms for it in card.lines if it.carried and it.at_ms > counted_ms), 0)
             # A container's trip that was reported late may have left no line on the card.
-            if (
-                counts := COUNTED.get(self._state, self._view.member)
-            ) and counts.late_ms > counted_ms:
+            counts = COUNTED.get(self._state, self._view.member)
+            if counts and counts.late_ms > counted_ms:
                 yield counted_ms
         for draw in card.draws:
             if self._had_choice(lot, card, draw, left_ms):
@@ -473,7 +472,7 @@ class _Doubts:
 
     def _arrival_ms(self, lot: str, card: CardEntry, at_ms: int) -> int:
         """Returns when the ledger assumed the arrival of unpacked goods that were on their way at
-        `at_ms`. Otherwise, returns `at_ms` if any goods of that time are still on their way, or 0."""
+        `at_ms`. Otherwise, returns `at_ms` if a shipment of that time is still open, or 0."""
         for line in card.lines:
             if line.implied and (line.shipped_ms or 0) <= at_ms < line.at_ms:
                 return line.at_ms
