@@ -119,6 +119,7 @@ class PlannedEvent(Redacted, frozen=True):
     is_intake: bool = False
     is_from_outside: bool = False
     disputes: bool = False
+    was_refused: bool = False
 
     @property
     def label(self) -> str:
@@ -168,6 +169,7 @@ class PlannedEvent(Redacted, frozen=True):
             may_wait=self.may_wait and not self.is_intake,
             awaits_sale=self.binding and self.may_wait and (self.is_intake or self.is_from_outside),
             disputes=self.disputes,
+            was_refused=self.was_refused,
         )
 
 
@@ -258,7 +260,7 @@ def recordings(
     untagged = (NO_PATIENT,) if is_dose else ()
     recording = replace(event, binding=False, tags=event.tags or untagged)
     if is_mixed and event.binding:
-        recording = replace(recording, may_wait=True)  # See `packing_recording`.
+        recording = replace(recording, was_refused=True)
     # Events without IDs are identical if two patients get the same medicine at the same time.
     fallback_id = _fallback_id(event)
     content = _by_product(parsed) if code == _NO_PRODUCT_KEY else parsed.raw
@@ -289,8 +291,7 @@ def packing_recording(event: PlannedEvent, code: str) -> list[PlannedEvent]:
     document = canonical({**content, "eventID": event_id})
     # The event's patient tags would match nobody under this ID.
     recording = PlannedEvent(event.index, event_id, document, False, event.visibility, ())
-    # `may_wait` says that the event was meant to be binding, so other members' recalls follow it.
-    return [replace(recording, vouched=event.vouched, may_wait=True)]
+    return [replace(recording, vouched=event.vouched, was_refused=True)]
 
 
 def disputes(event: PlannedEvent, code: str) -> list[PlannedEvent]:

@@ -188,7 +188,8 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     says that the sender has items which another member's late event took, and makes them suspect.
     For a voiding, it says that a receipt took its quantities, and asks both members to count.
     An intake, or a receipt from outside, that `awaits_sale` is rejected without blame if a member
-    has yet to export its goods.
+    has yet to export its goods. A recorded packing or transformation that `was_refused` stands in
+    for a binding event, so other members' recalls follow it.
 
     Sender: an administrator, clinician, device or service of an organization that may perform the
     event's business step.
@@ -224,6 +225,7 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     despite_hold: bool = False
     disputes: bool = False
     awaits_sale: bool = False
+    was_refused: bool = False
 
     @property
     def declares_error(self) -> bool:
@@ -801,18 +803,18 @@ RECORDED_OUTPUT: Final = Table(
 )
 """The first recorded transformation in which a member said that it made goods which the ledger does
 not know as its own. In that member's recordings, they belong to the lot `made/NUMBER`."""
-RECORDED_PACKING: Final = Table(
-    "recorded-packing/",
+RECALL_GAP: Final = Table(
+    "recall-gap/",
     DispensingEntry,
     terminated("reader") + terminated("class") + terminated("member") + binary("facts"),
 )
-"""The quantity of each product that a packing has `added` to a container, as long as that packing
-is only recorded. The reader is the member whose recalls follow it, or empty for all members. Each
-packing also has an entry with an empty class, so that one read finds it. A recorded transformation
-whose inputs could be any goods is listed too."""
+"""The events that have `added` goods to a container or product where the other indexes lack them,
+by product: recorded packings and transformations, and accepted packings of a `RECORDED_PACK`. The
+reader is the member whose recalls follow the event, or empty for all members. Each event also has
+an entry with an empty class, so that one read finds it."""
 RECORDED_PACK: Final = Table("recorded-pack/", NumberEntry, text("item"))
 """The unknown or empty packs that a recording has given out, consumed or packed. If one turns out
-to be a kit, its packings are listed in `RECORDED_PACKING` although they were accepted."""
+to be a kit, its packings are listed in `RECALL_GAP` although they were accepted."""
 DISPENSING: Final = Table(
     "dispensing/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )

@@ -6,8 +6,8 @@ These indexes reject no event and place no hold. `ledger.supply.queries.given` f
 from msgspec.structs import replace
 
 from ledger.schema.goods import (
+    RECALL_GAP,
     RECORDED_PACK,
-    RECORDED_PACKING,
     Content,
     DispensingEntry,
     NumberEntry,
@@ -56,15 +56,15 @@ def _index_event(context: EventContext, *, is_gap: bool) -> None:
     """Lists the event under the products that it may concern, or removes its earlier recording."""
     state, action, member = context.state, context.action, context.organization
     facts = facts_of(replace(action, tag=None))
-    if not is_gap and RECORDED_PACKING.get(state, member, "", member, facts) is None:
+    if not is_gap and RECALL_GAP.get(state, member, "", member, facts) is None:
         return
     goods = (Content(ANY_GOODS, 1, None),) if action.parent is None else _packed(context)
     # A member that only records its events must not make the others' alerts slow.
-    is_shared = action.binding or action.may_wait or item_of(state, action.parent or "")
+    is_shared = action.binding or action.was_refused or item_of(state, action.parent or "")
     for it in (Content("", 0, None), *goods):
         row = DispensingEntry(it.pieces, it.amount, context.number) if is_gap else None
         for reader in (member, "") if is_shared else (member,):
-            RECORDED_PACKING.put(state, reader, it.item_class, member, facts, entry=row)
+            RECALL_GAP.put(state, reader, it.item_class, member, facts, entry=row)
 
 
 def _packed(context: EventContext) -> tuple[Content, ...]:

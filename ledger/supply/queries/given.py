@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from ledger.schema.goods import (
     EMPTIED,
     ITEM,
-    RECORDED_PACKING,
+    RECALL_GAP,
     REMARK,
     DispensingEntry,
     EventEntry,
@@ -69,9 +69,7 @@ class RecordedPackings:
 
     def __init__(self, state: StateReader, member: str) -> None:
         self._state, self._member = decoded(state), member
-        self._readers = [
-            it for it in ("", member) if any(state.scan(RECORDED_PACKING.prefix_for(it)))
-        ]
+        self._readers = [it for it in ("", member) if any(state.scan(RECALL_GAP.prefix_for(it)))]
         self._history = cache(partial(_history_of, self._state))
         self._holders = cache(self._find_holders)
         self._given = cache(self._find_given)
@@ -136,10 +134,10 @@ class RecordedPackings:
 
     def _find_packings(self, product: str) -> dict[str, list[_Packing]]:
         """Returns the credible packings of `product` by container, newest first."""
-        prefixes = (RECORDED_PACKING.prefix_for(it, product) for it in self._readers)
+        prefixes = (RECALL_GAP.prefix_for(it, product) for it in self._readers)
         rows = {raw for prefix in prefixes for _, raw in self._state.scan(prefix)}
         found: dict[str, list[_Packing]] = {}
-        for goods in sorted(map(RECORDED_PACKING.decode, rows), key=lambda it: -it.added):
+        for goods in sorted(map(RECALL_GAP.decode, rows), key=lambda it: -it.added):
             it = event(self._state, goods.added)
             assert it is not None, "an indexed event is missing from the state"
             if it.parent is None or self._is_credible(it, it.parent):

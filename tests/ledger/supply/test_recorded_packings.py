@@ -75,14 +75,14 @@ def test_a_wholesaler_cannot_turn_packs_into_kits(chain: SupplyHarness, parent: 
     assert chain.ship("wholesaler", MEMBER, pack("sold")).ok
     assert chain.dispense(MEMBER, pack("sold")).ok
     assert chain.dispense(MEMBER, pack("unknown"), binding=False).ok
-    chain.pack("wholesaler", parent, STRAY, binding=False, may_wait=True, event_time_ms=at_ms)
+    chain.pack("wholesaler", parent, STRAY, binding=False, was_refused=True, event_time_ms=at_ms)
     assert listed(chain)[0] == 0
 
 
 def test_a_tote_is_followed_from_before_its_first_event(chain: SupplyHarness) -> None:
     assert chain.commission(MAKER, pack("a")).ok
     sold_to(chain, MEMBER, pack("a"))
-    assert chain.pack("wholesaler", CART, STRAY, binding=False, may_wait=True).ok
+    assert chain.pack("wholesaler", CART, STRAY, binding=False, was_refused=True).ok
     assert chain.pack(MEMBER, CART, pack("a")).ok
     assert chain.dispense(MEMBER, CART).ok
     assert listed(chain)[0] == 1
