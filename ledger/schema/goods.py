@@ -588,7 +588,7 @@ class PackedItemsEntry(Record, frozen=True):
     """The items that a packing event lists, from which a late emptying finds the old contents.
     If the container `had_none` before, its earlier packings need not be read."""
 
-    items: Annotated[tuple[Item, ...], Meta(max_length=NAMES_MAX)]
+    items: Annotated[tuple[Item, ...], Meta(max_length=NAMES_MAX + QUANTITIES_MAX)]
     had_none: bool = False
 
 
@@ -812,9 +812,9 @@ RECALL_GAP: Final = Table(
 by product: recorded packings and transformations, and accepted packings of a `RECORDED_PACK`. The
 reader is the member whose recalls follow the event, or empty for all members. Each event also has
 an entry with an empty class, so that one read finds it."""
-RECORDED_PACK: Final = Table("recorded-pack/", NumberEntry, text("item"))
-"""The unknown or empty packs that a recording has given out, consumed or packed. If one turns out
-to be a kit, its packings are listed in `RECALL_GAP` although they were accepted."""
+RECORDED_PACK: Final = Table("recorded-pack/", NumberEntry, terminated("item") + uint64("event"))
+"""The recordings that gave out, consumed or packed an unknown or empty pack, which may turn out to
+be a kit. The latest is stored under event 0, and each of the others under the next one."""
 DISPENSING: Final = Table(
     "dispensing/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )
@@ -869,7 +869,7 @@ kept so that the event can be reversed."""
 PACKED_ITEMS: Final = Table(
     "packed-items/", PackedItemsEntry, uint64("event"), LARGE_ENTRY_BYTES_MAX
 )
-"""The items of each packing event."""
+"""The items of each packing event, and the outputs that a recorded transformation cannot link."""
 SETTLED: Final = Table("settled/", SettledEntry, uint64("event") + text("item"))
 """The items that each late event moved to the end of their histories, for its reversal."""
 DETOUR: Final = Table("detour/", DetourEntry, uint64("event") + text("item"))

@@ -32,7 +32,7 @@ _END: Final = ""
 
 def link(state: Overlay, sources: Iterable[str], outcomes: Iterable[str], change: int = 1) -> None:
     """Records that lots `outcomes` were made from `sources`. A `change` of -1 undoes that."""
-    pairs = [(source, each) for source in _with_products(sources) for each in outcomes]
+    pairs = [(source, each) for source in with_products(sources) for each in outcomes]
     if len(pairs) > LINKS_MAX:
         raise Rejected("supply.too_many_lots", "outputs")
     for source, outcome in pairs:
@@ -89,7 +89,8 @@ def whole_product(gtin: str) -> str:
     return f"{product_name(gtin)}/"
 
 
-def _with_products(sources: Iterable[str]) -> list[str]:
+def with_products(sources: Iterable[str]) -> list[str]:
+    """Returns the names that `link` links from: `sources`, and the products of their lots."""
     found: dict[str, None] = {}
     for each in sources:
         found[each] = None
@@ -105,9 +106,9 @@ def own_lot(number: int) -> str:
     return f"{MADE}{number}"
 
 
-def unknown_inputs(number: int) -> str:
-    """Returns a name for the inputs of the recorded transformation `number` that could be any
-    goods. Links from `ANY_GOODS` itself would make every recall search all such outputs forever."""
+def recorded_inputs(number: int) -> str:
+    """Returns a name for whatever went into the recorded transformation `number`. Links from
+    `ANY_GOODS` itself would make every recall search the outputs of unknown goods forever."""
     return f"{own_lot(number)}/inputs"
 
 

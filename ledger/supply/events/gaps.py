@@ -6,11 +6,14 @@ These indexes reject no event and place no hold. `ledger.supply.queries.given` f
 from msgspec.structs import replace
 
 from ledger.schema.goods import (
+    PACKED_ITEMS,
     RECALL_GAP,
+    RECORDED_LINKS,
     RECORDED_PACK,
     Content,
     DispensingEntry,
     NumberEntry,
+    PackedItemsEntry,
 )
 from ledger.supply.custody import item_of
 from ledger.supply.dispensings import bounded, indexes_of
@@ -19,13 +22,16 @@ from ledger.supply.events.facts import facts_of
 from ledger.supply.events.finishing import stated
 from ledger.supply.events.picking import custody
 from ledger.supply.events.steps import is_packing
+from ledger.supply.events.transforming import outputs_of
 from ledger.supply.naming import (
     ANY_GOODS,
     gtin_of,
+    is_class,
     names_in,
     packaging_levels,
     wider_class,
 )
+from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.tallies import Tally
 
 
@@ -42,14 +48,39 @@ def index_gaps(context: EventContext) -> None:
         )
         _index_event(context, is_gap=is_gap)
     is_mixed = context.rule.effect == "transform"
-    if is_mixed and (action.binding or ANY_GOODS in stated(context).classes()):
-        _index_event(context, is_gap=not action.binding)
+    if is_mixed and action.binding:
+        _index_event(context, is_gap=False)
+    elif is_mixed:
+        if outputs := _unlinked_outputs(context):
+            PACKED_ITEMS.put(state, context.number, entry=PackedItemsEntry(outputs))
+        links = RECORDED_LINKS.get(state, context.number)
+        assert links is not None, "the links of a recorded transformation are missing"
+        if outputs or set(stated(context).classes()).difference(links.used):
+            _index_event(context, is_gap=True)
     if not action.binding and (is_mixed or is_packing(action) or list(indexes_of(action))):
-        for item in filter(
-            gtin_of, names_in(action.items) if is_packing(action) else context.named()
-        ):
-            if (entry := item_of(state, item)) is None or not entry.contains:
-                RECORDED_PACK.put(state, item, entry=NumberEntry(0))
+        named = names_in(action.items) if is_packing(action) else context.named()
+        for item in dict.fromkeys(filter(gtin_of, named)):
+            _note_pack(context, item)
+
+
+def _note_pack(context: EventContext, pack: str) -> None:
+    state = context.state
+    if (entry := item_of(state, pack)) is None or not entry.contains:
+        if previous := RECORDED_PACK.get(state, pack, 0):
+            RECORDED_PACK.put(state, pack, context.number, entry=previous)
+        RECORDED_PACK.put(state, pack, 0, entry=NumberEntry(context.number))
+
+
+def _unlinked_outputs(context: EventContext) -> tuple[str, ...]:
+    """Returns the outputs that are another company's products, or whose lot is not stated. No link
+    leads to their lots, so a recall follows them like kits that the inputs were packed into."""
+    action = context.action
+    return tuple(
+        name
+        for name in filter(gtin_of, outputs_of(context))
+        if manufacturer_of_class(context.state, name) != context.organization
+        or not (action.lot or is_class(name) or item_of(context.state, name))
+    )
 
 
 def _index_event(context: EventContext, *, is_gap: bool) -> None:
@@ -58,17 +89,22 @@ def _index_event(context: EventContext, *, is_gap: bool) -> None:
     facts = facts_of(replace(action, tag=None))
     if not is_gap and RECALL_GAP.get(state, member, "", member, facts) is None:
         return
-    goods = (Content(ANY_GOODS, 1, None),) if action.parent is None else _packed(context)
-    # A member that only records its events must not make the others' alerts slow.
-    is_shared = action.binding or action.was_refused or item_of(state, action.parent or "")
+    goods = _packed(context)
+    # Other events can add inputs to a transformation, and a kit may have been emptied since.
+    if action.transformation or not is_gap:
+        goods = (Content(ANY_GOODS, 1, None), *goods)
+    # A member that only records its events must not make the others' alerts slow. They lose
+    # nothing, because every recall lists unknown goods without a GTIN.
+    filled = [action.parent] if action.parent else outputs_of(context)
+    is_shared = action.was_refused or any(gtin_of(it) or item_of(state, it) for it in filled)
     for it in (Content("", 0, None), *goods):
         row = DispensingEntry(it.pieces, it.amount, context.number) if is_gap else None
-        for reader in (member, "") if is_shared else (member,):
+        for reader in (member, "") if is_shared or action.binding else (member,):
             RECALL_GAP.put(state, reader, it.item_class, member, facts, entry=row)
 
 
 def _packed(context: EventContext) -> tuple[Content, ...]:
-    """Returns the goods that a packing lists, by product."""
+    """Returns the goods that an event packs or consumes, by product."""
     goods = Tally()
     for item in names_in(context.action.items):
         goods.count(wider_class(item))
@@ -83,7 +119,7 @@ def _packed(context: EventContext) -> tuple[Content, ...]:
 def _is_missed_kit(context: EventContext, container: str) -> bool:
     """Returns True if a recording took `container` for a plain pack, and a recall of its contents
     would not cover it as another packaging level."""
-    if not gtin_of(container) or RECORDED_PACK.get(context.state, container) is None:
+    if not gtin_of(container) or RECORDED_PACK.get(context.state, container, 0) is None:
         return False
     levels = packaging_levels(context.known(container).lot)
     return any(it.item_class not in levels for it in context.container(container).contents)

@@ -36,7 +36,14 @@ from ledger.supply.events.finishing import (
     use_by_lot,
 )
 from ledger.supply.naming import ANY_GOODS, SOME_PACKS, gtin_of, is_class, is_pack, names_in
-from ledger.supply.outcomes import LINKS_MAX, link, own_lot, shared_lot, unknown_inputs
+from ledger.supply.outcomes import (
+    LINKS_MAX,
+    link,
+    own_lot,
+    recorded_inputs,
+    shared_lot,
+    with_products,
+)
 from ledger.supply.quality.classes import lot_or_new
 from ledger.supply.quality.recalls import recall_outputs
 from ledger.supply.quality.roles import manufacturer_of_class
@@ -121,14 +128,17 @@ def record(context: EventContext) -> None:
     action = context.action
     named = [each.item_class for each in action.quantities if is_class(each.item_class)]
     inputs = dict.fromkeys(stated(context).classes() + named)
-    used = [unknown_inputs(context.number) if it == ANY_GOODS else it for it in inputs]
-    made = list(dict.fromkeys([_output_lot(context, name) for name in _outputs(context)]))
+    used = [it for it in inputs if it != ANY_GOODS]
+    made = list(dict.fromkeys([_output_lot(context, name) for name in outputs_of(context)]))
     context.check_lots(len(used) + len(made))
+    sources = [*used, *filter(is_pack, names_in(action.items))]
+    if len(with_products(used)) * (1 if action.transformation else len(made)) > LINKS_MAX:
+        used = []  # `ledger.supply.events.gaps` lists the event under its products instead.
     for lot in made:
         LOT.put(context.state, lot, entry=lot_or_new(context.request, lot))
     RECORDED_LINKS.put(context.state, context.number, entry=LinksEntry(tuple(used), tuple(made)))
-    _link(context, used, made, 1)
-    _extend_recalls(context, [*used, *filter(is_pack, names_in(action.items))], made)
+    _link(context, used, made, 1, context.number)
+    _extend_recalls(context, sources, made)
 
 
 def _extend_recalls(context: EventContext, sources: list[str], made: list[str]) -> None:
@@ -146,17 +156,18 @@ def reverse_recording(context: EventContext, number: int) -> None:
     that has reached its outputs stays in place."""
     links = RECORDED_LINKS.get(context.state, number)
     assert links is not None, "the links of a recorded transformation are missing"
-    _link(context, list(links.used), list(links.made), -1)
+    _link(context, list(links.used), list(links.made), -1, number)
 
 
-def _outputs(context: EventContext) -> list[str]:
+def outputs_of(context: EventContext) -> list[str]:
+    """Returns the items and lots that the event produces."""
     action = context.action
     return [*names_in(action.outputs), *[each.item_class for each in action.output_quantities]]
 
 
 def _recorded_lots(context: EventContext) -> list[str]:
     """Returns the lots under which the member may already have reported giving out the outputs."""
-    return [lot for name in _outputs(context) if (lot := recorded_lot(context, name))]
+    return [lot for name in outputs_of(context) if (lot := recorded_lot(context, name))]
 
 
 def _output_lot(context: EventContext, name: str) -> str:
@@ -179,9 +190,12 @@ def _output_lot(context: EventContext, name: str) -> str:
     return own_lot(context.number)
 
 
-def _link(context: EventContext, used: list[str], made: list[str], change: int) -> None:
+def _link(
+    context: EventContext, used: list[str], made: list[str], change: int, recording: int = 0
+) -> None:
     """Links the input lots `used`, and the input items, to the output lots `made`, so that recalls
-    reach the outputs. A `change` of 1 adds the links, and -1 removes them."""
+    reach the outputs. A `change` of 1 adds the links, and -1 removes them. `recording` is the
+    number of the event if it is only recorded."""
     state, action, made = context.state, context.action, list(dict.fromkeys(made))
     if action.transformation is not None:
         shared = shared_lot(context.organization, action.transformation)
@@ -190,6 +204,8 @@ def _link(context: EventContext, used: list[str], made: list[str], change: int) 
         link(state, [shared], made, change)
         made = [shared]
     link(state, used, made, change)
+    if recording:
+        link(state, [recorded_inputs(recording)], made, change)
     items = [it for it in names_in(action.items) if not is_class(it)]
     if len(items) * len(made) > LINKS_MAX or any(len(it) > _LINKED_NAME_MAX for it in items):
         items, unnamed = [], used
@@ -197,4 +213,6 @@ def _link(context: EventContext, used: list[str], made: list[str], change: int) 
         inside = (it for item in names_in(action.items) for it in context.container(item).contents)
         unnamed = [it.item_class for it in inside] + [it.item_class for it in action.quantities]
     link(state, items, made, change)
+    if recording and not used:
+        return
     link(state, [lot + SOME_PACKS for lot in unnamed if is_class(lot)], made, change)

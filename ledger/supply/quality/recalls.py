@@ -28,7 +28,7 @@ from ledger.schema.quality import (
     RecallEntry,
     RecallOpen,
 )
-from ledger.state import Overlay
+from ledger.state import EntryReader, Overlay
 from ledger.supply.custody import active_recalls, custody_of, item_of, lot_of, origin_of, product_of
 from ledger.supply.naming import (
     SOME_PACKS,
@@ -216,7 +216,7 @@ def _follow(request: Request, recall: bytes, links: int) -> None:
             break
         source = RECALL_COVERED.get(state, recall, ahead.position)
         assert source is not None, "a recall's list of covered lots has a gap"
-        linked = _links_of(state, source)
+        linked = links_of(state, source)
         found = next_outcome(state, linked, ahead.outcome)
         if found is None:
             is_last = ahead.position + 1 == _read(request, recall).covered
@@ -232,7 +232,7 @@ def _follow(request: Request, recall: bytes, links: int) -> None:
     RECALL.put(state, recall, entry=replace(_read(request, recall), ahead=ahead))
 
 
-def _links_of(state: Overlay, covered: CoveredEntry) -> str:
+def links_of(state: EntryReader, covered: CoveredEntry) -> str:
     """Returns the name under which the state lists the lots that were made from `covered`."""
     name = covered.item_class
     if covered.source is None and is_product(name):

@@ -48,7 +48,7 @@ from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_i
 from ledger.supply.queries.given import Index, RecordedPackings
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
 from ledger.supply.queries.quality import is_open, subject_of
-from ledger.supply.queries.recalled import LOTS_READ_MAX, claimed, indexed, listed, searched_lots
+from ledger.supply.queries.recalled import checked_lots, claimed, indexed, listed
 from ledger.supply.timeline import LOOK_BACK_MAX, Timeline, is_effective
 from ledger.supply.usage import measures
 
@@ -201,15 +201,13 @@ def _of_recall(
     view: View, recall: bytes, entry: RecallEntry, packings: RecordedPackings
 ) -> tuple[SupplyAlert, ...]:
     goods, has_more = claimed(view.state, recall, view.member)
+    names, is_cut = checked_lots(view.state, recall)
     lots: dict[SupplyAlertKind, dict[str, None]] = {
         "recall.held": dict.fromkeys(each.item_class for each in goods),
-        "recall.unclear": dict.fromkeys(entry.scope if has_more else ()),
+        "recall.unclear": dict.fromkeys(entry.scope if has_more or is_cut else ()),
     }
     answer = ACKNOWLEDGMENT.get(decoded(view.state), recall, organization_owner(view.member))
-    for count, (position, lot, is_recalled) in enumerate(searched_lots(view.state, recall)):
-        if count >= LOTS_READ_MAX:
-            lots["recall.unclear"] = dict.fromkeys(entry.scope)
-            break
+    for position, lot, is_recalled in names:
         for each in inventory_of(view.state, lot) if is_recalled else ():
             if each.state == IN_HAND and each.member == view.member:
                 lots.setdefault("recall.held", {})[lot] = None

@@ -14,8 +14,11 @@ from msgspec.structs import replace
 from ledger.schema.goods import (
     EMPTIED,
     ITEM,
+    PACKED_ITEMS,
     RECALL_GAP,
+    RECORDED_PACK,
     REMARK,
+    VOUCHED,
     DispensingEntry,
     EventEntry,
 )
@@ -25,11 +28,12 @@ from ledger.state import StateReader, decoded
 from ledger.supply.custody import custody_of
 from ledger.supply.dispensings import indexes_of
 from ledger.supply.events.event_context import FUTURE_MS
+from ledger.supply.events.steps import is_packing
 from ledger.supply.histories import latest
-from ledger.supply.naming import ANY_GOODS, is_lot, is_product, is_under, wider_class
-from ledger.supply.outcomes import MADE, outcomes_of, unknown_inputs
+from ledger.supply.naming import ANY_GOODS, gtin_of, is_lot, is_product, is_under, wider_class
+from ledger.supply.outcomes import MADE, outcomes_of, recorded_inputs
 from ledger.supply.quality.roles import manufacturer_of_class
-from ledger.supply.queries.items import event
+from ledger.supply.queries.items import event, is_replaced
 from ledger.supply.timeline import LOOK_BACK_MAX, Timeline, is_effective, time_of
 
 LAST: Final = (1 << 63) - 1
@@ -48,6 +52,14 @@ class _Packing(NamedTuple):
     goods: DispensingEntry
     is_accepted: bool
     """True for the packing of a kit that a recording had already named."""
+
+
+class _Gaps(NamedTuple):
+    """Where a product may have gone: its credible `packings` by container, newest first, and the
+    `recordings` that may have given it out in other kits."""
+
+    packings: dict[str, list[_Packing]]
+    recordings: dict[int, DispensingEntry]
 
 
 class _History(NamedTuple):
@@ -74,7 +86,8 @@ class RecordedPackings:
         self._holders = cache(self._find_holders)
         self._given = cache(self._find_given)
         self._is_given = cache(self._find_is_given)
-        self._packings = cache(self._find_packings)
+        self._gaps = cache(self._find_gaps)
+        self._recordings = cache(partial(_recordings_of, self._state))
         self._follow = cache(self._find_rows)
 
     def rows(self, index: Index, product: str) -> dict[int, DispensingEntry]:
@@ -95,11 +108,20 @@ class RecordedPackings:
         """Returns the rows for the packings of `product`, and the products that it went into, which
         can have recorded packings in turn."""
         state, rows = self._state, list(self._container_rows(index, product))
+        for number, goods in self._gaps(product).recordings.items():
+            recording = _event_at(state, number)
+            if recording.organization == self._member and index in indexes_of(recording):
+                rows.append((number, goods))
         searched, made, products = set[str](), set[str](), dict[str, DispensingEntry]()
-        for container, packings in self._packings(product).items():
+        for container, packings in self._gaps(product).packings.items():
             if all(it.is_accepted for it in packings):
                 found = custody_of(state, container)
-                if found is not None and found.status == "consumed":
+                is_settled = all(
+                    is_replaced(state, it)
+                    for it in self._recordings(container).values()
+                    if it.kind == "transformation"
+                )
+                if is_settled and found is not None and found.status == "consumed":
                     continue  # The ledger has linked the kit's true lots.
             newest = packings[0].goods
             for name in reachable([container], self._outer, searched):
@@ -116,7 +138,7 @@ class RecordedPackings:
         """Yields the events that gave out a container of `product`, or one around it."""
         state, member, work = self._state, self._member, 0
         kits, listed = set[str](), set[str]()
-        for container, packings in self._packings(product).items():
+        for container, packings in self._gaps(product).packings.items():
             newest = packings[0].goods
             if not self._is_given(index, container, NESTED_LEVELS_MAX):
                 continue
@@ -132,45 +154,75 @@ class RecordedPackings:
                 for name in reachable([container], self._outer, listed):
                     yield from ((it, newest) for it in self._given(index, name))
 
-    def _find_packings(self, product: str) -> dict[str, list[_Packing]]:
-        """Returns the credible packings of `product` by container, newest first."""
+    def _find_gaps(self, product: str) -> _Gaps:
+        """Takes the oldest events first, so that a member's later ones about a kit add no work."""
         prefixes = (RECALL_GAP.prefix_for(it, product) for it in self._readers)
-        rows = {raw for prefix in prefixes for _, raw in self._state.scan(prefix)}
-        found: dict[str, list[_Packing]] = {}
-        for goods in sorted(map(RECALL_GAP.decode, rows), key=lambda it: -it.added):
-            it = event(self._state, goods.added)
-            assert it is not None, "an indexed event is missing from the state"
-            if it.parent is None or self._is_credible(it, it.parent):
-                # A clock can be slightly wrong, and one that is far ahead says nothing.
-                is_dated = it.event_time_ms <= it.recorded_ms + FUTURE_MS
-                period = (time_of(it) - FUTURE_MS, time_of(it)) if is_dated else (0, LAST)
-                container = it.parent or unknown_inputs(goods.added)
-                found.setdefault(container, []).append(_Packing(*period, goods, it.binding))
+        rows = (RECALL_GAP.decode(raw) for it in prefixes for _, raw in self._state.scan(it))
+        carried = {it.added: it for it in rows}
+        found, waiting, doubted = _Gaps({}, {}), sorted(carried), set[tuple[str, str]]()
+        while waiting:
+            number = heappop(waiting)
+            it, goods = _event_at(self._state, number), carried[number]
+            packing = _Packing(*_period_of(it), goods, it.binding)
+            if it.kind == "transformation":
+                found.packings[recorded_inputs(number)] = [packing]
+            for container in _filled_by(self._state, number):
+                if self._is_credible(number, container):
+                    found.packings.setdefault(container, []).append(packing)
+                elif (container, it.organization) not in doubted:
+                    doubted.add((container, it.organization))
+                    for onward in self._onward(number, container):
+                        found.recordings[onward] = replace(goods, added=max(goods.added, onward))
+                        if onward not in carried:
+                            carried[onward] = found.recordings[onward]
+                            heappush(waiting, onward)
+        for packings in found.packings.values():
+            packings.sort(key=lambda it: -it.goods.added)
         return found
 
-    def _is_credible(self, packing: EventEntry, container: str) -> bool:
-        """Returns True if the packer can have filled `container`. Without this check, any member
-        could have every recall list another member's patients."""
-        state, packer = self._state, packing.organization
+    def _is_credible(self, number: int, container: str) -> bool:
+        """Returns True if the member of event `number` can have filled `container`. Without this
+        check, any member could have every recall list another member's patients."""
+        state, packing = self._state, _event_at(self._state, number)
+        packer = packing.organization
         if container.startswith((MADE, ANY_GOODS)):
             return False  # The indexes use such names for whole lots.
-        if packer in {self._member, manufacturer_of_class(state, wider_class(container))}:
+        if packer in {self._member, manufacturer_of_class(state, container)}:
             return True
-        entry, numbers = ITEM.get(state, container), self._history(container).numbers
-        if entry is None or (first := event(state, numbers[-1])) is None:
-            return False
-        if not entry.contains and entry.lot:
-            return packer == first.organization
-        # A tote without a company prefix may have come from anyone before the ledger knew it.
-        is_earlier = is_under(container, ()) and packing.event_time_ms <= time_of(first)
-        return is_earlier or packer in self._holders(container, NESTED_LEVELS_MAX)
+        if is_lot(container):
+            return VOUCHED.get(state, container, packer) is not None
+        is_holder = packer in self._holders(container, NESTED_LEVELS_MAX)
+        if not (numbers := self._history(container).numbers):
+            return is_holder
+        first = _event_at(state, numbers[-1])
+        if gtin_of(container) and not first.vouched:
+            # Its maker says when it began. Other times prove nothing, as a trip may be missing.
+            return is_holder and packing.event_time_ms + FUTURE_MS >= time_of(first)
+        # Anyone may have had it before the ledger knew it, if they knew its GS1 key by then.
+        is_earlier = _period_of(packing)[0] <= time_of(first)
+        return is_holder or (is_earlier and (number < numbers[-1] or is_under(container, ())))
+
+    def _onward(self, number: int, kit: str) -> Iterator[int]:
+        """Yields the recordings that may have taken `kit` on from event `number`, although the
+        ledger does not know how that event's member got it. They are its own, and those of members
+        that also got it in an unknown way, unless it could have copied the name from them."""
+        packer = _event_at(self._state, number).organization
+        for other, it in self._recordings(kit).items():
+            is_explained = it.organization in self._holders(kit, NESTED_LEVELS_MAX)
+            if it.organization == packer or (other > number and not is_explained):
+                yield other
 
     def _outer(self, item: str) -> Iterable[str]:
         return self._history(item).packings.values()
 
     def _find_holders(self, item: str, levels: int) -> set[str]:
         around = (self._holders(it, levels - 1) for it in self._outer(item) if levels)
-        return self._history(item).members.union(*around)
+        found = self._history(item).members.union(*around)
+        maker = manufacturer_of_class(self._state, item)
+        for it in self._recordings(item).values() if levels else ():
+            if it.parent and (it.organization in found or it.organization == maker):
+                found |= self._holders(it.parent, levels - 1)
+        return found
 
     def _find_given(self, index: Index, item: str) -> list[int]:
         return _naming(self._state, index, item, self._member, self._history(item).numbers)
@@ -197,6 +249,30 @@ def reachable(
             seen.add(name)
             waiting += following(name)
             yield name
+
+
+def _period_of(packing: EventEntry) -> tuple[int, int]:
+    # A clock can be slightly wrong, and one that is far ahead says nothing.
+    is_dated = packing.event_time_ms <= packing.recorded_ms + FUTURE_MS
+    return (time_of(packing) - FUTURE_MS, time_of(packing)) if is_dated else (0, LAST)
+
+
+def _filled_by(state: StateReader, number: int) -> Iterable[str]:
+    """Returns the container of a packing, or the unlinked outputs of a recorded transformation."""
+    if (it := _event_at(state, number)).parent and is_packing(it):
+        return [it.parent]
+    outputs = PACKED_ITEMS.get(decoded(state), number)
+    names = outputs.items if outputs else ()
+    # Events that gave out an unknown lot are indexed under its product.
+    return dict.fromkeys([*names, *map(wider_class, filter(is_lot, names))])
+
+
+def _recordings_of(state: StateReader, pack: str) -> dict[int, EventEntry]:
+    """Returns the recordings that took `pack` for a plain pack, oldest first."""
+    numbers = [0]
+    while found := RECORDED_PACK.get(decoded(state), pack, numbers[-1]):
+        numbers.append(found.number)
+    return {it: _event_at(state, it) for it in reversed(numbers[1:])}
 
 
 def _history_of(state: StateReader, item: str) -> _History:
@@ -276,10 +352,14 @@ def handovers_of(
                 yield number, 0 if name == item else max(late, default=0)
 
 
-def _time_at(state: StateReader, number: int) -> int:
+def _event_at(state: StateReader, number: int) -> EventEntry:
     found = event(state, number)
     assert found is not None, "an indexed event is missing from the state"
-    return time_of(found)
+    return found
+
+
+def _time_at(state: StateReader, number: int) -> int:
+    return time_of(_event_at(state, number))
 
 
 def _last_stays(

@@ -39,6 +39,8 @@ from ledger.supply.naming import (
     packaging_levels,
     wider_class,
 )
+from ledger.supply.outcomes import outcomes_of
+from ledger.supply.quality.recalls import links_of
 from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.queries.given import (
     LAST,
@@ -58,8 +60,8 @@ from ledger.supply.timeline import LOOK_BACK_MAX, is_effective
 from ledger.supply.usage import PIECE
 
 LOTS_READ_MAX: Final = 10_000
-"""The maximum number of lots that a query reads for one recall. Beyond that, the result is cut
-short."""
+"""The most lots that one page of dispensings reads, and the most of a recall's own lots that its
+totals and alerts include."""
 CLAIMS_READ_MAX: Final = 1_000
 TO_PATIENTS: Final = ("administered", "dispensed")
 UNCERTAIN: Final = (1 << 32) - 1
@@ -189,7 +191,8 @@ def searched_lots(
     recall's goods may be indexed, resuming at `position` after the name `after`.
 
     The recalled packs and lots come first. The other names stand for goods whose product, lot or
-    serial number is unknown, and for the lots that were made from such goods.
+    serial number is unknown, and for the lots that were made from such goods. Among them are the
+    derived lots that the recall has yet to mark, because any member can delay that with links.
     """
     yield from ((at, lot, True) for at, lot in covered_lots(state, recall, position, after))
     names = {each.item_class for _, each in covered(state, recall)}
@@ -201,10 +204,35 @@ def searched_lots(
         if product not in names:
             vague.update(it + SOME_PACKS for it in lots if it not in names and it not in vague)
     entry = RECALL.get(decoded(state), recall)
+    unmarked = _unmarked(state, recall, entry.ahead.position) if entry and entry.ahead else set()
     if entry is not None and entry.outcomes:
-        vague = set(reachable(vague, partial(possible_outcomes, state), set(names)))
+        vague = set(reachable(vague | unmarked, partial(possible_outcomes, state), set(names)))
     seen = after if position == UNCERTAIN else ""
-    yield from ((UNCERTAIN, it, False) for it in sorted({ANY_GOODS, *vague} - names) if it > seen)
+    for name in sorted({ANY_GOODS, *vague} - names):
+        if name > seen:
+            yield UNCERTAIN, name, name in unmarked
+
+
+def _unmarked(state: StateReader, recall: bytes, position: int) -> set[str]:
+    """Returns the lots that a recall will add when it follows its links from `position` on."""
+    view = decoded(state)
+    sources = (links_of(view, it) for _, it in covered(state, recall, position))
+    made = (lot for it in sources for lot in outcomes_of(view, it))
+    marked = {lot for _, lot in covered_lots(state, recall)}
+    return set(reachable(made, partial(outcomes_of, view), marked))
+
+
+def checked_lots(state: StateReader, recall: bytes) -> tuple[list[tuple[int, str, bool]], bool]:
+    """Returns the `searched_lots` for a recall's totals and alerts, and whether they are cut short.
+    Derived lots do not count toward the limit, or any member could use it up."""
+    named = {at for at, it in covered(state, recall) if it.source is None}
+    found, count = list[tuple[int, str, bool]](), 0
+    for position, name, is_recalled in searched_lots(state, recall):
+        count += position in named
+        if count > LOTS_READ_MAX:
+            return found, True
+        found.append((position, name, is_recalled))
+    return found, False
 
 
 def indexed(
@@ -286,11 +314,8 @@ def progress_of(state: StateReader, recall: bytes, viewer: str = "") -> Overview
     answers = dict(acknowledgments(state, recall))
     sums: dict[Place, dict[str, int]] = {place: {} for place in get_args(Place)}
     found: dict[str, _Figures] = {}
-    cut = False
-    for examined, (_, lot, is_recalled) in enumerate(searched_lots(state, recall)):
-        if examined == LOTS_READ_MAX:
-            cut = True
-            break
+    names, cut = checked_lots(state, recall)
+    for _, lot, is_recalled in names:
         manufacturer = manufacturer_of_class(decoded(state), lot)
         for each in inventory_of(state, lot) if is_recalled else ():
             if (place := _place_of(each, manufacturer, answers)) is not None:

@@ -5,9 +5,10 @@ import cProfile
 import pytest
 from msgspec.structs import replace
 
+from chain.types import HOUR_MS, MINUTE_MS
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.recalled import dispensings
-from tests.ledger.supply.harness import RIVALS, TAG, SupplyHarness, lot, pack
+from tests.ledger.supply.harness import RIVALS, TAG, SupplyHarness, groups, lot, pack, quantities
 from tests.ledger.supply.quality_harness import acknowledgment, recall, sold_to
 
 MAKER, MEMBER = "manufacturer", "hospital"
@@ -70,6 +71,7 @@ def test_a_crowded_cart_hides_no_other_patient(chain: SupplyHarness) -> None:
 @pytest.mark.parametrize("parent", [pack("sold"), pack("unknown"), pack("invented")])
 def test_a_wholesaler_cannot_turn_packs_into_kits(chain: SupplyHarness, parent: str) -> None:
     at_ms = chain.timestamp_ms
+    chain.timestamp_ms += HOUR_MS  # A slightly wrong clock does not explain the backdating.
     assert chain.commission(MAKER, pack("sold")).ok
     sold_to(chain, "wholesaler", pack("sold"))
     assert chain.ship("wholesaler", MEMBER, pack("sold")).ok
@@ -106,3 +108,73 @@ def test_a_late_kit_lists_only_its_own_patient(chain: SupplyHarness, kit_lot: st
     # Once the dispensing is accepted, the ledger knows that the part's lot is not recalled.
     assert chain.capture(MEMBER, dispensing).ok
     assert listed(chain)[0] == 0
+
+
+@pytest.mark.parametrize("packer", ["wholesaler", "pharmacy"])
+@pytest.mark.parametrize("binding", [True, False])
+@pytest.mark.parametrize("outer", [pack("kit"), CART])
+def test_only_a_holder_can_fill_another_makers_kit(
+    chain: SupplyHarness, outer: str, binding: bool, packer: str
+) -> None:
+    kit, slow_ms = pack("kit"), chain.timestamp_ms - MINUTE_MS
+    assert chain.commission(MAKER, kit).ok
+    assert outer == kit or chain.pack(MAKER, outer, kit).ok
+    assert chain.ship(MAKER, "wholesaler", outer).ok
+    chain.observe("pharmacy", "inspecting", kit)
+    assert chain.pack(packer, kit, STRAY, binding=False, event_time_ms=slow_ms).ok
+    assert chain.ship("wholesaler", MEMBER, kit).ok
+    assert chain.dispense(MEMBER, kit, binding=binding).ok
+    assert listed(chain)[0] == (packer == "wholesaler")
+
+
+@pytest.mark.parametrize("packer", [MAKER, "wholesaler"])
+def test_an_unknown_kit_lists_only_its_own_patient(chain: SupplyHarness, packer: str) -> None:
+    assert chain.pack(packer, pack("kit"), STRAY, binding=False).ok
+    for each in ("kit", "other"):
+        assert chain.dispense(MEMBER, pack(each), binding=False).ok
+    assert listed(chain)[0] == 1
+
+
+@pytest.mark.parametrize("member", ["wholesaler", "pharmacy"])
+@pytest.mark.parametrize("is_by_lot", [False, True])
+def test_an_outside_suppliers_mixture_is_followed(
+    chain: SupplyHarness, is_by_lot: bool, member: str
+) -> None:
+    bag, batch = "01/00614141123452/21/1", "01/00614141123452/10/L1"
+    assert chain.commission("wholesaler", bag, vouched=True).ok
+    used = quantities((lot("L8", RIVALS), 1, 0, "KGM"), (lot("L9", RIVALS), 1, 0, ""))
+    mixing = chain.event("transformation", None, "other", quantities=used, outputs=groups([bag]))
+    if is_by_lot:
+        mixing = replace(mixing, outputs=(), output_quantities=quantities((batch, 1, 0, "")))
+    assert chain.capture(member, replace(mixing, binding=False)).ok
+    assert chain.ship("wholesaler", MEMBER, bag).ok
+    assert chain.dispense(MEMBER, bag).ok
+    assert listed(chain)[0] == (member == "wholesaler")
+
+
+def test_a_consumed_kit_still_reaches_its_rejected_mixture(chain: SupplyHarness) -> None:
+    kit, part = pack("kit"), pack("part", RIVALS)
+    first, second = (
+        chain.event("transformation", None, "other", [kit], outputs=groups([it]))
+        for it in ("urn:bag:1", "urn:bag:2")
+    )
+    assert chain.capture(MEMBER, replace(first, binding=False)).ok
+    assert chain.dispense(MEMBER, "urn:bag:1", binding=False).ok
+    assert chain.commission("rival", part).ok
+    assert chain.ship("rival", MAKER, part).ok
+    assert chain.commission(MAKER, kit).ok
+    assert chain.pack(MAKER, kit, part).ok
+    sold_to(chain, MEMBER, kit)
+    assert chain.capture(MEMBER, replace(second, event_time_ms=chain.timestamp_ms)).ok
+    assert listed(chain)[0] == 1
+
+
+def test_a_mixture_with_too_many_lots_to_link_is_followed(chain: SupplyHarness) -> None:
+    used = quantities(*((lot(f"L{it}", RIVALS), 1, 0, "") for it in range(20)))
+    made = quantities(*((lot(f"L{it}"), 1, 0, "") for it in range(20)))
+    mixing = chain.event("transformation", None, "x", quantities=used, output_quantities=made)
+    assert chain.capture(MAKER, replace(mixing, binding=False)).ok
+    assert chain.commission(MAKER, pack("a")).ok
+    sold_to(chain, MEMBER, pack("a"))
+    assert chain.dispense(MEMBER, pack("a")).ok
+    assert listed(chain)[0] == 1

@@ -261,6 +261,16 @@ async def test_a_suppliers_rejected_packing_is_followed(market: Market, position
     assert "recall.dispensed" in [each["kind"] for each in page.document["alerts"]]
 
 
+@with_any_grace_period
+async def test_a_wholesaler_fills_an_empty_kit(market: Market) -> None:
+    await fill_tote(market)
+    await market.a.captured(events.shipping(A, [UNSENT], THIRD, AT_MS + 2))
+    await market.third.post("/events", document(events.packing(THIRD, UNSENT, [STRAY], AT_MS + 3)))
+    await market.third.post("/events", document(events.shipping(THIRD, [UNSENT], B, AT_MS + 4)))
+    await give(market, "ann", names.link(UNSENT))
+    assert await found(market, await market.recall(STRAY_LOT)) == {"ann"}
+
+
 async def test_a_strangers_rejected_packing_lists_no_patient(market: Market) -> None:
     await fill_tote(market)
     await market.third.capture(events.packing(THIRD, TOTE, [STRAY], AT_MS + 2))

@@ -13,6 +13,7 @@ from ledger.schema.supply_fields import LotFacts
 from ledger.state import decoded
 from ledger.supply.naming import packaging_levels
 from ledger.supply.outcomes import outcomes_of
+from ledger.supply.queries import recalled
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.evidence import evidence_in
 from ledger.supply.queries.recalled import dispensings, progress_of
@@ -138,7 +139,9 @@ def test_a_recording_reaches_only_the_members_own_outputs(
     assert chain.capture("hospital", mixing(chain, PACKS[2], next_bag)).ok
     assert chain.dispense("hospital", next_bag).ok
     assert chain.dispense("hospital", BAG).ok == (member == "rival")
-    assert not dispensings(chain.state, RECALL, "hospital", 9).dispensings
+    # The hospital's own word lists the patients of the pack and the next bag.
+    listed = dispensings(chain.state, RECALL, "hospital", 9).dispensings
+    assert [it.cautions for it in listed] == [("lot_unknown",)] * (2 if member == "hospital" else 0)
 
 
 def test_recordings_cannot_use_up_a_manufacturers_recalls(chain: SupplyHarness) -> None:
@@ -311,3 +314,24 @@ def test_the_second_use_of_a_bin_waits_for_its_refill(chain: SupplyHarness, memb
     assert codes == ["ok", "ok", "supply.final", "ok", "ok"]
     assert chain.submit(MAKER, recall(lot("B"))).ok
     assert chain.ship(member, "pharmacy", f"{BAG}B").code == "supply.recalled"
+
+
+@pytest.mark.parametrize("source", [PACKS[0], pack("unknown")])
+def test_a_flood_of_recorded_lots_hides_no_stock_or_patient(
+    chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch, source: str
+) -> None:
+    monkeypatch.setattr(recalled, "LOTS_READ_MAX", 100)
+    assert chain.capture("hospital", mixing(chain, PACKS[2], BAG, f"{BAG}0")).ok
+    assert chain.ship("hospital", "pharmacy", BAG, f"{BAG}0").ok
+    assert chain.receive("pharmacy", BAG, f"{BAG}0").ok
+    assert chain.dispense("pharmacy", BAG).ok
+    for number in range(5):
+        lots = quantities(*((lot(f"{number}-{it}", RIVALS), 1, 0, "") for it in range(60)))
+        flood = mixing(chain, source, binding=False, output_quantities=lots)
+        assert chain.capture("rival", flood).ok
+    for _ in range(2):  # The first action cannot follow all links.
+        chain.submit(MAKER, recall(lot()))
+        assert kinds(chain, "pharmacy") == {"recall.held", "recall.dispensed"}
+        overview = progress_of(chain.state, RECALL)
+        assert not overview.cut
+        assert overview.progress[-1][:4] == ("pharmacy", pieces(1), pieces(1), 1)

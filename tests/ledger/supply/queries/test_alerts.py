@@ -168,7 +168,7 @@ def test_entries_read_per_page_are_limited(
 def test_recall_with_too_many_lots_alerts_everyone(
     chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(source, "LOTS_READ_MAX", 1)
+    monkeypatch.setattr("ledger.supply.queries.recalled.LOTS_READ_MAX", 1)
     spread(chain)
     chain.submit("manufacturer-admin", recall("01/09521141012345"))
     assert kinds(chain, "rival") == ["recall.unclear"]
