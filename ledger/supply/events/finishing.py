@@ -159,7 +159,7 @@ def stated(context: EventContext) -> Tally:
         # The entry of a claimed item is another member's word, and may have a false lot.
         if entry is not None and claim_on(context.state, context.organization, item) is None:
             context.tally(item, entry, given)
-            if entry.contains and not context.action.binding:
+            if (entry.contains or not entry.lot) and not context.action.binding:
                 given.count(ANY_GOODS)  # A late packing does not update a recording.
         elif made and gtin_of(item) is None:
             continue

@@ -170,7 +170,7 @@ def test_a_consumed_kit_still_reaches_its_rejected_mixture(chain: SupplyHarness)
 
 
 def test_a_mixture_with_too_many_lots_to_link_is_followed(chain: SupplyHarness) -> None:
-    used = quantities(*((lot(f"L{it}", RIVALS), 1, 0, "") for it in range(20)))
+    used = quantities(*((lot(f"R{it}", RIVALS), 1, 0, "") for it in range(20)))
     made = quantities(*((lot(f"L{it}"), 1, 0, "") for it in range(20)))
     mixing = chain.event("transformation", None, "x", quantities=used, output_quantities=made)
     assert chain.capture(MAKER, replace(mixing, binding=False)).ok

@@ -18,7 +18,7 @@ MEMBERS = (A, THIRD, B)
 FILLERS = {who: [names.pack(FILLER, f"{who}{it}") for it in range(3)] for who in MEMBERS}
 EXPIRY = "2031-06-30"
 Report = tuple[str, dict[str, Any]]
-RARE_SEEDS = (13, 16, 17, 25, 33, 45, 46, 48, 51, 56, 63, 313, 395)
+RARE_SEEDS = (13, 16, 17, 25, 33, 45, 46, 48, 51, 56, 272, 313, 395)
 """Histories with rare combinations of kits, mixtures and rejected steps."""
 
 
