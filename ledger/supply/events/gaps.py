@@ -93,8 +93,8 @@ def _index_event(context: EventContext, *, is_gap: bool) -> None:
     # Other events can add inputs to a transformation, and a kit may have been emptied since.
     if action.transformation or not is_gap:
         goods = (Content(ANY_GOODS, 1, None), *goods)
-    # A member that only records its events must not make the others' alerts slow. They lose
-    # nothing, because every recall lists unknown goods without a GTIN.
+    # A member that only records its events must not make the others' alerts slow. Every recall
+    # lists their uses of unknown goods without a GTIN anyway.
     filled = [action.parent] if action.parent else outputs_of(context)
     is_shared = action.was_refused or any(gtin_of(it) or item_of(state, it) for it in filled)
     for it in (Content("", 0, None), *goods):
