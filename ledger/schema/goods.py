@@ -188,7 +188,8 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     says that the sender has items which another member's late event took, and makes them suspect.
     For a voiding, it says that a receipt took its quantities, and asks both members to count.
     An intake, or a receipt from outside, that `awaits_sale` is rejected without blame if a member
-    has yet to export its goods.
+    has yet to export its goods. A recorded packing or transformation that `was_refused` stands in
+    for a binding event, so other members' recalls follow it.
 
     Sender: an administrator, clinician, device or service of an organization that may perform the
     event's business step.
@@ -224,6 +225,7 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     despite_hold: bool = False
     disputes: bool = False
     awaits_sale: bool = False
+    was_refused: bool = False
 
     @property
     def declares_error(self) -> bool:
@@ -587,7 +589,7 @@ class PackedItemsEntry(Record, frozen=True):
     """The items that a packing event lists, from which a late emptying finds the old contents.
     If the container `had_none` before, its earlier packings need not be read."""
 
-    items: Annotated[tuple[Item, ...], Meta(max_length=NAMES_MAX)]
+    items: Annotated[tuple[Item, ...], Meta(max_length=NAMES_MAX + QUANTITIES_MAX)]
     had_none: bool = False
 
 
@@ -802,18 +804,18 @@ RECORDED_OUTPUT: Final = Table(
 )
 """The first recorded transformation in which a member said that it made goods which the ledger does
 not know as its own. In that member's recordings, they belong to the lot `made/NUMBER`."""
-RECORDED_PACKING: Final = Table(
-    "recorded-packing/",
+RECALL_GAP: Final = Table(
+    "recall-gap/",
     DispensingEntry,
     terminated("reader") + terminated("class") + terminated("member") + binary("facts"),
 )
-"""The quantity of each product that a packing has `added` to a container, as long as that packing
-is only recorded. The reader is the member whose recalls follow it, or empty for all members. Each
-packing also has an entry with an empty class, so that one read finds it. A recorded transformation
-whose inputs could be any goods is listed too."""
-RECORDED_PACK: Final = Table("recorded-pack/", NumberEntry, text("item"))
-"""The unknown or empty packs that a recording has given out, consumed or packed. If one turns out
-to be a kit, its packings are listed in `RECORDED_PACKING` although they were accepted."""
+"""The events that have `added` goods to a container or product where the other indexes lack them,
+by product: recorded packings and transformations, and accepted packings of a `RECORDED_PACK`. The
+reader is the member whose recalls follow the event, or empty for all members. Each event also has
+an entry with an empty class, so that one read finds it."""
+RECORDED_PACK: Final = Table("recorded-pack/", NumberEntry, terminated("item") + uint64("event"))
+"""The recordings that gave out, consumed or packed an unknown or empty pack, which may turn out to
+be a kit. The latest is stored under event 0, and each of the others under the next one."""
 DISPENSING: Final = Table(
     "dispensing/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )
@@ -868,7 +870,7 @@ kept so that the event can be reversed."""
 PACKED_ITEMS: Final = Table(
     "packed-items/", PackedItemsEntry, uint64("event"), LARGE_ENTRY_BYTES_MAX
 )
-"""The items of each packing event."""
+"""The items of each packing event, and the outputs that a recorded transformation cannot link."""
 SETTLED: Final = Table("settled/", SettledEntry, uint64("event") + text("item"))
 """The items that each late event moved to the end of their histories, for its reversal."""
 DETOUR: Final = Table("detour/", DetourEntry, uint64("event") + text("item"))
