@@ -254,6 +254,24 @@ async def test_a_voiding_that_a_receipt_may_have_overtaken_asks_for_a_count(mark
     assert [(it["kind"], it["subject"]) for it in page["alerts"]] == [("stock.uncertain", LOT)]
 
 
+async def test_the_receiver_of_a_copy_is_warned_and_not_blamed(market: Market) -> None:
+    case = names.sscc(1)
+    await market.register(PRODUCT)
+    await market.a.captured(
+        events.commissioning("manufacturer", PACKS, "L1", "2031-06-30", AT_MS - 9),
+        events.packing("manufacturer", case, PACKS, AT_MS - 8),
+        events.shipping("manufacturer", PACKS[:1], THIRD, AT_MS - 4),
+    )
+    await market.a.captured(events.shipping("manufacturer", [case], "hospital-b", AT_MS - 6))
+    await market.b.captured(events.receiving("hospital-b", [case], AT_MS - 5))
+    given = document(events.dispensing("hospital-b", PACKS[:1], AT_MS))
+    reply = await market.b.post("/events", given, headers={"Medlock-Patient": "ann"})
+    assert problem(reply)["recorded"]
+    page = (await market.b.get(market.b.hospital.runner.url + "/v1/supply/alerts")).document
+    assert [(it["kind"], it["subject"]) for it in page["alerts"]] == [("shipment.unbacked", LOT)]
+    assert [it["kind"] for it in page["attempts"]] == ["rejected.disputed"]
+
+
 async def test_a_late_unpacking_alerts_the_member_that_loses_the_pack(market: Market) -> None:
     case = names.sscc(1)
     await market.register(PRODUCT)

@@ -69,8 +69,10 @@ GAPS = {
         "2 W shipping a M",
     ),
     "a dispensed pack refills its own tote": (
-        f"{DELIVERED}, 4 H dispensing K, 6 H receiving K returned, 5 H packing K a, "
-        "7 H shipping K W",
+        (
+            f"{DELIVERED}, 4 H dispensing K, 6 H receiving K returned, 5 H packing K a, "
+            "7 H shipping K W"
+        ),
         "3 H unpacking K a",
     ),
     "a sold pack refills its own tote": (
@@ -78,8 +80,10 @@ GAPS = {
         "1 M unpacking K a",
     ),
     "a used pack is shipped in a new tote": (
-        f"{DELIVERED}, 6 H packing L a, 4 H dispensing K, 5 H receiving K returned, "
-        "7 H shipping L W",
+        (
+            f"{DELIVERED}, 6 H packing L a, 4 H dispensing K, 5 H receiving K returned, "
+            "7 H shipping L W"
+        ),
         "3 H unpacking K a",
     ),
 }
@@ -100,10 +104,12 @@ def test_a_gap_raises_an_alert_until_it_is_closed(name: str) -> None:
     "story",
     [
         "0 M packing K b, 5 M shipping K W, 4 W receiving a, 1 M packing K a",
-        "0 M packing K a b, 5 M shipping a W, 2 W receiving a, 3 M unpacking K a",
+        "0 M packing K a b, 5 M shipping a W, 3 M unpacking K a, 2 W receiving a",
         "3 M packing K a, 4 M shipping K W, 2 W receiving K",
-        "0 M packing K b, 2 M packing P K c, 3 M shipping b H, 4 M shipping P H, "
-        "5 M shipping a W, 1 M packing K a",
+        (
+            "0 M packing K b, 2 M packing P K c, 3 M shipping b H, 4 M shipping P H, "
+            "5 M shipping a W, 1 M packing K a"
+        ),
     ],
 )
 def test_slow_clocks_and_unreported_unpackings_accuse_no_one(story: str) -> None:

@@ -576,7 +576,7 @@ def test_a_pack_that_was_sent_back_between_two_corrections_is_no_loss(
 def test_withdrawing_a_false_receipt_completes_the_shipping(chain: SupplyHarness) -> None:
     shipping, mistake, use = begin(chain, "M shipping c case H, M receiving c, H dispensing c")
     assert chain.capture(*mistake) == chain.capture(*shipping) == chain.declare(*mistake) == OK
-    assert chain.custody(pack("c")).shipment == chain.custody(CASE).shipment is not None
+    assert chain.custody(pack("c")).shipment == chain.custody("urn:case").shipment is not None
     assert chain.capture(*use) == OK
     found = alerts(chain.state, "hospital", chain.timestamp_ms, 9).alerts
     assert [it.details for it in found if it.kind == "shipment.corrected"] == [("manufacturer",)]
