@@ -31,7 +31,7 @@ ALERTS: Final = {
     "recall.unclear": "the node cannot check all of this recall: check your stock and patients",
     "shipment.overdue": "the shipment was not received in time",
     "shipment.corrected": "a late event changed what a shipped or used container held; check it",
-    "shipment.unbacked": "a sender shipped more than it got; ask it for the missing receipt",
+    "shipment.unbacked": "reports do not add up; ask for missing events, and check for copies",
     "shipment.incomplete": "the shipment was only partly received",
     "lot.expired": "you have stock of this lot, and it has expired",
     "lot.expires_within_30_days": "you have stock of this lot, and it expires within 30 days",

@@ -6,6 +6,7 @@ member claims another's goods. The alert `shipment.unbacked` therefore lasts unt
 """
 
 from collections.abc import Iterator
+from typing import Final
 
 from chain.errors import Rejected
 from ledger.schema.goods import DetourEntry, EventEntry
@@ -13,20 +14,29 @@ from ledger.state import EntryReader
 from ledger.supply.events.event_context import FUTURE_MS
 from ledger.supply.timeline import Move, Timeline, time_of
 
+_LOOK_BACK: Final = 4_096
+
+
+def long_timeline(state: EntryReader) -> Timeline:
+    """Returns a timeline for queries, which reads far enough to see past a busy logger."""
+    return Timeline(state, look_back=_LOOK_BACK)
+
 
 def members_at_odds(timeline: Timeline, detour: DetourEntry, event: EventEntry) -> tuple[str, ...]:
-    """Returns the members whose reports of an item contradict each other since `event`, beginning
-    with the event's own, or an empty tuple. A history that is too long to check is suspicious."""
+    """Returns the members whose reports of an item contradict each other since `event`, or an empty
+    tuple. Either side may be lying, so both are named. A history that is too long to check counts
+    against the event's member, or a flood of events could hide a gap."""
+    item, member = detour.item, event.organization
     try:
-        if detour.is_trip and not _is_bridged(timeline, detour.item, detour.event):
-            return (event.organization,)
-        for last, move in _gaps(timeline, detour.item, time_of(event), detour.event):
-            # Either member may be lying, so both are named.
-            other = last.holder if move.member == event.organization else move.member
-            return tuple(dict.fromkeys((event.organization, other)))
+        if timeline.is_cut(item) or (
+            detour.is_trip and not _is_bridged(timeline, item, detour.event)
+        ):
+            return (member,)
+        gaps = _gaps(timeline, item, time_of(event), detour.event)
+        named = dict.fromkeys(it for last, move in gaps for it in (last.holder, move.member))
     except Rejected:
-        return (event.organization,)
-    return ()
+        return (member,)
+    return tuple(sorted(named, key=lambda it: it != member))
 
 
 def is_taken_from(state: EntryReader, item: str, member: str) -> bool:
@@ -46,6 +56,8 @@ def _gaps(timeline: Timeline, item: str, from_ms: int, until: int) -> Iterator[t
     repeated: dict[Move, Move] = {}
     for move in timeline.after(item, from_ms - 1):
         last, around = timeline.locate(item, move.at_ms - 1)
+        if last is None and any(map(timeline.is_cut, around)):
+            raise Rejected("supply.overtaken", "items")
         if last is None or _was_kept(timeline, [item, *around][:-1], last, move):
             continue
         last = repeated.get(last, last)

@@ -118,9 +118,13 @@ def _without_paperwork(moves: list[Move]) -> list[Move]:
 
 class Timeline:
     """Reads each item's history once. Raises `Rejected` after more than `READS_MAX` entries. With
-    `before`, it ignores the event with that number and those that arrived after it."""
+    `before`, it ignores the event with that number and those that arrived after it. It reads the
+    latest `look_back` events of an item."""
 
-    def __init__(self, state: EntryReader, before: int | None = None) -> None:
+    def __init__(
+        self, state: EntryReader, before: int | None = None, look_back: int | None = None
+    ) -> None:
+        self._look_back = look_back or LOOK_BACK_MAX
         self._before = before
         self._state = state
         self._moves: dict[str, list[Move]] = {}
@@ -131,7 +135,7 @@ class Timeline:
         self._uses: dict[tuple[str, int], int] = {}
         self._cut: set[str] = set()
         self._depth = 0
-        self._reads = 0
+        self.reads = 0
 
     def refresh(self) -> None:
         """Forgets what was read, after the current event has been stored."""
@@ -139,7 +143,7 @@ class Timeline:
         self._emptyings.clear()
         self._places.clear()
         self._uses.clear()
-        self._reads = 0
+        self.reads = 0
 
     def forget(self, item: str) -> None:
         """Has the history of `item` read again, after one of its moves has changed."""
@@ -149,6 +153,11 @@ class Timeline:
     def after(self, item: str, at_ms: int) -> list[Move]:
         """Returns the moves after `at_ms` that name `item` itself, oldest first."""
         return [each for each in self._moves_of(item) if each.at_ms > at_ms]
+
+    def is_cut(self, item: str) -> bool:
+        """Returns True if `item` may have more events than were read."""
+        self._moves_of(item)
+        return item in self._cut
 
     def locate(self, item: str, at_ms: int) -> tuple[Move | None, list[str]]:
         """Returns the move that determined who had `item` at `at_ms`, or None if that is unknown,
@@ -160,6 +169,7 @@ class Timeline:
     def _locate(self, item: str, at_ms: int) -> tuple[Move | None, list[str]]:
         containers: list[str] = []
         for _ in range(NESTED_LEVELS_MAX + 1):
+            self._count_reads(len(self._moves_of(item)) // (2 * LOOK_BACK_MAX))  # A long look back.
             moves = [it for it in self._moves_of(item) if it.at_ms <= at_ms]
             last = max((it for it in moves if not it.is_rescan), default=None)
             if last is not None and last.is_filling:
@@ -262,9 +272,11 @@ class Timeline:
                     return True
         return False
 
-    def contents(self, container: str, at_ms: int) -> list[str] | None:
+    def contents(
+        self, container: str, at_ms: int, *, with_unclear: bool = False
+    ) -> list[str] | None:
         """Returns the items that were directly in `container` at `at_ms`, or None if some may have
-        been packed too many events ago."""
+        been packed too many events ago. `with_unclear` adds those whose histories are cut."""
         emptied = [it[:2] for it in self.emptyings(container) if it.at_ms <= at_ms]
         is_complete = bool(emptied) or container not in self._cut
         packed: dict[str, None] = {}
@@ -277,7 +289,12 @@ class Timeline:
                 is_complete = is_complete or (entry is not None and entry.had_none)
         if not is_complete:
             return None
-        return [each for each in packed if self.locate(each, at_ms)[1][:1] == [container]]
+        return [
+            each
+            for each in packed
+            if self.locate(each, at_ms)[1][:1] == [container]
+            or (with_unclear and self.is_cut(each))
+        ]
 
     def contents_since(self, container: str, at_ms: int) -> list[str]:
         """Returns the items that are known to have been directly in `container` since `at_ms`."""
@@ -334,7 +351,9 @@ class Timeline:
         """Yields the moves after `at_ms` of `item`, and of the containers that it has been in."""
         names = [item, *self.locate(item, at_ms)[1]]
         for name in names:
-            for move in self.after(name, at_ms):
+            moves = self.after(name, at_ms)
+            self._count_reads(len(moves) // _STEPS_PER_READ)
+            for move in moves:
                 yield move
                 if move.container is not None and move.container not in names:
                     names.append(move.container)
@@ -406,17 +425,17 @@ class Timeline:
         return remark is not None and remark.kind == "emptied"
 
     def _count_reads(self, count: int) -> None:
-        self._reads += count
-        if self._reads > READS_MAX:
+        self.reads += count
+        if self.reads > READS_MAX:
             raise Rejected("supply.overtaken", "items")
 
     def _moves_of(self, item: str) -> list[Move]:
         if item not in self._moves:
             entry = ITEM.get(self._state, item)
             history = entry.history if entry else NO_HISTORY
-            numbers = latest(self._state, item, history, LOOK_BACK_MAX, self._before)
+            numbers = latest(self._state, item, history, self._look_back, self._before)
             self._count_reads(len(numbers))
-            if len(numbers) == LOOK_BACK_MAX:
+            if len(numbers) == self._look_back:
                 self._cut.add(item)
             moves = sorted(filter(None, (self._move(item, each) for each in numbers)))
             for number in numbers:

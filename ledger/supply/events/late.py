@@ -191,10 +191,11 @@ class Late:
         is_unpacked = any(it.effect == "unpack" for it in later)
         is_opened = entry.contains and (is_unpacked or context.container(item).ahead_ms > at_ms)
         is_judged = self._parent is None and levels == NESTED_LEVELS_MAX  # See `_leads_to`.
-        if later and (is_opened or not is_judged):
+        is_unclear = entry.dated_ms > at_ms and timeline.is_cut(item)
+        if (later or is_unclear) and (is_opened or not is_judged):
             yield item, is_foreign
         if levels and is_opened and (self._hands_over or not is_foreign):
-            inside = timeline.contents(item, at_ms)
+            inside = timeline.contents(item, at_ms, with_unclear=True)
             for each in timeline.packed_before(item, at_ms) if inside is None else inside:
                 yield from self._moved_in(timeline, each, levels - 1)
 

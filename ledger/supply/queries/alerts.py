@@ -5,6 +5,7 @@ Alerts are computed from the state, so each lasts as long as its cause. A page e
 number of possible causes, so a short or empty page is not necessarily the last.
 """
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from functools import cached_property
 from itertools import islice
@@ -47,10 +48,11 @@ from ledger.supply.cards import (
     doubted_ms,
     last_surplus,
 )
-from ledger.supply.contradictions import members_at_odds
+from ledger.supply.contradictions import long_timeline, members_at_odds
 from ledger.supply.custody import custody_of, lot_for
 from ledger.supply.events.fillings import level_in
 from ledger.supply.events.receiving import shipping_of
+from ledger.supply.histories import next_event
 from ledger.supply.holdings import parts_of
 from ledger.supply.naming import SOME_PACKS, is_class, is_product
 from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item, may_hold
@@ -58,7 +60,7 @@ from ledger.supply.queries.given import Index, RecordedPackings
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
 from ledger.supply.queries.quality import is_open, subject_of
 from ledger.supply.queries.recalled import checked_lots, claimed, indexed, listed
-from ledger.supply.timeline import LOOK_BACK_MAX, Timeline, is_effective
+from ledger.supply.timeline import is_effective
 from ledger.supply.usage import measures
 
 ENTRIES_READ_MAX: Final = 16_000
@@ -285,25 +287,36 @@ def _debts(view: View, after: bytes) -> Found:
 
 def _detours(view: View, after: bytes) -> Found:
     state, shown = decoded(view.state), set[str]()
-    for key, raw in view.state.scan(DETOUR.prefix, after):
+
+    def is_recent(number: int) -> bool:
+        event = EVENT.get(state, number)
+        return event is not None and view.at_ms < event.recorded_ms + CORRECTED_MS
+
+    first = bisect_left(range(next_event(state)), x=True, key=is_recent)
+    for key, raw in view.state.scan(DETOUR.prefix, max(after, DETOUR.prefix_for(first))):
         entry = DETOUR.decode(raw)
         item, event = entry.item, EVENT.get(state, entry.event)
-        assert event is not None, "a late shipping is missing from the state"
-        is_current = is_effective(event) and view.at_ms < event.recorded_ms + CORRECTED_MS
-        found = custody_of(state, item) if is_current and item not in shown else None
+        assert event is not None, "a watched event is missing from the state"
+        found = custody_of(state, item) if is_effective(event) and item not in shown else None
         if found is None:
             yield key, ()
             continue
-        named = members_at_odds(Timeline(state), entry, event)
+        timeline = long_timeline(state)
+        named = members_at_odds(timeline, entry, event)
         maker = manufacturer_of_item(state, item, found.entry)
-        is_party = view.member in {*named, event.receiver, maker} or _is_regulator(view)
+        is_party = view.member in {
+            *named,
+            event.organization,
+            event.receiver,
+            maker,
+        } or _is_regulator(view)
         is_party = is_party or may_hold(state, found.outer, view.member)
         if named and is_party:
             shown.add(item)
             subject, details = found.entry.lot or item, (*named, item)
             yield key, (SupplyAlert("shipment.unbacked", subject, event.recorded_ms, details),)
         # Reading the item's history counts toward the page's limit.
-        yield from [(key, ())] * LOOK_BACK_MAX
+        yield from [(key, ())] * (1 + timeline.reads)
 
 
 def _expired(view: View, after: bytes) -> Found:

@@ -9,7 +9,7 @@ from ledger.schema.supply_fields import Amount
 from ledger.state import decoded
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import document, problem
-from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, Market, commissioning
+from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, Market, commissioning
 
 LOT, OTHER_LOT = names.lot(PRODUCT, "L1"), names.lot(PRODUCT, "L2")
 NOT_SHARED = "product.key_not_shared"

@@ -3,13 +3,14 @@
 A story lists events in their order of arrival. Each starts with its event time.
 """
 
+import cProfile
 from collections.abc import Iterable
 from random import Random
 
 import pytest
 from msgspec.structs import replace
 
-from ledger.supply.queries.alerts import alerts
+from ledger.supply.queries.alerts import CORRECTED_MS, alerts
 from tests.ledger.supply.events.totes import MEMBERS, PACKS, World, event_of
 from tests.ledger.supply.harness import SupplyHarness, pack
 from tests.support.campaign import rounds
@@ -123,6 +124,28 @@ def test_a_postdated_shipping_cannot_be_voided_after_its_receipt() -> None:
     story = f"0 M packing K a b, 9 M shipping K H, 2 H receiving a b, 3 H packing K a b, {voiding}"
     assert ledger.play(parse(story)) == parse(voiding)
     assert ledger.custody(pack("a")).custodian == "hospital"
+
+
+@pytest.mark.parametrize("flood", ["1 M inspecting K", "1 M inspecting a", "4 M receiving a"])
+@pytest.mark.parametrize("place", [2, 3, 4])
+def test_a_flood_of_events_hides_no_gap(flood: str, place: int) -> None:
+    ledger = Ledger()
+    rows = parse("0 M packing K a b, 4 M packing L a, 2 M shipping K W, 3 W receiving K")
+    rejected = ledger.play([*rows[:place], *parse(flood) * 70, *rows[place:]])
+    assert not set(rejected) & set(rows)
+    assert ledger.warnings("wholesaler")
+
+
+def test_closed_gaps_do_not_fill_the_page_and_old_ones_cost_nothing() -> None:
+    chain, packs = SupplyHarness(), [pack(str(it)) for it in range(500)]
+    at_ms = chain.timestamp_ms - 9
+    assert chain.commission("manufacturer", *packs, event_time_ms=at_ms).ok
+    assert chain.ship("manufacturer", "hospital", *packs, event_time_ms=at_ms + 3).ok
+    assert chain.pack("manufacturer", "urn:K", *packs, event_time_ms=at_ms + 1).ok
+    assert alerts(chain.state, "pharmacy", chain.timestamp_ms, 9) == ((), None)
+    with cProfile.Profile() as profile:
+        alerts(chain.state, "pharmacy", chain.timestamp_ms + CORRECTED_MS, 9)
+    assert sum(it.callcount for it in profile.getstats()) < 2 * len(packs)
 
 
 def with_lies(random: Random, lines: list[str], liar: str) -> list[Row]:
