@@ -39,12 +39,25 @@ def members_at_odds(timeline: Timeline, detour: DetourEntry, event: EventEntry) 
     return tuple(sorted(named, key=lambda it: it != member))
 
 
+def is_doubtful(timeline: Timeline, detour: DetourEntry, event: EventEntry) -> bool:
+    """Returns True if an item's history has a gap since `event`, or if a late receipt of its
+    container would open one. Such receipts are too common to search their contents."""
+    try:
+        for move in timeline.after(detour.item, time_of(event) - 1):
+            last, around = timeline.locate(detour.item, move.at_ms - 1)
+            if around and last is not None and last.holder != move.member:
+                return True
+    except Rejected:
+        return True
+    return bool(members_at_odds(timeline, detour, event))
+
+
 def is_taken_from(state: EntryReader, item: str, member: str) -> bool:
     """Returns True if another member has reported `item` at a time when `member` had it."""
     try:
         return any(
             last.holder == member != move.member and last.status == "active"
-            for last, move in _gaps(Timeline(state), item, 0, 0)
+            for last, move in _gaps(long_timeline(state), item, 0, 0)
         )
     except Rejected:
         return False  # A member must not escape blame by flooding a history.
@@ -54,7 +67,9 @@ def _gaps(timeline: Timeline, item: str, from_ms: int, until: int) -> Iterator[t
     """Yields each impossible move of `item` since `from_ms`, after the move that it cannot follow.
     For the events after number `until`, the ledger has already checked that the item was usable."""
     repeated: dict[Move, Move] = {}
-    for move in timeline.after(item, from_ms - 1):
+    moves = timeline.after(item, from_ms - 1)
+    is_used = bool(moves and timeline.uses(item, moves[-1].at_ms - 1))
+    for move in moves:
         last, around = timeline.locate(item, move.at_ms - 1)
         if last is None and any(map(timeline.is_cut, around)):
             raise Rejected("supply.overtaken", "items")
@@ -66,9 +81,10 @@ def _gaps(timeline: Timeline, item: str, from_ms: int, until: int) -> Iterator[t
             continue
         is_allowed = _is_allowed(timeline, item, last, move)
         is_passed_on = move.effect == "ship" or move.container not in (None, *around[:1])
-        is_spent = last.rules_out(move) or (is_passed_on and timeline.uses(item, move.at_ms - 1))
-        is_taken_in = move.is_intake and last.status == "exported"
-        if not is_taken_in and (not is_allowed or (is_spent and move.number <= until)):
+        is_resold = is_used and is_passed_on and timeline.uses(item, move.at_ms - 1)
+        is_spent = is_resold or last.rules_out(move)
+        is_impossible = not is_allowed or (is_spent and move.number <= until)
+        if is_impossible and not _was_outside(timeline, item, last, move):
             yield last, move
 
 
@@ -79,6 +95,15 @@ def _is_allowed(timeline: Timeline, item: str, last: Move, move: Move) -> bool:
     return _is_premature(timeline, item, move, last) or (
         move.status == "active" and _is_premature(timeline, item, last, move)
     )
+
+
+def _was_outside(timeline: Timeline, item: str, *pair: Move) -> bool:
+    """Returns True if the item was sold and taken in again between the arrivals of two moves. Their
+    times say nothing, because an outside supplier's file tells the item's story from the start."""
+    old, new = sorted(pair, key=lambda it: it.number)
+    moves = [it for it in timeline.moves_since(item, -1) if old.number <= it.number <= new.number]
+    sold = min((it.number for it in moves if it.status == "exported"), default=new.number)
+    return any(it.is_intake and it.member == new.member and it.number > sold for it in moves)
 
 
 def _was_kept(timeline: Timeline, cases: list[str], last: Move, move: Move) -> bool:

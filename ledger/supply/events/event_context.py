@@ -15,7 +15,6 @@ from chain.types import DAY_MS, MINUTE_MS
 from ledger.request import Request
 from ledger.schema.goods import (
     CONTAINER,
-    DETOUR,
     EVENT,
     HOLDING,
     ITEM,
@@ -24,7 +23,6 @@ from ledger.schema.goods import (
     REMARK,
     ContainerEntry,
     Content,
-    DetourEntry,
     EventEntry,
     History,
     ItemEntry,
@@ -125,6 +123,7 @@ class EventContext:
         "unreviewed",
         "unsettled",
         "verdict",
+        "watched",
     )
 
     def __init__(  # noqa: PLR0915 - each attribute has a docstring
@@ -164,6 +163,7 @@ class EventContext:
         self.passed_goods = Tally()
         """What a late event sold or used without moving it, including containers' contents."""
         # The items to move to the ends of their histories (`ledger.supply.events.settling`).
+        self.watched: dict[str, bool] = {}
         self.unsettled: dict[str, None] = {}
         self._named = dict.fromkeys([*self.named(), *names_in(action.outputs)])
         self.moves = Moves()
@@ -349,8 +349,8 @@ class EventContext:
         self.state.write(ITEM.key(item), ITEM, replace(entry, history=history, dated_ms=dated_ms))
 
     def watch(self, item: str, *, is_trip: bool = False) -> None:
-        """Has alerts check the history of `item` since this event (`DetourEntry`)."""
-        DETOUR.put(self.state, self.number, item, entry=DetourEntry(self.number, item, is_trip))
+        """Has the history of `item` checked for gaps after this event (`DetourEntry`)."""
+        self.watched[item] = is_trip or self.watched.get(item, False)
 
     def _scan_time(self, container: str) -> int:
         """Returns when the event saw goods in `container`. That was not before they were shipped

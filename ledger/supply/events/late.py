@@ -157,8 +157,7 @@ class Late:
         context = self._context
         for item, is_foreign in self._search(items):
             entry = context.known(item)
-            if is_foreign or self._effect != "unpack":
-                context.watch(item)
+            context.watch(item)
             if self._parent is None and not self._hands_over:
                 continue  # `_touch_contents` finds what a shipping has to settle.
             if not (is_foreign or entry.packed) and entry.custodian != self._member:
@@ -280,6 +279,8 @@ class Late:
     def load(self, number: int) -> None:
         """Prepares the reversal of the late event `number`."""
         context = self._context
+        for item, _ in self._search(list(context.named())):
+            context.watch(item)  # The event may have explained its later moves.
         for item in context.named():
             remark = REMARK.get(context.state, number, item)
             if remark is not None and remark.kind == "passed":

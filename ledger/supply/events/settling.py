@@ -27,7 +27,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.identity import ORGANIZATION
 from ledger.schema.stock import DRAWN
-from ledger.supply.contradictions import members_at_odds
+from ledger.supply.contradictions import is_doubtful
 from ledger.supply.custody import item_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.handovers import add_contents
@@ -45,7 +45,7 @@ from ledger.supply.events.steps import RETURNED, rule_of
 from ledger.supply.histories import latest
 from ledger.supply.naming import names_in
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import HANDED_OVER, LATE_MS, LOOK_BACK_MAX, Move, Timeline, time_of
+from ledger.supply.timeline import HANDED_OVER, LATE_MS, LOOK_BACK_MAX, Move, time_of
 
 
 class Course(NamedTuple):
@@ -134,14 +134,13 @@ def settle(context: EventContext) -> None:
 def note_contradictions(context: EventContext) -> None:
     """Has alerts watch the items whose histories do not add up after the stored event."""
     state, number = context.state, context.number
-    items = dict.fromkeys((*context.passed, *context.unsettled))
+    items = dict.fromkeys((*context.passed, *context.unsettled), False) | context.watched
     if not items or (event := EVENT.get(state, number)) is None:
         return
-    timeline = Timeline(state)  # The check must not use up the event's own reads.
-    for item in items:
-        is_watched = DETOUR.get(state, number, item) is not None
-        if not is_watched and members_at_odds(timeline, DetourEntry(number, item), event):
-            context.watch(item)
+    context.timeline.reads = 0  # The event needs no more reads of its own.
+    for item, is_trip in items.items():
+        if is_doubtful(context.timeline, detour := DetourEntry(number, item, is_trip), event):
+            DETOUR.put(state, number, item, entry=detour)
 
 
 def _retract_openings(context: EventContext, case: str) -> None:

@@ -60,7 +60,6 @@ from ledger.supply.queries.given import Index, RecordedPackings
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
 from ledger.supply.queries.quality import is_open, subject_of
 from ledger.supply.queries.recalled import checked_lots, claimed, indexed, listed
-from ledger.supply.timeline import is_effective
 from ledger.supply.usage import measures
 
 ENTRIES_READ_MAX: Final = 16_000
@@ -297,7 +296,7 @@ def _detours(view: View, after: bytes) -> Found:
         entry = DETOUR.decode(raw)
         item, event = entry.item, EVENT.get(state, entry.event)
         assert event is not None, "a watched event is missing from the state"
-        found = custody_of(state, item) if is_effective(event) and item not in shown else None
+        found = custody_of(state, item) if event.error is None and item not in shown else None
         if found is None:
             yield key, ()
             continue

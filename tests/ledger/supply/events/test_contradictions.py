@@ -10,6 +10,8 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from ledger.state import decoded
+from ledger.supply.contradictions import is_taken_from
 from ledger.supply.queries.alerts import CORRECTED_MS, alerts
 from tests.ledger.supply.events.totes import MEMBERS, PACKS, World, event_of
 from tests.ledger.supply.harness import SupplyHarness, pack
@@ -27,7 +29,7 @@ class Ledger(SupplyHarness):
     def __init__(self) -> None:
         super().__init__()
         assert self.commission("manufacturer", *map(pack, PACKS), event_time_ms=0).ok
-        self._start_ms = self.timestamp_ms - 900
+        self.start_ms = self.timestamp_ms - 900
 
     def play(self, rows: Iterable[Row]) -> list[Row]:
         """Captures events, ends the wait of those that have to wait, and returns the rejected."""
@@ -35,7 +37,7 @@ class Ledger(SupplyHarness):
         return [it for it in sorted(waiting) if not self._accepts(*it, may_wait=False)]
 
     def _accepts(self, at: int, line: str, *, may_wait: bool) -> bool:
-        event = replace(event_of(self, line, self._start_ms + at), may_wait=may_wait)
+        event = replace(event_of(self, line, self.start_ms + at), may_wait=may_wait)
         return self.capture(MEMBERS[line[0]], event).ok
 
     def warnings(self, member: str) -> set[str]:
@@ -134,18 +136,36 @@ def test_a_flood_of_events_hides_no_gap(flood: str, place: int) -> None:
     rejected = ledger.play([*rows[:place], *parse(flood) * 70, *rows[place:]])
     assert not set(rejected) & set(rows)
     assert ledger.warnings("wholesaler")
+    assert is_taken_from(decoded(ledger.state), pack("a"), "wholesaler")
 
 
-def test_closed_gaps_do_not_fill_the_page_and_old_ones_cost_nothing() -> None:
+@pytest.mark.parametrize("is_gap", [False, True])
+def test_only_recent_gaps_cost_other_members_anything(is_gap: bool) -> None:
     chain, packs = SupplyHarness(), [pack(str(it)) for it in range(500)]
     at_ms = chain.timestamp_ms - 9
     assert chain.commission("manufacturer", *packs, event_time_ms=at_ms).ok
     assert chain.ship("manufacturer", "hospital", *packs, event_time_ms=at_ms + 3).ok
+    assert chain.receive("hospital", *packs, event_time_ms=at_ms + 4).ok
     assert chain.pack("manufacturer", "urn:K", *packs, event_time_ms=at_ms + 1).ok
+    if is_gap:
+        assert chain.ship("manufacturer", "wholesaler", "urn:K", event_time_ms=at_ms + 2).ok
     assert alerts(chain.state, "pharmacy", chain.timestamp_ms, 9) == ((), None)
     with cProfile.Profile() as profile:
-        alerts(chain.state, "pharmacy", chain.timestamp_ms + CORRECTED_MS, 9)
+        alerts(chain.state, "pharmacy", chain.timestamp_ms + is_gap * CORRECTED_MS, 9)
     assert sum(it.callcount for it in profile.getstats()) < 2 * len(packs)
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+@pytest.mark.parametrize("alibi", ["M unpacking K a", "M unpacking P K", "M unpacking P"])
+def test_withdrawing_an_alibi_hides_no_copy(alibi: str, is_late: bool) -> None:
+    ledger = Ledger()
+    rows = parse("0 M packing K a b, 1 M packing P K c, 5 M shipping a H, 3 M shipping P W")
+    unpacking = event_of(ledger, alibi, ledger.start_ms + 2)
+    assert ledger.play(rows[: 4 if is_late else 2]) == []
+    assert ledger.capture("manufacturer", unpacking).ok
+    assert ledger.play(rows[4 if is_late else 2 :]) == []
+    is_withdrawn = ledger.declare("manufacturer", unpacking).ok
+    assert ("shipment.unbacked" in ledger.warnings("wholesaler")) == is_withdrawn
 
 
 def with_lies(random: Random, lines: list[str], liar: str) -> list[Row]:

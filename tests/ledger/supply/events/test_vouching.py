@@ -421,3 +421,15 @@ def test_an_annulled_intake_counts_nowhere(chain: SupplyHarness, exporter: str |
     entry = LOT.get(DecodedState(chain.state), LOT_1)
     assert entry is not None
     assert (entry.pieces, places(chain, LOT_1)) == (1, {"hospital": 1})
+
+
+def test_a_resale_with_the_original_file_accuses_no_one(chain: SupplyHarness) -> None:
+    made_ms = chain.timestamp_ms - 99
+    for who, at_ms in (("wholesaler", made_ms + 10), ("hospital", made_ms + 20)):
+        assert vouch(chain, who, A, B, event_time_ms=made_ms).ok
+        assert chain.pack(who, OUTER, A, B, vouched=True, event_time_ms=made_ms + 1).ok
+        assert chain.ship(who, who, OUTER, vouched=True, event_time_ms=at_ms).ok
+        assert chain.receive(who, OUTER, event_time_ms=at_ms + 1).ok
+        assert chain.ship(who, None, OUTER, event_time_ms=at_ms + 2).ok
+    assert alerted(chain, "wholesaler") == ["export.taken_in"]
+    assert alerted(chain, "hospital") == alerted(chain, "regulator") == []
