@@ -203,16 +203,22 @@ def _recalls(view: View, after: bytes) -> Found:
     packings = RecordedPackings(view.state, view.member)
     for key, (recall, entry) in sorted(ranked.items()):
         if key > after:
-            yield key, _of_recall(view, recall, entry, packings)
-            # Any member can open large recalls, so their size counts toward the page's limit.
-            yield from [(key, ())] * (entry.covered // OPEN_RECALL_COST)
+            names, is_cut = checked_lots(view.state, recall)
+            yield key, _of_recall(view, recall, entry, packings, names, is_cut=is_cut)
+            # Any member can make a recall large, so its size counts toward the page's limit.
+            yield from [(key, ())] * (max(entry.covered, len(names)) // OPEN_RECALL_COST)
 
 
 def _of_recall(
-    view: View, recall: bytes, entry: RecallEntry, packings: RecordedPackings
+    view: View,
+    recall: bytes,
+    entry: RecallEntry,
+    packings: RecordedPackings,
+    names: list[tuple[int, str, bool]],
+    *,
+    is_cut: bool,
 ) -> tuple[SupplyAlert, ...]:
     goods, has_more = claimed(view.state, recall, view.member)
-    names, is_cut = checked_lots(view.state, recall)
     lots: dict[SupplyAlertKind, dict[str, None]] = {
         "recall.held": dict.fromkeys(each.item_class for each in goods),
         "recall.unclear": dict.fromkeys(entry.scope if has_more or is_cut else ()),

@@ -4,15 +4,19 @@ The dispensing index is by lot, so it cannot answer a recall by serial number, a
 goods of packings that the ledger rejected.
 """
 
+from bisect import bisect_right
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from heapq import heappop, heappush
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
 from ledger.schema.goods import (
+    DISPENSING,
     EMPTIED,
+    EXPORT,
     ITEM,
     PACKED_ITEMS,
     RECALL_GAP,
@@ -38,10 +42,15 @@ from ledger.supply.timeline import LOOK_BACK_MAX, Timeline, is_effective, time_o
 
 LAST: Final = (1 << 63) - 1
 WORK_MAX: Final = 100_000
-"""About how many history entries are read to tell when a product was in its containers. Beyond
+"""About how many history entries a query reads to tell when goods were in their containers. Beyond
 that, every event that gave out one of the containers is listed."""
+STEPS_MAX: Final = 500_000
+"""About how many steps a query retraces to tell the routes of different products apart. Beyond
+that, a product that reaches the member is assumed to have taken every route that does."""
 Index = Table[DispensingEntry, str, str, int]
 Row = tuple[int, DispensingEntry]
+_T = TypeVar("_T")
+_INDEXES: Final = (DISPENSING, EXPORT)
 
 
 class _Packing(NamedTuple):
@@ -54,12 +63,50 @@ class _Packing(NamedTuple):
     """True for the packing of a kit that a recording had already named."""
 
 
-class _Gaps(NamedTuple):
-    """Where a product may have gone: its credible `packings` by container, newest first, and the
-    `recordings` that may have given it out in other kits."""
+class _Step(NamedTuple):
+    """A place where goods may have gone. `follow(subject)` yields the places that come next."""
 
-    packings: dict[str, list[_Packing]]
-    recordings: dict[int, DispensingEntry]
+    follow: Callable[[Any], Iterable["_Step"]]
+    subject: Any
+
+
+_GIVEN: Final = _Step(lambda _: (), None)
+"""Comes after each step at which the asking member may have given out the goods."""
+
+
+class _Routes:
+    """Finds the steps that lead to `_GIVEN`. It follows each step once, however many searches come
+    across it, and keeps only those that lead there."""
+
+    def __init__(self) -> None:
+        self._explored = {_GIVEN}
+        self._next: dict[_Step, list[_Step]] = {_GIVEN: []}
+        self.retraced = 0
+
+    def explore(self, start: _Step) -> None:
+        """Follows the steps from `start` on that no earlier call has followed."""
+        before, waiting = defaultdict[_Step, list[_Step]](list), [start]
+        while waiting:
+            if (step := waiting.pop()) not in self._explored:
+                self._explored.add(step)
+                for it in dict.fromkeys(step.follow(step.subject)):
+                    before[it].append(step)
+                    waiting.append(it)
+        ends = [it for it in before if it in self._next]
+        for step in reachable(ends, lambda it: before[it], set()):
+            for it in before[step]:
+                self._next.setdefault(it, []).append(step)
+
+    def after(self, step: _Step) -> Sequence[_Step]:
+        """Returns the steps that lead from an explored `step` toward `_GIVEN`."""
+        found = self._next.get(step, ())
+        self.retraced += len(found)
+        return found
+
+    def origins(self, events: Iterable[_Step]) -> dict[_Step, int]:
+        """Maps each step that `events` lead to, to the number of the newest one that does."""
+        newest, seen = sorted(events, key=lambda it: -it.subject), set[_Step]()
+        return {step: it.subject for it in newest for step in reachable([it], self.after, seen)}
 
 
 class _History(NamedTuple):
@@ -76,7 +123,7 @@ class RecordedPackings:
     containers. It caches what it reads, so use it for one query only.
 
     Any member can record packings, so those that never reach `member` must cost no more than one
-    pass over their containers' histories.
+    pass over them and their containers' histories, however many products and recalls they concern.
     """
 
     def __init__(self, state: StateReader, member: str) -> None:
@@ -86,99 +133,148 @@ class RecordedPackings:
         self._holders = cache(self._find_holders)
         self._given = cache(self._find_given)
         self._is_given = cache(self._find_is_given)
-        self._gaps = cache(self._find_gaps)
         self._recordings = cache(partial(_recordings_of, self._state))
-        self._follow = cache(self._find_rows)
+        self._unexplained = cache(self._find_unexplained)
+        self._is_settled = cache(self._find_is_settled)
+        self._rows = cache(self._find_rows)
+        self._routes, self._work = _Routes(), 0
 
     def rows(self, index: Index, product: str) -> dict[int, DispensingEntry]:
         """Returns the quantity of `product` that each of the member's events may have given out,
         in a container or in something made from it, by event number."""
-        rows, products = self._follow(index, product)
-        found, seen = list(rows), {product}
-        for start, goods in products.items():
-            for name in reachable([start], lambda it: self._follow(index, it)[1], seen):
-                for number, row in self._follow(index, name)[0]:
-                    found.append((number, replace(goods, added=max(goods.added, row.added))))
-        # The newest packing comes last, because it decides whether alerts are renewed.
-        return dict(sorted(found, key=lambda it: it[1].added))
+        return self._rows(index, product)
 
-    def _find_rows(
-        self, index: Index, product: str
-    ) -> tuple[list[Row], dict[str, DispensingEntry]]:
-        """Returns the rows for the packings of `product`, and the products that it went into, which
-        can have recorded packings in turn."""
-        state, rows = self._state, list(self._container_rows(index, product))
-        for number, goods in self._gaps(product).recordings.items():
-            recording = _event_at(state, number)
-            if recording.organization == self._member and index in indexes_of(recording):
-                rows.append((number, goods))
-        searched, made, products = set[str](), set[str](), dict[str, DispensingEntry]()
-        for container, packings in self._gaps(product).packings.items():
-            if all(it.is_accepted for it in packings):
-                found = custody_of(state, container)
-                is_settled = all(
-                    is_replaced(state, it)
-                    for it in self._recordings(container).values()
-                    if it.kind == "transformation"
+    def _find_rows(self, index: Index, product: str) -> dict[int, DispensingEntry]:
+        self._routes.explore(start := _Step(self._product, product))
+        if not self._routes.after(start):
+            return {}
+        if self._routes.retraced < STEPS_MAX or not product:
+            return self._retrace(index, product)
+        goods = max(self._gaps(product), key=lambda it: it.added)
+        every = self._rows(index, "")  # Each gap is also listed without a product.
+        return {number: replace(goods, added=it.added) for number, it in every.items()}
+
+    def _retrace(self, index: Index, product: str) -> dict[int, DispensingEntry]:
+        state, rows, packings = self._state, list[Row](), defaultdict[str, list[_Packing]](list)
+        for step, goods in self._carried(product):
+            if step.follow == self._lot:
+                rows += (
+                    (it, goods) for it, _ in index_rows(state, index, step.subject, self._member)
                 )
-                if is_settled and found is not None and found.status == "consumed":
-                    continue  # The ledger has linked the kit's true lots.
-            newest = packings[0].goods
-            for name in reachable([container], self._outer, searched):
-                # A transformation of many unknown kits is linked only to their product.
-                starts = [*outcomes_of(state, name), *outcomes_of(state, wider_class(name))]
-                lots = list(reachable(starts, partial(possible_outcomes, state), made))
-                for lot in lots:
-                    rows += ((it, newest) for it, _ in index_rows(state, index, lot, self._member))
-                for each in filter(is_product, (wider_class(name), *lots)):
-                    products.setdefault(each, newest)
-        return rows, products
+            elif step.follow == self._recording and index in self._own_indexes(step.subject):
+                rows.append((step.subject, goods))
+            elif step.follow == self._event:
+                entry = _event_at(state, step.subject)
+                for it in self._routes.after(step):
+                    if it.follow == self._container:
+                        packing = _Packing(*_period_of(entry), goods, entry.binding)
+                        packings[it.subject].append(packing)
+        rows += self._container_rows(index, packings)
+        # The newest packing comes last, because it decides whether alerts are renewed.
+        return dict(sorted(rows, key=lambda it: it[1].added))
 
-    def _container_rows(self, index: Index, product: str) -> Iterator[Row]:
-        """Yields the events that gave out a container of `product`, or one around it."""
-        state, member, work = self._state, self._member, 0
+    def _carried(self, product: str) -> Iterator[tuple[_Step, DispensingEntry]]:
+        """Yields the steps from `product` to the member, newest first, each with the quantity that
+        was packed and the newest event on the way there."""
+        routes, start = self._routes, _Step(self._product, product)
+        firsts = routes.origins(routes.after(start))
+        packed = {it.added: it for it in self._gaps(product)}
+        events = (it for it in firsts if it.follow == self._event)
+        for step, added in routes.origins(events).items():
+            yield step, replace(packed[firsts[step]], added=added)
+
+    def _container_rows(self, index: Index, filled: Mapping[str, list[_Packing]]) -> Iterator[Row]:
+        """Yields the events that gave out one of the `filled` containers, or one around it."""
+        state, member = self._state, self._member
         kits, listed = set[str](), set[str]()
-        for container, packings in self._gaps(product).packings.items():
+        for container, packings in filled.items():
             newest = packings[0].goods
             if not self._is_given(index, container, NESTED_LEVELS_MAX):
                 continue
-            if all(it.is_accepted for it in packings):  # Only recordings lack these contents.
+            if any(it.is_accepted for it in packings):  # Only recordings lack these contents.
                 for name in reachable([container], self._outer, kits):
                     yield from ((it, newest) for it, _ in index_rows(state, index, name, member))
-            elif work < WORK_MAX:
+            if all(it.is_accepted for it in packings):
+                continue
+            if self._work < WORK_MAX:
                 yield from _rows_after(state, index, container, member, packings)
                 for name in reachable([container], self._outer, set()):
-                    work += len(self._history(name).numbers)
-                    work += len(self._given(index, name)) * LOOK_BACK_MAX
+                    self._work += len(self._history(name).numbers)
+                    self._work += len(self._given(index, name)) * LOOK_BACK_MAX
             else:
                 for name in reachable([container], self._outer, listed):
                     yield from ((it, newest) for it in self._given(index, name))
 
-    def _find_gaps(self, product: str) -> _Gaps:
-        """Takes the oldest events first, so that a member's later ones about a kit add no work."""
+    def _gaps(self, product: str) -> Iterator[DispensingEntry]:
         prefixes = (RECALL_GAP.prefix_for(it, product) for it in self._readers)
-        rows = (RECALL_GAP.decode(raw) for it in prefixes for _, raw in self._state.scan(it))
-        carried = {it.added: it for it in rows}
-        found, waiting, doubted = _Gaps({}, {}), sorted(carried), set[tuple[str, str]]()
-        while waiting:
-            number = heappop(waiting)
-            it, goods = _event_at(self._state, number), carried[number]
-            packing = _Packing(*_period_of(it), goods, it.binding)
-            if it.kind == "transformation":
-                found.packings[recorded_inputs(number)] = [packing]
-            for container in _filled_by(self._state, number):
-                if self._is_credible(number, container):
-                    found.packings.setdefault(container, []).append(packing)
-                elif (container, it.organization) not in doubted:
-                    doubted.add((container, it.organization))
-                    for onward in self._onward(number, container):
-                        found.recordings[onward] = replace(goods, added=max(goods.added, onward))
-                        if onward not in carried:
-                            carried[onward] = found.recordings[onward]
-                            heappush(waiting, onward)
-        for packings in found.packings.values():
-            packings.sort(key=lambda it: -it.goods.added)
-        return found
+        return (RECALL_GAP.decode(raw) for it in prefixes for _, raw in self._state.scan(it))
+
+    def _product(self, product: str) -> Iterator[_Step]:
+        return (_Step(self._event, it.added) for it in self._gaps(product))
+
+    def _event(self, number: int) -> Iterator[_Step]:
+        """Follows a packing or a transformation to what it filled."""
+        it = _event_at(self._state, number)
+        if it.kind == "transformation":
+            yield _Step(self._ingredient, recorded_inputs(number))
+        for container in _filled_by(self._state, number):
+            if self._is_credible(number, container):
+                yield _Step(self._container, container)
+                if not (it.binding and self._is_settled(container)):
+                    yield from self._uses(container)
+            elif self._recordings(container):
+                # The ledger does not know how the member got this kit, but recordings may show
+                # where it went.
+                yield _Step(self._own_recordings, (container, it.organization))
+                yield _Step(self._later_recordings, (container, number))
+
+    def _container(self, name: str) -> Iterator[_Step]:
+        if any(self._is_given(it, name, NESTED_LEVELS_MAX) for it in _INDEXES):
+            yield _GIVEN
+
+    def _uses(self, container: str) -> list[_Step]:
+        # A transformation of many unknown kits is linked only to their product.
+        return [_Step(self._ingredient, it) for it in (container, wider_class(container))]
+
+    def _ingredient(self, name: str) -> Iterator[_Step]:
+        """Follows a container or its product to what it was made into or packed into."""
+        yield from (_Step(self._lot, it) for it in outcomes_of(self._state, name))
+        for outer in self._outer(name):
+            yield from self._uses(outer)
+        if is_product(name):
+            yield _Step(self._product, name)
+
+    def _lot(self, name: str) -> Iterator[_Step]:
+        yield from (_Step(self._lot, it) for it in possible_outcomes(self._state, name))
+        if is_product(name):
+            yield _Step(self._product, name)
+        if any(any(index_rows(self._state, it, name, self._member)) for it in _INDEXES):
+            yield _GIVEN
+
+    def _own_recordings(self, subject: tuple[str, str]) -> Iterator[_Step]:
+        kit, packer = subject
+        for number, it in self._recordings(kit).items():
+            if it.organization == packer:
+                yield _Step(self._recording, number)
+
+    def _later_recordings(self, subject: tuple[str, int]) -> Iterator[_Step]:
+        """Follows a kit from an event to the members that also got it in an unknown way. The event
+        could have copied the name from earlier ones. Each leads to the next, so that all events
+        about a kit share these steps."""
+        kit, number = subject
+        numbers = self._unexplained(kit)
+        if (position := bisect_right(numbers, number)) < len(numbers):
+            yield _Step(self._recording, numbers[position])
+            yield _Step(self._later_recordings, (kit, numbers[position]))
+
+    def _recording(self, number: int) -> Iterator[_Step]:
+        yield _Step(self._event, number)
+        if self._own_indexes(number):
+            yield _GIVEN
+
+    def _own_indexes(self, number: int) -> list[Index]:
+        it = _event_at(self._state, number)
+        return list(indexes_of(it)) if it.organization == self._member else []
 
     def _is_credible(self, number: int, container: str) -> bool:
         """Returns True if the member of event `number` can have filled `container`. Without this
@@ -202,15 +298,18 @@ class RecordedPackings:
         is_earlier = _period_of(packing)[0] <= time_of(first)
         return is_holder or (is_earlier and (number < numbers[-1] or is_under(container, ())))
 
-    def _onward(self, number: int, kit: str) -> Iterator[int]:
-        """Yields the recordings that may have taken `kit` on from event `number`, although the
-        ledger does not know how that event's member got it. They are its own, and those of members
-        that also got it in an unknown way, unless it could have copied the name from them."""
-        packer = _event_at(self._state, number).organization
-        for other, it in self._recordings(kit).items():
-            is_explained = it.organization in self._holders(kit, NESTED_LEVELS_MAX)
-            if it.organization == packer or (other > number and not is_explained):
-                yield other
+    def _find_unexplained(self, kit: str) -> list[int]:
+        holders = self._holders(kit, NESTED_LEVELS_MAX)
+        return [
+            number for number, it in self._recordings(kit).items() if it.organization not in holders
+        ]
+
+    def _find_is_settled(self, kit: str) -> bool:
+        """Returns True if the ledger has linked a kit's true lots to all that was made from it."""
+        found = custody_of(self._state, kit)
+        mixings = (it for it in self._recordings(kit).values() if it.kind == "transformation")
+        is_consumed = found is not None and found.status == "consumed"
+        return is_consumed and all(is_replaced(self._state, it) for it in mixings)
 
     def _outer(self, item: str) -> Iterable[str]:
         return self._history(item).packings.values()
@@ -240,8 +339,8 @@ def possible_outcomes(state: StateReader, name: str) -> list[str]:
 
 
 def reachable(
-    names: Iterable[str], following: Callable[[str], Iterable[str]], seen: set[str]
-) -> Iterator[str]:
+    names: Iterable[_T], following: Callable[[_T], Iterable[_T]], seen: set[_T]
+) -> Iterator[_T]:
     """Yields `names` and all that follow from them, except those in `seen`, to which it adds."""
     waiting = list(names)
     while waiting:
@@ -309,18 +408,19 @@ def _rows_after(
     """Yields the events that gave out a container between one of `packings` and its emptying."""
     handovers = handovers_of(state, index, container, member, None)
     coming = sorted(packings, key=lambda it: it.first_ms, reverse=True)
-    inside: list[tuple[int, _Packing]] = []
+    inside: list[tuple[int, int, _Packing]] = []
     for at_ms, number, added in sorted((_time_at(state, it[0]), *it) for it in handovers):
         while coming and coming[-1].first_ms <= at_ms:
             packing = coming.pop()
-            heappush(inside, (-packing.goods.added, packing))  # The newest one renews alerts.
+            # The newest one renews alerts. The position breaks ties, as quantities have no order.
+            heappush(inside, (-packing.goods.added, len(coming), packing))
         then = Timeline(decoded(state), number)
         emptyings = then.emptyings(container) if inside else []
         ends = [then.refills(container).get(it, it).at_ms for it in emptyings]
-        while inside and any(inside[0][1].last_ms < it < at_ms for it in ends):
+        while inside and any(inside[0][-1].last_ms < it < at_ms for it in ends):
             heappop(inside)
         if inside:
-            goods = inside[0][1].goods
+            goods = inside[0][-1].goods
             yield number, replace(goods, added=max(goods.added, added))
 
 

@@ -216,7 +216,7 @@ def searched_lots(
 def _unmarked(state: StateReader, recall: bytes, position: int) -> set[str]:
     """Returns the lots that a recall will add when it follows its links from `position` on."""
     view = decoded(state)
-    sources = (links_of(view, it) for _, it in covered(state, recall, position))
+    sources = {links_of(view, it) for _, it in covered(state, recall, position)}
     made = (lot for it in sources for lot in outcomes_of(view, it))
     marked = {lot for _, lot in covered_lots(state, recall)}
     return set(reachable(made, partial(outcomes_of, view), marked))

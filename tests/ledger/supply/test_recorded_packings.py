@@ -1,6 +1,7 @@
 """Following rejected packings misses no patient, and other members cannot make it expensive."""
 
 import cProfile
+from collections.abc import Callable
 
 import pytest
 from msgspec.structs import replace
@@ -8,6 +9,7 @@ from msgspec.structs import replace
 from chain.types import HOUR_MS, MINUTE_MS
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.recalled import dispensings
+from testnet.goods.names import gtin
 from tests.ledger.supply.harness import RIVALS, TAG, SupplyHarness, groups, lot, pack, quantities
 from tests.ledger.supply.quality_harness import acknowledgment, recall, sold_to
 
@@ -178,3 +180,77 @@ def test_a_mixture_with_too_many_lots_to_link_is_followed(chain: SupplyHarness) 
     sold_to(chain, MEMBER, pack("a"))
     assert chain.dispense(MEMBER, pack("a")).ok
     assert listed(chain)[0] == 1
+
+
+def products_made_from_each_other(chain: SupplyHarness, size: int) -> None:
+    """Each product has its own recall, and one of the many outputs reaches a patient."""
+    products = [gtin(20_000 + it) for it in range(size)]
+    for it in products:
+        assert chain.commission("wholesaler", pack("own", it), vouched=True).ok
+        assert chain.submit("wholesaler-admin", recall(lot("L1", it), name=it)).ok
+    made = [pack(name, it) for it in products for name in ("own", *"abcdefgh")]
+    used = [STRAY, *(pack("stray", it) for it in products)]
+    mixing = chain.event("transformation", None, "x", used, outputs=groups([pack("kit"), *made]))
+    assert chain.capture("wholesaler", replace(mixing, binding=False)).ok
+
+
+def kits_recorded_again_and_again(chain: SupplyHarness, size: int) -> None:
+    """Two members move the same kit through kits of many products, which then hold each other."""
+    for number in range(size):
+        outer = pack("outer", product := gtin(20_000 + number))
+        assert chain.commission("wholesaler", outer, vouched=True).ok
+        for member in ("wholesaler", "pharmacy"):
+            assert chain.pack(member, outer, pack("kit"), binding=False).ok
+            assert chain.pack(
+                member, pack("kit"), STRAY, outer, pack("x", product), binding=False
+            ).ok
+
+
+def packs_used_in_bulk(chain: SupplyHarness, size: int) -> None:
+    """The recalled packs share their links, which are too many for the recall to mark at once."""
+    packs = [pack(str(it), RIVALS) for it in range(4 * size)]
+    assert chain.commission("rival", *packs).ok
+    for start in range(0, len(packs), 20):
+        made = quantities(*((lot(f"{start}-{it}", RIVALS), 1, 0, "") for it in range(20)))
+        mixing = chain.event(
+            "transformation", None, "x", packs[start : start + 20], output_quantities=made
+        )
+        assert chain.capture("rival", mixing).ok
+    for start in range(0, len(packs), 20):
+        assert chain.submit("rival-admin", recall(*sorted(packs[start : start + 20]))).ok
+    assert chain.pack(MAKER, pack("kit"), STRAY, binding=False).ok
+
+
+@pytest.mark.parametrize(
+    "record", [products_made_from_each_other, kits_recorded_again_and_again, packs_used_in_bulk]
+)
+def test_work_is_linear_in_what_was_recorded(
+    record: Callable[[SupplyHarness, int], None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ledger.supply.queries.given.STEPS_MAX", 500)
+    costs = []
+    for size in (10, 40):
+        chain = SupplyHarness()
+        assert chain.submit("rival-admin", RECALL).ok
+        record(chain, size)
+        assert chain.dispense(MEMBER, pack("kit"), binding=False).ok
+        count, calls = listed(chain)
+        assert count == 1
+        with cProfile.Profile() as profile:
+            alerts(chain.state, MEMBER, chain.timestamp_ms, 99)
+        costs.append((calls, sum(each.callcount for each in profile.getstats())))
+    for small, large in zip(*costs, strict=True):
+        assert large < 4.5 * small
+
+
+def test_a_query_out_of_steps_lists_more_patients(
+    chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert chain.pack(MAKER, pack("other"), pack("part", gtin(20_000)), binding=False).ok
+    assert chain.pack(MAKER, pack("kit"), STRAY, binding=False).ok
+    for name, counts in {"other": (0, 0), "kit": (1, 2)}.items():
+        assert chain.dispense(MEMBER, pack(name), binding=False).ok
+        exact, _ = listed(chain)
+        with monkeypatch.context() as patch:
+            patch.setattr("ledger.supply.queries.given.STEPS_MAX", 0)
+            assert (exact, listed(chain)[0]) == counts

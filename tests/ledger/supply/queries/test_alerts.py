@@ -3,10 +3,11 @@
 import pytest
 
 from chain.types import DAY_MS
+from ledger.schema.supply_fields import RecallClass
 from ledger.supply.queries import alerts as source
 from ledger.supply.queries.alerts import SupplyAlert, alerts
 from tests.ledger.harness import person
-from tests.ledger.supply.harness import SupplyHarness, lot, pack, quantities
+from tests.ledger.supply.harness import GTIN, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality.excursion_helpers import held_case
 from tests.ledger.supply.quality_harness import (
     CASE,
@@ -28,7 +29,7 @@ from tests.ledger.supply.stock_harness import SMALL, register_group
 def alerts_for(chain: SupplyHarness, member: str, later_ms: int = 0) -> list[SupplyAlert]:
     """Returns all of a member's alerts, fetched one per page."""
     at_ms = chain.timestamp_ms + later_ms
-    found, after = [], b""
+    found, after = list[SupplyAlert](), b""
     while True:
         page = alerts(chain.state, member, at_ms, 1, after)
         found.extend(page.alerts)
@@ -193,3 +194,50 @@ def test_the_most_serious_alerts_come_first(chain: SupplyHarness) -> None:
         *("suspect", "quarantine", "lot.expired", "shipment.overdue"),
         *("lot.expires_within_30_days", "lot.expires_within_90_days"),
     ]
+
+
+def test_expiring_lots_hide_no_suspect_pack(chain: SupplyHarness) -> None:
+    register_group(chain)
+    expires_ms = chain.timestamp_ms + 20 * DAY_MS
+    for name in map(str, range(210)):
+        assert chain.commission(
+            "manufacturer", pack(name, SMALL), lot=name, expires_ms=expires_ms
+        ).ok
+    assert chain.submit("manufacturer-admin", suspect_report(pack("1", SMALL))).ok
+    first = alerts(chain.state, "manufacturer", chain.timestamp_ms, 200)
+    assert first.next is not None
+    rest = alerts(chain.state, "manufacturer", chain.timestamp_ms, 200, first.next)
+    found = [each.kind for each in first.alerts + rest.alerts]
+    assert found == ["suspect", *["lot.expires_within_30_days"] * 210]
+
+
+@pytest.mark.parametrize("others", ["I", "II"])
+def test_other_recalls_hide_no_class_one_recall(chain: SupplyHarness, others: RecallClass) -> None:
+    *names, last = sorted(map(str, range(321)), key=person)  # Recalls are stored by ID.
+    assert chain.commission("manufacturer", pack("a")).ok
+    sold_to(chain, "hospital", pack("a"))
+    for name in names:
+        assert chain.submit(
+            "manufacturer-admin", recall(lot(name), name=name, recall_class=others)
+        ).ok
+    assert chain.submit("manufacturer-admin", recall(lot(), name=last, recall_class="I")).ok
+    page = alerts(chain.state, "hospital", chain.timestamp_ms, 200)
+    if others == "I":
+        assert page.next is not None
+        page = alerts(chain.state, "hospital", chain.timestamp_ms, 200, page.next)
+    assert [each[:2] for each in page.alerts] == [("recall.held", person(last).hex())]
+
+
+def test_possibly_affected_lots_count_toward_a_page(
+    chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(source, "ENTRIES_READ_MAX", 100)
+    assert chain.submit("manufacturer-admin", recall(lot())).ok
+    assert alerts(chain.state, "hospital", chain.timestamp_ms, 10).next is None
+    used = quantities((f"01/{GTIN}", 1, 0, ""))
+    made = quantities(*((lot(str(it)), 1, 0, "") for it in range(50)))
+    mixing = chain.event(
+        "transformation", None, "x", quantities=used, output_quantities=made, binding=False
+    )
+    assert chain.capture("manufacturer", mixing).ok
+    assert alerts(chain.state, "hospital", chain.timestamp_ms, 10).next is not None
