@@ -24,7 +24,7 @@ from ledger.supply.naming import (
     product_name,
 )
 from ledger.supply.queries.inventory import lots_of
-from ledger.supply.queries.recalled import covered
+from ledger.supply.queries.recalled import covered, unmarked_lots
 
 Cautions = tuple[RecordCaution, ...]
 
@@ -51,7 +51,8 @@ class RecalledGoods:
         self._state = state
         self._key_of = cache(key_of)
         self._parts: defaultdict[str, _Part] = defaultdict(_Part)
-        for name in (each.item_class for _, each in covered(state, recall)):
+        marked = (each.item_class for _, each in covered(state, recall))
+        for name in (*marked, *sorted(unmarked_lots(state, recall))):
             if (gtin := gtin_of(name)) is None:
                 continue
             part = self._parts[gtin]

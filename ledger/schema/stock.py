@@ -85,6 +85,22 @@ class RouteLogEntry(Record, frozen=True):
     lines: Annotated[tuple[RouteLine, ...], Meta(max_length=ROUTE_LINES_MAX)]
 
 
+class ReceiptLine(Record, frozen=True):
+    """A receipt of an unpacked amount from `sender`, or from anyone. In millionths, `free` is
+    what arrived without a hold, and `merged` what it held in place of a sender's hold."""
+
+    at_ms: Milliseconds
+    sender: _Location | None
+    free: Unsigned = 0
+    merged: Unsigned = 0
+
+
+class ReceiptLogEntry(Record, frozen=True):
+    """The latest receipts, oldest first."""
+
+    lines: Annotated[tuple[ReceiptLine, ...], Meta(max_length=ROUTE_LINES_MAX)]
+
+
 class HoldLine(Record, frozen=True):
     """A `change` in the unpacked amount that is on hold, in millionths. If the holds came to more
     than there was at that time, `limit` is the whole unpacked amount. `caused_by` is the number of
@@ -314,6 +330,8 @@ PACKED_AMOUNT: Final = Table(
 """How each event changed the amount of a lot directly in a container, for shipment files."""
 ROUTE_LOG: Final = Table("route-log/", RouteLogEntry, terminated("route") + text("class"))
 """What each sender has shipped of a lot to each receiver, so that a voiding finds its shipping."""
+RECEIPT_LOG: Final = Table("receipt-log/", ReceiptLogEntry, terminated("member") + text("class"))
+"""What each member has received of a lot, so that the hold of a late shipping finds its goods."""
 HOLD_LOG: Final = Table("hold-log/", HoldLogEntry, terminated("class") + text("location"))
 """The latest holds and releases of each unpacked amount."""
 UNMATCHED: Final = Table("unmatched/", HoldLogEntry, terminated("class") + text("member"))

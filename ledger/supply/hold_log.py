@@ -69,6 +69,12 @@ class HoldLog:
                 released = max(released - line.change, 0)
         return found
 
+    def doubtful(self) -> list[HoldLine]:
+        """Returns the provisional holds, if less would be on hold without them."""
+        lines = [it for it in self._lines if it.caused_by is not None and it.change]
+        firm = _total(it for it in self._lines if it not in lines)
+        return lines if firm < self.held() else []
+
     def reduce(self, line: HoldLine, count: int) -> None:
         """Takes `count` off a provisional hold."""
         at = len(self._lines) - 1 - self._lines[::-1].index(line)

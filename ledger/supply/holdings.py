@@ -230,7 +230,7 @@ class Moves:
         self._units: dict[str, str] = {}
         self._targets: dict[tuple[str, str], str] = {}
         """The destination of unpacked goods that this event moves, by (lot, source location)."""
-        self._holds: dict[tuple[str, str], HoldLine] = {}
+        self._holds: dict[tuple[str, str], list[HoldLine]] = {}
         """The holds that goods inherit, by (lot, location)."""
         self._reports: dict[tuple[str, str], HoldLine] = {}
         """The custodian's own holds and releases, by (lot, location)."""
@@ -293,8 +293,10 @@ class Moves:
         reported from now on, and happened at or after `at_ms`, can end that, unless it is
         provisional and so has a `cause`."""
         for item_class, count in tally.amounts.items():
-            self._change(item_class, location, 0, 0, 0)
-            self._holds[item_class, location] = HoldLine(at_ms, count, caused_by=cause)
+            if count:
+                self._change(item_class, location, 0, 0, 0)
+                line = HoldLine(at_ms, count, caused_by=cause)
+                self._holds.setdefault((item_class, location), []).append(line)
 
     def report(self, tally: Tally, location: str, at_ms: int, sign: int) -> None:
         """Puts the unpacked amounts in `tally` on hold at `location` as of `at_ms`, or releases
@@ -401,8 +403,9 @@ class Moves:
 
     def _replaces(self, at: tuple[str, str], old: HoldLine) -> bool:
         """Returns True if all that comes to a (lot, location) gets a hold that outlasts `old`."""
-        new, (_, count, packed) = self._holds.get(at), self._changes[at]
-        return bool(new and new.change == count - packed and new.caused_by in {None, old.caused_by})
+        _, count, packed = self._changes[at]
+        new = [it.change for it in self._holds.get(at, ()) if it.caused_by in {None, old.caused_by}]
+        return bool(new) and sum(new) == count - packed
 
     def _stage(self, at: tuple[str, str]) -> int:
         """Sorts a (lot, location) so that holds can follow goods through a member's stock."""
@@ -453,9 +456,9 @@ class Moves:
         log, loose = HoldLog(request.state, *at), sums.count - sums.packed
         for line in arrived:
             log.inherit(line)
-        if at in self._holds:
+        for line in self._holds.get(at, ()):
             is_route = parts_of(at[1])[1] is not None  # No release there could end it too soon.
-            (log.inherit if is_route else log.append)(self._holds[at])
+            (log.inherit if is_route else log.append)(line)
         if log.held() > loose:
             log.append(_limit(request, at, at_ms, loose, None))
         return log.held()

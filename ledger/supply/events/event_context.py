@@ -570,7 +570,7 @@ class EventContext:
         }
         is_shipping = bool(fields) and self.shipment == self.number
         held_too = self._moves_held or (is_shipping and self.onsets.passes_amounts(fields))
-        held_first = self._takes_held_first if self._moves_held and not is_correction else None
+        held_first = self.takes_held_first if self._moves_held and not is_correction else None
         self.moves.write(
             self.request,
             fields,
@@ -647,7 +647,7 @@ class EventContext:
                 line = DoseLine(at_ms, named_sold=change)
             note_doses(self.state, self.organization, lot, line)
 
-    def _takes_held_first(self, lot: str, location: str) -> bool:
+    def takes_held_first(self, lot: str, location: str) -> bool:
         """Returns True if the goods that the event takes from `location` are those on hold. A
         write-off reports that itself (`ledger.supply.events.finishing`)."""
         action = self.action

@@ -4,7 +4,7 @@ Each item is received once, and goods that no receiving event lists stay in tran
 may void the part of a shipment that has not been received.
 """
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from itertools import islice
 from operator import attrgetter
@@ -25,7 +25,12 @@ from ledger.schema.goods import (
     LooseEntry,
     ShipmentEntry,
 )
-from ledger.schema.stock import DRAWS_MAX, ROUTE_LOG, CardLine, Draw, HoldLine, RouteLogEntry
+from ledger.schema.stock import (
+    DRAWS_MAX,
+    CardLine,
+    Draw,
+    ReceiptLine,
+)
 from ledger.schema.supply_fields import RECEIPTS_MAX, ClassQuantity
 from ledger.state import EntryReader
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
@@ -33,11 +38,11 @@ from ledger.supply.cards import underway, with_confirmation, without_draw
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events.event_context import EventContext, is_unsellable
 from ledger.supply.events.observing import Observer, observe_amounts
+from ledger.supply.events.overtaking import Parts, hold_doubtful, note_receipt, take_over_hold
 from ledger.supply.events.restocking import Restock
 from ledger.supply.events.shipping import log_route, read_shipment, write_loose, write_shipment
 from ledger.supply.events.steps import RETURNED
-from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import ask_for_count, in_transit, loose_at, parts_of, routes_to
+from ledger.supply.holdings import ask_for_count, in_transit, loose_at
 from ledger.supply.quality.holds import place_hold
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import time_of
@@ -291,6 +296,8 @@ class Arrivals:
                 found += part
         context.cards[key] = with_confirmation(context.card(*key), at_ms, parts)
         self._set_unconfirmed(quantity, unconfirmed - found)
+        if context.verdict != "hold":
+            note_receipt(context, key[1], ReceiptLine(context.at_ms, self._shipper, found))
         self._confirms = True
         return found
 
@@ -390,31 +397,21 @@ class Arrivals:
             lots += len(arrival.carried.classes()) + len(arrival.loose.classes())
             self._write(number, arrival)
         context.check_lots(lots)
-        if context.verdict == "hold" and context.rule.effect in {"receive", "accept"}:
-            for (lot, location), (_, loose) in context.moves.amounts().items():
-                if loose < 0 and parts_of(location)[1]:
-                    self._take_over_hold(lot, location, -loose)
         # An implied receipt is never reversed, so neither is an event that confirms one.
         if len(numbers) == 1 and not self._confirms:
             context.shipment = numbers[0]
+        if context.rule.effect in {"receive", "accept"}:
+            self._match_holds()
 
-    def _take_over_hold(self, lot: str, route: str, count: int) -> None:
-        """Ends the holds on a `route` that can only mean the `count` which this receipt holds anew.
-        If a late shipping shows that other goods were on the way, they get those holds."""
-        context, state, at_ms = self._context, self._context.state, self._context.at_ms
-        member, log = context.organization, HoldLog(state, lot, route)
-        if not (held := log.held_at(at_ms)):
-            return
-        # These are the other goods that were on the way, whether or not they have arrived since.
-        routes = [route] if self._shipper else routes_to(state, lot, member)
-        others = sum([context.moves.after(state, lot, it)[1] for it in routes])
-        sent = ROUTE_LOG.get(state, route, lot) or RouteLogEntry(())
-        others -= sum([it.sent for it in sent.lines if it.at_ms > at_ms])
-        for line in context.card(member, lot).lines:
-            if line.shipped_ms is not None and (line.at_ms > at_ms or log.has_missed(line.at_ms)):
-                others += max(line.change - line.packed, line.implied)
-        if others < held:
-            log.insert(HoldLine(at_ms, 0, max(others, held - count, 0)))
+    def _match_holds(self) -> None:
+        context, drawn = self._context, defaultdict[tuple[str, str], Parts](list)
+        for number, arrival in self._arrivals.items():
+            route = in_transit(arrival.shipment.sender, arrival.shipment.receiver)
+            for lot, count in arrival.loose.amounts.items():
+                drawn[lot, route].append((shipping_of(context.state, number), count))
+        match = take_over_hold if context.verdict == "hold" else hold_doubtful
+        for (lot, route), parts in drawn.items():
+            match(context, lot, route, parts, self._shipper)
 
     def _write(self, number: int, arrival: _Arrival) -> None:
         context, shipment = self._context, arrival.shipment

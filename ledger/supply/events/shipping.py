@@ -27,9 +27,12 @@ from ledger.schema.supply_fields import Amount
 from ledger.state import Overlay
 from ledger.succession import check_not_former
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
+from ledger.supply.custody import has_quarantined
 from ledger.supply.dispensings import add_dispensing
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.finishing import finish_all
+from ledger.supply.events.overtaking import hold_overtaken
+from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import ask_for_count, in_transit
 from ledger.supply.tallies import Tally
 
@@ -67,7 +70,19 @@ def ship(context: EventContext) -> None:
     context.moves.move_loose(loose, context.organization, way)
     if context.verdict == "hold":
         context.moves.hold(loose, way, context.at_ms)
+    for lot, sent in loose.amounts.items():
+        hold_overtaken(context, receiver, lot, sent, _held_part(context, lot, sent))
     _open(context, receiver, count, carried, loose)
+
+
+def _held_part(context: EventContext, lot: str, count: int) -> int:
+    """Returns how much of the unpacked `count` that the event ships is known to be unusable."""
+    state, sender = context.state, context.organization
+    if not context.ships_held:
+        return 0
+    if context.verdict == "hold" or has_quarantined(state, sender, lot):
+        return count
+    return min(count, HoldLog(state, lot, sender).held_at(context.at_ms))
 
 
 def _open(context: EventContext, receiver: str, count: int, carried: Tally, loose: Tally) -> None:

@@ -261,7 +261,8 @@ def _overflows(state: Overlay, name: str, recall: bytes) -> list[Overflow]:
 
 
 def _passed_on(state: Overlay, name: str) -> tuple[Recalled, ...]:
-    """Returns the marks that goods inherit when an event links them to `name`."""
+    """Returns the marks that goods inherit when an event links them to `name`. A recall that is
+    left out finds them in its queries (`ledger.supply.queries.recalled.unmarked_lots`)."""
     own = recalls_on(state, name)
     if is_pack(name) or not own:
         return own

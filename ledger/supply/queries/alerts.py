@@ -38,7 +38,7 @@ from ledger.schema.quality import (
 from ledger.schema.stock import CORRECTED, COUNTED, DEBTS, RECOUNT, CardEntry, Draw
 from ledger.schema.supply_fields import RecallClass
 from ledger.schema.table import time_bytes
-from ledger.state import StateReader, decoded
+from ledger.state import Overlay, StateReader, decoded
 from ledger.supply.cards import (
     balance_at,
     balance_of,
@@ -51,6 +51,7 @@ from ledger.supply.contradictions import members_at_odds
 from ledger.supply.custody import custody_of, lot_for
 from ledger.supply.events.fillings import level_in
 from ledger.supply.events.receiving import shipping_of
+from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import parts_of
 from ledger.supply.naming import SOME_PACKS, is_class, is_product
 from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item, may_hold
@@ -116,6 +117,7 @@ SupplyAlertKind = Literal[
   With two members, their reports of that item contradict each other.
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
+- `quarantine`: without details, the ledger had to guess how much of the lot to hold
 - `stock.low`: the member has less than seven days of supply
 - `stock.uncertain`: the ledger could not work out where goods came from, so count the lot again
 - `notice.…`: a shortage of a medicine that the member uses, an offer of one that it needs or is low
@@ -348,6 +350,15 @@ def _quarantines(view: View, after: bytes) -> Found:
             yield key, ()
 
 
+def _doubtful_holds(view: View, after: bytes) -> Found:
+    prefix = STOCKED.prefix_for(view.member)
+    for key, raw in view.state.scan(prefix, after):
+        if STOCKED.decode(raw).held:
+            lot = key[len(prefix) :].decode("ascii")
+            first = HoldLog(Overlay(view.state), lot, view.member).doubtful()[:1]
+            yield key, tuple(SupplyAlert("quarantine", lot, it.at_ms, ()) for it in first)
+
+
 def _excursions(view: View, after: bytes) -> Found:
     for key, raw in view.state.scan(EXCURSION.prefix, after):
         item, entry = key[len(EXCURSION.prefix) :].decode("ascii"), EXCURSION.decode(raw)
@@ -436,8 +447,10 @@ class _Doubts:
     def times(self, lot: str, card: CardEntry) -> Iterator[int]:
         """Yields the times after which a count is needed: a surplus may have been a delivery, or
         the ledger had to guess where goods came from and a container has left since."""
-        (counted_ms, surplus), left_ms = last_surplus(card), departed_ms(card)
+        (_, surplus), left_ms = last_surplus(card), departed_ms(card)
         if surplus:
+            # A later count proves nothing if it may have included a delivery too.
+            counted_ms = balance_of(card.opening, card.lines).counted_ms or 0
             yield self._arrival_ms(lot, card, counted_ms)
             yield next((it.at_ms for it in card.lines if it.carried and it.at_ms > counted_ms), 0)
             # A container's trip that was reported late may have left no line on the card.
@@ -515,6 +528,7 @@ _SOURCES: Final[tuple[Source, ...]] = (
     _suspects,
     _excursions,
     _quarantines,
+    _doubtful_holds,
     _claims,
     _debts,
     _detours,

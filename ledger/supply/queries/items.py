@@ -19,7 +19,6 @@ from ledger.schema.goods import (
     LOT,
     PRODUCT,
     PRODUCT_SHARE,
-    RECENT_EVENTS_MAX,
     SHIPMENT,
     SHIPMENT_FROM,
     SHIPMENT_TO,
@@ -35,11 +34,11 @@ from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Amount, Hold, Status
 from ledger.state import StateReader, decoded
 from ledger.supply.custody import Custody, custody_of, holds_on
 from ledger.supply.events.steps import is_export
-from ledger.supply.histories import NO_HISTORY, latest
+from ledger.supply.histories import NO_HISTORY, latest, next_event
 from ledger.supply.holdings import parts_of
 from ledger.supply.naming import is_class
 from ledger.supply.products import party_at
-from ledger.supply.queries.trace import history_of
+from ledger.supply.queries.trace import history_of, numbers_before
 
 _NUMBER_BYTES: Final = 8
 
@@ -161,10 +160,11 @@ def exports(
     for _ in range(NESTED_LEVELS_MAX + 1):
         entry = ITEM.get(view, name)
         assert entry is not None, "an item's container is missing from the state"
-        for number in latest(view, name, entry.history, RECENT_EVENTS_MAX):
+        for number in numbers_before(state, name, entry.history, next_event(view)):
             it = event(state, number)
             if it and it.organization == member and it.error is None and is_export(it):
                 found.append(number)
+                break
         if entry.packed is None:
             break
         name = entry.packed.container

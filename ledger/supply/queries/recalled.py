@@ -40,6 +40,7 @@ from ledger.supply.naming import (
     wider_class,
 )
 from ledger.supply.outcomes import outcomes_of
+from ledger.supply.quality.classes import recalls_on
 from ledger.supply.quality.recalls import links_of
 from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.queries.given import (
@@ -204,7 +205,7 @@ def searched_lots(
         if product not in names:
             vague.update(it + SOME_PACKS for it in lots if it not in names and it not in vague)
     entry = RECALL.get(decoded(state), recall)
-    unmarked = _unmarked(state, recall, entry.ahead.position) if entry and entry.ahead else set()
+    unmarked = unmarked_lots(state, recall)
     if entry is not None and entry.outcomes:
         vague = set(reachable(vague | unmarked, partial(possible_outcomes, state), set(names)))
     seen = after if position == UNCERTAIN else ""
@@ -213,10 +214,19 @@ def searched_lots(
             yield UNCERTAIN, name, name in unmarked
 
 
-def _unmarked(state: StateReader, recall: bytes, position: int) -> set[str]:
-    """Returns the lots that a recall will add when it follows its links from `position` on."""
+def unmarked_lots(state: StateReader, recall: bytes) -> set[str]:
+    """Returns the derived lots that are not on a recall's list. Either it has yet to follow their
+    links, or their ingredient had too many recalls to pass all of them on."""
     view = decoded(state)
-    sources = (links_of(view, it) for _, it in covered(state, recall, position))
+    entry = RECALL.get(view, recall)
+    if entry is None or not entry.outcomes or not (entry.ahead or entry.unreleased):
+        return set()
+    followed = entry.ahead.position if entry.ahead else entry.covered
+    sources = (
+        links_of(view, it)
+        for at, it in covered(state, recall)
+        if at >= followed or all(mark.recall != recall for mark in recalls_on(view, it.item_class))
+    )
     made = (lot for it in sources for lot in outcomes_of(view, it))
     marked = {lot for _, lot in covered_lots(state, recall)}
     return set(reachable(made, partial(outcomes_of, view), marked))

@@ -35,7 +35,7 @@ from ledger.supply.events.event_context import PACKING
 from ledger.supply.events.steps import NESTING, is_export, rule_of
 from ledger.supply.histories import latest, numbers_between
 from ledger.supply.naming import names_in
-from ledger.supply.timeline import HANDED_OVER, LOOK_BACK_MAX, is_effective, time_of
+from ledger.supply.timeline import HANDED_OVER, LATE_MS, LOOK_BACK_MAX, is_effective, time_of
 
 STEPS_MAX: Final = 512
 """The maximum number of events in a trace, across all items and lots that it follows."""
@@ -145,6 +145,9 @@ class _Tracer:
     legs: list[Leg] = field(default_factory=list)
     cut: bool = False
     _seen: set[str] = field(default_factory=set)
+    _has_gap: bool = False
+    """True if the current leg may lack events that arrived far out of order."""
+    _next: int | None = None
 
     def trace(self, subject: str, after: int) -> Trace:
         self._seen.add(subject)
@@ -152,14 +155,13 @@ class _Tracer:
         while waiting:
             branch = waiting.popleft()
             waiting += self._leg(branch, after if not self.legs else 0)
-        first = self.legs[0]
-        last = max(each.number for each in first.steps) if first.cut and first.steps else None
-        return Trace(tuple(self.legs), self.cut, last)
+        return Trace(tuple(self.legs), self.cut, self._next)
 
     def _leg(self, branch: _Branch, after: int) -> list[_Branch]:
         """Adds one item or lot, `branch.subject`, to the trace, with its events after number
         `after`. Returns the goods to trace next, which transformations link to that item or lot."""
         steps: dict[int, Step] = {}
+        self._has_gap = False
         self._follow(branch.subject, (), after, steps)
         kept = tuple([steps[number] for number in sorted(steps)][: self.left])
         here = len(self.legs)
@@ -174,6 +176,9 @@ class _Tracer:
         if len(found) > more or (found and not self.left):
             cut, found = True, found[: max(more, 0) if self.left else 0]
         self._seen.update(each.subject for each in found)
+        if cut and kept and not here:
+            self._next = kept[-1].number
+        cut = cut or self._has_gap  # The next page would not fill a gap.
         self.cut = self.cut or cut
         kept = tuple(sorted(kept, key=lambda each: _moment(each.number, each.event)))
         self.legs.append(Leg(branch.subject, branch.way, branch.of, kept, cut))
@@ -223,6 +228,7 @@ class _Tracer:
         if any(it and it.late for it in (EVENT.get(decoded(self.state), each) for each in numbers)):
             # This container's events arrived out of order, so only their times count.
             stays = tuple(replace(it, start=it.start._replace(late=True)) for it in stays)
+        self._has_gap |= bool(stays) and self._misses_events(stays, history, max(ends)[0], last)
         for number, event in self._events(subject, history, first, last):
             moment = _moment(number, event)
             is_within = number > after and all(each.covers(moment) for each in stays)
@@ -238,6 +244,25 @@ class _Tracer:
                     self._follow(packing.container, (*stays, packing), after, steps)
                 if len(steps) > 2 * STEPS_MAX:
                     return
+
+    def _misses_events(
+        self, stays: tuple[_Packing, ...], history: History, first: int, last: int
+    ) -> bool:
+        """Returns True if a container's events beyond the neighbors that `_events` reads may have
+        happened during `stays`. Those are recorded between their start and `LATE_MS` after them."""
+        state, subject = decoded(self.state), stays[-1].container
+        start, end = max(it.start for it in stays), min(it.end for it in stays)
+        for numbers in (
+            numbers_before(state, subject, history, first),
+            numbers_between(state, subject, history, max(first, last + 1), _FOREVER),
+        ):
+            for count, number in enumerate(islice(numbers, LOOK_BACK_MAX, None)):
+                event = EVENT.get(state, number)
+                if event is None or not start.at_ms <= event.recorded_ms <= end.at_ms + LATE_MS:
+                    break
+                if start < _moment(number, event) < end or count == 2 * LOOK_BACK_MAX:
+                    return True
+        return False
 
     def _belongs(
         self, subject: str, stays: tuple[_Packing, ...], number: int, event: EventEntry
@@ -321,6 +346,7 @@ class _Tracer:
         remarks = (_remark(self.state, container, each) for each in numbers)
         return entry is not None and (
             entry.generation > 0
+            or len(numbers) == LOOK_BACK_MAX
             or not {"emptied", "passed", "borrowed", "repeated"}.isdisjoint(remarks)
         )
 

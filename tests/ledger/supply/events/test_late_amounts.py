@@ -14,7 +14,7 @@ from ledger.schema.stock import CARD, DOSE_LINES_MAX, DRAWS_MAX, ROUTE_LINES_MAX
 from ledger.state import decoded
 from ledger.supply import cards, packed_amounts, timeline
 from ledger.supply.amounts import millionths
-from ledger.supply.events import draws, fillings, recounting, sources
+from ledger.supply.events import draws, fillings, overtaking, recounting, sources
 from ledger.supply.holdings import Moves
 from ledger.supply.quality.conditions import DISPOSITIONS
 from ledger.supply.queries import items
@@ -423,6 +423,7 @@ def test_a_later_use_shows_which_case_was_opened(
     [
         ("P receiving 2, P receiving case, P stock_taking 8", "01352 4"),
         ("P receiving 2, P stock_taking 2", "0412 3"),
+        ("P receiving 2, P stock_taking 2, P stock_taking 2", "04512 3"),
         ("P receiving 2, P receiving case, P stock_taking 8, P unpacking case", "012365 4"),
         ("P receiving case, P receiving 2, P dispensing 1, P shipping case W", "012356 4"),
         ("P receiving case, P dispensing 1, P shipping case W, P receiving 2", "01245 36"),
@@ -797,8 +798,8 @@ DAMAGED = "H shipping 3 damaged P"
         (f"{DAMAGED}, P receiving 3 damaged, P destroying 3", 4, ""),
         (f"{DAMAGED}, P receiving 1, P receiving 2 damaged", 4, ""),
         (f"{DAMAGED}, H shipping 2 P, P receiving 5 damaged", 4, ""),
-        (f"{DAMAGED}, H shipping 3 P, P receiving 3 damaged, P receiving 3", 4, ""),
-        (f"{DAMAGED}, P receiving 3, H shipping 3 P, P receiving 3 damaged", 4, ""),
+        (f"{DAMAGED}, H shipping 3 P, P receiving 3 damaged, P receiving 3", 4, "0123 0213"),
+        (f"{DAMAGED}, P receiving 3, H shipping 3 P, P receiving 3 damaged", 4, "0123 0213"),
         (f"{DAMAGED}, P receiving 3 damaged, H shipping 3 P, P receiving 3", 7, "0123 0213"),
         (f"H shipping 3 P, P receiving 3, {DAMAGED}, P receiving 3 damaged", 7, "0123 0213"),
         (f"H shipping 2 P, H holding 3, {DAMAGED}, P receiving 5", 6, "0123 1203"),
@@ -817,6 +818,67 @@ def test_goods_that_are_reported_twice_are_held_once(
             found["".join(map(str, order))] = usable(chain, "pharmacy")
     assert max(found.values()) == left
     assert {found[it] for it in exact.split() or found} == {left}
+
+
+@pytest.mark.parametrize(
+    ("text", "left"),
+    [
+        (f"{DAMAGED}, P receiving 3, H shipping 3 P", 0),
+        (f"{DAMAGED}, W shipping 3 P, P receiving 3", 0),
+        (f"W shipping 3 P, {DAMAGED}, P receiving 3 damaged, P receiving 3", 0),
+        (f"H shipping 3 P, P receiving 3 damaged, {DAMAGED}, P receiving 3, W shipping 3 P", 0),
+        (f"{DAMAGED}, P receiving 3, H shipping 3 P, P receiving 3 damaged, W shipping 3 P", 0),
+        (f"{DAMAGED}, W shipping 3 P, P receiving 3 from W", 3),
+    ],
+)
+def test_no_order_frees_a_damaged_delivery(chain: SupplyHarness, text: str, left: int) -> None:
+    shipping, receipt, *story = begin(chain, f"H shipping 3 W, W receiving 3, {text}")
+    assert chain.capture(*shipping) == chain.capture(*receipt) == OK
+    start, found = dict(chain.state.scan(b"")), {}
+    for order in permutations(range(len(story))):
+        chain.state = DictState(dict(start))
+        if all(chain.capture(*story[at]).ok for at in order):
+            found[order] = usable(chain, "pharmacy")
+    assert max(found.values()) == left, [it for it in found if found[it] > left]
+
+
+@pytest.mark.parametrize(("source", "left"), [("", 4), (" from H", 5)])
+@pytest.mark.parametrize("limit", [2, ROUTE_LINES_MAX])
+def test_backdated_shippings_hold_only_what_may_be_theirs(
+    chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch, source: str, left: int, limit: int
+) -> None:
+    monkeypatch.setattr(overtaking, "ROUTE_LINES_MAX", limit)
+    text = "H shipping 3 W, W receiving 3, H shipping 5 P" + ", W shipping 1 damaged P" * 2
+    story = begin(chain, text + ", P receiving 2 from H" * 2 + f", P receiving 1{source}")
+    assert all(chain.capture(*story[int(at)]).ok for at in "01256734")
+    found = alerts(chain.state, "pharmacy", chain.timestamp_ms, 99).alerts
+    assert usable(chain, "pharmacy") == left
+    assert any(it.kind == "shipment.corrected" for it in found) == (not source)
+
+
+def test_releasing_one_delivery_does_not_free_the_next(chain: SupplyHarness) -> None:
+    text = f"H shipping 3 P, {DAMAGED}, P receiving 3, P inspecting 3 conformant, P receiving 3"
+    assert all(chain.capture(*each).ok for each in begin(chain, text))
+    assert usable(chain, "pharmacy") == 3
+
+
+def test_a_receivers_voiding_holds_all_of_its_shipments(chain: SupplyHarness) -> None:
+    *story, (who, voiding) = begin(chain, "H shipping 2 P, H shipping 3 P, P void_shipping 5 P")
+    assert all(chain.capture(*each).ok for each in story)
+    assert chain.capture(who, replace(voiding, shipper="hospital")) == OK
+    assert usable(chain, "hospital") == 5
+
+
+def test_a_guessed_hold_has_an_alert_until_it_is_released(chain: SupplyHarness) -> None:
+    story = begin(
+        chain,
+        "H packing case 10, H unpacking case 6, H inspecting 2 damaged, H shipping 4 P, "
+        "P receiving 4, P inspecting 3 damaged" + ", P inspecting 3 conformant" * 2,
+    )
+    for order, expected in (("0234561", (3, ["quarantine"])), ("7", (4, []))):
+        assert all(chain.capture(*story[int(at)]).ok for at in order)
+        found = alerts(chain.state, "pharmacy", chain.timestamp_ms, 99).alerts
+        assert (usable(chain, "pharmacy"), [it.kind for it in found]) == expected
 
 
 def test_a_damaged_receipt_leaves_the_hold_of_the_next_delivery(chain: SupplyHarness) -> None:

@@ -283,6 +283,20 @@ def test_derived_goods_are_blocked_until_the_last_of_many_recalls_is_lifted(
     assert chain.dispense("hospital", BAG, later).ok
 
 
+def test_a_recall_that_was_not_passed_on_finds_its_goods_and_patients(chain: SupplyHarness) -> None:
+    given, kept = f"{BAG}0", f"{BAG}1"
+    assert chain.capture("hospital", mixing(chain, PACKS[2], BAG)).ok
+    assert chain.capture("hospital", mixing(chain, PACKS[3], given, kept)).ok
+    assert chain.dispense("hospital", given).ok
+    for name in (*map(str, range(16)), "recall"):
+        source = pack(f"x{name}")
+        assert chain.capture("hospital", mixing(chain, source, BAG, binding=False)).ok
+        assert chain.submit(MAKER, recall(source, name=name)).ok
+    assert chain.capture("hospital", mixing(chain, BAG, given, binding=False)).ok
+    assert len(dispensings(chain.state, RECALL, "hospital", 9).dispensings) == 1
+    assert [it.held for it in progress_of(chain.state, RECALL).progress] == [pieces(2)]
+
+
 def test_a_vouchers_ninth_recall_blocks_only_its_own_goods(chain: SupplyHarness) -> None:
     product = "01/00614141123452"
     ours, theirs, source = f"{product}/21/1", f"{product}/21/2", "01/00614141999996/10/L1"

@@ -1,8 +1,12 @@
 """Tracing an item through the ledger's histories."""
 
+from chain.block import OK
+from ledger.schema.goods import RECENT_EVENTS_MAX
 from ledger.schema.supply_fields import READINGS_MAX, Reading
+from ledger.supply.queries.items import exports
 from ledger.supply.queries.quality import temperature_range
 from ledger.supply.queries.trace import LEGS_MAX, STEPS_MAX, Trace, trace
+from ledger.supply.timeline import LOOK_BACK_MAX
 from tests.ledger.supply.harness import COLD, SupplyHarness, lot, pack
 from tests.ledger.supply.quality_harness import CASE, PALLET
 from tests.ledger.supply.queries.trace_state import TraceState
@@ -45,6 +49,28 @@ def test_excludes_container_events_outside_the_items_stay() -> None:
     state.add_event("inspecting", "case")
     given = state.add_event("dispensing", "pack")
     assert numbers(state.trace("pack")) == [1, boxed, seen, out, given]
+
+
+def test_an_event_that_is_too_far_out_of_order_cuts_the_trace() -> None:
+    state = TraceState()
+    stay = [state.pack("case", "pack"), state.unpack("case", "pack")]
+    for _ in range(LOOK_BACK_MAX + 1):
+        state.add_event("inspecting", "case")
+    assert not state.trace("pack").cut
+    state.add_event("inspecting", "case", event_time_ms=1)
+    found = state.trace("pack")
+    assert (numbers(found), found.cut, found.legs[0].cut, found.after) == (stay, True, True, None)
+
+
+def test_later_events_do_not_hide_an_export(chain: SupplyHarness) -> None:
+    assert chain.commission("manufacturer", pack("1")).ok
+    seen_ms = chain.timestamp_ms + 1
+    chain.timestamp_ms += 2
+    assert chain.ship("manufacturer", None, pack("1")).ok
+    for _ in range(RECENT_EVENTS_MAX):
+        seen = chain.event("object", "OBSERVE", "inspecting", [pack("1")], event_time_ms=seen_ms)
+        assert chain.capture("manufacturer", seen) == OK
+    assert list(exports(chain.state, "manufacturer", pack("1"))) == [(2, None)]
 
 
 def test_item_that_is_only_seen_stays_in_its_container() -> None:
