@@ -61,19 +61,22 @@ def hold_doubtful(
     count, brought = sum([it for _, it in parts]), HoldLog(state, lot, route).held()
     if brought and not context.takes_held_first(lot, route):
         brought = max(brought - context.moves.after(state, lot, route)[1], 0)
-    if brought >= count:
-        return
+    brought, receipts = min(brought, count), _receipts(context, member, lot)
     # An earlier receipt may have taken the hold along, and its goods have been released since.
     damaged = sum([it for shipping, it in parts if verdict_of(shipping) == "hold"])
     missing = max(damaged - brought - HoldLog(state, lot, member).held_at(at_ms), 0)
-    missing += sum([it.merged for it in _receipts(context, member, lot) if it.at_ms > at_ms])
-    # Another sender's shipment may be older, although it was reported later.
+    missing += sum([it.merged for it in receipts if it.at_ms > at_ms])
+    # Another sender's shipment may be older, although it was reported later. Any receipt without a
+    # sender that could have closed the same shipments may have meant that one.
     shipped_ms = max([time_of(shipping) for shipping, _ in parts])
-    for other, left in () if sender else _other_routes(context, lot, route):
+    senders = {sender, *(it.sender for it in receipts if it.at_ms >= min(at_ms, shipped_ms))}
+    for other, left in _other_routes(context, lot, route) if None in senders else ():
         missing += min(HoldLog(state, lot, other).held_at(shipped_ms), left)
     missing = min(missing, count - brought)
     context.moves.hold(context.goods(lot, missing), member, at_ms)
-    note_receipt(context, lot, ReceiptLine(at_ms, sender, count - brought - missing))
+    note_receipt(
+        context, lot, ReceiptLine(max(at_ms, shipped_ms), sender, count - brought - missing)
+    )
 
 
 def take_over_hold(

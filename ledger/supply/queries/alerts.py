@@ -355,7 +355,7 @@ def _doubtful_holds(view: View, after: bytes) -> Found:
     for key, raw in view.state.scan(prefix, after):
         if STOCKED.decode(raw).held:
             lot = key[len(prefix) :].decode("ascii")
-            first = HoldLog(Overlay(view.state), lot, view.member).doubtful()[:1]
+            first = HoldLog(Overlay(decoded(view.state)), lot, view.member).doubtful()[:1]
             yield key, tuple(SupplyAlert("quarantine", lot, it.at_ms, ()) for it in first)
 
 

@@ -829,6 +829,7 @@ def test_goods_that_are_reported_twice_are_held_once(
         (f"H shipping 3 P, P receiving 3 damaged, {DAMAGED}, P receiving 3, W shipping 3 P", 0),
         (f"{DAMAGED}, P receiving 3, H shipping 3 P, P receiving 3 damaged, W shipping 3 P", 0),
         (f"{DAMAGED}, W shipping 3 P, P receiving 3 from W", 3),
+        (f"W shipping 2 P, P receiving 2 from W, {DAMAGED}, P receiving 1, W shipping 1 P", 2),
     ],
 )
 def test_no_order_frees_a_damaged_delivery(chain: SupplyHarness, text: str, left: int) -> None:
