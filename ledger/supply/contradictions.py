@@ -77,8 +77,10 @@ def _gaps(timeline: Timeline, item: str, from_ms: int, until: int) -> Iterator[t
             continue
         last = repeated.get(last, last)
         if move.effect == "ship" and move.member != move.holder == last.holder:
-            repeated[move] = last  # Announcing a delivery again gives no right to void it.
-            continue
+            source = _source_of(timeline, item, last)
+            if source is None or move.member in {source.member, source.holder}:
+                repeated[move] = last  # Announcing a delivery again gives no right to void it.
+                continue
         is_allowed = _is_allowed(timeline, item, last, move)
         is_passed_on = move.effect == "ship" or move.container not in (None, *around[:1])
         is_resold = is_used and is_passed_on and timeline.uses(item, move.at_ms - 1)
@@ -117,13 +119,20 @@ def _was_kept(timeline: Timeline, cases: list[str], last: Move, move: Move) -> b
     return False
 
 
+def _source_of(timeline: Timeline, item: str, move: Move) -> Move | None:
+    """Returns the latest move up to `move` that is not its holder's handling of the item. That is
+    normally the shipping which brought the item."""
+    last: Move | None = move
+    while last is not None and last.member == last.holder == move.holder:
+        last, _ = timeline.locate(item, last.at_ms - 1)
+    return last
+
+
 def _is_premature(timeline: Timeline, item: str, early: Move, held: Move) -> bool:
     """Returns True if the move `early` only seems to precede the item's delivery, because clocks
     differ: the member that had the item after the move `held` dates that shipping a bit later."""
-    last: Move | None = early
-    while last is not None and last.member == early.member and last.holder == early.holder:
-        last, _ = timeline.locate(item, last.at_ms - 1)
-    if last is not None and last.holder == early.member != last.member:
+    source = _source_of(timeline, item, early._replace(holder=early.member))
+    if source is not None and source.holder == early.member:
         return False  # An earlier shipping explains the move.
     return any(
         (it.effect, it.member, it.holder) == ("ship", held.holder, early.member)

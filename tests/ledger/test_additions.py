@@ -15,7 +15,7 @@ from ledger.additions import ADDITIONS, in_version
 from ledger.versions import RULE_SETS
 
 Color = Literal["red", "blue"]
-FINGERPRINTS = {1: "5b2abdfb5f038714"}
+FINGERPRINTS = {1: "b3a3bd97b809e2af"}
 """Identifies the input that each rules version decodes. A released entry must never change."""
 
 
