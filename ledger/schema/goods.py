@@ -629,11 +629,13 @@ class OutcomeEntry(Record, frozen=True):
     """Says that a lot was made from a source lot. All lots made from one source form a linked list.
 
     `events` counts the transformation events that made this lot from the source and were not
-    reversed. `next` is the next lot in the list, or empty at the end.
+    reversed. `next` is the next lot in the list, or empty at the end. In the head of a list,
+    `linked` is the number of the latest event that gave the source lot itself a new ingredient.
     """
 
     next: ItemOrEmpty
     events: Unsigned
+    linked: Unsigned = 0
 
 
 class DispensingEntry(Record, frozen=True):

@@ -67,7 +67,7 @@ def _gaps(timeline: Timeline, item: str, from_ms: int, until: int) -> Iterator[t
     """Yields each impossible move of `item` since `from_ms`, after the move that it cannot follow.
     For the events after number `until`, the ledger has already checked that the item was usable."""
     repeated: dict[Move, Move] = {}
-    moves = timeline.after(item, from_ms - 1)
+    moves = _moves_from(timeline, item, from_ms)
     is_used = bool(moves and timeline.uses(item, moves[-1].at_ms - 1))
     for move in moves:
         last, around = timeline.locate(item, move.at_ms - 1)
@@ -88,6 +88,18 @@ def _gaps(timeline: Timeline, item: str, from_ms: int, until: int) -> Iterator[t
         is_impossible = not is_allowed or (is_spent and move.number <= until)
         if is_impossible and not _was_outside(timeline, item, last, move):
             yield last, move
+
+
+def _moves_from(timeline: Timeline, item: str, from_ms: int) -> list[Move]:
+    """Returns an item's moves since `from_ms`, with the emptyings that took it out of a container
+    without naming it. Otherwise, a false emptying could explain its member's next move."""
+    found: dict[Move, None] = {}
+    for move in timeline.after(item, from_ms - 1):
+        last, around = timeline.locate(item, move.at_ms - 1)
+        if last and last.effect == "unpack" and last.at_ms >= from_ms and not around:
+            found[last] = None
+        found[move] = None
+    return list(found)
 
 
 def _is_allowed(timeline: Timeline, item: str, last: Move, move: Move) -> bool:

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.schema.goods import OUTCOME, OutcomeEntry
 from ledger.state import EntryReader, Overlay
+from ledger.supply.histories import next_event
 from ledger.supply.naming import gtin_of, is_class, is_product, product_name
 
 LINKS_MAX: Final = 256
@@ -38,12 +39,24 @@ def link(state: Overlay, sources: Iterable[str], outcomes: Iterable[str], change
     for source, outcome in pairs:
         known = OUTCOME.get(state, source, outcome)
         if known is None:
-            first = OUTCOME.get(state, source, _END) or OutcomeEntry(_END, 0)
-            OUTCOME.put(state, source, _END, entry=OutcomeEntry(outcome, 0))
-            known = OutcomeEntry(first.next, 0)
+            head = _head_of(state, source)
+            OUTCOME.put(state, source, _END, entry=replace(head, next=outcome))
+            known = OutcomeEntry(head.next, 0)
+        if change > 0 and not known.events:
+            head = replace(_head_of(state, outcome), linked=next_event(state))
+            OUTCOME.put(state, outcome, _END, entry=head)
         # A link whose events were all reversed stays in the list, which is singly linked.
         events = max(known.events + change, 0)
         OUTCOME.put(state, source, outcome, entry=replace(known, events=events))
+
+
+def _head_of(state: EntryReader, lot: str) -> OutcomeEntry:
+    return OUTCOME.get(state, lot, _END) or OutcomeEntry(_END, 0)
+
+
+def last_linked(state: EntryReader, lot: str) -> int:
+    """Returns the number of the latest event that gave `lot` a new ingredient, or 0."""
+    return _head_of(state, lot).linked
 
 
 def next_outcome(state: EntryReader, source: str, after: str = _END) -> tuple[str, bool] | None:

@@ -7,7 +7,7 @@ number of possible causes, so a short or empty page is not necessarily the last.
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import islice
 from typing import Final, Literal, NamedTuple, TypeAlias, get_args
 
@@ -56,11 +56,12 @@ from ledger.supply.histories import next_event
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import parts_of
 from ledger.supply.naming import SOME_PACKS, is_class, is_product
+from ledger.supply.outcomes import last_linked
 from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item, may_hold
-from ledger.supply.queries.given import Index, RecordedPackings
+from ledger.supply.queries.given import Index, RecordedPackings, possible_outcomes, reachable
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
 from ledger.supply.queries.quality import is_open, subject_of
-from ledger.supply.queries.recalled import checked_lots, claimed, indexed, listed
+from ledger.supply.queries.recalled import UNCERTAIN, checked_lots, claimed, indexed, listed
 from ledger.supply.usage import measures
 
 ENTRIES_READ_MAX: Final = 16_000
@@ -225,6 +226,9 @@ def _of_recall(
         "recall.unclear": dict.fromkeys(entry.scope if has_more or is_cut else ()),
     }
     answer = ACKNOWLEDGMENT.get(decoded(view.state), recall, organization_owner(view.member))
+    state, unmarked = decoded(view.state), (lot for at, lot, _ in names if at == UNCERTAIN)
+    linked = (it for it in unmarked if answer and last_linked(state, it) > answer.events)
+    newly_linked = set(reachable(linked, partial(possible_outcomes, state), set()))
     for position, lot, is_recalled in names:
         for each in inventory_of(view.state, lot) if is_recalled else ():
             if each.state == IN_HAND and each.member == view.member:
@@ -235,7 +239,7 @@ def _of_recall(
                 lots.setdefault("recall.outgoing", {})[lot] = None
         # An acknowledgment answers only for the events and goods that were known at its time.
         is_answered = answer is not None and min(position, entry.covered - 1) < answer.covered
-        after = answer.events if answer is not None and is_answered else 0
+        after = answer.events if answer and is_answered and lot not in newly_linked else 0
         for kind, index in _GIVEN_OUT.items():
             rows = indexed(view.state, index, lot, view.member, packings=packings)
             new = ((number, row) for number, row in rows if max(number, row.added) > after)

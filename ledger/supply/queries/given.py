@@ -35,7 +35,7 @@ from ledger.supply.events.event_context import FUTURE_MS
 from ledger.supply.events.steps import is_packing
 from ledger.supply.histories import latest
 from ledger.supply.naming import ANY_GOODS, gtin_of, is_lot, is_product, is_under, wider_class
-from ledger.supply.outcomes import MADE, outcomes_of, recorded_inputs
+from ledger.supply.outcomes import MADE, last_linked, outcomes_of, recorded_inputs
 from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.queries.items import event, is_replaced
 from ledger.supply.timeline import LOOK_BACK_MAX, Timeline, is_effective, time_of
@@ -103,10 +103,10 @@ class _Routes:
         self.retraced += len(found)
         return found
 
-    def origins(self, events: Iterable[_Step]) -> dict[_Step, int]:
-        """Maps each step that `events` lead to, to the number of the newest one that does."""
-        newest, seen = sorted(events, key=lambda it: -it.subject), set[_Step]()
-        return {step: it.subject for it in newest for step in reachable([it], self.after, seen)}
+    def origins(self, numbers: Mapping[_Step, int]) -> dict[_Step, int]:
+        """Maps each step to the highest of the event `numbers` of the steps that lead to it."""
+        newest, seen = sorted(numbers, key=lambda it: -numbers[it]), set[_Step]()
+        return {step: numbers[it] for it in newest for step in reachable([it], self.after, seen)}
 
 
 class _History(NamedTuple):
@@ -177,9 +177,11 @@ class RecordedPackings:
         """Yields the steps from `product` to the member, newest first, each with the quantity that
         was packed and the newest event on the way there."""
         routes, start = self._routes, _Step(self._product, product)
-        firsts = routes.origins(routes.after(start))
+        firsts = routes.origins({it: it.subject for it in routes.after(start)})
         packed = {it.added: it for it in self._gaps(product)}
-        events = (it for it in firsts if it.follow == self._event)
+        events = {it: it.subject for it in firsts if it.follow == self._event}
+        lots = (it for it in firsts if it.follow == self._lot)
+        events |= {it: last_linked(self._state, it.subject) for it in lots}
         for step, added in routes.origins(events).items():
             yield step, replace(packed[firsts[step]], added=added)
 

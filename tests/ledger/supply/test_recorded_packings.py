@@ -2,6 +2,7 @@
 
 import cProfile
 from collections.abc import Callable
+from itertools import permutations
 
 import pytest
 from msgspec.structs import replace
@@ -180,6 +181,31 @@ def test_a_mixture_with_too_many_lots_to_link_is_followed(chain: SupplyHarness) 
     sold_to(chain, MEMBER, pack("a"))
     assert chain.dispense(MEMBER, pack("a")).ok
     assert listed(chain)[0] == 1
+
+
+@pytest.mark.parametrize("source", [STRAY, pack("kit")])
+def test_the_last_link_to_a_patient_renews_the_alert(source: str) -> None:
+    for order in permutations(range(4)):
+        chain = SupplyHarness()
+        assert chain.submit("rival-admin", RECALL).ok
+        first, second = (quantities((lot(it), 1, 0, "")) for it in "AB")
+        links = [
+            chain.event("aggregation", "ADD", "packing", [STRAY], parent=pack("kit")),
+            chain.event("transformation", None, "x", [source], output_quantities=first),
+            chain.event("transformation", None, "x", quantities=first, output_quantities=second),
+            chain.event("object", "OBSERVE", "dispensing", quantities=second, tag=TAG),
+        ]
+        assert chain.commission(MAKER, pack("kit")).ok
+        assert chain.commission(MAKER, quantities=(*first, *second), lot=None).ok
+        for link in (links[it] for it in order):
+            assert chain.submit(f"{MEMBER}-admin", acknowledgment()).ok
+            assert not alerts(chain.state, MEMBER, chain.timestamp_ms, 9).alerts
+            before, _ = listed(chain)
+            assert chain.capture(MEMBER if link.tag else MAKER, replace(link, binding=False)).ok
+            found = alerts(chain.state, MEMBER, chain.timestamp_ms, 9).alerts
+            if listed(chain)[0] > before:
+                assert [it.kind for it in found] == ["recall.dispensed"], order
+        assert listed(chain)[0]
 
 
 def products_made_from_each_other(chain: SupplyHarness, size: int) -> None:

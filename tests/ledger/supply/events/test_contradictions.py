@@ -121,6 +121,13 @@ def test_slow_clocks_and_unreported_unpackings_accuse_no_one(story: str) -> None
     assert not ledger.warnings("regulator")
 
 
+def test_a_postdated_shipping_excuses_no_emptying() -> None:
+    ledger = Ledger()
+    lies = "0 M packing K a, 1 M packing P K, 5 M unpacking P, 6 M shipping P W, 7 M receiving K"
+    assert ledger.play(parse(f"{lies}, 2 W receiving P, 3 W receiving K")) == []
+    assert "shipment.unbacked" in ledger.warnings("wholesaler")
+
+
 def test_a_postdated_shipping_cannot_be_voided_after_its_receipt() -> None:
     ledger, voiding = Ledger(), "10 M void_shipping K H"
     story = f"0 M packing K a b, 9 M shipping K H, 2 H receiving a b, 3 H packing K a b, {voiding}"
