@@ -303,6 +303,9 @@ def _detours(view: View, after: bytes) -> Found:
         event = EVENT.get(state, number)
         return event is not None and view.at_ms < event.recorded_ms + CORRECTED_MS
 
+    if not any(view.state.scan(DETOUR.prefix, after)):
+        return
+    # Entries are never deleted, so skip those whose alerts have ended.
     first = bisect_left(range(next_event(state)), x=True, key=is_recent)
     for key, raw in view.state.scan(DETOUR.prefix, max(after, DETOUR.prefix_for(first))):
         entry = DETOUR.decode(raw)
