@@ -182,7 +182,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Correct the timestamp, or the clock that produced it.",
         ),
         "supply.heavy_event": Explanation(
-            "The event involves more lots or containers than its weight allows.",
+            "The event involves more lots, containers or past events than its weight allows.",
             "Send the action again with heavy set. The gateway and the commands do this for you.",
         ),
         "supply.held_inside": Explanation(

@@ -124,6 +124,8 @@ def _was_kept(timeline: Timeline, cases: list[str], last: Move, move: Move) -> b
     """Returns True if one of `cases` had been opened, and so taken off its pallet, before the
     pallet's move `last`. `Timeline.locate` follows only the unpackings that were reported."""
     for case in cases:
+        if not timeline.openings(case, 0):
+            continue
         times = (it.at_ms for it in timeline.after(case, -1) if it.container)
         packed_ms = max((it for it in times if it < move.at_ms), default=0)
         if any(it.at_ms < last.at_ms for it in timeline.openings(case, packed_ms)):

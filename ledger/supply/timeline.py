@@ -1,5 +1,6 @@
 """Says where an item was at a past time, from its history in the order of event times."""
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from itertools import pairwise
 from typing import Final, NamedTuple
@@ -17,7 +18,7 @@ from ledger.schema.goods import (
     EventEntry,
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
-from ledger.state import EntryReader
+from ledger.state import EntryReader, Overlay
 from ledger.supply.events.steps import IN_STOCK, RETURNED, Effect, is_export, rule_of
 from ledger.supply.histories import NO_HISTORY, latest
 
@@ -101,6 +102,8 @@ def _repeats(move: Move, number: int, event: EventEntry) -> bool:
 
 def _without_paperwork(moves: list[Move]) -> list[Move]:
     """Omits what a member merely booked after it had sold or used the item, so it stays gone."""
+    if not any(it.status in HANDED_OVER for it in moves):
+        return moves
     kept = moves[:1]
     for move in moves[1:]:
         last = kept[-1]
@@ -119,7 +122,7 @@ def _without_paperwork(moves: list[Move]) -> list[Move]:
 class Timeline:
     """Reads each item's history once. Raises `Rejected` after more than `READS_MAX` entries. With
     `before`, it ignores the event with that number and those that arrived after it. It reads the
-    latest `look_back` events of an item."""
+    latest `look_back` events of an item. The running event, if any, pays for the reads."""
 
     def __init__(
         self, state: EntryReader, before: int | None = None, look_back: int | None = None
@@ -127,6 +130,9 @@ class Timeline:
         self._look_back = look_back or LOOK_BACK_MAX
         self._before = before
         self._state = state
+        self._events: dict[int, EventEntry] = {}
+        self._shared: dict[tuple[int, str | None, bool], Move | None] = {}
+        """The result of `_move` for its arguments. Most of an event's items have the same move."""
         self._moves: dict[str, list[Move]] = {}
         self._emptyings: dict[str, list[Move]] = {}
         self._refills: dict[str, dict[Move, Move]] = {}
@@ -139,6 +145,8 @@ class Timeline:
 
     def refresh(self) -> None:
         """Forgets what was read, after the current event has been stored."""
+        self._events.clear()
+        self._shared.clear()
         self._moves.clear()
         self._emptyings.clear()
         self._places.clear()
@@ -152,7 +160,12 @@ class Timeline:
 
     def after(self, item: str, at_ms: int) -> list[Move]:
         """Returns the moves after `at_ms` that name `item` itself, oldest first."""
-        return [each for each in self._moves_of(item) if each.at_ms > at_ms]
+        moves = self._moves_of(item)
+        return moves[bisect_left(moves, (at_ms + 1,)) :]
+
+    def _until(self, item: str, at_ms: int) -> list[Move]:
+        moves = self._moves_of(item)
+        return moves[: bisect_left(moves, (at_ms + 1,))]
 
     def is_cut(self, item: str) -> bool:
         """Returns True if `item` may have more events than were read."""
@@ -169,9 +182,10 @@ class Timeline:
     def _locate(self, item: str, at_ms: int) -> tuple[Move | None, list[str]]:
         containers: list[str] = []
         for _ in range(NESTED_LEVELS_MAX + 1):
-            self._count_reads(len(self._moves_of(item)) // (2 * LOOK_BACK_MAX))  # A long look back.
-            moves = [it for it in self._moves_of(item) if it.at_ms <= at_ms]
-            last = max((it for it in moves if not it.is_rescan), default=None)
+            moves = self._until(item, at_ms)
+            if len(moves) > LOOK_BACK_MAX:
+                self._count_reads(len(moves) // (2 * LOOK_BACK_MAX))
+            last = next((it for it in reversed(moves) if not it.is_rescan), None)
             if last is not None and last.is_filling:
                 # A case that the ledger packed after this filling arrived is still on its pallet.
                 outer = max(
@@ -179,10 +193,10 @@ class Timeline:
                 )
                 last = outer if outer.is_applied and outer.number > last.number else last
             if last is None or last.container is None:
-                return max(moves, default=None), containers
+                return moves[-1] if moves else None, containers
             item = last.container
             if emptying := self._emptying_after(last, at_ms):
-                return max(emptying, *moves), containers
+                return max(emptying, moves[-1]), containers
             containers.append(item)
         return None, containers
 
@@ -225,7 +239,7 @@ class Timeline:
     def is_unreturned(self, item: str, at_ms: int) -> bool:
         """Returns True if `item` itself was sold or used by `at_ms`, and had not come back. If that
         event is dated before the item's delivery, `locate` overlooks it."""
-        for move in reversed([it for it in self._moves_of(item) if it.at_ms <= at_ms]):
+        for move in reversed(self._until(item, at_ms)):
             if move.status in HANDED_OVER or move.is_return or move.is_intake or move.is_filling:
                 return move.status in HANDED_OVER
         return False
@@ -400,7 +414,7 @@ class Timeline:
         """Returns how often `item` had been partly dispensed, or had come back from a ward, by
         `at_ms`. An item has at least the uses of each container that it was in."""
         if (item, at_ms) not in self._uses:
-            moves = [it for it in self._moves_of(item) if it.at_ms <= at_ms]
+            moves = self._until(item, at_ms)
             self._count_reads(len(moves) // _STEPS_PER_READ)
             count = 0
             last: Move | None = None
@@ -426,6 +440,8 @@ class Timeline:
 
     def _count_reads(self, count: int) -> None:
         self.reads += count
+        if isinstance(self._state, Overlay) and self._state.history_meter:
+            self._state.history_meter.spend(count)
         if self.reads > READS_MAX:
             raise Rejected("supply.overtaken", "items")
 
@@ -437,24 +453,32 @@ class Timeline:
             self._count_reads(len(numbers))
             if len(numbers) == self._look_back:
                 self._cut.add(item)
-            moves = sorted(filter(None, (self._move(item, each) for each in numbers)))
+            moves = sorted(filter(None, [self._move_of(item, each) for each in numbers]))
             for number in numbers:
-                event = EVENT.get(self._state, number)
+                event = self._events.get(number)
                 if event is not None and event.error is not None:
                     moves = [it for it in moves if not _repeats(it, number, event)]
             self._moves[item] = _without_paperwork([it for it in moves if not it.is_guess])
             self._guesses[item] = [each for each in moves if each.is_guess]
         return self._moves[item]
 
-    def _move(self, item: str, number: int) -> Move | None:
-        event, remark = EVENT.get(self._state, number), REMARK.get(self._state, number, item)
-        # The event that is being executed is not stored yet.
-        if event is None or not is_effective(event):
-            return None
-        rule, is_child = rule_of(event), event.parent not in (None, item)
-        kind, effect = remark and remark.kind, rule.effect
-        is_guess = kind == "unnamed"
-        if effect in ("observe", "detach") or kind == "retracted":
+    def _move_of(self, item: str, number: int) -> Move | None:
+        event = self._events.get(number) or EVENT.get(self._state, number)
+        if event is None:
+            return None  # The event that is being executed is not stored yet.
+        self._events[number] = event
+        remark = REMARK.get(self._state, number, item)
+        kind, is_child = remark and remark.kind, event.parent not in (None, item)
+        if (key := (number, kind, is_child)) not in self._shared:
+            self._shared[key] = self._move(number, kind, is_child=is_child)
+        return self._shared[key]
+
+    def _move(self, number: int, kind: str | None, *, is_child: bool) -> Move | None:
+        """Returns what an event says about an item that has a remark of this `kind`, or none."""
+        event = self._events[number]
+        rule = rule_of(event)
+        effect, is_guess = rule.effect, kind == "unnamed"
+        if not is_effective(event) or effect in ("observe", "detach") or kind == "retracted":
             return None
         if kind == "held" and rule.status == "decommissioned":
             return None

@@ -193,11 +193,17 @@ def _retract_picks(context: EventContext, item: str) -> None:
     if entry.dated_ms <= context.at_ms:
         return
     for number in sorted(latest(state, item, entry.history, LOOK_BACK_MAX)):
-        implied, event = IMPLIED.get(state, number, item), EVENT.get(state, number)
-        remark = REMARK.get(state, number, item)
-        if event is None or (remark and remark.kind != "passed"):
+        event = EVENT.get(state, number)
+        if event is None or (effect := rule_of(event).effect) not in {
+            "receive",
+            "accept",
+            "observe",
+        }:
             continue
-        effect, at_ms = rule_of(event).effect, time_of(event)
+        implied, remark = IMPLIED.get(state, number, item), REMARK.get(state, number, item)
+        if remark and remark.kind != "passed":
+            continue
+        at_ms = time_of(event)
         is_receipt = effect in {"receive", "accept"} and event.before is None
         is_pick = effect == "observe" and (remark or (implied and implied.packed))
         if (is_receipt or is_pick) and context.now_ms <= event.recorded_ms + LATE_MS:

@@ -8,12 +8,15 @@ import pytest
 from msgspec.structs import replace
 
 from chain.block import OK
+from ledger.rules import weight_of
 from ledger.schema.goods import SupplyCapture
 from ledger.schema.stock import CARD, CARD_LINES_MAX, CardLine
 from ledger.state import Overlay
-from tests.ledger.supply.harness import GTIN, SupplyHarness, lot, quantities
+from tests.ledger.harness import DictState
+from tests.ledger.supply.harness import GTIN, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.large_goods import loading, long_lots
 from tests.ledger.supply.quality_harness import quarantine
+from tests.support.calls import count_calls
 
 ONE = quantities((lot(), 1, 0, ""))
 PALLET = "urn:pallet:1"
@@ -117,3 +120,30 @@ def test_searching_a_long_card_is_metered(chain: SupplyHarness) -> None:
     late = partial(chain.ship, "manufacturer", "pharmacy", quantities=made, event_time_ms=start_ms)
     assert late(heavy=True) == OK
     assert late(quantities=ONE, event_time_ms=start_ms - 1).code == "supply.heavy_event"
+
+
+@pytest.mark.parametrize(("packs", "moves"), [(10, 60), (100, 20), (1_000, 2)])
+def test_the_work_of_a_late_event_is_bounded_by_its_weight(
+    chain: SupplyHarness, packs: int, moves: int
+) -> None:
+    """An event that names one tote can concern the histories of all the packs that were in it."""
+    names, at_ms = [pack(f"p{number}") for number in range(packs)], chain.timestamp_ms - 900
+    assert chain.commission("manufacturer", *names, event_time_ms=0) == OK
+    for move in range(moves):
+        tote = f"urn:tote:{move}"
+        assert chain.pack("manufacturer", tote, *names, event_time_ms=at_ms + 10 * move) == OK
+    late = partial(chain.event, items=["urn:tote:0"], event_time_ms=at_ms + 5, may_wait=True)
+    start = dict(chain.state.scan(b""))
+    for event in (
+        late("aggregation", "ADD", "packing", parent=PALLET),
+        late("aggregation", "ADD", "packing", parent=PALLET, items=names),
+        late("aggregation", "DELETE", "unpacking", parent="urn:tote:0", items=[]),
+        late("object", "OBSERVE", "shipping", receiver="hospital"),
+        late("object", "OBSERVE", "shipping"),
+    ):
+        chain.state = DictState(dict(start))
+        result, calls = count_calls(partial(chain.capture, "manufacturer", event))
+        assert calls < 10_000 * weight_of(event)
+        if result.code == "supply.heavy_event":
+            result = chain.capture("manufacturer", replace(event, heavy=True))
+        assert result == OK

@@ -152,7 +152,7 @@ def test_a_late_receipt_warns_if_it_cannot_repack_everything(
     assert chain.pack("manufacturer", tote, *packs, event_time_ms=at_ms + 1).ok
     assert chain.ship("manufacturer", "hospital", tote, event_time_ms=at_ms + 2).ok
     assert chain.receive("hospital", *packs, event_time_ms=at_ms + 4).ok
-    assert chain.receive("hospital", tote, event_time_ms=at_ms + 3).ok
+    assert chain.receive("hospital", tote, event_time_ms=at_ms + 3, heavy=True).ok
     found = alerts(chain.state, "hospital", chain.timestamp_ms, 99).alerts
     assert any(it.kind == "shipment.corrected" for it in found) == is_warned
     assert all(chain.custody(it).containers for it in packs) != is_warned
@@ -191,7 +191,7 @@ def test_a_pallet_that_is_too_large_to_search_can_be_emptied_late(chain: SupplyH
     assert chain.ship("manufacturer", "hospital", pallet, event_time_ms=at_ms + 4).ok
     for packs in cases.values():
         assert chain.ship("hospital", "wholesaler", packs[0], event_time_ms=at_ms + 5).ok
-    assert chain.unpack("manufacturer", pallet, event_time_ms=at_ms + 3).ok
+    assert chain.unpack("manufacturer", pallet, event_time_ms=at_ms + 3, heavy=True).ok
     found = alerts(chain.state, "hospital", chain.timestamp_ms, 99).alerts
     assert "shipment.unbacked" in {each.kind for each in found}
     for member in ("manufacturer", "hospital"):

@@ -155,7 +155,9 @@ def test_only_recent_gaps_cost_other_members_anything(is_gap: bool) -> None:
     assert chain.receive("hospital", *packs, event_time_ms=at_ms + 4).ok
     assert chain.pack("manufacturer", "urn:K", *packs, event_time_ms=at_ms + 1).ok
     if is_gap:
-        assert chain.ship("manufacturer", "wholesaler", "urn:K", event_time_ms=at_ms + 2).ok
+        assert chain.ship(
+            "manufacturer", "wholesaler", "urn:K", event_time_ms=at_ms + 2, heavy=True
+        ).ok
     assert alerts(chain.state, "pharmacy", chain.timestamp_ms, 9) == ((), None)
     with cProfile.Profile() as profile:
         alerts(chain.state, "pharmacy", chain.timestamp_ms + is_gap * CORRECTED_MS, 9)
