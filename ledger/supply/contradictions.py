@@ -70,10 +70,10 @@ def _gaps(timeline: Timeline, item: str, from_ms: int, until: int) -> Iterator[t
     moves = _moves_from(timeline, item, from_ms)
     is_used = bool(moves and timeline.uses(item, moves[-1].at_ms - 1))
     for move in moves:
-        last, around = timeline.locate(item, move.at_ms - 1)
+        last, around = timeline.locate_with_openings(item, move.at_ms - 1)
         if last is None and any(map(timeline.is_cut, around)):
             raise Rejected("supply.overtaken", "items")
-        if last is None or _was_kept(timeline, [item, *around][:-1], last, move):
+        if last is None:
             continue
         last = repeated.get(last, last)
         if move.effect == "ship" and move.member != move.holder == last.holder:
@@ -118,19 +118,6 @@ def _was_outside(timeline: Timeline, item: str, *pair: Move) -> bool:
     moves = [it for it in timeline.moves_since(item, -1) if old.number <= it.number <= new.number]
     sold = min((it.number for it in moves if it.status == "exported"), default=new.number)
     return any(it.is_intake and it.member == new.member and it.number > sold for it in moves)
-
-
-def _was_kept(timeline: Timeline, cases: list[str], last: Move, move: Move) -> bool:
-    """Returns True if one of `cases` had been opened, and so taken off its pallet, before the
-    pallet's move `last`. `Timeline.locate` follows only the unpackings that were reported."""
-    for case in cases:
-        if not timeline.openings(case, 0):
-            continue
-        times = (it.at_ms for it in timeline.after(case, -1) if it.container)
-        packed_ms = max((it for it in times if it < move.at_ms), default=0)
-        if any(it.at_ms < last.at_ms for it in timeline.openings(case, packed_ms)):
-            return True
-    return False
 
 
 def _source_of(timeline: Timeline, item: str, move: Move) -> Move | None:

@@ -200,6 +200,17 @@ class Timeline:
             containers.append(item)
         return None, containers
 
+    def locate_with_openings(self, item: str, at_ms: int) -> tuple[Move | None, list[str]]:
+        """Like `locate`, but also believes the ledger's guess that an opened case left its pallet.
+        A late event must not be judged by that guess, because it may refute it."""
+        last, around = self.locate(item, at_ms)
+        for level, case in enumerate([item, *around][:-1]):
+            if last and self.openings(case, 0):
+                packed_ms = max(it.at_ms for it in self._until(case, at_ms) if it.container)
+                if found := [it for it in self.openings(case, packed_ms) if it.at_ms < last.at_ms]:
+                    return found[-1], around[:level]
+        return last, around
+
     def has_arrived_packed(self, item: str, member: str, at_ms: int) -> bool:
         """Returns True if `member` had received `item` in a container before `at_ms`, and had left
         it there. The item's own receipt at that time is then only a second scan."""

@@ -382,6 +382,12 @@ class EventContext:
                 self.state.meter.spend(_SCAN_COST)
                 self.note_inside(packed.container, seen_ms, receipts)
 
+    def note_ahead(self, containers: Iterable[str], at_ms: int) -> None:
+        """Notes in `containers` that some of their contents have a move of their own at `at_ms`."""
+        for name in containers:
+            if (inside := self.container(name)).ahead_ms < at_ms:
+                CONTAINER.put(self.state, name, entry=replace(inside, ahead_ms=at_ms))
+
     def container(self, item: str) -> ContainerEntry:
         return CONTAINER.get(self.state, item) or EMPTY
 

@@ -194,18 +194,26 @@ class _Steps:
                 self._note(each, is_inside=is_inside)
             elif effect not in {"commission", "unpack"}:
                 self._plan(each)
-        if parent is not None and parent != context.borrowed and not is_repeat(context):
-            for each in self._unusual([parent]):
-                self._plan(each)
-        elif parent is not None and effect == "pack":
-            self._note_refill(parent)
+        if parent is not None and parent != context.borrowed:
+            self._plan_parent(parent)
         self._pick(subjects)
         self._receive()
+
+    def _plan_parent(self, parent: str) -> None:
+        """Plans the steps for the container that the event fills or empties."""
+        context, is_new = self._context, not is_repeat(self._context)
+        if self._effect == "pack" and not is_new:
+            self._note_refill(parent)
+            return
+        for each in self._unusual([parent]):
+            # Even if its items have already left, an unpacking shows that the container came.
+            if is_new or (self._receiver(each) == context.organization and not self._is_late(each)):
+                self._plan(each)
 
     def _note_refill(self, parent: str) -> None:
         """Adds a repeated packing to the container's history, in case an emptying is late."""
         context, found = self._context, custody_of(self._context.state, parent)
-        if found is not None and parent != context.borrowed:
+        if found is not None:
             self._note(found, is_inside=False)
             PACKED_ITEMS.put(
                 context.state,
@@ -244,6 +252,8 @@ class _Steps:
         if (is_move or is_scan) and not REMARK.get(context.state, context.number, found.item):
             context.write(found.item, found.entry)
             REMARK.put(context.state, context.number, found.item, entry=RemarkEntry("repeated"))
+            if self._effect == "ship":  # Its container may turn out to have come back first.
+                context.note_ahead(found.containers, context.at_ms)
 
     def fetch(self, found: Custody) -> None:
         """Unpacks and receives the container `found`, although no event reported that, because the

@@ -90,7 +90,7 @@ class Late:
         if not action.vouched:
             settle_missing(self._context)
         self._find_unsettled()
-        if self._parent is not None or self._hands_over or self._effect == "ship":
+        if self._parent is not None or self._hands_over or self._effect in {"ship", "void"}:
             self._review_moved(list(self._context.named() if self._is_emptying else items))
         if self._parent is not None and self._is_late(self._parent):
             self._arrange_parent(self._parent)
@@ -134,12 +134,26 @@ class Late:
         elif later:
             self._pass_over(item)
             self._note_receipt(item)
+            if self._has_left(item, listed):
+                self._open_cases(item)
         elif self._has_left(item, listed):
             self._take_back(item)
+            self._open_cases(item)
         elif self._effect == "pack" and self._context.borrowed:
             self._pass_over(item)  # The repeat must not imply the arrival of a later shipment.
         elif self._is_return and self._context.action.may_wait:
             self._check_return(item)
+
+    def _open_cases(self, item: str) -> None:
+        """Has the cases around `item` taken off their pallet, as a timely event would."""
+        context = self._context
+        if self._effect not in {*_ARRIVALS, "unpack"}:
+            for case in self._timeline.locate(item, context.at_ms)[1][:-1]:
+                entry = context.known(case)
+                # A case that has been seen since is where that event says.
+                seen_ms = max(entry.dated_ms, context.container(case).scanned_ms)
+                if case != self._parent and seen_ms <= context.at_ms:
+                    context.write(case, entry)
 
     def _check_return(self, item: str) -> None:
         """Lets a return wait if it would bring an item back from its container's later trip."""
@@ -158,12 +172,19 @@ class Late:
         for item, is_foreign in self._search(items):
             entry = context.known(item)
             context.watch(item)
+            if entry.packed and self._is_shipped_alone(item):
+                context.unsettled[item] = None
             if self._parent is None and not self._hands_over:
                 continue  # `_touch_contents` finds what a shipping has to settle.
             if not (is_foreign or entry.packed) and entry.custodian != self._member:
                 context.unsettled[item] = None  # A second scan may have closed its next shipment.
             elif context.rule.status == "dispensed":
                 context.unsettled[item] = None  # Its return may have been from the ward.
+
+    def _is_shipped_alone(self, item: str) -> bool:
+        """Returns True if a later shipping of a packed item was taken for a repeat."""
+        later = self._timeline.after(item, self._context.at_ms)
+        return any(it.effect == "ship" and not it.is_applied for it in later)
 
     def _search(self, items: list[str]) -> Iterator[tuple[str, bool]]:
         """Yields each of `items` and their contents that has later moves, and whether any is
@@ -191,6 +212,13 @@ class Late:
         is_opened = entry.contains and (is_unpacked or context.container(item).ahead_ms > at_ms)
         is_judged = self._parent is None and levels == NESTED_LEVELS_MAX  # See `_leads_to`.
         is_unclear = entry.dated_ms > at_ms and timeline.is_cut(item)
+        if (
+            self._effect == "ship"
+            and not is_judged
+            and is_opened
+            and timeline.openings(item, at_ms)
+        ):
+            context.unsettled[item] = None  # The case cannot have been opened here after it left.
         if (later or is_unclear) and (is_opened or not is_judged):
             yield item, is_foreign
         if levels and is_opened and (self._hands_over or not is_foreign):

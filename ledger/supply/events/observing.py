@@ -52,7 +52,7 @@ def dispute(context: EventContext) -> None:
             continue
         if (taker := losses.taker_of(found)) is None:
             continue
-        then, _ = context.timeline.locate(item, context.at_ms)
+        then, _ = context.timeline.locate_with_openings(item, context.at_ms)
         if then is not None and then.holder == member:
             continue  # The member got the item on another trip, so both can be right.
         context.touch_containers(found.containers)

@@ -229,9 +229,8 @@ def _note_packed(context: EventContext) -> None:
     times = [
         max(context.known(it).dated_ms, context.container(it).ahead_ms) for it in context.passed
     ]
-    for name in (parent, *custody(context, parent).containers) if times else ():
-        inside = context.container(name)
-        context.save_container(name, replace(inside, ahead_ms=max(inside.ahead_ms, *times)))
+    if times:
+        context.note_ahead((parent, *custody(context, parent).containers), max(times))
     for item in context.passed:  # The container's receipt may show that this was a second scan.
         for move in context.timeline.after(item, context.at_ms)[:1]:
             if move.is_receipt:
@@ -332,6 +331,10 @@ def _loose_destination(
         return None
     if last.effect == "ship" and not has_arrived:
         is_there = found.shipment and not found.containers and _is_reflected(context, item, last)
+        if is_there and found.shipment != last.number:
+            # What seemed to repeat a shipping is a new one if the item had come back in between.
+            before, _ = context.timeline.locate(item, last.at_ms - 1)
+            is_there = not (before and before > course.start and before.allows(last))
         return None if is_there else place_underway(context, last)
     is_there = (found.custodian, found.shipment, found.containers) == (last.holder, None, ())
     return None if is_there and found.status == "active" else Place(last.holder)

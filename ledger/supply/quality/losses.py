@@ -77,7 +77,7 @@ class Losses:
         arrived, and the item with the containers that were around it. An item that the member
         was shipping to `sender` does not count, because `sender` is meant to take it."""
         timeline = self._timelines.setdefault(number, Timeline(self, before=number))
-        move, containers = timeline.locate(item, self._request.block.timestamp_ms)
+        move, containers = timeline.locate_with_openings(item, self._request.block.timestamp_ms)
         names = [item, *containers]
         if move is not None:
             is_ours = self._request.member in {move.holder, move.member}

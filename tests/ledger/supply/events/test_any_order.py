@@ -510,6 +510,22 @@ HISTORIES = {
         7 W receiving K returned, 4 W shipping K M, 2 M receiving a, 3 M destroying a""",
     "a pack's return overtakes its tote's dispensing": """
         0 M packing K a b, 1 M shipping K H, 3 H dispensing K, 2 H receiving a returned""",
+    "a late unpacking shows that its case has arrived": """
+        0 M packing K a b, 1 M shipping K H, 3 H unpacking K a, 2 H dispensing a""",
+    "a repeated unpacking shows that its case has arrived": """
+        0 M packing K a b, 1 M shipping K W, 3 W receiving a, 2 W unpacking K a""",
+    "a voided pack is on its way again": """
+        0 M shipping a W, 2 M void_shipping a W, 1 M shipping a W""",
+    "a returned pack is on its way again": """
+        0 M shipping a W, 2 W shipping a M, 1 M shipping a W""",
+    "one pack of a voided case is sent again": """
+        0 M packing K a b, 1 M shipping K H, 4 M void_shipping K H, 2 M unpacking K,
+        3 M shipping a H""",
+    "one pack of a returned case is sent again": """
+        0 M packing K a, 1 M shipping K W, 3 W shipping K M, 2 M shipping a W, 4 W packing L a""",
+    "a late pick takes its case off the pallet": """
+        0 M packing K a b, 1 M packing P K, 4 M shipping a outside, 2 M shipping P W,
+        3 W receiving P, 5 M shipping K H""",
 }
 """Each line starts with its place in the order of arrival."""
 

@@ -121,6 +121,26 @@ def test_slow_clocks_and_unreported_unpackings_accuse_no_one(story: str) -> None
     assert not ledger.warnings("regulator")
 
 
+def test_a_copied_pack_does_not_keep_its_case_from_the_receiver() -> None:
+    ledger = Ledger()
+    story = "0 M packing K a b, 1 M packing P K, 9 M shipping a H, 3 M shipping P W"
+    assert ledger.play(parse(f"{story}, 4 W receiving P")) == []
+    assert ledger.custody(pack("b")).custodian == "wholesaler"
+    assert "shipment.unbacked" in ledger.warnings("wholesaler")
+
+
+@pytest.mark.parametrize("is_opened", [False, True])
+def test_a_receiver_can_keep_or_dispute_the_case_of_a_late_pick(is_opened: bool) -> None:
+    ledger = Ledger()
+    story = "0 M packing K a b c, 1 M packing P K, 3 M shipping P H, 4 H receiving P"
+    assert ledger.play(parse(story + ", 5 H dispensing c" * is_opened + ", 2 M shipping a W")) == []
+    use = event_of(ledger, "H dispensing b", ledger.start_ms + 6)
+    assert ledger.capture("hospital", use).ok == is_opened
+    if not is_opened:
+        assert ledger.capture("hospital", replace(use, binding=False, disputes=True)).ok
+        assert ledger.custody(pack("b")).holds
+
+
 def test_a_postdated_shipping_excuses_no_emptying() -> None:
     ledger = Ledger()
     lies = "0 M packing K a, 1 M packing P K, 5 M unpacking P, 6 M shipping P W, 7 M receiving K"
