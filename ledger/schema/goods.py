@@ -576,7 +576,7 @@ class SettledEntry(Record, frozen=True):
     rearranged: bool = False
 
 
-class DetourEntry(Record, frozen=True):
+class ContradictionEntry(Record, frozen=True):
     """The history of `item` may have a gap since `event` (`ledger.supply.contradictions`). If it
     `is_trip`, the event is a late shipping or voiding that only further events can explain."""
 
@@ -875,9 +875,8 @@ PACKED_ITEMS: Final = Table(
 """The items of each packing event, and the outputs that a recorded transformation cannot link."""
 SETTLED: Final = Table("settled/", SettledEntry, uint64("event") + text("item"))
 """The items that each late event moved to the end of their histories, for its reversal."""
-DETOUR: Final = Table("detour/", DetourEntry, uint64("event") + text("item"))
-"""The late shippings that moved nothing because the rest of their trip was not reported yet, and
-the late packings and unpackings of items that another member had moved since."""
+CONTRADICTION: Final = Table("contradiction/", ContradictionEntry, uint64("event") + text("item"))
+"""The items whose histories may not add up since each event."""
 REMARK: Final = Table("remark/", RemarkEntry, uint64("event") + text("item"))
 """The events in an item's history that were late, were repeats, or did not name it."""
 EVENT_NUMBER: Final = Table(

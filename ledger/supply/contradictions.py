@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from chain.errors import Rejected
-from ledger.schema.goods import DetourEntry, EventEntry
+from ledger.schema.goods import ContradictionEntry, EventEntry
 from ledger.state import EntryReader
 from ledger.supply.events.event_context import FUTURE_MS
 from ledger.supply.timeline import Move, Timeline, time_of
@@ -22,34 +22,36 @@ def long_timeline(state: EntryReader) -> Timeline:
     return Timeline(state, look_back=_LOOK_BACK)
 
 
-def members_at_odds(timeline: Timeline, detour: DetourEntry, event: EventEntry) -> tuple[str, ...]:
+def members_at_odds(
+    timeline: Timeline, entry: ContradictionEntry, event: EventEntry
+) -> tuple[str, ...]:
     """Returns the members whose reports of an item contradict each other since `event`, or an empty
     tuple. Either side may be lying, so both are named. A history that is too long to check counts
     against the event's member, or a flood of events could hide a gap."""
-    item, member = detour.item, event.organization
+    item, member = entry.item, event.organization
     try:
         if timeline.is_cut(item) or (
-            detour.is_trip and not _is_bridged(timeline, item, detour.event)
+            entry.is_trip and not _is_bridged(timeline, item, entry.event)
         ):
             return (member,)
-        gaps = _gaps(timeline, item, time_of(event), detour.event)
+        gaps = _gaps(timeline, item, time_of(event), entry.event)
         named = dict.fromkeys(it for last, move in gaps for it in (last.holder, move.member))
     except Rejected:
         return (member,)
     return tuple(sorted(named, key=lambda it: it != member))
 
 
-def is_doubtful(timeline: Timeline, detour: DetourEntry, event: EventEntry) -> bool:
+def is_doubtful(timeline: Timeline, entry: ContradictionEntry, event: EventEntry) -> bool:
     """Returns True if an item's history has a gap since `event`, or if a late receipt of its
     container would open one. Such receipts are too common to search their contents."""
     try:
-        for move in timeline.after(detour.item, time_of(event) - 1):
-            last, around = timeline.locate(detour.item, move.at_ms - 1)
+        for move in timeline.after(entry.item, time_of(event) - 1):
+            last, around = timeline.locate(entry.item, move.at_ms - 1)
             if around and last is not None and last.holder != move.member:
                 return True
     except Rejected:
         return True
-    return bool(members_at_odds(timeline, detour, event))
+    return bool(members_at_odds(timeline, entry, event))
 
 
 def is_taken_from(state: EntryReader, item: str, member: str) -> bool:

@@ -349,7 +349,7 @@ class EventContext:
         self.state.write(ITEM.key(item), ITEM, replace(entry, history=history, dated_ms=dated_ms))
 
     def watch(self, item: str, *, is_trip: bool = False) -> None:
-        """Has the history of `item` checked for gaps after this event (`DetourEntry`)."""
+        """Has the history of `item` checked for gaps after this event (`ContradictionEntry`)."""
         self.watched[item] = is_trip or self.watched.get(item, False)
 
     def _scan_time(self, container: str) -> int:

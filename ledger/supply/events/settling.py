@@ -12,14 +12,14 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.schema.goods import (
-    DETOUR,
+    CONTRADICTION,
     EVENT,
     IMPLIED,
     ITEM,
     REMARK,
     SETTLED,
     SHIPMENT,
-    DetourEntry,
+    ContradictionEntry,
     ImpliedEntry,
     Receipt,
     RemarkEntry,
@@ -139,8 +139,8 @@ def note_contradictions(context: EventContext) -> None:
         return
     context.timeline.reads = 0  # The event needs no more reads of its own.
     for item, is_trip in items.items():
-        if is_doubtful(context.timeline, detour := DetourEntry(number, item, is_trip), event):
-            DETOUR.put(state, number, item, entry=detour)
+        if is_doubtful(context.timeline, entry := ContradictionEntry(number, item, is_trip), event):
+            CONTRADICTION.put(state, number, item, entry=entry)
 
 
 def _retract_openings(context: EventContext, case: str) -> None:

@@ -16,7 +16,7 @@ from ledger.ids import OWNER_BYTES, TIME_BYTES, organization_owner
 from ledger.queries import predecessors
 from ledger.schema.goods import (
     CLAIM,
-    DETOUR,
+    CONTRADICTION,
     DISPENSING,
     EVENT,
     EXPORT,
@@ -296,19 +296,20 @@ def _debts(view: View, after: bytes) -> Found:
         yield key, (alert,) if debtors else ()
 
 
-def _detours(view: View, after: bytes) -> Found:
+def _contradictions(view: View, after: bytes) -> Found:
     state, shown = decoded(view.state), set[str]()
 
     def is_recent(number: int) -> bool:
         event = EVENT.get(state, number)
         return event is not None and view.at_ms < event.recorded_ms + CORRECTED_MS
 
-    if not any(view.state.scan(DETOUR.prefix, after)):
+    if not any(view.state.scan(CONTRADICTION.prefix, after)):
         return
     # Entries are never deleted, so skip those whose alerts have ended.
     first = bisect_left(range(next_event(state)), x=True, key=is_recent)
-    for key, raw in view.state.scan(DETOUR.prefix, max(after, DETOUR.prefix_for(first))):
-        entry = DETOUR.decode(raw)
+    after = max(after, CONTRADICTION.prefix_for(first))
+    for key, raw in view.state.scan(CONTRADICTION.prefix, after):
+        entry = CONTRADICTION.decode(raw)
         item, event = entry.item, EVENT.get(state, entry.event)
         assert event is not None, "a watched event is missing from the state"
         found = custody_of(state, item) if event.error is None and item not in shown else None
@@ -556,7 +557,7 @@ _SOURCES: Final[tuple[Source, ...]] = (
     _doubtful_holds,
     _claims,
     _debts,
-    _detours,
+    _contradictions,
     _corrections,
     _recounts,
     _expired,

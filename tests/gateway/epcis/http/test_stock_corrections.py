@@ -193,6 +193,14 @@ async def test_goods_given_under_a_hold_leave_the_stock(market: Market, goods: s
     assert await stock(market.b) == (0, total, 0)
 
 
+async def test_only_packs_that_were_given_by_lot_come_back_by_lot(market: Market) -> None:
+    await deliver(market, serialized=True)
+    assert await send(market.b, step("dispense 3", 1)) == ""
+    assert await send(market.b, step("return 4", 2)) == "supply.not_enough"
+    assert await send(market.b, step("return 3", 3)) == ""
+    assert await stock(market.b) == (10, 0, 0)
+
+
 async def test_a_tote_from_a_ward_is_used_again(market: Market) -> None:
     await deliver(market, serialized=True)
     tote = names.sscc(1, B)
