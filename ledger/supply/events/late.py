@@ -259,7 +259,9 @@ class Late:
         before the receipt of their container was known."""
         context, inside = self._context, self._context.container(container)
         is_scanned = min(inside.scanned_ms, inside.ahead_ms) > context.at_ms
-        if levels and (is_scanned or self._member in self._later_receivers(container)):
+        # Unlike in `_later_receivers`, the container may have been sold or used since.
+        receivers = [it.member for it in inside.receipts if it.at_ms > context.at_ms]
+        if levels and (is_scanned or self._member in receivers):
             for item in self._timeline.contents(container, context.at_ms) or ():
                 if len(context.unsettled) < _REPACKED_MAX:
                     if context.known(item).dated_ms > context.at_ms:

@@ -526,6 +526,9 @@ HISTORIES = {
     "a late pick takes its case off the pallet": """
         0 M packing K a b, 1 M packing P K, 4 M shipping a outside, 2 M shipping P W,
         3 W receiving P, 5 M shipping K H""",
+    "a pack was scanned inside a tote that has been dispensed since": """
+        0 M packing K a b, 1 M shipping K W, 7 W receiving K, 4 W receiving a, 2 W shipping K H,
+        3 H receiving K, 5 H dispensing a, 6 H dispensing K""",
 }
 """Each line starts with its place in the order of arrival."""
 
