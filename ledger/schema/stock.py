@@ -13,6 +13,7 @@ CARD_LINES_MAX: Final = 128
 DEBTS_MAX: Final = 64
 DOSE_LINES_MAX: Final = 64
 ROUTE_LINES_MAX: Final = 32
+DELIVERY_LINES_MAX: Final = 64
 DRAWS_MAX: Final = 32
 FILLINGS_MAX: Final = 32
 HOLD_LINES_MAX: Final = 32
@@ -85,31 +86,39 @@ class RouteLogEntry(Record, frozen=True):
     lines: Annotated[tuple[RouteLine, ...], Meta(max_length=ROUTE_LINES_MAX)]
 
 
-class ReceiptLine(Record, frozen=True):
-    """A receipt of an unpacked amount from `sender`, or from anyone. In millionths, `free` is
-    what arrived without a hold, and `merged` what it held in place of a sender's hold."""
+class DeliveryLine(Record, frozen=True):
+    """`count` millionths of an unpacked amount that set out from `sender`, or ended their trip. Of
+    those, `held` were shipped on hold, or got such a hold. A `sender` of None means anyone.
+
+    A receipt or voiding that holds all of its goods anyway is `marked`. Goods that arrived without
+    a receipt are `used` if an event needed them to be usable, and otherwise `implied`.
+    """
 
     at_ms: Milliseconds
+    kind: Literal["shipped", "received", "voided", "marked", "implied", "used"]
     sender: _Location | None
-    free: Unsigned = 0
-    merged: Unsigned = 0
+    count: int
+    held: Unsigned = 0
 
 
-class ReceiptLogEntry(Record, frozen=True):
-    """The latest receipts, oldest first."""
+class DeliveryLogEntry(Record, frozen=True):
+    """The latest lines, oldest first. The first two may sum up those until `forgotten_ms`."""
 
-    lines: Annotated[tuple[ReceiptLine, ...], Meta(max_length=ROUTE_LINES_MAX)]
+    lines: Annotated[tuple[DeliveryLine, ...], Meta(max_length=DELIVERY_LINES_MAX + 2)]
+    forgotten_ms: Milliseconds
 
 
 class HoldLine(Record, frozen=True):
     """A `change` in the unpacked amount that is on hold, in millionths. If the holds came to more
     than there was at that time, `limit` is the whole unpacked amount. `caused_by` is the number of
-    the event behind a provisional hold, and behind its limit (`ledger.supply.hold_log`)."""
+    the event behind a provisional hold, and behind its limit (`ledger.supply.hold_log`).
+    `delivered_ms` is the time of the `DeliveryLine` that brought the hold."""
 
     at_ms: Milliseconds
     change: int
     limit: Unsigned | None = None
     caused_by: Unsigned | None = None
+    delivered_ms: Milliseconds | None = None
 
 
 class HoldLogEntry(Record, frozen=True):
@@ -330,8 +339,8 @@ PACKED_AMOUNT: Final = Table(
 """How each event changed the amount of a lot directly in a container, for shipment files."""
 ROUTE_LOG: Final = Table("route-log/", RouteLogEntry, terminated("route") + text("class"))
 """What each sender has shipped of a lot to each receiver, so that a voiding finds its shipping."""
-RECEIPT_LOG: Final = Table("receipt-log/", ReceiptLogEntry, terminated("member") + text("class"))
-"""What each member has received of a lot, so that the hold of a late shipping finds its goods."""
+DELIVERY_LOG: Final = Table("delivery-log/", DeliveryLogEntry, terminated("member") + text("class"))
+"""What each member was sent and has received of a lot, so that holds find their goods."""
 HOLD_LOG: Final = Table("hold-log/", HoldLogEntry, terminated("class") + text("location"))
 """The latest holds and releases of each unpacked amount."""
 UNMATCHED: Final = Table("unmatched/", HoldLogEntry, terminated("class") + text("member"))

@@ -76,7 +76,7 @@ class HoldLog:
         return lines if firm < self.held() else []
 
     def reduce(self, line: HoldLine, count: int) -> None:
-        """Takes `count` off a provisional hold."""
+        """Takes `count` off a hold."""
         at = len(self._lines) - 1 - self._lines[::-1].index(line)
         rest = [replace(line, change=line.change - count)] if count < line.change else []
         self._save([*self._lines[:at], *rest, *self._lines[at + 1 :]])
@@ -99,9 +99,41 @@ class HoldLog:
     def held_at(self, at_ms: int) -> int:
         return _total(it for it in self._lines if it.at_ms <= at_ms)
 
-    def has_missed(self, at_ms: int) -> bool:
-        """Returns True if goods that left at `at_ms` took no hold along, although there was one."""
-        return bool(self.held_at(at_ms)) and all(it.at_ms != at_ms for it in self._lines)
+    def firm(self) -> int:
+        """Returns the amount whose hold is not provisional."""
+        return max(self.held() - sum([it for _, it in self.provisional()]), 0)
+
+    def set_firm(self, count: int, loose: int) -> None:
+        """Replaces all but the provisional holds of a `loose` amount with one on `count`."""
+        lines, room = [], self.held()
+        for line in self._lines:
+            if line.caused_by is not None and (kept := min(line.change, room)):
+                lines.append(replace(line, change=kept))
+                room -= kept
+        if count or self._lines:
+            self._save([HoldLine(0, min(count, loose - _total(lines))), *lines])
+
+    def own(self) -> int:
+        """Returns the most that can be on hold for other reasons than a sender's word."""
+        held = own = 0
+        for line in self._lines:
+            held = _total([line], held)
+            own = min(own + max(line.change, 0) if line.delivered_ms is None else own, held)
+        return own
+
+    def deliver(self, at_ms: int, change: int) -> None:
+        """Changes the hold that a delivery brought at `at_ms`."""
+        if change > 0:
+            # The hold precedes its own event's release, but follows the limits, like `inherit`.
+            limits = (index + 1 for index, it in enumerate(self._lines) if it.limit is not None)
+            at = max([sum(it.at_ms < at_ms for it in self._lines), *limits])
+            since_ms = max([at_ms, *(it.at_ms for it in self._lines[:at])])
+            line = HoldLine(since_ms, change, delivered_ms=at_ms)
+            self._save([*self._lines[:at], line, *self._lines[at:]])
+        for line in self._lines[::-1]:
+            if change < 0 and line.delivered_ms == at_ms:
+                self.reduce(line, -change)
+                change += line.change
 
     def insert(self, line: HoldLine) -> None:
         """Adds a line as of its time."""
@@ -145,8 +177,7 @@ class HoldLog:
         HOLD_LOG.put(*self._key, entry=HoldLogEntry(tuple(lines)))
 
 
-def _total(lines: Iterable[HoldLine]) -> int:
-    held = 0
+def _total(lines: Iterable[HoldLine], held: int = 0) -> int:
     for line in lines:
         limit = LOT_MILLIONTHS_MAX if line.limit is None else line.limit
         held = min(max(held + line.change, 0), limit)

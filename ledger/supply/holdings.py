@@ -138,6 +138,13 @@ def put_holding(state: Overlay, item_class: str, location: str, entry: HoldingEn
         STOCKED.put(state, location, item_class, entry=entry)
 
 
+def save_held(state: Overlay, lot: str, location: str, log: HoldLog) -> None:
+    """Updates the amount on hold at a location after a change to its `log`."""
+    if (entry := HOLDING.get(state, lot, location)) and entry.amount:
+        held = amount_of(log.held(), entry.amount.unit)
+        put_holding(state, lot, location, replace(entry, held=held))
+
+
 def hold_amount(request: Request, item_class: str, location: str, *, held: bool) -> bool:
     """Sets or lifts a quality hold on the unpacked amount of a lot at `location`. Returns True if
     the amount on hold changed."""
@@ -152,20 +159,22 @@ def hold_amount(request: Request, item_class: str, location: str, *, held: bool)
     return entry.held != loose
 
 
-def hold_written_off(state: Overlay, lot: str, member: str, count: int, at_ms: int) -> None:
-    """Passes a late hold on to `count` that a member has written off, because it may come back."""
+def hold_written_off(
+    state: Overlay, lot: str, member: str, count: int, at_ms: int, *, lost_too: bool = False
+) -> None:
+    """Passes a late hold on to `count` that a member has written off, because it may come back.
+    With `lost_too`, that includes what its counts have written off."""
     card = CARD.get(state, member, lot)
     lost = {
         ended(member, "destroyed"): 0,
-        ended(member, "decommissioned"): card.lost if card else 0,
+        ended(member, "decommissioned"): card.lost if card and not lost_too else 0,
     }
     for place, missing in lost.items():
         part = min(count, free_at(state, lot, place), loose_at(state, lot, place) - missing)
-        if part > 0 and (entry := HOLDING.get(state, lot, place)) and entry.amount:
+        if part > 0:
             log = HoldLog(state, lot, place)
             log.append(HoldLine(at_ms, part))
-            held = amount_of(log.held(), entry.amount.unit)
-            put_holding(state, lot, place, replace(entry, held=held))
+            save_held(state, lot, place, log)
 
 
 def trim_holds(state: Overlay, lot: str, member: str, needed: dict[int, int]) -> None:
@@ -185,8 +194,7 @@ def trim_holds(state: Overlay, lot: str, member: str, needed: dict[int, int]) ->
                 log.reduce(line, count - kept)
                 # Goods that another hold covers too do not count.
                 needed[line.caused_by] -= min(kept, log.held() - log.held(replace(line, change=0)))
-        held = amount_of(log.held(), entry.held.unit)
-        put_holding(state, lot, location, replace(entry, held=held))
+        save_held(state, lot, location, log)
 
 
 def ask_for_count(state: Overlay, member: str, lot: str, at_ms: int) -> None:
@@ -219,7 +227,16 @@ def _count_unnamed(state: Overlay, member: str, lot: str) -> None:
 class Moves:
     """Accumulates the quantities that an event moves, so each lot and location is written once."""
 
-    __slots__ = ("_blocked", "_changes", "_explained", "_holds", "_reports", "_targets", "_units")
+    __slots__ = (
+        "_blocked",
+        "_changes",
+        "_explained",
+        "_holds",
+        "_reports",
+        "_targets",
+        "_units",
+        "held_last",
+    )
 
     def __init__(self) -> None:
         self._changes: dict[tuple[str, str], list[int]] = {}
@@ -234,6 +251,8 @@ class Moves:
         """The holds that goods inherit, by (lot, location)."""
         self._reports: dict[tuple[str, str], HoldLine] = {}
         """The custodian's own holds and releases, by (lot, location)."""
+        self.held_last: set[tuple[str, str]] = set()
+        """Each (lot, location) whose held goods leave last, whatever the event."""
 
     def carry(self, tally: Tally, source: Location, target: Location) -> None:
         """Moves the goods in `tally` from the stock location `source` to `target`. Its amounts
@@ -376,6 +395,7 @@ class Moves:
                     is_first = self.after(state, at[0], target)[1] > loose_at(state, at[0], target)
                 else:
                     is_first = bool(sums.held and held_first and held_first(*at))
+                    is_first = is_first and at not in self.held_last
                 limit = _limit(request, at, at_ms, staying, cause)
                 gone = self._log_move(log, at, at_ms, limit, held_first=is_first)
                 sums.held = log.held()
@@ -427,8 +447,7 @@ class Moves:
             taken = max(taken, before - log.held())
         elif held_first and (count := min(log.held(), -gain)) > 0:
             # Provisional holds leave last, or ending them would free the damaged goods.
-            firm = max(log.held() - sum([it for _, it in log.provisional()]), 0)
-            gone = log.detach(count - firm)
+            gone = log.detach(count - log.firm())
             if (taken := count - sum([it.change for it in gone])) > 0:
                 log.append(HoldLine(since_ms, -taken))
         if taken > 0:

@@ -29,6 +29,7 @@ from ledger.supply.events import (
     claims,
     commissioning,
     counting,
+    delivering,
     draws,
     finishing,
     gaps,
@@ -198,6 +199,7 @@ def apply_event(context: EventContext) -> int | None:
     if context.action.declares_error:
         number = undoing.undo(context)
         context.settle()
+        delivering.pass_on_holds(context)
         return number
     if context.action.binding and is_count(context.action):
         counting.count(context)
@@ -224,6 +226,7 @@ def apply_event(context: EventContext) -> int | None:
         leaving = leaving_quarantine(context)
         context.settle()
         hold_lots(context, leaving)
+        delivering.pass_on_holds(context)
         if effect in _ADDING:
             measure(context)
         if effect not in _REMOVING:

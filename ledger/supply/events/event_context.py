@@ -31,7 +31,7 @@ from ledger.schema.goods import (
     SupplyCapture,
 )
 from ledger.schema.identity import ORGANIZATION
-from ledger.schema.stock import ROUTE_LOG, CardEntry, CardLine, DoseLine
+from ledger.schema.stock import ROUTE_LOG, CardEntry, CardLine, DeliveryLine, DoseLine
 from ledger.schema.supply_fields import (
     EVENT_CONTAINERS_MAX,
     EVENT_LOTS_MAX,
@@ -93,6 +93,7 @@ class EventContext:
         "borrowed",
         "cards",
         "corrected",
+        "delivered",
         "enclosed",
         "excursion",
         "foreign_prefixes",
@@ -175,6 +176,8 @@ class EventContext:
         outside supplier cannot release anything."""
         self.cards: dict[tuple[str, str], CardEntry] = {}
         """The stock cards that have changed and are not saved yet, by (member, lot)."""
+        self.delivered: dict[tuple[str, str], list[DeliveryLine]] = {}
+        """The lines that have yet to enter the delivery logs, by (receiver, lot)."""
         self.posted: dict[str, None] = {}
         """The lots whose stock cards the event has changed."""
         self.unreviewed: dict[tuple[str, str], int] = {}
@@ -564,13 +567,10 @@ class EventContext:
             left = card.unverified and cards.card_of(self.state, member, lot).unverified
             changes[lot][member] = max(card.unverified - left, 0)
         self.cards.clear()
-        fields = {
-            each.item_class: f"quantities[{index}].amount"
-            for index, each in enumerate(self.action.quantities)
-        }
+        fields = self.amount_fields
         is_shipping = bool(fields) and self.shipment == self.number
-        held_too = self._moves_held or (is_shipping and self.onsets.passes_amounts(fields))
-        held_first = self.takes_held_first if self._moves_held and not is_correction else None
+        held_too = self.moves_held or (is_shipping and self.onsets.passes_amounts(fields))
+        held_first = self.takes_held_first if self.moves_held and not is_correction else None
         self.moves.write(
             self.request,
             fields,
@@ -653,20 +653,23 @@ class EventContext:
         action = self.action
         if is_count(action) or action.declares_error:
             return not is_count(action)
-        log = HoldLog(self.state, lot, location)
-        was_held = bool(log.held_at(self.at_ms))
         if parts_of(location)[1] and self.rule.effect in {"receive", "accept"}:
-            if self.verdict == "hold":
-                return False  # The receipt holds its own goods, and the sender may mean others.
-            shipping = EVENT.get(self.state, self.shipment) if self.shipment else None
-            return was_held or shipping is None or is_unsellable(shipping) or any(log.provisional())
+            # A marked receipt holds its own goods, and the sender may mean others.
+            return self.verdict != "hold"
         if parts_of(location)[0] != location:
             is_loss = action.disposition == "unknown" and self.rule.effect == "finish"
             return not (is_loss or action.despite_hold)
+        was_held = bool(HoldLog(self.state, lot, location).held_at(self.at_ms))
         return self.rule.effect == "ship" and was_held
 
     @property
-    def _moves_held(self) -> bool:
+    def amount_fields(self) -> dict[str, str]:
+        """The field path of each lot's amount, for rejections."""
+        quantities = enumerate(self.action.quantities)
+        return {it.item_class: f"quantities[{index}].amount" for index, it in quantities}
+
+    @property
+    def moves_held(self) -> bool:
         """True if this event may move goods without serial numbers that are on quality hold. A
         packing may not, and nor may the reversal of an unpacking."""
         rule, action = self.rule, self.action

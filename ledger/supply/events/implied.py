@@ -37,6 +37,7 @@ from ledger.supply.custody import Custody, custody_of, gtin_of, lot_for, lot_of
 from ledger.supply.debts import unbacked
 from ledger.supply.events import draws, fillings
 from ledger.supply.events.commissioning import class_of
+from ledger.supply.events.delivering import pass_on_holds
 from ledger.supply.events.event_context import PACKING, EventContext, is_empty
 from ledger.supply.events.finishing import DISPENSER_ROLES
 from ledger.supply.events.packing import Unpacker
@@ -565,6 +566,7 @@ class _Amounts:
         for since_ms, cause in quarantined_sources(context).values():
             context.moves.hold(taken, context.organization, since_ms, cause)
         context.settle()
+        pass_on_holds(context)
         context.shipment = None
         return bool(taken and unbacked(context.state, quantity.item_class, context.organization))
 

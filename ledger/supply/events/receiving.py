@@ -4,7 +4,7 @@ Each item is received once, and goods that no receiving event lists stay in tran
 may void the part of a shipment that has not been received.
 """
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterator
 from itertools import islice
 from operator import attrgetter
@@ -25,24 +25,19 @@ from ledger.schema.goods import (
     LooseEntry,
     ShipmentEntry,
 )
-from ledger.schema.stock import (
-    DRAWS_MAX,
-    CardLine,
-    Draw,
-    ReceiptLine,
-)
+from ledger.schema.stock import DRAWS_MAX, CardLine, DeliveryLine, Draw
 from ledger.schema.supply_fields import RECEIPTS_MAX, ClassQuantity
 from ledger.state import EntryReader
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.cards import underway, with_confirmation, without_draw
 from ledger.supply.custody import has_quarantined
+from ledger.supply.events.delivering import note_delivery, pass_on_holds
 from ledger.supply.events.event_context import EventContext, is_unsellable
 from ledger.supply.events.observing import Observer, observe_amounts
-from ledger.supply.events.overtaking import Parts, hold_doubtful, note_receipt, take_over_hold
 from ledger.supply.events.restocking import Restock
 from ledger.supply.events.shipping import log_route, read_shipment, write_loose, write_shipment
 from ledger.supply.events.steps import RETURNED
-from ledger.supply.holdings import ask_for_count, in_transit, loose_at
+from ledger.supply.holdings import ask_for_count, free_at, in_transit, loose_at
 from ledger.supply.quality.holds import place_hold
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import time_of
@@ -196,7 +191,9 @@ class Arrivals:
                     left -= restock.take_amount(item_class, left, quantity.amount.unit)
                     may_draw = may_draw and not restock.may_await_dispensing
             if self._returning:
-                left -= self._draw(receiver, item_class, left)
+                sender = action.shipper or self._context.organization
+                _note_arrival(self._context, sender, receiver, item_class, left)
+                left -= self._draw(receiver, item_class, left, sender)
             elif left and may_draw:
                 left -= self._receive(quantity, left, self._shipper)
                 if left and self._shipper and not action.may_wait:
@@ -222,6 +219,7 @@ class Arrivals:
             return False
         shipped_ms = min(it.shipped_ms or 0 for it in card.lines if it.at_ms in later)
         context.note(member, lot, CardLine(at_ms, wanted, shipped_ms=shipped_ms))
+        _note_arrival(context, self._shipper, member, lot, wanted)
         for later_ms, count in reversed(later.items()):
             part = min(count, wanted)
             context.note(member, lot, CardLine(later_ms, -part, awaited=part))
@@ -255,6 +253,7 @@ class Arrivals:
         left -= self._draw(member, lot, left, sender, only_returns=only_returns)
         if not only_returns:
             left -= self._confirm(quantity, left, [it for it in meant if it.at_ms <= at_ms])
+        _note_arrival(context, sender, member, lot, wanted - left)
         return wanted - left
 
     def take_implied(self, quantity: ClassQuantity, wanted: int) -> Tally:
@@ -266,7 +265,23 @@ class Arrivals:
             self._set_unconfirmed(quantity, self._unconfirmed(quantity) + found)
             line = CardLine(self._context.action.event_time_ms, implied=found)
             self._context.note(self._context.organization, quantity.item_class, line)
+            self._note_implied(quantity.item_class)
         return taken
+
+    def _note_implied(self, lot: str) -> None:
+        context, member, counts = self._context, self._context.organization, Counter[str]()
+        for number, count in self.drawn(lot).items():
+            counts[in_transit(self._arrivals[number].shipment.sender, member)] += count
+        used = 0
+        for route, count in counts.items():
+            free = free_at(context.state, lot, route)
+            if free < count and not context.moves_held:
+                raise Rejected("supply.quarantined", context.amount_fields.get(lot, "quantities"))
+            if not (context.moves_held and context.takes_held_first(lot, route)):
+                used += min(count, free)
+        line = DeliveryLine(context.at_ms, "used", None, used)
+        for each in (line, replace(line, kind="implied", count=counts.total() - used)):
+            note_delivery(context, member, lot, each)
 
     def drawn(self, lot: str) -> dict[int, int]:
         """Returns the unpacked amount of a lot that has arrived from each shipment."""
@@ -296,8 +311,8 @@ class Arrivals:
                 found += part
         context.cards[key] = with_confirmation(context.card(*key), at_ms, parts)
         self._set_unconfirmed(quantity, unconfirmed - found)
-        if context.verdict != "hold":
-            note_receipt(context, key[1], ReceiptLine(context.at_ms, self._shipper, found))
+        for drawn_ms, part in parts.items():
+            note_delivery(context, *key, DeliveryLine(drawn_ms, "used", None, -part))
         self._confirms = True
         return found
 
@@ -325,8 +340,6 @@ class Arrivals:
         `receiver`, and returns the amount deducted. With `only_returns`, it skips
         shipments that are not marked as returns. With `sender`, it skips those of other members."""
         state, found = self._context.state, 0
-        if self._returning:
-            sender = self._context.action.shipper or self._context.organization
         route = receiver if sender is None else in_transit(sender, receiver)
         for number, entry in self._open_shipments(route, item_class) if wanted else ():
             if only_returns and not is_unsellable(shipping_of(state, number)):
@@ -400,18 +413,6 @@ class Arrivals:
         # An implied receipt is never reversed, so neither is an event that confirms one.
         if len(numbers) == 1 and not self._confirms:
             context.shipment = numbers[0]
-        if context.rule.effect in {"receive", "accept"}:
-            self._match_holds()
-
-    def _match_holds(self) -> None:
-        context, drawn = self._context, defaultdict[tuple[str, str], Parts](list)
-        for number, arrival in self._arrivals.items():
-            route = in_transit(arrival.shipment.sender, arrival.shipment.receiver)
-            for lot, count in arrival.loose.amounts.items():
-                drawn[lot, route].append((shipping_of(context.state, number), count))
-        match = take_over_hold if context.verdict == "hold" else hold_doubtful
-        for (lot, route), parts in drawn.items():
-            match(context, lot, route, parts, self._shipper)
 
     def _write(self, number: int, arrival: _Arrival) -> None:
         context, shipment = self._context, arrival.shipment
@@ -430,6 +431,17 @@ class Arrivals:
             void=shipment.void or self._returning,
         )
         write_shipment(context.state, number, after)
+
+
+def _note_arrival(
+    context: EventContext, sender: str | None, receiver: str, lot: str, count: int
+) -> None:
+    """Notes that the event receives or voids `count`, or reverses that if it is negative."""
+    is_void = context.rule.effect == "void"
+    line = DeliveryLine(context.at_ms, "voided" if is_void else "received", sender, count)
+    if context.verdict == "hold" or (is_void and sender != context.organization):
+        line = replace(line, kind="marked")
+    note_delivery(context, receiver, lot, line)
 
 
 def _pass_on_expiry(context: EventContext, name: str, sender: str, receiver: str) -> None:
@@ -500,13 +512,16 @@ def complete_receipts(context: EventContext, member: str, lot: str) -> None:
 def imply_arrival(context: EventContext, lot: str, number: int, at_ms: int, count: int) -> None:
     """Books that `count` millionths of shipment `number` arrived at `at_ms` without a receipt. A
     negative `count` takes that back, unless a receipt has confirmed it."""
-    member = read_shipment(context.state, number).receiver
+    shipment = read_shipment(context.state, number)
+    member = shipment.receiver
     entry = UNCONFIRMED.get(context.state, member, lot)
     unconfirmed = millionths(entry.amount) if entry else 0
     count, unit = max(count, -unconfirmed), context.goods(lot, 0).units[lot]
     left = amount_of(min(unconfirmed + count, LOT_MILLIONTHS_MAX), unit)
     UNCONFIRMED.put(context.state, member, lot, entry=LooseEntry(left) if left else None)
+    note_delivery(context, member, lot, DeliveryLine(at_ms, "used", shipment.sender, count))
     _deliver(context, lot, number, count, CardLine(at_ms, implied=count))
+    pass_on_holds(context)
 
 
 def _deliver(context: EventContext, lot: str, number: int, count: int, line: CardLine) -> None:
@@ -549,6 +564,8 @@ def return_all(context: EventContext, number: int, receipt: int) -> None:
             raise Rejected("supply.not_undoable", "event")
     context.moves.carry(carried, holder, way)
     context.moves.move_loose(loose, holder, way)
+    for lot, amount in loose.amounts.items():
+        _note_arrival(context, sender, receiver, lot, -amount)
     _date_void(context, number, loose, -1)
     _reload(context, number, loose)
     is_open = Tally(shipment.open)

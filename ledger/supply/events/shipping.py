@@ -22,17 +22,22 @@ from ledger.schema.goods import (
     ShipmentEntry,
 )
 from ledger.schema.identity import ORGANIZATION
-from ledger.schema.stock import ROUTE_LINES_MAX, ROUTE_LOG, CardLine, RouteLine, RouteLogEntry
+from ledger.schema.stock import (
+    ROUTE_LINES_MAX,
+    ROUTE_LOG,
+    CardLine,
+    DeliveryLine,
+    RouteLine,
+    RouteLogEntry,
+)
 from ledger.schema.supply_fields import Amount
 from ledger.state import Overlay
 from ledger.succession import check_not_former
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
-from ledger.supply.custody import has_quarantined
 from ledger.supply.dispensings import add_dispensing
+from ledger.supply.events.delivering import note_delivery, note_reversal
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.finishing import finish_all
-from ledger.supply.events.overtaking import hold_overtaken
-from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import ask_for_count, in_transit
 from ledger.supply.tallies import Tally
 
@@ -69,20 +74,13 @@ def ship(context: EventContext) -> None:
     context.moves.carry(carried, context.organization, way)
     context.moves.move_loose(loose, context.organization, way)
     if context.verdict == "hold":
+        # Like a write-off, this takes the earlier holds along, even those that are reported later.
+        context.moves.report(loose, context.organization, context.at_ms, -1)
         context.moves.hold(loose, way, context.at_ms)
     for lot, sent in loose.amounts.items():
-        hold_overtaken(context, receiver, lot, sent, _held_part(context, lot, sent))
+        line = DeliveryLine(context.at_ms, "shipped", context.organization, sent)
+        note_delivery(context, receiver, lot, line)
     _open(context, receiver, count, carried, loose)
-
-
-def _held_part(context: EventContext, lot: str, count: int) -> int:
-    """Returns how much of the unpacked `count` that the event ships is known to be unusable."""
-    state, sender = context.state, context.organization
-    if not context.ships_held:
-        return 0
-    if context.verdict == "hold" or has_quarantined(state, sender, lot):
-        return count
-    return min(count, HoldLog(state, lot, sender).held_at(context.at_ms))
 
 
 def _open(context: EventContext, receiver: str, count: int, carried: Tally, loose: Tally) -> None:
@@ -196,7 +194,8 @@ def reverse_shipment(context: EventContext, number: int) -> None:
     context.moves.carry(carried, way, context.organization)
     context.moves.move_loose(loose, way, context.organization)
     log_route(context, shipment, loose, -1)
-    for item_class in loose.amounts:
+    for item_class, sent in loose.amounts.items():
+        note_reversal(context, shipment.receiver, item_class, sent)
         write_loose(context.state, number, item_class, None)
     write_shipment(context.state, number, replace(shipment, open=(), items=0, void=True))
     context.shipment = number

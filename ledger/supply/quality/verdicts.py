@@ -136,8 +136,11 @@ def _hold_as_of(context: EventContext, amounts: Tally, at_ms: int) -> None:
     member = context.organization
     for lot, count in amounts.amounts.items():
         log = HoldLog(context.state, lot, member)
-        if gone := log.held() + count - log.held(HoldLine(at_ms, count)):
-            hold_written_off(context.state, lot, member, gone, at_ms)
+        held, loose = log.held(HoldLine(at_ms, count)), loose_at(context.state, lot, member)
+        # A later count may have written off the very goods that the event brings.
+        lost_too = held >= loose and context.rule.effect != "observe"
+        if gone := log.held() + count - (loose if lost_too else held):
+            hold_written_off(context.state, lot, member, gone, at_ms, lost_too=lost_too)
     context.moves.report(amounts, member, at_ms, 1)
     context.settle()
 

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from chain.block import OK
 from ledger.schema.goods import HOLDING, SupplyCapture
-from ledger.schema.stock import CARD, DOSE_LINES_MAX, DRAWS_MAX, ROUTE_LINES_MAX
+from ledger.schema.stock import CARD, DELIVERY_LINES_MAX, DOSE_LINES_MAX, DRAWS_MAX, ROUTE_LINES_MAX
 from ledger.state import decoded
 from ledger.supply import cards, packed_amounts, timeline
 from ledger.supply.amounts import millionths
-from ledger.supply.events import draws, fillings, overtaking, recounting, sources
+from ledger.supply.events import delivering, draws, fillings, recounting, sources
 from ledger.supply.holdings import Moves
 from ledger.supply.quality.conditions import DISPOSITIONS
 from ledger.supply.queries import items
@@ -741,13 +741,30 @@ def test_a_provisional_hold_ends_without_the_receivers_own(
 RESENDS = (*COUNTS, "shipping {n} {to}", "void_shipping 2 {to}", "dispensing 2", "destroying 2")
 LIES = (*LOOSE, *CASES, *PALLETS, *ENDINGS, *VOIDS, *RETURNS, *WRITE_OFFS, "holding {n}")
 EXCUSES = (*COUNTS * 2, "decommissioning {n}", "decommissioning {n} unknown", "packing case {n}")
+DELIVERIES = (
+    *("shipping {n} returned {to}", "shipping 3 returned {to}", "shipping 2 {to}", "receiving 2"),
+    *("receiving {n}", "receiving 3 from {to}", "void_shipping 3 {to}", "dispensing 2"),
+    *("destroying 1", "packing case 2", "receiving 1 damaged", "shipping 2 damaged {to}"),
+)
+DELIVERY_SEEDS = (58, 92, 113, 150, 334, 341, 630, 700, 752, 954, 1412, 1462, 2453, 2873, 3072)
 
 
 @pytest.mark.parametrize("seed", sorted({*range(campaign.examples(20)), 1414, 1464, 11299, 11631}))
 def test_lies_free_no_held_goods(chain: SupplyHarness, seed: int) -> None:
+    check_lies(chain, seed, LIES, RESENDS)
+
+
+@pytest.mark.parametrize("seed", DELIVERY_SEEDS)
+def test_false_deliveries_free_no_held_goods(chain: SupplyHarness, seed: int) -> None:
+    check_lies(chain, seed, DELIVERIES, DELIVERIES[1:4])
+
+
+def check_lies(
+    chain: SupplyHarness, seed: int, lies: tuple[str, ...], common: tuple[str, ...]
+) -> None:
     """Events that never happened come in any order, and some are postdated or reversed."""
     rng, lines, accepted = Random(seed), list[str](), Story()
-    for kind in rng.choices([*rng.sample(LIES, 8), *(EXCUSES if seed % 2 else RESENDS * 3)], k=40):
+    for kind in rng.choices([*rng.sample(lies, 8), *(EXCUSES if seed % 2 else common * 3)], k=40):
         who, to = rng.choice([("H", "P"), ("H", "P"), ("P", "H")])
         case = rng.choice(CONTAINERS[:2])
         lines.append(f"{who} {kind}".format(n=rng.randint(1, 10), to=to, case=case))
@@ -793,22 +810,21 @@ DAMAGED = "H shipping 3 damaged P"
 
 
 @pytest.mark.parametrize(
-    ("text", "left", "exact"),
+    ("text", "left"),
     [
-        (f"{DAMAGED}, P receiving 3 damaged, P destroying 3", 4, ""),
-        (f"{DAMAGED}, P receiving 1, P receiving 2 damaged", 4, ""),
-        (f"{DAMAGED}, H shipping 2 P, P receiving 5 damaged", 4, ""),
-        (f"{DAMAGED}, H shipping 3 P, P receiving 3 damaged, P receiving 3", 4, "0123 0213"),
-        (f"{DAMAGED}, P receiving 3, H shipping 3 P, P receiving 3 damaged", 4, "0123 0213"),
-        (f"{DAMAGED}, P receiving 3 damaged, H shipping 3 P, P receiving 3", 7, "0123 0213"),
-        (f"H shipping 3 P, P receiving 3, {DAMAGED}, P receiving 3 damaged", 7, "0123 0213"),
-        (f"H shipping 2 P, H holding 3, {DAMAGED}, P receiving 5", 6, "0123 1203"),
+        (f"{DAMAGED}, P receiving 3 damaged, P destroying 3", 4),
+        (f"{DAMAGED}, P receiving 1, P receiving 2 damaged", 4),
+        (f"{DAMAGED}, H shipping 2 P, P receiving 5 damaged", 4),
+        (f"{DAMAGED}, H shipping 3 P, P receiving 3 damaged, P receiving 3", 4),
+        (f"{DAMAGED}, P receiving 3, H shipping 3 P, P receiving 3 damaged", 4),
+        (f"{DAMAGED}, P receiving 3 damaged, H shipping 3 P, P receiving 3", 7),
+        (f"H shipping 3 P, P receiving 3, {DAMAGED}, P receiving 3 damaged", 7),
+        (f"H shipping 2 P, H holding 3, {DAMAGED}, P receiving 5", 6),
     ],
 )
 def test_goods_that_are_reported_twice_are_held_once(
-    chain: SupplyHarness, text: str, left: int, exact: str
+    chain: SupplyHarness, text: str, left: int
 ) -> None:
-    """No order holds too little. If `exact` lists orders, the others may hold too much."""
     shipping, receipt, *story = begin(chain, f"H shipping 4 P, P receiving 4, {text}")
     assert chain.capture(*shipping) == chain.capture(*receipt) == OK
     start, found = dict(chain.state.scan(b"")), {}
@@ -816,8 +832,7 @@ def test_goods_that_are_reported_twice_are_held_once(
         chain.state = DictState(dict(start))
         if all(chain.capture(*story[at]).ok for at in order):
             found["".join(map(str, order))] = usable(chain, "pharmacy")
-    assert max(found.values()) == left
-    assert {found[it] for it in exact.split() or found} == {left}
+    assert set(found.values()) == {left}, found
 
 
 @pytest.mark.parametrize(
@@ -825,6 +840,8 @@ def test_goods_that_are_reported_twice_are_held_once(
     [
         (f"{DAMAGED}, P receiving 3, H shipping 3 P", 0),
         (f"{DAMAGED}, W shipping 3 P, P receiving 3", 0),
+        (f"W shipping 3 P, {DAMAGED}, P receiving 3", 0),
+        (f"{DAMAGED}, H shipping 3 P, H void_shipping 3 P, P receiving 3", 0),
         (f"W shipping 3 P, {DAMAGED}, P receiving 3 damaged, P receiving 3", 0),
         (f"H shipping 3 P, P receiving 3 damaged, {DAMAGED}, P receiving 3, W shipping 3 P", 0),
         (f"{DAMAGED}, P receiving 3, H shipping 3 P, P receiving 3 damaged, W shipping 3 P", 0),
@@ -840,21 +857,61 @@ def test_no_order_frees_a_damaged_delivery(chain: SupplyHarness, text: str, left
         chain.state = DictState(dict(start))
         if all(chain.capture(*story[at]).ok for at in order):
             found[order] = usable(chain, "pharmacy")
-    assert max(found.values()) == left, [it for it in found if found[it] > left]
+    assert set(found.values()) == {left}, found
 
 
 @pytest.mark.parametrize(("source", "left"), [("", 4), (" from H", 5)])
-@pytest.mark.parametrize("limit", [2, ROUTE_LINES_MAX])
+@pytest.mark.parametrize("limit", [2, DELIVERY_LINES_MAX])
 def test_backdated_shippings_hold_only_what_may_be_theirs(
     chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch, source: str, left: int, limit: int
 ) -> None:
-    monkeypatch.setattr(overtaking, "ROUTE_LINES_MAX", limit)
+    monkeypatch.setattr(delivering, "DELIVERY_LINES_MAX", limit)
     text = "H shipping 3 W, W receiving 3, H shipping 5 P" + ", W shipping 1 damaged P" * 2
     story = begin(chain, text + ", P receiving 2 from H" * 2 + f", P receiving 1{source}")
     assert all(chain.capture(*story[int(at)]).ok for at in "01256734")
     found = alerts(chain.state, "pharmacy", chain.timestamp_ms, 99).alerts
     assert usable(chain, "pharmacy") == left
     assert any(it.kind == "shipment.corrected" for it in found) == (not source)
+    assert uncertain(chain) == ("P" if limit == 2 else "")
+
+
+@pytest.mark.parametrize("seed", range(campaign.examples(12)))
+def test_deliveries_hold_the_same_amount_in_any_order(chain: SupplyHarness, seed: int) -> None:
+    """Bags overtake each other, and each member may report damage that the other does not."""
+    rng, lines, underway, good = Random(seed), list[str](), list[tuple[str, str]](), 0
+    for sender in rng.sample("HHHWWW", 5):
+        underway.append((sender, mark := rng.choice(["", "damaged"])))
+        lines.append(f"{sender} shipping 1 {mark} P")
+        while underway and rng.random() < 0.5:
+            _, mark = underway.pop(rng.randrange(len(underway)))
+            finding = rng.choice(["", "", "damaged"])
+            lines.append(f"P receiving 1 {finding}")
+            good += not (mark or finding)
+    start, found = dict(chain.state.scan(b"")), set()
+    for _ in range(4):
+        chain.state = DictState(dict(start))
+        shipping, receipt, *story = begin(
+            chain, ", ".join(["H shipping 3 W, W receiving 3", *lines])
+        )
+        waiting = [shipping, receipt, *rng.sample(story, len(story))]
+        for _ in story:
+            waiting = [each for each in waiting if not chain.capture(*each).ok]
+        assert not waiting
+        found.add(usable(chain, "pharmacy"))
+    assert found == {min(*found, good)}, lines
+
+
+@pytest.mark.parametrize("ending", ["P inspecting 3 conformant", "P destroying 3"])
+def test_a_withdrawn_hold_frees_none_of_the_receivers_own(
+    chain: SupplyHarness, ending: str
+) -> None:
+    text = f"H shipping 3 P, P receiving 3 damaged, {DAMAGED}, H void_shipping 3 P, H shipping 3 P"
+    story = begin(chain, f"{text}, P receiving 3, {ending}")
+    voiding = story.pop(3)
+    assert all(chain.capture(*each).ok for each in story)
+    before = usable(chain, "pharmacy")
+    assert chain.capture(*voiding) == OK
+    assert (usable(chain, "pharmacy"), usable(chain, "hospital")) == (before, 1)
 
 
 def test_releasing_one_delivery_does_not_free_the_next(chain: SupplyHarness) -> None:

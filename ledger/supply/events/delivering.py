@@ -1,0 +1,225 @@
+"""Passes the holds of unpacked amounts in transit on to the members that get those goods.
+
+Each event adds to the receiver's log, from which all of the holds are worked out again
+(`ledger.supply.delivery_log`). Only provisional holds move with the goods instead.
+"""
+
+from collections import Counter, defaultdict
+from itertools import product
+
+from msgspec.structs import replace
+
+from ledger.schema.stock import (
+    DELIVERY_LINES_MAX,
+    DELIVERY_LOG,
+    DeliveryLine,
+    DeliveryLogEntry,
+    HoldLine,
+)
+from ledger.supply.delivery_log import oldest_first, share_holds, summarize
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.hold_log import HoldLog
+from ledger.supply.holdings import (
+    ask_for_count,
+    free_at,
+    hold_written_off,
+    in_transit,
+    loose_at,
+    parts_of,
+    routes_to,
+    save_held,
+)
+from ledger.supply.tallies import Tally
+
+
+def note_delivery(context: EventContext, receiver: str, lot: str, line: DeliveryLine) -> None:
+    """Notes a line before its goods move. One with a negative count takes an arrival back."""
+    if line.count:
+        if (receiver, lot) not in context.delivered:
+            cleared = _Deliveries(context, receiver, lot).clear_routes()
+            # The same goods must not take both a logged hold and a provisional one.
+            context.moves.held_last.update((lot, it) for it in cleared)
+        context.delivered.setdefault((receiver, lot), []).append(line)
+
+
+def note_reversal(context: EventContext, receiver: str, lot: str, count: int) -> None:
+    """Notes that the event takes back a shipping of `count`, before its goods move."""
+    line = DeliveryLine(context.at_ms, "shipped", context.organization, count)
+    if _Deliveries(context, receiver, lot).unship(line):
+        context.delivered[receiver, lot] = []
+    else:
+        note_delivery(context, receiver, lot, replace(line, kind="voided"))
+
+
+def pass_on_holds(context: EventContext) -> None:
+    """Logs the lines that were noted, once their goods have moved, and corrects the holds."""
+    for (receiver, lot), lines in context.delivered.items():
+        _Deliveries(context, receiver, lot).extend(lines)
+    context.delivered.clear()
+
+
+class _Deliveries:
+    """The log of one lot's deliveries to one member."""
+
+    def __init__(self, context: EventContext, receiver: str, lot: str) -> None:
+        self._context = context
+        self._state = context.state
+        self._receiver = receiver
+        self._lot = lot
+        entry = DELIVERY_LOG.get(context.state, receiver, lot) or DeliveryLogEntry((), 0)
+        self._lines = list(entry.lines)
+        self._forgotten_ms = entry.forgotten_ms
+
+    def clear_routes(self) -> list[str]:
+        """Takes the logged holds off the goods in transit, so that they do not move twice. Returns
+        the routes that had any."""
+        state, lot, is_held = self._state, self._lot, any(it.held for it in self._lines)
+        routes = routes_to(state, lot, self._receiver) if is_held else []
+        routes = [it for it in routes if HoldLog(state, lot, it).firm()]
+        for route in routes:
+            self._hold_route(route, 0)
+        return routes
+
+    def unship(self, shipping: DeliveryLine) -> bool:
+        """Removes a shipping, and leaves only its hold on its route, to go back with its goods.
+        Returns False if that is not possible."""
+        route = self._state, self._lot, in_transit(self._context.organization, self._receiver)
+        free, firm = free_at(*route), HoldLog(*route).firm()
+        for line in self._lines:
+            if replace(line, held=0) == shipping and line.count - free <= line.held <= free + firm:
+                self._lines.remove(line)
+                self._hold_route(route[2], line.held)
+                self._save()
+                return True
+        return False
+
+    def extend(self, lines: list[DeliveryLine]) -> None:
+        """Adds `lines`, of which there are none after `unship`, and corrects the holds."""
+        for line in lines:
+            self._add(line)
+        self._lines.sort(key=lambda it: (it.at_ms, it.kind != "shipped", it.kind, it.sender or ""))
+        if not lines or any(it.held for it in self._lines):
+            self._correct_holds()
+            if any(it.at_ms < self._forgotten_ms for it in lines):
+                ask_for_count(self._state, self._receiver, self._lot, self._context.now_ms - 1)
+        self._save()
+
+    def _save(self) -> None:
+        kept = [it for it in self._lines if it.count]
+        if old := kept[:-DELIVERY_LINES_MAX]:
+            kept[: len(old)] = summarize(old)
+            self._forgotten_ms = max(self._forgotten_ms, old[-1].at_ms)
+        entry = DeliveryLogEntry(tuple(kept), self._forgotten_ms)
+        DELIVERY_LOG.put(self._state, self._receiver, self._lot, entry=entry)
+
+    def _add(self, line: DeliveryLine) -> None:
+        held = 0
+        if line.sender and (line.kind == "shipped" or line.count < 0):
+            # The route was cleared, so these goods brought all its holds.
+            route = in_transit(line.sender, self._receiver)
+            held = min(HoldLog(self._state, self._lot, route).firm(), abs(line.count))
+        if line.count > 0:
+            self._lines.append(replace(line, held=held))
+        elif rest := held + self._cancel(line, -line.count - held):
+            # Goods that go back with a hold count as shipped again, just after they had arrived.
+            times = zip(self._lines, oldest_first(self._lines)[1], strict=True)
+            at_ms = max([line.at_ms, *(at for it, at in times if it.at_ms == line.at_ms)])
+            self._lines.append(DeliveryLine(at_ms + 1, "shipped", line.sender, rest, held))
+
+    def _cancel(self, arrival: DeliveryLine, count: int) -> int:
+        """Takes `count` off the lines that `arrival` may mean. Returns how much was not found."""
+        nearest = sorted(enumerate(self._lines), key=lambda it: abs(it[1].at_ms - arrival.at_ms))
+        for index, line in nearest:
+            is_same = (line.at_ms, line.kind) == (arrival.at_ms, arrival.kind)
+            # The ledger changes the times of its own guesses.
+            is_guess = arrival.kind == "used" and line.kind in {"used", "implied"}
+            if is_guess or (is_same and line.sender in {None, arrival.sender}):
+                part = min(count, line.count)
+                self._lines[index] = replace(line, count=line.count - part)
+                count -= part
+        return count
+
+    def _correct_holds(self) -> None:
+        assert self._state.meter is not None, "only events deliver goods"
+        takers = defaultdict[str, list[int]](list, {self._receiver: []})
+        for index, line in enumerate(self._lines):
+            if line.kind in {"received", "implied"}:
+                takers[self._receiver].append(index)
+            elif line.kind == "voided" and line.sender is not None:
+                takers[line.sender].append(index)
+        self._state.meter.spend(len(self._lines) * (1 + len(takers)))
+        self._hold_routes(Counter())
+        routes = routes_to(self._state, self._lot, self._receiver)
+        room = sum([free_at(self._state, self._lot, it) for it in routes])
+        shares, coming = self._share(takers, room)
+        for member, indexes in takers.items():
+            own = {it: shares[it] for it in indexes}
+            coming[None] += self._hold_stock(member, own, max(room - coming[None], 0))
+        self._hold_routes(coming)
+        self._context.settle()
+
+    def _share(
+        self, takers: dict[str, list[int]], room: int
+    ) -> tuple[Counter[int], Counter[str | None]]:
+        """Like `share_holds`, for all members. Even with false dates, no hold may vanish, so the
+        `takers` also get those that exceed the `room` in transit."""
+        lines, everyone = self._lines, [it for each in takers.values() for it in each[::-1]]
+        shares, coming = share_holds(lines, takers[self._receiver])
+        for sender in [it for it in takers if it != self._receiver]:
+            free = free_at(self._state, self._lot, sender)
+            # A sender keeps what it holds, and can hold more only if it still has goods.
+            for index, share in share_holds(lines, takers[sender])[0].items():
+                more = min(max(share - lines[index].held, 0), free)
+                shares[index] = min(lines[index].held + more, lines[index].count)
+                free -= more
+        taken, left = share_holds(lines, sorted(everyone))
+        total = taken.total() + left[None]
+        # A hold stays where it is before it goes to other goods.
+        for may_grow, index in product((False, True), everyone):
+            limit = lines[index].count if may_grow else min(lines[index].held, lines[index].count)
+            shares[index] += max(min(total - shares.total() - room, limit - shares[index]), 0)
+        coming[None] = max(coming[None], total - shares.total())
+        return shares, coming
+
+    def _hold_stock(self, member: str, shares: dict[int, int], room: int) -> int:
+        """Gives a member's lines the holds `shares`. If its stock is too small for them, up to
+        `room` waits in transit for the next delivery. Returns how much does."""
+        context, state, lot, lines = self._context, self._state, self._lot, self._lines
+        log, loose = HoldLog(state, lot, member), loose_at(state, lot, member)
+        before, own, waiting = log.held(), log.own(), 0
+        changes = [(share - lines[index].held, index) for index, share in shares.items()]
+        for change, index in sorted(it for it in changes if it[0]):
+            log.deliver(lines[index].at_ms, change)
+            part = max(min(change, log.held() - loose, room - waiting), 0)
+            log.deliver(lines[index].at_ms, -part)
+            lines[index] = replace(lines[index], held=shares[index] - part)
+            waiting += part
+        # A release that was meant for a withdrawn hold must not end the member's own instead.
+        if (freed := own - log.own()) > 0:
+            log.append(HoldLine(0, freed))
+        if (short := log.held() - loose) > 0:
+            log.append(HoldLine(context.at_ms, 0, loose))
+            if member != context.organization:  # The event took the goods that stood in for these.
+                context.moves.hold(context.goods(lot, short), context.organization, context.at_ms)
+        save_held(state, lot, member, log)
+        total = sum([change for change, _ in changes])
+        gone = before + total - waiting - log.held()
+        hold_written_off(state, lot, member, gone, context.at_ms, lost_too=short > 0)
+        if total and member != context.organization:
+            context.corrected.setdefault(member, Tally()).amounts.setdefault(lot, abs(total))
+        return waiting
+
+    def _hold_routes(self, coming: Counter[str | None]) -> None:
+        state, lot = self._state, self._lot
+        routes = routes_to(state, lot, self._receiver)
+        shares = {it: min(free_at(state, lot, it), coming[parts_of(it)[0]]) for it in routes}
+        if sum(shares.values()) < coming[None]:  # A receipt closed another sender's shipment.
+            shares = dict.fromkeys(routes, coming[None])
+        for route, share in shares.items():
+            self._hold_route(route, share)
+
+    def _hold_route(self, route: str, count: int) -> None:
+        key = self._state, self._lot, route
+        log = HoldLog(*key)
+        log.set_firm(count, loose_at(*key))
+        save_held(*key, log)
