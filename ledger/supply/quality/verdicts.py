@@ -138,7 +138,7 @@ def _hold_as_of(context: EventContext, amounts: Tally, at_ms: int) -> None:
         log = HoldLog(context.state, lot, member)
         held, loose = log.held(HoldLine(at_ms, count)), loose_at(context.state, lot, member)
         # A later count may have written off the very goods that the event brings.
-        lost_too = held >= loose and context.rule.effect != "observe"
+        lost_too = held >= loose and context.rule.effect in {"receive", "accept"}
         if gone := log.held() + count - (loose if lost_too else held):
             hold_written_off(context.state, lot, member, gone, at_ms, lost_too=lost_too)
     context.moves.report(amounts, member, at_ms, 1)
