@@ -479,7 +479,7 @@ class Timeline:
             return None  # The event that is being executed is not stored yet.
         self._events[number] = event
         remark = REMARK.get(self._state, number, item)
-        kind, is_child = remark and remark.kind, event.parent not in (None, item)
+        kind, is_child = remark.kind if remark else None, event.parent not in (None, item)
         if (key := (number, kind, is_child)) not in self._shared:
             self._shared[key] = self._move(number, kind, is_child=is_child)
         return self._shared[key]

@@ -21,6 +21,7 @@ from ledger.supply.events.event_context import EventContext
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import (
     ask_for_count,
+    ended,
     free_at,
     hold_written_off,
     in_transit,
@@ -69,6 +70,8 @@ class _Deliveries:
         entry = DELIVERY_LOG.get(context.state, receiver, lot) or DeliveryLogEntry((), 0)
         self._lines = list(entry.lines)
         self._forgotten_ms = entry.forgotten_ms
+        self._marked = Counter[str]()
+        """The goods that the event itself is about to hold, which can take no other hold."""
 
     def clear_routes(self) -> list[str]:
         """Takes the logged holds off the goods in transit, so that they do not move twice. Returns
@@ -118,7 +121,16 @@ class _Deliveries:
             # The route was cleared, so these goods brought all its holds.
             route = in_transit(line.sender, self._receiver)
             held = min(HoldLog(self._state, self._lot, route).firm(), abs(line.count))
-        if line.count > 0:
+        if line.kind == "marked" and self._context.rule.effect != "void":
+            member = self._receiver
+            places = member, ended(member, "destroyed"), ended(member, "decommissioned")
+            # A receipt cannot hold goods that have left, so it must not take over their holds.
+            gone = line.count - sum([loose_at(self._state, self._lot, it) for it in places])
+            if gone > 0:
+                self._lines.append(replace(line, kind="used", count=gone))
+                line = replace(line, count=line.count - gone)
+            self._marked[member] += max(line.count, 0)
+        if line.count >= 0:
             self._lines.append(replace(line, held=held))
         elif rest := held + self._cancel(line, -line.count - held):
             # Goods that go back with a hold count as shipped again, just after they had arrived.
@@ -190,7 +202,8 @@ class _Deliveries:
         changes = [(share - lines[index].held, index) for index, share in shares.items()]
         for change, index in sorted(it for it in changes if it[0]):
             log.deliver(lines[index].at_ms, change)
-            part = max(min(change, log.held() - loose, room - waiting), 0)
+            excess = log.held() + self._marked[member] - loose
+            part = max(min(change, excess, room - waiting), 0)
             log.deliver(lines[index].at_ms, -part)
             lines[index] = replace(lines[index], held=shares[index] - part)
             waiting += part
@@ -201,6 +214,10 @@ class _Deliveries:
             log.append(HoldLine(context.at_ms, 0, loose))
             if member != context.organization:  # The event took the goods that stood in for these.
                 context.moves.hold(context.goods(lot, short), context.organization, context.at_ms)
+                lost = short - free_at(state, lot, context.organization)
+                hold_written_off(
+                    state, lot, context.organization, lost, context.at_ms, lost_too=True
+                )
         save_held(state, lot, member, log)
         total = sum([change for change, _ in changes])
         gone = before + total - waiting - log.held()

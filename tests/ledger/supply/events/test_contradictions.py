@@ -134,6 +134,7 @@ def test_a_receiver_can_keep_or_dispute_the_case_of_a_late_pick(is_opened: bool)
     ledger = Ledger()
     story = "0 M packing K a b c, 1 M packing P K, 3 M shipping P H, 4 H receiving P"
     assert ledger.play(parse(story + ", 5 H dispensing c" * is_opened + ", 2 M shipping a W")) == []
+    assert "shipment.corrected" in ledger.warnings("hospital")
     use = event_of(ledger, "H dispensing b", ledger.start_ms + 6)
     assert ledger.capture("hospital", use).ok == is_opened
     if not is_opened:
