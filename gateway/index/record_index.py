@@ -311,15 +311,15 @@ class RecordIndex:
 
     def _withdraw_replaced(self, rows: Rows, records: Sequence[bytes]) -> None:
         """Hides the outdated versions of `records` from searches, in the database transaction
-        `rows`. Skips records that are about to be reindexed, because they would briefly vanish."""
+        `rows`. Skips this organization's updates, which are about to be reindexed. If they vanished
+        until then, a conditional write would store them a second time."""
 
         def is_being_updated(record: bytes) -> bool:
-            if record not in self._being_written:
-                return False
             entry = queries.record(self._chain.state, record)
+            if entry is None or entry.content is None or entry.organization != self._chain.member:
+                return False
             known = self._index.known(rows, [record]).get(record)
-            content = None if entry is None else entry.content
-            return content is not None and known is not None and content.category == known.category
+            return known is not None and entry.content.category == known.category
 
         self._withdraw_outdated(rows, [each for each in records if not is_being_updated(each)])
 

@@ -86,6 +86,27 @@ async def test_superseded_version_is_not_counted_while_the_index_lags(
         assert await counted() == 0
 
 
+@pytest.mark.parametrize("method", ["POST", "PUT", "PATCH"])
+async def test_a_condition_finds_an_own_record_whose_update_is_not_indexed_yet(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch, method: str
+) -> None:
+    """That happens if a write is committed after its timeout, or comes from the command line."""
+    doctor = {"resourceType": "Practitioner", "identifier": [{"value": "7"}]}
+    stored = (await harness.a.post("/Practitioner", doctor)).document
+    await harness.settled()
+    monkeypatch.setattr(RecordIndexUpdater, "wants", lambda *_: False)
+    content = json.dumps(stored | {"gender": "other"}).encode()
+    await harness.a.gateway.writer.amend(bytes.fromhex(stored["id"]), 2, content)
+    path, resource, headers = "/Practitioner?identifier=7", doctor, {}
+    if method == "POST":
+        path, headers = "/Practitioner", {"If-None-Exist": "identifier=7"}
+    elif method == "PATCH":
+        resource = [{"op": "add", "path": "/active", "value": True}]
+        headers = {"Content-Type": "application/json-patch+json"}
+    reply = await harness.a.ask(method, path, resource=resource, headers=headers)
+    assert (reply.status, reply.document.get("id")) == (200, stored["id"])
+
+
 async def test_malformed_content_does_not_stop_indexing(harness: Harness) -> None:
     pseudonym, _ = await harness.liz()
     records = await put_directly(
