@@ -5,7 +5,7 @@ from typing import Annotated, Final, Literal
 from msgspec import Meta
 
 from chain.codec import Record
-from chain.types import Milliseconds, Unsigned
+from chain.types import MemberId, Milliseconds, Unsigned
 from ledger.schema.supply_fields import Amount, Item, LotName, Status
 from ledger.schema.table import MeteredTable, Table, terminated, text, uint64
 
@@ -96,7 +96,7 @@ class DeliveryLine(Record, frozen=True):
 
     at_ms: Milliseconds
     kind: Literal["shipped", "received", "voided", "marked", "implied", "used"]
-    sender: _Location | None
+    sender: MemberId | None
     count: int
     held: Unsigned = 0
 
