@@ -16,6 +16,7 @@ from ledger.schema.goods import (
     RECENT_EVENTS_MAX,
     REMARK,
     EventEntry,
+    ItemEntry,
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
 from ledger.state import EntryReader, Overlay
@@ -298,10 +299,16 @@ class Timeline:
         return False
 
     def contents(
-        self, container: str, at_ms: int, *, with_unclear: bool = False
+        self,
+        container: str,
+        at_ms: int,
+        only: Callable[[ItemEntry], bool] | None = None,
+        *,
+        with_unclear: bool = False,
     ) -> list[str] | None:
         """Returns the items that were directly in `container` at `at_ms`, or None if some may have
-        been packed too many events ago. `with_unclear` adds those whose histories are cut."""
+        been packed too many events ago. `with_unclear` adds those whose histories are cut. `only`
+        selects items by their entries, which saves reading the others' histories."""
         emptied = [it[:2] for it in self.emptyings(container) if it.at_ms <= at_ms]
         is_complete = bool(emptied) or container not in self._cut
         packed: dict[str, None] = {}
@@ -309,7 +316,7 @@ class Timeline:
             if move.is_filling and move.at_ms <= at_ms and all(it <= move[:2] for it in emptied):
                 entry = PACKED_ITEMS.get(self._state, move.number)
                 names = dict.fromkeys(entry.items if entry else ())
-                self._count_reads(len(names))
+                self._count_reads(len(names) // (2 if only else 1))
                 packed |= names
                 is_complete = is_complete or (entry is not None and entry.had_none)
         if not is_complete:
@@ -317,6 +324,7 @@ class Timeline:
         return [
             each
             for each in packed
+            if only is None or ((item := ITEM.get(self._state, each)) and only(item))
             if self.locate(each, at_ms)[1][:1] == [container]
             or (with_unclear and self.is_cut(each))
         ]

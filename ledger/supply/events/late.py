@@ -18,6 +18,7 @@ from ledger.schema.goods import (
     ITEM,
     REMARK,
     SETTLED,
+    ItemEntry,
     Receipt,
     RemarkEntry,
     SettledEntry,
@@ -212,19 +213,18 @@ class Late:
         is_opened = entry.contains and (is_unpacked or context.container(item).ahead_ms > at_ms)
         is_judged = self._parent is None and levels == NESTED_LEVELS_MAX  # See `_leads_to`.
         is_unclear = entry.dated_ms > at_ms and timeline.is_cut(item)
-        if (
-            self._effect == "ship"
-            and not is_judged
-            and is_opened
-            and timeline.openings(item, at_ms)
-        ):
-            context.unsettled[item] = None  # The case cannot have been opened here after it left.
+        is_carried = is_opened and not is_judged and self._effect in {"ship", "void"}
+        if is_carried and timeline.openings(item, at_ms):
+            context.unsettled[item] = None  # Only the pallet's holder can have opened the case.
         if (later or is_unclear) and (is_opened or not is_judged):
             yield item, is_foreign
         if levels and is_opened and (self._hands_over or not is_foreign):
-            inside = timeline.contents(item, at_ms, with_unclear=True)
+            inside = timeline.contents(item, at_ms, self._may_have_moved, with_unclear=True)
             for each in timeline.packed_before(item, at_ms) if inside is None else inside:
                 yield from self._moved_in(timeline, each, levels - 1)
+
+    def _may_have_moved(self, entry: ItemEntry) -> bool:
+        return entry.contains or entry.dated_ms > self._context.at_ms
 
     def _note_receipt(self, item: str) -> None:
         """Notes an item's receipt on the containers that it was in at the time. If a container's

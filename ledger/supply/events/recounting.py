@@ -79,7 +79,7 @@ def lots_in(context: EventContext, item: str, levels: int = NESTED_LEVELS_MAX) -
     for key, _ in context.state.scan(prefix, FILLINGS):
         context.state.meter.spend(1)
         lots.append(key[len(prefix) :].decode())
-    inside = context.timeline.contents(item, context.at_ms)
+    inside = context.timeline.contents(item, context.at_ms, lambda it: it.contains)
     if inside is None:
         inside = context.timeline.packed_before(item, context.at_ms)
     for inner in inside:

@@ -178,7 +178,7 @@ def _stayed_shut(context: EventContext, case: str, opening: Move) -> bool:
         return False
     if is_drawn(context, opening.member, case, from_ms):
         return False
-    items = timeline.contents(case, from_ms)
+    items = timeline.contents(case, from_ms, lambda it: it.dated_ms > from_ms)
     return items is not None and all(
         move.is_rescan or (until is not None and move[:2] >= until[:2])
         for item in items

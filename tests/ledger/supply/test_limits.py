@@ -147,3 +147,16 @@ def test_the_work_of_a_late_event_is_bounded_by_its_weight(
         if result.code == "supply.heavy_event":
             result = chain.capture("manufacturer", replace(event, heavy=True))
         assert result == OK
+
+
+def test_a_pallet_of_12000_packs_takes_late_events(chain: SupplyHarness) -> None:
+    maker, at_ms = "manufacturer", chain.timestamp_ms - 900
+    cases = {f"urn:case:{it}": [pack(f"{it}x{at}") for at in range(150)] for it in range(80)}
+    for case, packs in cases.items():
+        assert chain.commission(maker, *packs, event_time_ms=0) == OK
+        assert chain.pack(maker, case, *packs, event_time_ms=at_ms) == OK
+    assert chain.pack(maker, PALLET, *cases, event_time_ms=at_ms + 1) == OK
+    ship, picked = partial(chain.ship, heavy=True, may_wait=True), [it[0] for it in cases.values()]
+    assert ship(maker, "wholesaler", PALLET, event_time_ms=at_ms + 9) == OK
+    assert ship(maker, "hospital", *picked, event_time_ms=at_ms + 5) == OK
+    assert chain.receive("hospital", *picked) == OK

@@ -180,9 +180,9 @@ def test_using_a_pack_that_was_not_in_its_case_raises_an_alert(delivery: str, us
         assert gateways.unbacked(member) == gateways.unbacked("manufacturer"), member
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_pallet_that_is_too_large_to_search_can_be_emptied_late(chain: SupplyHarness) -> None:
-    cases = {f"urn:{case}": [pack(f"{case}-{it}") for it in range(1_000)] for case in range(12)}
+    cases = {f"urn:{case}": [pack(f"{case}-{it}") for it in range(1_000)] for case in range(66)}
     pallet, at_ms = ITEMS["P"], chain.timestamp_ms - 9
     for case, packs in cases.items():
         assert chain.commission("manufacturer", *packs, event_time_ms=at_ms).ok
@@ -529,6 +529,9 @@ HISTORIES = {
     "a pack was scanned inside a tote that has been dispensed since": """
         0 M packing K a b, 1 M shipping K W, 7 W receiving K, 4 W receiving a, 2 W shipping K H,
         3 H receiving K, 5 H dispensing a, 6 H dispensing K""",
+    "a case is opened after its pallet's shipping was voided": """
+        0 M packing K a b, 1 M packing P K, 3 M shipping P W, 4 M void_shipping P W,
+        2 M shipping a H, 5 M shipping P W""",
 }
 """Each line starts with its place in the order of arrival."""
 
