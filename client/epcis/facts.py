@@ -44,7 +44,7 @@ from ledger.schema.supply_fields import (
     Reading,
 )
 from ledger.supply.amounts import amount_of, millionths, rounded
-from ledger.supply.events.steps import is_movement, rule_of
+from ledger.supply.events.steps import is_given, is_movement, names_patient, rule_of
 from ledger.supply.quality.conditions import terms_of, verdict_of
 
 T = TypeVar("T")
@@ -136,6 +136,10 @@ def capture_of(
         tag=tag,
         content=content,
     )
+    if action.action == "ADD" and action.kind in {"object", "association"} and not devices:
+        # Giving goods to a patient neither creates them nor leaves them in stock, inside a parent.
+        seen = replace(action, kind="object", action="OBSERVE", parent=None)
+        action = seen if names_patient(seen) and is_given(seen) and not action.lot else action
     if action.step == "void_shipping":
         shipper = or_default(lambda: _member_among(event.sources, parties), None)
         action = replace(action, shipper=shipper)

@@ -54,6 +54,24 @@ async def test_an_implant_is_found(market: Market, step: str, device: str) -> No
     assert (market.item(SECOND).status == "administered") == (step == "installing")
 
 
+@pytest.mark.parametrize("step", ["installing", "dispensing", "https://ward.example/administering"])
+@pytest.mark.parametrize("parent", [None, "urn:epc:id:gsrn:9521143.0000000001"])
+async def test_a_pack_that_is_added_to_a_patient_leaves_the_stock(
+    market: Market, step: str, parent: str | None
+) -> None:
+    await deliver(market)
+    event = events.dispensing(B, [VIAL], AT_MS + 1) | {"action": "ADD", "bizStep": step}
+    if parent:
+        event |= {"type": "AssociationEvent", "parentID": parent, "childEPCs": event.pop("epcList")}
+    given = await market.b.post("/events", document(event), headers={"Medlock-Patient": "ann"})
+    assert given.status == 201, given.body
+    path = f"{market.b.hospital.runner.url}/v1/supply/verdict?code={names.link(VIAL)}"
+    assert not (await market.b.get(path)).document["dispensable"]
+    assert await found(market, await market.recall(VIAL)) == {"ann"}
+    await market.settled()
+    assert b"differsFromLedger" not in (await market.third.get("/events")).body
+
+
 @pytest.mark.parametrize("is_open", [False, True])
 async def test_an_additive_named_by_lot_reaches_the_bags(market: Market, is_open: bool) -> None:
     await deliver(market)
