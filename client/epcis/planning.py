@@ -32,7 +32,7 @@ from client.redacted import Redacted
 from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
 from ledger.schema.goods import EventContent, ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, QUANTITIES_MAX, DispenseTag
-from ledger.supply.events.steps import is_given, is_packing
+from ledger.supply.events.steps import is_given, is_packing, rule_of
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.queries.evidence import EARLY
 
@@ -238,7 +238,8 @@ def recordings(
     if the sender lacks permission, it is empty. `parties` maps the event's GLNs to members.
     """
     parsed = event.parsed()
-    is_dose = is_given(event.outline(parsed))
+    outline = event.outline(parsed)
+    is_dose = is_given(outline)
     is_sold = parsed.biz_step == "shipping" and not any(
         each.id.gln in parties for each in parsed.destinations
     )
@@ -247,8 +248,9 @@ def recordings(
     is_measured = any(each.type == "Temperature" for each in parsed.sensor_reports)
     is_report = event.binding and parsed.error_declaration is None and not (is_dose or is_sold)
     is_report = is_report and (is_measured or is_adverse(parsed))
-    if parsed.biz_step == "receiving" and event.may_wait and code in EARLY and not parsed.epcs:
-        # An amount that has not arrived yet gets its hold when the receipt is accepted.
+    is_arrival = rule_of(outline).who in {"receiver", "sender"}
+    if is_arrival and event.may_wait and code in EARLY and not parsed.epcs:
+        # An amount that has not arrived or come back yet gets its hold when the event is accepted.
         is_report = is_report and len(parsed.quantities) != 1
     is_detail = code in _ABOUT_ONE_ITEM or code in {_MISDATED, BEHIND} or code.startswith(_LIMITS)
     observed = (_observation(event, parsed, now_ms),) if is_report and is_detail else ()

@@ -22,6 +22,7 @@ from ledger.state import DecodedState, Overlay
 from ledger.supply.contradictions import is_taken_from
 from ledger.supply.custody import ORDER, container_of, custody_of
 from ledger.supply.events.steps import RETURNED, Effect, rule_of
+from ledger.supply.hold_log import HoldLog
 from ledger.supply.naming import is_class, subjects_at, wider_class
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.quality.onsets import held_since
@@ -115,10 +116,13 @@ def attempts_of(
     state: DecodedState, member: str, actions: Mapping[int, Action], result: Result
 ) -> Iterator[Attempt]:
     """Yields the attempts to publish for a transaction of `member`. If it lacks goods of a lot that
-    another member's late event took from it, either may be lying, so the kind blames neither."""
+    another member's late event took or put on hold, either may be lying, so the kind blames
+    neither."""
+    is_held = result.code == "supply.quarantined"
+    is_caused = _was_held_late if is_held else _was_taken
     for each in evidence_in(actions, result):
-        may_be_taken = result.code in EARLY and each.kind != UNANNOUNCED
-        is_disputed = may_be_taken and any(_was_taken(state, member, it) for it in each.subjects)
+        may_be_caused = is_held or (result.code in EARLY and each.kind != UNANNOUNCED)
+        is_disputed = may_be_caused and any(is_caused(state, member, it) for it in each.subjects)
         yield each._replace(kind=DISPUTED) if is_disputed else each
 
 
@@ -129,6 +133,15 @@ def _was_taken(state: DecodedState, member: str, name: str) -> bool:
         for lot in (classes_in(state, name, found.entry) if found else (name,))
         for _, entry in Overlay(state).scan(CORRECTED.prefix_for(member, lot), CORRECTED)
     )
+
+
+def _was_held_late(state: DecodedState, member: str, name: str) -> bool:
+    """Returns True if only a sender's word holds a member's amount of the lot `name`, and a late
+    event has changed that amount."""
+    if not (is_class(name) and any(state.scan(CORRECTED.prefix_for(member, name)))):
+        return False
+    is_placed = any(hold == "quarantined" for hold, _ in _onsets(state, member, [name]))
+    return not (is_placed or HoldLog(Overlay(state), name, member).own())
 
 
 def may_predate_hold(

@@ -181,6 +181,34 @@ async def test_a_quarantine_that_a_late_event_ends_accuses_no_one(market: Market
     assert await story.faults(real) == []
 
 
+@pytest.mark.parametrize("arrival", ["H void_shipping 4 damaged P", "H accepting 4 damaged"])
+async def test_damaged_goods_are_held_once_if_their_arrival_waits(
+    market: Market, arrival: str
+) -> None:
+    text = "0 H shipping 4 P, 1 P receiving 4" if "accepting" in arrival else "0 H storing 1"
+    story, _ = await tell(market, text)
+    assert await story.send(arrival, 3) == 202
+    assert await story.send("P shipping 4 H" if "accepting" in arrival else "H shipping 4 P", 2)
+    rows = (await story.read("H", "stock"))["rows"]
+    assert {(it["usable"], it["held"]) for it in rows} == {(6, 4)}
+
+
+@pytest.mark.parametrize(
+    ("cause", "kind"),
+    [("H shipping 4 damaged P", "rejected.disputed"), ("P inspecting 4 damaged", "rejected.held")],
+)
+async def test_a_hold_that_a_sender_backdates_does_not_accuse_its_receiver(
+    market: Market, cause: str, kind: str
+) -> None:
+    story, _ = await tell(market, "0 H shipping 4 P, 1 P receiving 4")
+    assert await story.send(cause, -0.5 if "shipping" in cause else 2) == 201
+    headers = {"Medlock-Patient": "Ann", "Medlock-Final": "true"}
+    body = document(story.event("P dispensing 2", 3))
+    reply = await story.client("P").post("/events", body, headers=headers)
+    assert reply.document["code"] == "supply.quarantined"
+    assert [it["kind"] for it in (await story.read("H", "supply/alerts"))["attempts"]] == [kind]
+
+
 async def test_an_event_is_retried_hourly_although_its_goods_look_the_same(market: Market) -> None:
     story, real = await tell(
         market,
