@@ -1,7 +1,7 @@
 """Says where an item was at a past time, from its history in the order of event times."""
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -477,9 +477,22 @@ class Timeline:
                 event = self._events.get(number)
                 if event is not None and event.error is not None:
                     moves = [it for it in moves if not _repeats(it, number, event)]
+            if item not in self._cut and any(it.effect == "transform" for it in moves):
+                moves = self._with_creation(moves, numbers)
             self._moves[item] = _without_paperwork([it for it in moves if not it.is_guess])
             self._guesses[item] = [each for each in moves if each.is_guess]
         return self._moves[item]
+
+    def _with_creation(self, moves: list[Move], numbers: Sequence[int]) -> list[Move]:
+        """Corrects the move of a transformation that made an item instead of consuming it. Only
+        such a transformation can be the first of the events `numbers`, its whole history."""
+        first = min(it for it in numbers if (event := self._events.get(it)) and is_effective(event))
+        return [
+            it._replace(effect="commission", status="active")
+            if (it.number, it.effect) == (first, "transform")
+            else it
+            for it in moves
+        ]
 
     def _move_of(self, item: str, number: int) -> Move | None:
         event = self._events.get(number) or EVENT.get(self._state, number)

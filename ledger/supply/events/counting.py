@@ -9,10 +9,10 @@ from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply import cards
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.events.draws import explain_surplus, unfetch_counted
-from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.implied import unpack_loss
 from ledger.supply.events.recounting import date_containers
-from ledger.supply.holdings import has_goods
+from ledger.supply.holdings import ask_for_count, has_goods
 from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.usage import PIECE
 
@@ -25,6 +25,9 @@ def count(context: EventContext) -> None:
         if not (action.declares_error or _is_expected(context, quantity)):
             date_containers(context, member, name, at_ms)
         lot, card = LOT.get(state, name), context.card(member, name)
+        if lot is not None and lot.unit is None and _is_outdated(context, quantity):
+            ask_for_count(state, member, name, at_ms)
+            continue
         if lot is None or not (card.lines or has_goods(state, name, member)):
             raise Rejected("supply.not_enough", f"{field}.amount")
         if at_ms <= card.opening.at_ms:
@@ -46,6 +49,22 @@ def count(context: EventContext) -> None:
     context.settle()
 
 
+def _is_outdated(context: EventContext, quantity: ClassQuantity) -> bool:
+    """Returns True if an old count of serialized packs differs from today's stock. Packs have no
+    stock card, so the ledger cannot tell whether the count was right at its time."""
+    action = context.action
+    if action.may_wait or action.declares_error or context.now_ms <= context.at_ms + FUTURE_MS:
+        return False
+    return _without_packs(context, quantity) != 0
+
+
+def _without_packs(context: EventContext, quantity: ClassQuantity) -> int:
+    """Returns the millionths that a count finds beyond the member's serialized packs."""
+    counted = 0 if context.action.action == "DELETE" else millionths(quantity.amount)
+    holding = HOLDING.get(context.state, quantity.item_class, context.organization)
+    return counted - ((holding.pieces - holding.unnamed) * PIECE if holding else 0)
+
+
 def _is_expected(context: EventContext, quantity: ClassQuantity) -> bool:
     """Returns True if a count agrees with the stock card, and no container has moved since."""
     card, at_ms = context.card(context.organization, quantity.item_class), context.at_ms
@@ -62,7 +81,7 @@ def _counted(
     if counted > LOT_MILLIONTHS_MAX:
         raise Rejected("supply.amount_too_large", f"{field}.amount")
     holding = HOLDING.get(context.state, quantity.item_class, context.organization)
-    counted -= (holding.pieces - holding.unnamed) * PIECE if holding and not unit else 0
+    counted = counted if unit else _without_packs(context, quantity)
     packed = millionths(holding.packed) if holding and holding.packed else 0
     before = cards.balance_of(card.opening, card.lines).stock
     card = cards.with_line(card, CardLine(context.action.event_time_ms, counted=counted))

@@ -21,7 +21,7 @@ from ledger.schema.supply_fields import Hold
 from ledger.state import DecodedState, Overlay
 from ledger.supply.contradictions import is_taken_from
 from ledger.supply.custody import ORDER, container_of, custody_of
-from ledger.supply.events.steps import RETURNED, Effect, rule_of
+from ledger.supply.events.steps import RETURNED, Effect, is_count, rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.naming import is_class, subjects_at, wider_class
 from ledger.supply.quality.holds import HOLD_CODES
@@ -108,7 +108,7 @@ def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attem
     subjects = subjects_at(action, path["field"])
     # A label that is no GS1 key, such as that of an infusion bag, imitates no one's product.
     is_local = result.code == "supply.unknown_item" and any(it[0].isalpha() for it in subjects)
-    if rule_of(action).effect in effects and not (is_return or is_local):
+    if rule_of(action).effect in effects and not (is_return or is_local or is_count(action)):
         yield Attempt(kind, subjects)
 
 

@@ -336,6 +336,31 @@ async def test_count_of_serialized_packs_waits_until_it_agrees(market: Market) -
     assert (await errors(market, counted), await stock(market)) == ([], [(2, 0)])
 
 
+@pytest.mark.parametrize("left", [0, 1])
+async def test_a_late_count_of_packs_does_not_lose_its_other_lots(
+    market: Market, left: int
+) -> None:
+    await make(market)
+    bulk, make_bulk = names.lot(PRODUCT, "L2"), partial(events.making, "manufacturer")
+    await market.a.captured(make_bulk(bulk, "10", "", "2031-06-30", AT_MS))
+    await market.a.captured(events.shipping("manufacturer", PACKS[left:], B, AT_MS + 9))
+    count = bags(3, 5, bizStep="stock_taking", disposition="completeness_verified")
+    count["quantityList"].append({"epcClass": names.link(bulk), "quantity": 7})
+    assert (await market.a.post("/events", document(count))).status == 202
+    await market.pass_grace_period()
+    url = market.a.hospital.runner.url
+    assert (await market.a.get(f"{url}/v1/stock")).document["rows"][0]["usable"] == 7 + left
+    alerts = (await market.a.get(f"{url}/v1/supply/alerts")).document["alerts"]
+    assert [it["subject"] for it in alerts if it["kind"] == "stock.uncertain"] == [LOT] * left
+
+
+async def test_a_count_of_nothing_is_not_published(market: Market) -> None:
+    await make(market)
+    count = bags(1, 5, bizStep="stock_taking", disposition="completeness_verified", action="DELETE")
+    refused = await market.b.post("/events", document(count), headers={"Medlock-Final": "true"})
+    assert (problem(refused)["code"], await published(market)) == ("supply.not_enough", [])
+
+
 async def test_job_shows_its_progress_while_it_drains(market: Market) -> None:
     await make(market)
     sent = [events.receiving(B, [each], AT_MS + 2) for each in PACKS]

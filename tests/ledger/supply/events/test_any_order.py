@@ -18,7 +18,7 @@ from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.recalled import indexed
 from ledger.supply.queries.trace import trace
-from tests.ledger.supply.events.totes import ITEMS, MEMBERS, PACKS, World, event_of
+from tests.ledger.supply.events.totes import INFUSION, ITEMS, MEMBERS, PACKS, World, event_of
 from tests.ledger.supply.harness import SupplyHarness, pack
 from tests.support.campaign import budget
 
@@ -83,11 +83,11 @@ class Gateways:
         """Returns a pack's custody and the moves in its trace, and separately its container."""
         state, by_id = self._chain.state, {each.event: each for each in self._events}
         actions = {it.transaction: by_id.get(it.event) for _, it in EVENT.scan(state)}
-        traced = trace(state, pack(name), lambda transaction, _: actions[transaction])
+        traced = trace(state, ITEMS[name], lambda transaction, _: actions[transaction])
         assert traced is not None
         events = [each.event for each in traced.legs[0].steps]
         moves = [it.event_time_ms - self._start_ms for it in events if it.action == "OBSERVE"]
-        found = self._chain.custody(pack(name))
+        found = self._chain.custody(ITEMS[name])
         is_used = found.status == "active" and bool(found.outer.uses)
         is_held = found.status == "active" and bool(found.holds)
         # A shipment's number depends on the order of arrival, but its time does not.
@@ -102,7 +102,7 @@ class Gateways:
             event.event_time_ms - self._start_ms
             for index in (DISPENSING, EXPORT)
             for member in MEMBERS.values()
-            for number, _ in indexed(state, index, pack(name), member)
+            for number, _ in indexed(state, index, ITEMS[name], member)
             if (event := items.event(state, number))
         }
 
@@ -111,7 +111,7 @@ def check(lines: list[str], order: list[int], given: dict[str, set[int]] | None 
     in_order, shuffled = Gateways(lines), Gateways(lines)
     in_order.deliver(sorted(order))
     shuffled.deliver(order)
-    for name in PACKS:
+    for name in PACKS + INFUSION * any("compounding" in it for it in lines):
         (expected, tote), (found, found_tote) = in_order.result(name), shuffled.result(name)
         assert found == expected, (name, lines, order)
         assert shuffled.recalled(name) >= in_order.recalled(name), (name, lines, order)
@@ -141,6 +141,22 @@ def test_packs_stay_in_a_received_tote_if_they_are_received_too(start: str, shuf
     known = len(lines) - len(shuffled.split(", "))
     for order in permutations(range(known, len(lines))):
         check(lines, [*range(known), *order])
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "H dispensing i, H administering i",
+        "H dispensing i, H receiving i returned",
+        "H packing K i, H unpacking K, H shipping i W",
+        "H shipping i W, H void_shipping i W",
+        "H shipping i W, W receiving i, W shipping i H, H receiving i",
+    ],
+)
+def test_the_output_of_a_transformation_moves_like_any_pack(text: str) -> None:
+    lines = ["M shipping a H", "H compounding a i", *text.split(", ")]
+    for order in permutations(range(1, len(lines))):
+        check(lines, [0, *order])
 
 
 @pytest.mark.parametrize(("count", "is_warned"), [(250, False), (1000, True)])

@@ -5,11 +5,11 @@ from random import Random
 from typing import Any
 
 from ledger.schema.goods import SupplyCapture
-from tests.ledger.supply.harness import TAG, SupplyHarness, pack
+from tests.ledger.supply.harness import TAG, SupplyHarness, groups, pack
 
 MEMBERS = {"M": "manufacturer", "W": "wholesaler", "H": "hospital"}
-PACKS, TOTES = "abc", "KLP"
-ITEMS = {**{it: pack(it) for it in PACKS}, **{it: f"urn:{it}" for it in TOTES}}
+PACKS, TOTES, INFUSION = "abc", "KLP", "i"
+ITEMS = {**{it: pack(it) for it in PACKS}, **{it: f"urn:{it}" for it in TOTES + INFUSION}}
 
 
 class World:
@@ -136,8 +136,11 @@ def event_of(chain: SupplyHarness, line: str, at_ms: int) -> SupplyCapture:
         "event_time_ms": at_ms,
         "receiver": MEMBERS.get(words[-1]),
         "disposition": "returned" if "returned" in words else None,
-        "tag": TAG if step == "dispensing" else None,
+        "tag": TAG if step in {"dispensing", "administering"} else None,
     }
+    if step == "compounding":
+        made = groups(named[1:])
+        return chain.event("transformation", None, "other", named[:1], outputs=made, **fields)
     if not step.endswith("packing"):
         return chain.event("object", "OBSERVE", step, named, **fields)
     action: Any = "ADD" if step == "packing" else "DELETE"
