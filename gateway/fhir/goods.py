@@ -20,19 +20,24 @@ Goods: TypeAlias = tuple[str, str, str]
 _GTIN_SYSTEM: Final = re.compile(
     r"https?://(www\.)?gs1\.org(/gtin)?/?|urn:oid:(2\.51\.1\.1|1\.3\.160)|.*/NamingSystem/gs1(-di)?"
 )
-_LEADING_GTIN: Final = re.compile(r"(?:\]..)?[({]?01[)}]?([0-9]{14})")
+_LEADING_GTIN: Final = re.compile(r"(?:\]..)?\W?01[)}]? ?([0-9]{14})")
 _NEXT_FIELD: Final = re.compile(".(10.|21.|1[17][0-9]{6})")
 _CODINGS: Final = tuple(
     f"{each}.coding"
     for each in ("code", "type", "vaccineCode", "medicationCodeableConcept", "usedCode")
 )
-_IDENTIFIERS: Final = (
-    "identifier",
-    *(
-        f"{each}.identifier"
-        for each in ("device", "focalDevice.manipulated", "medicationReference", "usedReference")
-    ),
+_USED: Final = tuple(
+    f"{each}.identifier"
+    for each in (
+        *("medicationReference", "ingredient.itemReference", "ingredient.substanceReference"),
+        *("device", "parent", "focalDevice.manipulated", "usedReference", "productReference"),
+        *("suspectEntity.instance", "suppliedItem.itemReference", "procedure.udi", "item.udi"),
+        *("item.detail.udi", "item.detail.subDetail.udi"),
+    )
 )
+"""The identifiers in the references to a drug or device."""
+_DATED_LOT: Final = re.compile(r"^(?:\]..)?(?:1[17][0-9]{6})+10")
+"""The start of a barcode that has a date and the lot, while another one has the GTIN."""
 _LOINC_LOT, _LOINC_UDI = "30959-1", "74711-3"
 _ANY_YEAR: Final = 2_000
 
@@ -57,9 +62,19 @@ def goods_used(resource: Resource) -> list[Resource]:
     return [it for _, it in objects_at(resource, ("extension",)) if it.get("url") == GOODS_USED]
 
 
+def identifiers_used(resource: Resource) -> Iterator[tuple[str, str]]:
+    """Yields (system, value) of the identifiers by which `resource` refers to drugs and devices."""
+    for _, each in objects_at(resource, (*_USED, *(f"contained.{it}" for it in _USED))):
+        yield from (("".join(_texts(each, "system")), it) for it in _texts(each, "value"))
+
+
 def _combined(
     gtins: list[str], lots: list[str], serials: list[str], barcodes: list[str]
 ) -> Iterator[Goods]:
+    # Staff scan a whole barcode into the element for a lot or serial number.
+    for text in (part for it in (*lots, *serials) for part in re.split("[,;]", it)):
+        if _LEADING_GTIN.match(text := text.strip()) or text.startswith(("http", "urn:")):
+            yield from _combined([], [], [], [text])
     for barcode in barcodes:
         gtin, lot, serial = _scanned(barcode.replace(" ", ""))
         gtins.append(gtin)
@@ -81,7 +96,8 @@ def bare(lot: str) -> str:
 
 def readings(lot: str) -> set[str]:
     """Returns the `bare` lot numbers that typed text, such as `Lot# A-1/B2`, may stand for."""
-    return set(map(bare, (lot, *re.split(r"[\s/#:+&()]+", lot, maxsplit=8)))) - {""}
+    words = re.split(r"[\s/#:+&()]+", lot, maxsplit=8)
+    return set(map(bare, (lot, _DATED_LOT.sub("", lot), *words))) - {""}
 
 
 def _stated(resource: Resource) -> tuple[list[str], list[str], list[str], list[str]]:
@@ -93,7 +109,7 @@ def _stated(resource: Resource) -> tuple[list[str], list[str], list[str], list[s
     for text in _texts(resource, "udiCarrier.carrierAIDC"):
         with suppress(ValueError):  # Only a record that bypassed the gateway has invalid base64.
             barcodes.append(b64decode(text).decode("latin-1"))
-    for _, each in objects_at(resource, (*_CODINGS, *_IDENTIFIERS)):
+    for _, each in objects_at(resource, (*_CODINGS, "identifier", *_USED)):
         values, kinds = _texts(each, "code", "value"), _texts(each, "type.coding.code")
         if "SNO" in kinds:
             serials += values

@@ -39,6 +39,11 @@ KEPT_BOTH: Final = Problem(
     "an entry with the same number but another collection time or drug was left as it is; if this "
     "message replaces that entry, withdraw or discontinue it",
 )
+KEPT_DOSE: Final = Problem(
+    KEPT_BOTH.code,
+    "a dose of this vaccine on this day stays on record as given; to correct it, send U or D in "
+    "RXA-21 with its order number (ORC-3) or lot",
+)
 _RESULTS: Final = ("Observation", "DiagnosticReport")
 _WITHDRAWN: Final = frozenset({"cancelled", "entered-in-error"})
 _CODES: Final = {"Immunization": "vaccine-code", "DocumentReference": "type"}

@@ -9,11 +9,14 @@ from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import Builder, comment, is_restricted, key_of, known_code, required
 from gateway.hl7v2.datatypes import Element, identity, quantity, unit_name, words
 from gateway.hl7v2.devices import unread_goods
+from gateway.hl7v2.doses import Dose
 from gateway.hl7v2.message import Field, Message, Rejected, Segment
 from gateway.hl7v2.resources import UNNAMED, Fact
 from gateway.hl7v2.results import add_observations
 
 _UNKNOWN_AMOUNT: Final = "999"
+_NO_ORDER: Final = ("", "9999")
+"""Immunization registries ask for 9999 in ORC-3 if there is no order, as for a refusal."""
 _ORIGINAL_TEXT: Final = "http://hl7.org/fhir/StructureDefinition/originalText"
 _TIMINGS_MAX: Final = 1_000
 _AMOUNTS: Final = {23: "Rate", 25: "Strength"}
@@ -41,45 +44,33 @@ _DOSE_DETAILS: Final = {6: "Form", 19: "Total daily dose", 22: "Dose per"}
 
 def add_vaccinations(builder: Builder, message: Message) -> None:
     """Adds to `builder` the Immunizations and Observations of a vaccination (VXU) message."""
-    lots: dict[str, list[str]] = {}
     for order in message.split("ORC"):
         options = {"per_patient": True, "is_restricted": is_restricted(order.all("ORC"))}
         for group in order.split("RXA"):
             if group.header.name == "RXA":
-                _add_vaccination(builder, group, options, lots)
+                _add_vaccination(builder, group, order.first("ORC"), options)
             else:
                 add_observations(builder, group, "", {}, **options)
 
 
-def _add_vaccination(
-    builder: Builder, group: Message, options: Element, lots: dict[str, list[str]]
-) -> None:
-    """Adds one RXA. `lots` collects the lot numbers by Immunization, because a recall must find
-    each lot of a dose that was mixed from two vials or repeated on the same day."""
+def _add_vaccination(builder: Builder, group: Message, orc: Segment, options: Element) -> None:
     rxa, rxr = group.header, group.first("RXR")
     vaccine = required(identity(rxa.field(5)), rxa, 5, "vaccine")
     day = builder.one(rxa, 3, datatypes.date)
     key = key_of(vaccine, required(day if isinstance(day, str) else "", rxa, 3, "date"))
     status = builder.code(rxa, 20, codes.VACCINATION_STATUSES)
     status = status or ("not-done" if identity(rxa.field(18)) else None)  # The patient declined it.
-    if rxa.value(21) == "D":
-        status = "entered-in-error"
-    elif rxa.value(21) == "A":  # The vaccination may have been deleted before.
-        status = status or "completed"
-    is_given = status in (None, "completed")
-    used = lots.setdefault(key, []) if is_given else []
-    used += filter(None, map(words, rxa.repetitions(15)))
+    lots = [""] if rxa.is_null(15) else [it for it in builder.each(rxa, 15, words) if it.strip()]
     goods = list(unread_goods(group.split("OBX")[0].segments))
     elements = {
         "extension": goods,
-        "status": status,
         "statusReason": builder.concept(rxa, 18),
         "vaccineCode": builder.to_concept(rxa.field(5)),
         "patient": builder.patient,
         "occurrenceDateTime": builder.time(rxa, 3) or day,
         "primarySource": builder.one(rxa, 9, lambda field: field.component() == "00"),
         "performer": [{"actor": each} for each in builder.each(rxa, 10, datatypes.staff)],
-        "lotNumber": ", ".join(dict.fromkeys(used)) or builder.one(rxa, 15, words),
+        "lotNumber": ", ".join(lots),
         "expirationDate": builder.one(rxa, 16, datatypes.date),
         "manufacturer": {"display": builder.one(rxa, 17, datatypes.label)},
         "isSubpotent": rxa.value(20) == "PA" or None,
@@ -89,11 +80,11 @@ def _add_vaccination(
     }
     if rxa.value(6) != _UNKNOWN_AMOUNT:
         elements["doseQuantity"] = builder.one(rxa, 6, lambda _: _vaccine_dose(builder, rxa))
-    defaults = {"status": "completed"}
-    fact = Fact(by_code=True, adds_lot=bool(used or goods) and is_given and rxa.value(21) != "U")
-    added = builder.add(
-        group, "Immunization", key, elements, fact=fact, defaults=defaults, **options
-    )
+    number = orc.value(3) or orc.value(2)
+    order = "" if number in _NO_ORDER else key_of(builder.sender.name, number)
+    dose = Dose(order, rxa.value(21), status if isinstance(status, str) else "", lots, goods)
+    fact = Fact(by_code=True, doses=(dose,))
+    added = builder.add(group, "Immunization", key, elements, fact=fact, **options)
     add_observations(builder, group, key, {"partOf": [added]}, **options)
 
 

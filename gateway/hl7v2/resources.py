@@ -8,9 +8,9 @@ from typing import Final, NamedTuple
 
 from client.bundle import objects_at
 from client.fhir_json import Value, canonical
-from gateway.fhir.goods import goods_used
 from gateway.fhir.invariants import violations
 from gateway.fhir.names import EVENT_TIME, EXTENSION, GOODS_USED, KEY_SYSTEM, PARENT, Resource
+from gateway.hl7v2.doses import DOSE, Dose, with_doses
 from gateway.hl7v2.message import Problem
 
 MESSAGE_TIME: Final = f"{EXTENSION}message-time"
@@ -80,8 +80,8 @@ class Fact:
     amends: bool = False
     """Whether the segment changes an earlier statement, as a correction or cancellation does."""
     changes_drug: bool = False
-    adds_lot: bool = False
-    """Whether a vaccination keeps the lots of that day's other doses, which a recall must find."""
+    doses: tuple[Dose, ...] = ()
+    """The segments (RXA) of a vaccination."""
     is_untimed: bool = False
     """Whether a result has no time of its own (OBX-14)."""
     unplaced_key: str = ""
@@ -134,7 +134,9 @@ class Converted:
     @property
     def resource(self) -> Resource:
         """The FHIR resource to create if no earlier message has stored one."""
-        return stamped(self, _merged(self, {}, self.changes))
+        doses = self.fact.doses
+        changes = with_doses(self.changes, doses, {})[0] if doses else self.changes
+        return stamped(self, _merged(self, {}, changes))
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -208,16 +210,9 @@ def apply(
     if converted.readings and len(listed := _list(before.get("result"))) >= LISTED_MAX:
         changes["result"] = _bounded(converted, listed, _list(changes.get("result")), references)
     is_late = is_older(converted, before)
-    if converted.fact.adds_lot and before.get("status") == "completed":
-        lots = (
-            it for each in (before, changes) for it in str(each.get("lotNumber") or "").split(", ")
-        )
-        goods: Resource = {
-            "lotNumber": ", ".join(dict.fromkeys(filter(None, lots))) or None,
-            "extension": [*goods_used(before), *goods_used(changes)],
-        }
-        changes |= goods
-        if is_late and (after := _merged(converted, before, goods)) != before:
+    if converted.fact.doses:
+        changes, _ = with_doses(changes, converted.fact.doses, before, is_late=is_late)
+        if is_late and changes and (after := _merged(converted, before, changes)) != before:
             return {converted.placeholder: after}
     if is_late and converted.type == "MedicationRequest":
         after = _with_late_order(before, replace(converted, changes=changes))
@@ -422,7 +417,8 @@ def _change(resource: Resource, path: str, value: Value) -> None:
         value = sorted(others + _list(value), key=lambda each: str(_object(each).get("use")))
     elif name == "extension":
         goods = {canonical(each): each for each in _list(value)}
-        value = [*goods.values(), *(it for it in _list(old) if _object(it)["url"] != GOODS_USED)]
+        others = [it for it in _list(old) if _object(it)["url"] not in (GOODS_USED, DOSE)]
+        value = [*goods.values(), *others]
     elif name == "result":
         value = _union(value, old)
     elif name == "content":

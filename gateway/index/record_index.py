@@ -36,9 +36,9 @@ from gateway.fhir.r4 import TEXT
 from gateway.fhir.search.entry import Entry
 from gateway.fhir.search.extract import Extractor, identifier_token
 from gateway.fhir.search.index import SearchItem
-from gateway.fhir.search.parameters import parameters_of
+from gateway.fhir.search.parameters import USED_IDENTIFIER, parameters_of
 from gateway.fhir.search.ranges import zone_fingerprint
-from gateway.fhir.supported import GOODS_TYPES
+from gateway.fhir.supported import GOODS_TYPES, USING_TYPES
 from gateway.index import visibility
 from gateway.index.inventory import Inventory
 from gateway.index.record_index_view import View
@@ -222,6 +222,18 @@ class RecordIndex:
         """Yields the own and shared records that refer to `record`. Does not check permissions."""
         with self._database.reading() as rows:
             yield from self._index.with_terms(rows, [self._index.keys.target(record.hex())])
+
+    def naming(self, entry: Entry) -> Iterator[tuple[bytes, Entry]]:
+        """Yields the own and shared records that refer to the drug or device `entry` by one of its
+        identifiers. A missing system matches any. Does not check permissions."""
+        keys = self._index.keys
+        for system, value in entry.tokens.get("identifier", ()):
+            wanted = [keys.value(kind, USED_IDENTIFIER, value) for kind in USING_TYPES]
+            with self._database.reading() as rows:
+                for record, use in self._index.with_terms(rows, wanted):
+                    used = use.tokens.get(USED_IDENTIFIER, ())
+                    if not system or (system, value) in used or ("", value) in used:
+                        yield record, use
 
     def own_with_identifier(
         self, resource_type: str, system: str, value: str, owner: bytes

@@ -137,9 +137,13 @@ def _matches(index: RecordIndex, recalled: RecalledGoods) -> list[_Match]:
             continue
         seen.add(record)
         is_drug = entry.type in DRUG_TYPES
-        referrers = index.referring_to(record) if is_drug or entry.type == "Device" else ()
+        is_goods = is_drug or entry.type == "Device"
+        referrers = index.referring_to(record) if is_goods else ()
         uses = [(it, use, goods, cautions) for it, use in referrers if use.type in USING_TYPES]
         pending += uses
+        if is_goods:  # Other batches may have the same identifier.
+            unsure: Cautions = (*(it for it in cautions if it != "lot_unknown"), "lot_unknown")
+            pending[:0] = [(it, use, goods, unsure) for it, use in index.naming(entry)]
         is_given = _NOT_GIVEN.isdisjoint(code for _, code in entry.tokens.get("status", ()))
         if is_given and not (is_drug and uses):
             found.append(_Match(record, entry.type, goods, cautions))

@@ -13,7 +13,7 @@ from itertools import islice
 from typing import Final, TypeVar
 
 from client.fhir_json import Number, Value, compact
-from gateway.fhir.goods import Goods, goods_in, goods_used, readings
+from gateway.fhir.goods import Goods, goods_in, goods_used, identifiers_used, readings
 from gateway.fhir.identity import to_record
 from gateway.fhir.r4 import R4, Pair, Path
 from gateway.fhir.references import attachment_urls, references, relative
@@ -28,6 +28,7 @@ from gateway.fhir.search.entry import (
 from gateway.fhir.search.parameters import (
     GOODS,
     LOT_READING,
+    USED_IDENTIFIER,
     WITHOUT_GTIN,
     WITHOUT_LOT,
     Parameter,
@@ -167,7 +168,7 @@ class _Extraction:
         # Most resources are Observations, which can name goods only in a string or an extension.
         is_measurement = resource_type == "Observation" and "valueString" not in resource
         if resource_type in GOODS_TYPES and (not is_measurement or goods_used(resource)):
-            self._take_goods(goods_in(resource))
+            self._take_goods(goods_in(resource), identifiers_used(resource))
         if resource_type == "Binary":
             self._take(
                 Parameter(SECURITY_CONTEXT, "reference", (Path((SECURITY_CONTEXT,)),)), resource
@@ -194,12 +195,13 @@ class _Extraction:
             self.goods,
         )
 
-    def _take_goods(self, found: Iterator[Goods]) -> None:
+    def _take_goods(self, found: Iterator[Goods], used: Iterator[Token]) -> None:
+        named = {it for it in used if max(map(len, it)) <= CODE_CHARACTERS_MAX}
         self.goods = tuple(
             (gtin, lot[:CODE_CHARACTERS_MAX], serial[:CODE_CHARACTERS_MAX])
             for gtin, lot, serial in islice(found, self.values_max)
         )
-        if next(found, None):
+        if next(found, None) or len(named) > self.values_max:
             self.cut += [each.name for each in GOODS]
         tokens = {
             "gtin": {("", gtin) for gtin, _, _ in self.goods if gtin},
@@ -208,6 +210,7 @@ class _Extraction:
             LOT_READING: {("", it) for _, lot, _ in self.goods for it in readings(lot)},
             WITHOUT_LOT: {("", gtin) for gtin, lot, _ in self.goods if gtin and not lot},
             WITHOUT_GTIN: {("", "true") for gtin, _, serial in self.goods if serial and not gtin},
+            USED_IDENTIFIER: set(sorted(named)[: self.values_max]),
         }
         self.tokens |= {name: tuple(sorted(each)) for name, each in tokens.items() if each}
 

@@ -28,6 +28,8 @@ WITHOUT_LOT: Final = "gtin$without-lot"
 """The name under which a GTIN is also indexed if the resource does not state the lot."""
 WITHOUT_GTIN: Final = "serial$without-gtin"
 """The name under which the code `true` is indexed for a serial number of an unknown product."""
+USED_IDENTIFIER: Final = "goods$identifier"
+"""The name under which the identifiers in references to drugs and devices are indexed."""
 _DEVICE_PATHS: Final = (Path(("focalDevice", "manipulated")), Path(("usedReference",)))
 _STATUS: Final = Parameter("status", "token", (Path(("status",)),))
 _ADDED: Final = dict.fromkeys(GOODS_TYPES, GOODS) | {

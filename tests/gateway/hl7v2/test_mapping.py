@@ -12,6 +12,7 @@ import pytest
 
 from client.fhir_json import Number, canonical
 from client.labels import is_labeled
+from gateway.fhir.goods import goods_used
 from gateway.hl7v2.conversion import MERGES
 from gateway.hl7v2.message import Rejected, read_header
 from gateway.hl7v2.resources import Conversion
@@ -544,5 +545,5 @@ def test_devices_are_stored_once_and_stay_restricted() -> None:
     assert store.send(data) == []
     for kind in ("Immunization", "Observation"):
         (stored,) = store.all(kind)
-        assert canonical(stored["extension"]).count(udi.encode()) == 1
+        assert canonical([*goods_used(stored)]).count(udi.encode()) == 1
         assert is_labeled(stored, ())

@@ -56,6 +56,7 @@ def given(drug: Any, **more: Any) -> Any:
 
 
 DRUG = {"resourceType": "Medication", "code": coded(PRODUCT), "batch": {"lotNumber": "L1"}}
+RAW_DRUG = {"resourceType": "Medication", "batch": {"lotNumber": f"01{PRODUCT}10L1"}}
 MIXTURE = {"resourceType": "Medication", "ingredient": [{"itemReference": FIRST}]}
 SCANNED = b64encode(f"]d201{PRODUCT}10L1\x1d21{SERIAL}".encode()).decode()
 NO_PRODUCT, NO_LOT, NO_SERIAL = "product_unknown", "lot_unknown", "serial_unknown"
@@ -83,6 +84,14 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Dated": ([implant(f"01{PRODUCT}21{SERIAL}17310630")], NO_LOT, "", NO_SERIAL),
     "Hyphenated": ([shot("L-1", PRODUCT)], NO_LOT, "", NO_SERIAL),
     "Labeled": ([shot("Lot# L1/D7")], *(f"{NO_PRODUCT} {NO_LOT}",) * 2, NEITHER),
+    "Raw": ([shot(f"01{PRODUCT}1740063010L1")], "", "", NO_SERIAL),
+    "Prefixed": ([shot(f"L7, ]d201{PRODUCT}1740063010L1")], "", "", NO_SERIAL),
+    "Rival": ([shot(f"01{OTHER}1740063010L1")], None, None, None),
+    "Joined": ([shot(f"01{PRODUCT}10L117400630")], NO_LOT, "", NO_SERIAL),
+    "Secondary": ([shot("]C11740063010L1", PRODUCT)], NO_LOT, "", NO_SERIAL),
+    "Stamped": ([device(lotNumber=f"01{PRODUCT}10L1")], "", "", NO_SERIAL),
+    "Numbered": ([device(serialNumber=f"01{PRODUCT}21{SERIAL}")], "", "", ""),
+    "Batch": ([RAW_DRUG, given(FIRST)], "", "", NO_SERIAL),
     "Hibcc": ([implant("+H123/$$7L1", lotNumber="L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Contained": ([given({"reference": "#d"}, contained=[DRUG | {"id": "d"}])], "", "", NO_SERIAL),
     "Mixed": ([DRUG, MIXTURE, given(SECOND)], "", "", NO_SERIAL),
@@ -168,6 +177,47 @@ async def test_follows_references_to_shared_drugs_and_devices(market: Market) ->
     assert set(found) == {each["resourceType"] for each in uses.values()}
 
 
+async def test_follows_references_that_have_only_an_identifier(market: Market) -> None:
+    def named(value: str, system: str = "urn:stock") -> Any:
+        return {"identifier": {"value": value} | ({"system": system} if system else {})}
+
+    drug, pump = named("drug"), named("pump")
+    mixture = {"resourceType": "Medication", "ingredient": [{"itemReference": drug}]}
+    suspected = {"resourceType": "AdverseEvent", "actuality": "actual", "subject": SUBJECT}
+    charts = {
+        "Given": (True, given(drug)),
+        "Systemless": (True, given(named("drug", ""))),
+        "Dispensed": (True, use("MedicationDispense", medicationReference=drug)),
+        "Mixed": (True, mixture, given(FIRST)),
+        "Contained": (True, given({"reference": "#d"}, contained=[mixture | {"id": "d"}])),
+        "Infused": (True, given(named("saline"), device=[pump])),
+        "Worn": (True, use("DeviceUseStatement", device=pump)),
+        "Implanted": (True, use("Procedure", focalDevice=[{"manipulated": pump}])),
+        "Used": (True, use("Procedure", usedReference=[named("powder")])),
+        "Part": (True, device(parent=pump)),
+        "Harmed": (True, suspected | {"suspectEntity": [{"instance": drug}]}),
+        "Elsewhere": (False, given(named("drug", "urn:other"))),
+        "Namesake": (False, given(named("saline"), performer=[{"actor": drug}])),
+        "Withdrawn": (False, given(drug, status="entered-in-error")),
+        "Ordered": (False, use("MedicationRequest", medicationReference=drug, intent="plan")),
+    }
+    powder = {"resourceType": "Substance", "code": coded(PRODUCT)}
+    for name, each in {
+        "drug": DRUG,
+        "pump": {"resourceType": "Device", "lotNumber": "L1"},
+        "powder": powder | {"instance": [named("L1")]},
+    }.items():
+        public = {"meta": {"tag": [{"system": "urn:medlock:category", "code": "public"}]}}
+        shared = each | public | {"identifier": [named(name)["identifier"]]}
+        reply = await market.harness.b.post(f"/{each['resourceType']}", shared)
+        assert reply.status == 201, reply.body
+    for family, (_, *resources) in charts.items():
+        await write(market, family, *resources)
+    found, _ = await listed(market, await recalled_lot(market))
+    assert set(found) == {family for family, it in charts.items() if it[0]}
+    assert all(NO_LOT in record["cautions"] for (record,) in found.values())
+
+
 async def test_finds_the_lots_in_hl7_messages_and_follows_merges(market: Market) -> None:
     def vaccination(person: str, *lots: str) -> bytes:
         doses = (f"RXA|0|1|20230201||03^^CVX{'|' * 10}{each}" for each in lots)
@@ -200,6 +250,11 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
         "Scanned": ("", dose(bad)),
         "Separated": (NO_LOT, dose(f"01{PRODUCT}10L1\\X1D\\21S")),
         "Typed": ("", dose(PRODUCT, "L1")),
+        "Raw": ("", dose("", f"01{PRODUCT}1740063010L1")),
+        "Prefixed": ("", dose("", f"L7~]d201{PRODUCT}1740063010L1")),
+        "Divided": (NO_LOT, dose("", f"]d201{PRODUCT}21S\\X1D\\10L1")),
+        "Other": ("", dose(bad), dose(good, at=2), dose(good, action="D", at=3)),
+        "One": (None, dose(bad), dose(good, at=2), dose(bad, action="D", at=3)),
         "Spared": (None, dose(PRODUCT, "L2")),
         "Mixed": ("", (*dose(bad), dose(good)[2])),
         "Repeated": ("", dose(bad), dose(good, at=2)),
@@ -256,22 +311,73 @@ async def test_reads_are_logged_and_unread_records_are_counted(market: Market) -
     assert (await market.b.get(url.replace(recall, "0" * 32))).status == 404
 
 
-@pytest.mark.parametrize(
-    ("sent", "is_listed"),
-    [
-        ([(1, "L1", "A"), (2, "L2", "A")], True),
-        ([(2, "L2", ""), (1, "L1", "")], True),
-        ([(1, "L1", "A"), (2, "L2", "U")], False),
-        ([(1, "L1", "A"), (2, "L1", "D"), (3, "L2", "A")], False),
-    ],
-)
-async def test_only_a_correction_removes_a_lot(market: Market, sent: Any, is_listed: bool) -> None:
-    for minute, lot, action in sent:
-        dose = f"RXA|0|1|20230201||03^^CVX{'|' * 10}{lot}||||||{action}"
-        data = message("VXU^V04", minute, pid(), dose)
-        await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
-    found, _ = await listed(market, await recalled_lot(market))
-    assert bool(found) == is_listed
+# Each row has the messages, the lots that remain given, and whether the last message is warned.
+# An RXA is written as LOT/STATUS/ACTION/ORDER, and `<` marks a message that was overtaken.
+DOSES = [
+    ("L1//A L2//A", "L1 L2", False),
+    ("L2 <L1", "L1 L2", False),
+    ("L1/CP/A/1+L2/NA/A/2", "L1", True),
+    ("L2/NA/A/1+L1/CP/A/1", "L1", False),
+    ("L1/CP/A/1+L2/NA/A/1", "L1", True),
+    ("L1/CP/A/1 L2/NA/A/2", "L1", True),
+    ("L1 L1/NA", "L1", True),
+    ("L1/CP/A/1 /RE/A/2", "L1", True),
+    ("L1/CP/A/9999 /RE/A/9999", "L1", True),
+    ("/RE L1", "L1", False),
+    ("/RE <L1", "L1", False),
+    ("L1 /RE /RE/U", "L1", False),
+    ("L1 /RE /RE/D", "L1", False),
+    ("L1 /RE/D", "L1", True),
+    ("L1 L2//D", "L1", True),
+    ("L2//D <L1", "L1", False),
+    ('L1 ""//A', "L1", False),
+    ("L1/CP/A/1+L2/CP/A/2 L2/CP/D/3", "L1", False),
+    ("L1/CP/A/1+L2/CP/A/2 L3/CP/U/3", "L1 L2 L3", True),
+    ("L1/CP/A/1+L2/CP/A/1 L3/CP/U/1", "L1 L2 L3", True),
+    ("L1+L2 L2//U", "L1 L2", False),
+    ("L1+L2 //D", "L1 L2", True),
+    ("L1 L1//U+L2//U", "L1 L2", True),
+    ("L1/CP/A/1+L1/CP/A/2 L1/CP/D/2", "L1", False),
+    ("L1/CP/A/1 L1/CP/U/1+L2/CP/U/1", "L1 L2", True),
+    ("L1/CP/A/1+L2/CP/A/2 //D/1 //D/1", "L2", True),
+    # Real corrections.
+    ("L1//A L2//U", "L2", False),
+    ("L1/CP/A/1 L2/CP/U/2", "L2", False),
+    ("L1//A L1//D L2//A", "L2", False),
+    ("L1 L1//D+L2//A", "L2", False),
+    ("L1 L1 //D", "", False),
+    ("L1~L2 //D", "", False),
+    ("L1 /RE/U", "", False),
+    ("L1//D <L1", "", False),
+    ("L1+L2 L1//D", "L2", False),
+    ("L1+L2 L1/NA/U", "L2", False),
+    ("L1+L2 L1//D L2//D", "", False),
+    ("L1/CP/A/1 /NA/A/1", "", False),
+    ("L1/CP/A/1+L2/CP/A/2 L3/CP/U/1", "L2 L3", False),
+    ("L1/CP/A/1+L2/CP/A/2 //D/1", "L2", False),
+]
+
+
+async def test_only_a_correction_of_its_dose_removes_a_lot(market: Market) -> None:
+    def segments(dose: str) -> str:
+        lot, status, action, order = f"{dose}///".split("/")[:4]
+        return f"ORC|RE||{order}\rRXA|0|1|20230201||03^^CVX{'|' * 10}{lot}|||||{status}|{action}"
+
+    warned = {}
+    for row, (sent, _, _) in enumerate(DOSES):
+        for minute, each in enumerate(sent.split(), 2):
+            doses = map(segments, each.lstrip("<").split("+"))
+            person = pid(str(row), f"{row}^Al")
+            data = message("VXU^V04", 1 if "<" in each else minute, person, *doses)
+            warnings = await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
+            warned[sent] = "hl7v2.kept_both" in str(warnings)
+    await market.register(PRODUCT)
+    lots: list[list[str]] = [[] for _ in DOSES]
+    for lot in ("L1", "L2", "L3"):
+        for name in (await listed(market, await market.recall(names.lot(PRODUCT, lot))))[0]:
+            lots[int(name)].append(lot)
+    found = [(it[0], " ".join(lots[row]), warned[it[0]]) for row, it in enumerate(DOSES)]
+    assert [each for each in found if each not in DOSES] == []
 
 
 async def test_records_raise_an_alert_for_their_organization_only(market: Market) -> None:

@@ -1,0 +1,138 @@
+"""Combines the RXA segments about one patient, vaccine and day into one Immunization.
+
+A recall must find every lot that was given, so a dose stays until an RXA clearly corrects it. The
+Immunization lists its RXAs in extensions, to tell which of them a later one is about.
+"""
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from client.bundle import objects_at
+from client.fhir_json import Value, canonical
+from gateway.fhir.goods import goods_used
+from gateway.fhir.names import EXTENSION, Resource, part
+
+DOSE: Final = f"{EXTENSION}dose"
+_GIVEN: Final = "completed"
+
+
+class Dose(NamedTuple):
+    """One RXA, with `""` for what it does not state. The lot `""` deletes the stored lots."""
+
+    order: str
+    action: str
+    status: str
+    lots: Sequence[str]
+    goods: Sequence[Resource]
+
+    @property
+    def is_given(self) -> bool:
+        return self.action != "D" and self.status in ("", _GIVEN)
+
+    def includes(self, other: "Dose") -> bool:
+        has_lots = set(other.lots) <= set(self.lots)
+        return has_lots and set(map(canonical, other.goods)) <= set(map(canonical, self.goods))
+
+
+def with_doses(
+    changes: Resource, sent: Sequence[Dose], stored: Resource, *, is_late: bool = False
+) -> tuple[Resource, bool]:
+    """Returns the `changes` that the RXAs `sent` make to the Immunization `stored`, and whether one
+    of them may have meant a dose that stays. A late message can only add doses."""
+    doses = _stored_doses(stored)
+    if is_late:
+        changes = {}
+        sent = [it._replace(action="") for it in sent if it.is_given and (it.lots or it.goods)]
+        if not sent:
+            return {}, False
+        if stored.get("status") != _GIVEN:  # What overtook the message may have corrected it.
+            doses, sent = [], [*sent, *doses]
+    is_unclear = False
+    for each in sent:
+        is_unclear |= not _add(doses, each, sent)
+    after = _summary(doses)
+    if is_given := after["status"] == _GIVEN:
+        if not any(each.is_given for each in sent):
+            changes = {name: each for name, each in changes.items() if name == "identifier"}
+        if any(each.status == "not-done" for each in (*doses, *sent)):
+            after["statusReason"] = None
+    elif is_late:
+        return {}, False
+    goods = after.pop("extension", goods_used(changes) or goods_used(stored))
+    extensions = [*(goods if isinstance(goods, list) else ()), *map(_extension, doses)]
+    return changes | after | {"extension": extensions}, is_unclear and is_given
+
+
+def _add(doses: list[Dose], new: Dose, sent: Sequence[Dose]) -> bool:
+    """Applies `new` to `doses`. Returns False if it is neither a new dose nor corrects one."""
+    if doses and new.action in ("", "U") and not (new.status or new.lots or new.goods):
+        return True
+    if new.is_given and new.action != "U":
+        new = new._replace(action="", status=_GIVEN, lots=[*filter(None, new.lots)])
+        repeated = (it for it in doses if new.order in ("", it.order) and it.includes(new))
+        if not any(it.is_given for it in repeated):
+            doses.append(new)
+        return True
+    fits = _corrected(doses, new, sent)
+    if len(fits) == 1:
+        doses.remove(old := fits[0])
+        new = Dose(
+            old.order or new.order,
+            new.action,
+            new.status or old.status,
+            new.lots or old.lots,
+            new.goods or old.goods,
+        )
+    if (new := new._replace(lots=[*filter(None, new.lots)])) not in doses:
+        doses.append(new)
+    return len(fits) == 1 or not any(it.is_given for it in doses if it is not new)
+
+
+def _corrected(doses: list[Dose], new: Dose, sent: Sequence[Dose]) -> list[Dose]:
+    """Returns the doses that `new`, which is an update, a deletion or not given, may be about."""
+    ordered = [it for it in doses if new.order and it.order == new.order]
+    if not ordered and new.action not in ("U", "D"):
+        return []
+    live = [it for it in ordered or doses if it.action != "D"]
+    fits = [it for it in live if it.includes(new)]
+    if not fits:  # Another lot is a correction, unless the message has more RXAs for that dose.
+        is_alone = sum(it.order == new.order or not ordered for it in sent) == 1
+        may_replace = is_alone and (new.is_given or (ordered and new.action in ("U", "D")))
+        fits = [it for it in live if may_replace or not (it.lots or it.goods)]
+    alike = [it for it in fits if new.status in ("", it.status or _GIVEN)]
+    return alike if alike or (new.action == "D" and not ordered) else fits
+
+
+def _summary(doses: Sequence[Dose]) -> Resource:
+    if given := [each for each in doses if each.is_given]:
+        lots = dict.fromkeys(lot for each in given for lot in each.lots)
+        goods: list[Value] = [*{canonical(it): it for each in given for it in each.goods}.values()]
+        return {"status": _GIVEN, "lotNumber": ", ".join(lots) or None, "extension": goods}
+    return {"status": "not-done" if any(it.action != "D" for it in doses) else "entered-in-error"}
+
+
+def _extension(dose: Dose) -> Resource:
+    texts = [*zip(Dose._fields, dose[:3], strict=False), *(("lot", it) for it in dose.lots)]
+    parts: list[Value] = [part(name, valueString=text) for name, text in texts if text]
+    return {"url": DOSE, "extension": [*parts, *dose.goods]}
+
+
+def _stored_doses(stored: Resource) -> list[Dose]:
+    """Returns the listed doses, unless a FHIR client has since said otherwise."""
+    doses = []
+    for _, each in objects_at(stored, ("extension",)):
+        if each.get("url") == DOSE:
+            parts = [
+                (it["url"], it.get("valueString")) for _, it in objects_at(each, ("extension",))
+            ]
+            order, action, status = (str(dict(parts).get(it) or "") for it in Dose._fields[:3])
+            lots = [str(text) for name, text in parts if name == "lot"]
+            doses.append(Dose(order, action, status, lots, goods_used(each)))
+    current = stored | {"extension": [*(goods := goods_used(stored))]}
+    if not stored or (doses and all(current.get(it) == to for it, to in _summary(doses).items())):
+        return doses
+    lots = [*filter(None, str(stored.get("lotNumber") or "").split(", "))]
+    if stored.get("status") != _GIVEN:
+        action = "U" if stored.get("status") == "not-done" else "D"
+        return [Dose("", action, "not-done" if action == "U" else "", lots, goods)]
+    return [Dose("", "", _GIVEN, each, goods) for each in [[it] for it in lots] or [[]]]
