@@ -550,7 +550,8 @@ class RemarkEntry(Record, frozen=True):
 
     - `unnamed`: the event only implied a step for it, such as opening it
     - `retracted`: a late event has shown that such a step did not happen
-    - `repeated`: the event said what the ledger already knew
+    - `repeated`: the event said what the ledger already knew, or named it together with a
+      container around it, in which case the ledger had it `packed`
     - `passed`: the item had a later event, so this one only completed its history
     - `borrowed`: the event filled or emptied it after it had moved on
     - `emptied`: the event took out its old contents after it had been refilled

@@ -138,6 +138,7 @@ class Timeline:
         self._emptyings: dict[str, list[Move]] = {}
         self._refills: dict[str, dict[Move, Move]] = {}
         self._guesses: dict[str, list[Move]] = {}
+        self._carried: dict[str, list[Move]] = {}
         self._places: dict[tuple[str, int], tuple[Move | None, list[str]]] = {}
         self._uses: dict[tuple[str, int], int] = {}
         self._cut: set[str] = set()
@@ -163,6 +164,17 @@ class Timeline:
         """Returns the moves after `at_ms` that name `item` itself, oldest first."""
         moves = self._moves_of(item)
         return moves[bisect_left(moves, (at_ms + 1,)) :]
+
+    def carried(self, item: str, at_ms: int) -> list[Move]:
+        """Returns the moves after `at_ms` that `after` omits, because their events also name a
+        container that `item` was in. They count once a late event takes it out of there."""
+        self._moves_of(item)
+        return [each for each in self._carried[item] if each.at_ms > at_ms]
+
+    def seemed_inside(self, item: str, move: Move) -> bool:
+        """Returns True if the ledger had `item` in a container that the event of `move` names."""
+        remark = None if move.is_applied else REMARK.get(self._state, move.number, item)
+        return remark is not None and remark.packed is not None
 
     def _until(self, item: str, at_ms: int) -> list[Move]:
         moves = self._moves_of(item)
@@ -479,8 +491,12 @@ class Timeline:
                     moves = [it for it in moves if not _repeats(it, number, event)]
             if item not in self._cut and any(it.effect == "transform" for it in moves):
                 moves = self._with_creation(moves, numbers)
-            self._moves[item] = _without_paperwork([it for it in moves if not it.is_guess])
             self._guesses[item] = [each for each in moves if each.is_guess]
+            # Two containers may each have been in the other, so `_is_carried` can come back here.
+            self._moves[item], self._carried[item] = kept, carried = list[Move](), list[Move]()
+            for move in (it for it in moves if not it.is_guess):
+                (carried if self._is_carried(item, move) else kept).append(move)
+            self._moves[item] = _without_paperwork(kept)
         return self._moves[item]
 
     def _with_creation(self, moves: list[Move], numbers: Sequence[int]) -> list[Move]:
@@ -493,6 +509,20 @@ class Timeline:
             else it
             for it in moves
         ]
+
+    def _is_carried(self, item: str, move: Move) -> bool:
+        """Returns True if `move` only lists `item` among the contents of a container."""
+        if move.is_receipt or not self.seemed_inside(item, move):
+            return False
+        if self._depth > _CHAIN_MAX:
+            return True  # The stack would overflow, and not on every node alike.
+        self._depth += 1
+        _, around = self._locate(item, move.at_ms)
+        self._depth -= 1
+        outer = [it for each in around for it in self.after(each, move.at_ms - 1)]
+        self._count_reads(len(outer) // _STEPS_PER_READ)
+        is_named = any(it.number == move.number and not it.is_filling for it in outer)
+        return is_named or any(map(self.is_cut, around))
 
     def _move_of(self, item: str, number: int) -> Move | None:
         event = self._events.get(number) or EVENT.get(self._state, number)

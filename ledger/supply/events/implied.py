@@ -248,12 +248,13 @@ class _Steps:
     def _note(self, found: Custody, *, is_inside: bool) -> None:
         """Adds a repeat to the item's history, because the events that came between may be late."""
         context = self._context
-        is_move = not is_inside and self._effect not in {"commission", "transform"}
-        is_scan = self._effect in {"receive", "accept"}
-        if (is_move or is_scan) and not REMARK.get(context.state, context.number, found.item):
+        is_move = is_inside or self._effect not in {"commission", "transform"}
+        if is_move and not REMARK.get(context.state, context.number, found.item):
             context.write(found.item, found.entry)
-            REMARK.put(context.state, context.number, found.item, entry=RemarkEntry("repeated"))
-            if self._effect == "ship":  # Its container may turn out to have come back first.
+            remark = RemarkEntry("repeated", packed=found.entry.packed if is_inside else None)
+            REMARK.put(context.state, context.number, found.item, entry=remark)
+            # It may turn out to have left its container, or the container to have come back first.
+            if self._effect == "ship" or (is_inside and self._effect not in {"receive", "accept"}):
                 context.note_ahead(found.containers, context.at_ms)
 
     def fetch(self, found: Custody) -> None:

@@ -121,7 +121,9 @@ class Late:
                 context.passed_goods.add(goods_at(context, item, at_ms, outside=item))
 
     def _arrange_item(self, item: str, listed: dict[str, None]) -> None:
-        later = self._later(item)
+        later, carried = self._later(item), self._timeline.carried(item, self._context.at_ms)
+        if carried and self._has_left(item, listed):
+            later = sorted(later + carried)
         if item == self._parent or not self._had(item):
             self._check_order(item)
             self._note_receipt(item)
@@ -173,7 +175,8 @@ class Late:
         for item, is_foreign in self._search(items):
             entry = context.known(item)
             context.watch(item)
-            if entry.packed and self._is_shipped_alone(item):
+            is_carried = self._timeline.carried(item, context.at_ms)
+            if is_carried or (entry.packed and self._is_shipped_alone(item)):
                 context.unsettled[item] = None
             if self._parent is None and not self._hands_over:
                 continue  # `_touch_contents` finds what a shipping has to settle.
@@ -207,12 +210,13 @@ class Late:
         context, at_ms = self._context, self._context.at_ms
         if (entry := item_of(context.state, item)) is None or entry.status == "undone":
             return
-        later = timeline.after(item, at_ms) if entry.dated_ms > at_ms else []
+        is_dated = entry.dated_ms > at_ms
+        later = timeline.after(item, at_ms) + timeline.carried(item, at_ms) if is_dated else []
         is_foreign = item != self._parent and any(it.member != self._member for it in later)
         is_unpacked = any(it.effect == "unpack" for it in later)
         is_opened = entry.contains and (is_unpacked or context.container(item).ahead_ms > at_ms)
         is_judged = self._parent is None and levels == NESTED_LEVELS_MAX  # See `_leads_to`.
-        is_unclear = entry.dated_ms > at_ms and timeline.is_cut(item)
+        is_unclear = is_dated and timeline.is_cut(item)
         is_carried = is_opened and not is_judged and self._effect in {"ship", "void"}
         if is_carried and timeline.openings(item, at_ms):
             context.unsettled[item] = None  # Only the pallet's holder can have opened the case.
@@ -415,7 +419,7 @@ class Late:
         context.state.meter.spend(ITEM_COST * len(items))
         for item in items:
             self._touch(item)
-            if not self._later(item):
+            if not (self._later(item) or self._timeline.carried(item, context.at_ms)):
                 self._take_back(item)
         empty_late(context, parent, Filling(context.at_ms, self._member, None))
         context.skipped[parent] = None

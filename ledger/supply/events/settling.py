@@ -311,7 +311,8 @@ def _destination(context: EventContext, item: str) -> Place | None:
         ITEM.put(context.state, item, entry=replace(found.entry, dated_ms=last.at_ms))
     if last.status != "active":
         is_overdue = last.status == "destroyed" and not last.is_applied
-        return _place_after(last) if course.end.container or is_overdue else None
+        was_inside = course.end.container or context.timeline.seemed_inside(item, last)
+        return _place_after(last) if was_inside or is_overdue else None
     return _loose_destination(context, item, course, last)
 
 

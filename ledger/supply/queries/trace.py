@@ -15,6 +15,7 @@ from typing import Annotated, Final, Literal, NamedTuple
 from msgspec import Meta
 
 from chain.codec import Record
+from chain.errors import Rejected
 from chain.types import Hash, Unsigned
 from ledger.schema.goods import (
     CONTAINER,
@@ -35,7 +36,14 @@ from ledger.supply.events.event_context import PACKING
 from ledger.supply.events.steps import NESTING, is_export, rule_of
 from ledger.supply.histories import latest, numbers_between
 from ledger.supply.naming import names_in
-from ledger.supply.timeline import HANDED_OVER, LATE_MS, LOOK_BACK_MAX, is_effective, time_of
+from ledger.supply.timeline import (
+    HANDED_OVER,
+    LATE_MS,
+    LOOK_BACK_MAX,
+    Timeline,
+    is_effective,
+    time_of,
+)
 
 STEPS_MAX: Final = 512
 """The maximum number of events in a trace, across all items and lots that it follows."""
@@ -338,6 +346,7 @@ class _Tracer:
                         stay = replace(stay, end=moment, emptied=True)
                 if _remark(self.state, container, moment.number) not in {"unnamed", "retracted"}:
                     is_away = is_export(event) or rule.status in HANDED_OVER
+                    is_away = is_away and not _is_carried(self.state, container, moment.number)
         return stay
 
     def _was_emptied(self, container: str, history: History) -> bool:
@@ -439,10 +448,23 @@ def _stayed(state: StateReader, item: str, number: int, event: EventEntry) -> bo
     implied, effect = IMPLIED.get(decoded(state), number, item), rule_of(event).effect
     if implied is not None and implied.packed is not None:
         return False
+    if effect == "pack" and _is_carried(state, item, number):
+        return True
     if effect in PACKING:
         return effect == "detach" and event.parent == item
     is_seen = effect in ("observe", "accept") or event.parent not in (None, item)
     return is_seen or _remark(state, item, number) == "repeated"
+
+
+def _is_carried(state: StateReader, item: str, number: int) -> bool:
+    """Returns True if event `number` only lists `item` among the contents of a container."""
+    remark = REMARK.get(decoded(state), number, item)
+    if remark is None or remark.kind != "repeated" or remark.packed is None:
+        return False
+    try:
+        return all(it.number != number for it in Timeline(decoded(state)).after(item, -1))
+    except Rejected:
+        return True
 
 
 def _concerns_content(event: EventEntry, container: str) -> bool:

@@ -48,6 +48,9 @@ class Gateways:
             self._retry()
         assert self.unbacked("manufacturer") == list(unbacked), (self._lines, order)
 
+    def reverse(self, index: int) -> None:
+        assert self._chain.declare(MEMBERS[self._lines[index][0]], self._events[index]).ok
+
     def unbacked(self, member: str) -> list[tuple[str, ...]]:
         """Returns the details of a member's `shipment.unbacked` alerts."""
         found = alerts(self._chain.state, member, self._chain.timestamp_ms, 99).alerts
@@ -159,6 +162,43 @@ def test_the_output_of_a_transformation_moves_like_any_pack(text: str) -> None:
         check(lines, [0, *order])
 
 
+@pytest.mark.parametrize(
+    "shuffled",
+    [
+        "H unpacking K a, H shipping a K W, W receiving a K",
+        "H unpacking K, H shipping a K W, W receiving K",
+        "H unpacking K a, H shipping a K W, W shipping a M",
+        "H unpacking K a, H shipping a K W, H void_shipping a K W",
+        "H unpacking K a, H dispensing a K, H receiving K returned",
+        "H unpacking K a, H shipping a K outside",
+        "H unpacking K a, H destroying a K",
+        "H unpacking K a, H packing P a K, H shipping K W",
+    ],
+)
+def test_a_picked_pack_goes_along_if_it_is_named_beside_its_case(shuffled: str) -> None:
+    lines = f"M packing K a b, M shipping K H, H receiving K, {shuffled}".split(", ")
+    for order in permutations(range(3, len(lines))):
+        check(lines, [0, 1, 2, *order])
+
+
+def test_a_pack_that_is_named_beside_its_case_stays_inside() -> None:
+    lines = ["M packing K a", "M packing P a K", "M unpacking P K", "M shipping K H"]
+    gateways = Gateways(lines)
+    gateways.deliver([0, 1, 2, 3])
+    assert gateways.result("a") == (("manufacturer", 3, "active", False, False, [3]), (ITEMS["K"],))
+
+
+@pytest.mark.parametrize("step", ["shipping a K W", "dispensing a K", "packing P a K"])
+def test_reversals_put_back_a_pack_that_was_beside_its_case(step: str) -> None:
+    lines = ["M packing K a b", "M shipping K H", "H receiving K", "H unpacking K a", f"H {step}"]
+    gateways = Gateways(lines)
+    gateways.deliver([0, 1, 2, 4, 3])
+    gateways.reverse(3)
+    gateways.reverse(4)
+    place, tote = gateways.result("a")
+    assert (place[:3], tote) == (("hospital", None, "active"), (ITEMS["K"],))
+
+
 @pytest.mark.parametrize(("count", "is_warned"), [(250, False), (1000, True)])
 def test_a_late_receipt_warns_if_it_cannot_repack_everything(
     chain: SupplyHarness, count: int, is_warned: bool
@@ -233,6 +273,11 @@ def test_dispensing_a_tote_that_was_shipped_since_raises_an_alert() -> None:
     gateways = Gateways(["M packing K a", "M shipping K H", *trip])
     gateways.deliver([0, 1, 3, 4, 2])
     assert gateways.unbacked("regulator") == [("hospital", ITEMS["K"])]
+
+
+def test_a_pack_that_its_sender_kept_cannot_be_used_beside_its_case() -> None:
+    lines = ["M packing K a b", "M unpacking K a", "M shipping K H", "H dispensing a K"]
+    Gateways(lines).deliver([0, 2, 3, 1], [("manufacturer", "hospital", ITEMS["a"])])
 
 
 def test_a_false_unpacking_of_a_used_tote_hides_no_copy() -> None:

@@ -313,6 +313,14 @@ def test_a_difficult_order_gives_the_true_stock(
     assert not faults(chain, lines, [int(it, 16) for it in order], real)
 
 
+@pytest.mark.parametrize("step", ["dispensing", "destroying", "shipping"])
+def test_a_case_that_is_named_beside_its_pallet_leaves_too(chain: SupplyHarness, step: str) -> None:
+    text = "H packing case 6, H packing pallet case 1, H unpacking pallet case"
+    story = begin(chain, f"{text}, H {step} case pallet")
+    assert all(chain.capture(*story[it]).ok for it in (0, 1, 3, 2))
+    assert usable(chain, MEMBERS["H"]) == 3
+
+
 PARAGRAPHS = Path(__file__).with_name("rare_orders.txt").read_text().split("\n\n")
 RARE_ORDERS = [each for each in PARAGRAPHS if not each.startswith("#")]
 
