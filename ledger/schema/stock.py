@@ -59,6 +59,7 @@ class CardLine(Record, frozen=True):
     Without a receiving event, `implied` arrived unpacked, and `carried` in containers. `counted` is
     the stock that a count found. For a receipt or voiding, `shipped_ms` is the time of the earliest
     shipping. `awaited` is the part of a receipt that has no shipping yet, and so is not in stock.
+    Without `shipped_ms`, it is a ward's return, which awaits a dispensing.
     """
 
     at_ms: Milliseconds

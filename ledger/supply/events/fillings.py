@@ -163,13 +163,21 @@ def empty_late(context: EventContext, container: str, emptying: Filling) -> None
         change(context, container, lot, emptying)
 
 
-def restock(context: EventContext, container: str, ending: Move) -> None:
-    """Puts back the amounts that were assumed to have stayed where `ending` took `container`."""
+def restock(context: EventContext, container: str, ending: Move, emptying: Move) -> None:
+    """Puts back the amounts that were assumed to have stayed where `ending` took `container`,
+    because of the move `emptying`."""
     state, member, source = context.state, ending.member, ended(ending.member, ending.status)
     for lot in _lots_at(context, container, ending.at_ms):
         lines = fillings_of(context, container, lot)
         left = [it for it in lines if (it.at_ms, it.status) == (ending.at_ms, ending.status)]
         count = -sum([it.change for it in left])
+        if emptying.is_guess and (short := count - loose_at(state, lot, source)) > 0:
+            if free_at(state, lot, member) < min(short, loose_at(state, lot, member)):
+                raise overtaken()  # The goods would lose their hold inside the container.
+            # The later return gives up its goods, and awaits the dispensing that supplied them.
+            context.moves.move_loose(context.goods(lot, short), member, source)
+            context.note(member, lot, CardLine(emptying.at_ms, awaited=short))
+            context.settle(emptying.at_ms, is_correction=True)
         if loose_at(state, lot, source) < count or is_forgotten(
             context, container, lot, ending.at_ms
         ):

@@ -34,7 +34,7 @@ from ledger.supply.custody import has_quarantined
 from ledger.supply.events.delivering import note_delivery, pass_on_holds
 from ledger.supply.events.event_context import EventContext, is_unsellable
 from ledger.supply.events.observing import Observer, observe_amounts
-from ledger.supply.events.restocking import Restock
+from ledger.supply.events.restocking import Restock, complete_return
 from ledger.supply.events.shipping import log_route, read_shipment, write_loose, write_shipment
 from ledger.supply.events.steps import RETURNED
 from ledger.supply.holdings import ask_for_count, free_at, in_transit, loose_at
@@ -500,9 +500,13 @@ def deliveries(context: EventContext, member: str, lot: str) -> list[tuple[int, 
 
 
 def complete_receipts(context: EventContext, member: str, lot: str) -> None:
-    """Gives a member's receipts the goods that they await, as far as those have been shipped."""
+    """Gives a member's receipts the goods that they await, as far as those have been shipped or,
+    for a ward's return, dispensed."""
     for line in filter(attrgetter("awaited"), context.card(member, lot).lines):
         left = line.awaited
+        if line.shipped_ms is None:
+            complete_return(context, member, lot, line)
+            continue
         for number, shipped_ms, count in deliveries(context, member, lot):
             if shipped_ms <= line.at_ms and (part := min(count, left)):
                 _deliver(context, lot, number, part, CardLine(line.at_ms, awaited=-part))

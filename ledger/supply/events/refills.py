@@ -23,16 +23,30 @@ from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Move
 def rearrange(context: EventContext) -> None:
     """Moves the old contents of totes whose refills the stored event has given another meaning."""
     before = context.timeline_before
+    is_return = context.rule.effect == "receive" and not context.action.vouched
     for tote in [it for it in context.unsettled if context.known(it).contains]:
         was, now = before.refills(tote), context.timeline.refills(tote)
         for refill, ending in was.items():
-            is_return = context.rule.effect == "receive" and not context.action.vouched
             if is_return and ending not in now.values():
                 _bring_back(context, tote, ending, refill)
         for refill, ending in now.items():
             is_done = refill.number == context.number and _emptied_by(context, tote, refill)
             if not is_done and ending not in was.values():
                 _leave_behind(context, tote, ending, refill)
+        if is_return and context.action.disposition == RETURNED and tote in context.named():
+            _close_again(context, tote)
+
+
+def _close_again(context: EventContext, case: str) -> None:
+    """Refills a case that the event returns from a ward, if a later return of unpacked goods was
+    assumed to have come out of it."""
+    for opening in context.timeline.openings(case, context.at_ms):
+        ending, _ = context.timeline_before.locate(case, opening.at_ms)
+        is_back = ending and ending.status == "dispensed" and ending.at_ms < context.at_ms
+        if ending and is_back and _emptied_by(context, case, opening):
+            _bring_back(context, case, ending, opening)
+            for item in context.timeline.contents(case, context.at_ms) or ():
+                _close_again(context, item)
 
 
 def recount_uses(context: EventContext) -> None:
@@ -109,7 +123,7 @@ def _bring_back(context: EventContext, tote: str, ending: Move, refill: Move) ->
             relocate(context, item, Place(member, status=ending.status), Place(member))
             settle_item(context, item)
     add_contents(context, tote, context.at_ms, items, Tally())
-    fillings.restock(context, tote, ending)
+    fillings.restock(context, tote, ending, refill)
 
 
 def _emptied_by(context: EventContext, tote: str, refill: Move) -> list[tuple[int, EmptiedEntry]]:

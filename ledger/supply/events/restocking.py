@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from ledger.authority import organization_of
 from ledger.schema.goods import EXPORT_RETURN, DispensingEntry, ItemEntry
-from ledger.schema.stock import UNNAMED, DoseLine
+from ledger.schema.stock import UNNAMED, CardLine, DoseLine
 from ledger.schema.supply_fields import Status
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.cards import balance_at
@@ -23,7 +23,7 @@ from ledger.supply.events.steps import RETURNED, SURPLUS
 from ledger.supply.events.vouching import break_up
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import ended, note_doses
-from ledger.supply.packed_amounts import containers_at
+from ledger.supply.packed_amounts import containers_at, update_index
 from ledger.supply.tallies import Tally
 
 _RETURNED_FROM: Final[tuple[Status, ...]] = ("dispensed", "decommissioned")
@@ -114,6 +114,20 @@ class Restock:
             if each.amount is not None:
                 key = each.item_class, context.organization, context.number
                 EXPORT_RETURN.put(context.state, *key, entry=DispensingEntry(0, each.amount))
+
+
+def complete_return(context: EventContext, member: str, lot: str, line: CardLine) -> None:
+    """Gives a ward's return the goods that its card `line` awaits, as far as the wards have any."""
+    if member != context.organization:
+        return
+    source = ended(member, "dispensed")
+    wanted = min(line.awaited, balance_at(context.card(member, lot), line.at_ms).ward)
+    update_index(context.state)  # The event itself may have dispensed a container.
+    open_dispensed(context, lot, wanted)
+    if part := min(wanted, context.moves.after(context.state, lot, source)[1]):
+        context.moves.move_loose(context.goods(lot, part), source, member)
+        context.note(member, lot, CardLine(line.at_ms, awaited=-part))
+        context.settle(line.at_ms, is_correction=True)
 
 
 def open_dispensed(context: EventContext, lot: str, wanted: int, spared: str = "") -> None:

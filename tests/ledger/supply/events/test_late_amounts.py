@@ -1049,6 +1049,38 @@ def test_a_mishap_gives_the_true_stock_in_every_order(chain: SupplyHarness, text
         assert not faults(chain, lines, list(order), real), order
 
 
+@pytest.mark.parametrize(
+    ("packings", "text", "left"),
+    [
+        ("case 9", "H unpacking case 9, H dispensing 5", 9),
+        ("case 9", "H unpacking case, H dispensing 10", 4),
+        ("case 9, pallet case", "H unpacking pallet, H unpacking case 9, H dispensing 5", 9),
+        ("case 9", "H dispensing case", 5),
+        ("tote 5, case 5", "H dispensing tote", 9),
+    ],
+)
+def test_a_case_that_came_back_did_not_supply_a_later_return(
+    chain: SupplyHarness, packings: str, text: str, left: int
+) -> None:
+    packed = [f"H packing {it}" for it in packings.split(", ")]
+    outer, start, real = packed[-1].split()[2], dict(chain.state.scan(b"")), Bags()
+    lines = [*packed, f"H dispensing {outer}", f"H receiving {outer} ward returned"]
+    lines += [*text.split(", "), "H receiving 4 ward returned"]
+    real.bags["H"], first = left, len(packed) + 1
+    for order in permutations(range(first, len(lines))):
+        chain.state = DictState(dict(start))
+        assert not faults(chain, lines, [*range(first), *order], real), order
+
+
+def test_a_case_that_comes_back_late_frees_no_held_return(chain: SupplyHarness) -> None:
+    text = "H packing case 10, H dispensing case, H receiving case ward returned"
+    story = begin(chain, f"{text}, H receiving 8 ward returned, H inspecting 8 damaged")
+    late = story.pop(2)
+    assert all(chain.capture(*each).ok for each in story)
+    assert chain.capture(*late).code == "supply.overtaken"
+    assert usable(chain, "hospital") == 0
+
+
 SHIPPINGS = {"8": "H shipping 8 P", "case": "H packing case 8, H shipping case P"}
 
 
