@@ -615,19 +615,29 @@ class EventContext:
                 self.review(member, lot, since_ms)
         return may_overdraw
 
-    def _may_replace_shipping(self, lot: str, card: CardEntry) -> bool:
+    @property
+    def may_repeat_shipping(self) -> bool:
+        """True if the event may name items that are already on their way to its receiver. One with
+        amounts would ship those twice, so it may only if a voiding may be waiting for it."""
+        lots = [each.item_class for each in self.action.quantities]
+        return not lots or any(map(self._may_resend, lots))
+
+    def _may_resend(self, lot: str) -> bool:
         """Returns True if the event may resend a voided shipment. If a later receipt or voiding
         has taken goods from that shipment, its own voiding has to wait for this event."""
         receiver = self.action.receiver
         if self.rule.effect != "ship" or receiver is None or not self.action.may_wait:
             return False
+        lines = (*self.card(self.organization, lot).lines, *self.card(receiver, lot).lines)
+        is_taken = any(it.shipped_ms is not None and it.at_ms > self.at_ms for it in lines)
+        return is_taken and self.sent_before(lot, receiver) > 0
+
+    def _may_replace_shipping(self, lot: str, card: CardEntry) -> bool:
+        """Returns True if missing voidings can explain the shortfall that the event causes."""
         balance = cards.balance_at(card, self.at_ms)
         # A count after the missing voiding has booked those goods as an unverified surplus.
         short = max(balance.packed - balance.stock, card.unverified)
-        lines = (*card.lines, *self.card(receiver, lot).lines)
-        if not any(it.shipped_ms is not None and it.at_ms > self.at_ms for it in lines):
-            return False
-        if short <= 0 or self.sent_before(lot, receiver) <= 0:
+        if short <= 0 or not self._may_resend(lot):
             return False
         # In between, the goods may have been in voided shipments to others, which wait as well.
         keys = (key for key, _ in self.state.scan(ORGANIZATION.prefix, ORGANIZATION))

@@ -499,7 +499,7 @@ class Late:
             return False
         # A sender can still void, repeat or observe a shipping while the goods are underway.
         is_repeat = self._effect == "ship" and move.holder == context.action.receiver
-        is_repeat = is_repeat and not context.action.quantities
+        is_repeat = is_repeat and context.may_repeat_shipping
         if is_repeat and containers:  # A repeat must not take an item out of its container.
             exits = (it for it in self._later(item)[:1] if not it.stays_in(containers[0]))
             is_repeat = any(it.member == move.holder for it in exits)

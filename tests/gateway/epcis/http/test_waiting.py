@@ -13,7 +13,7 @@ from ledger.schema.identity import PrincipalBlock
 from ledger.schema.quality import QuarantinePlace
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import Reply, document, encoded, problem
-from tests.gateway.epcis.http.market import AT_MS, PRODUCT, A, B, Market
+from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, A, B, Market
 from tests.gateway.http.harness import hospital
 from tests.support.waiting import async_until
 
@@ -94,6 +94,45 @@ async def test_refill_passes_the_late_dispensing_that_needs_it(market: Market) -
     await market.retried()
     assert await errors(market, late) == await published(market) == []
     assert [market.item(it).packed is None for it in (ONE, TWO)] == [True, False]
+
+
+@pytest.mark.parametrize(
+    ("text", "order", "left"),
+    [
+        ("ship a 3, void a 3, ship a 3, receive a 3", "0312", 9),
+        ("ship a 3, void a 3, ship a 3, receive a 3", "0321", 9),
+        ("ship a 9, void a 9, ship a 5, void a 5, ship 2", "03214", 11),
+        ("ship a b 6, void a b 6, ship b 5, receive 1", "0321", 7),
+        ("ship a 9, void a 9, ship a 9 third, void a 9 third, ship a 9, receive a 9", "051234", 3),
+    ],
+)
+async def test_packs_and_a_quantity_are_voided_and_shipped_again(
+    market: Market, text: str, order: str, left: int
+) -> None:
+    await make(market)
+    bags, lines, replies = names.lot(PRODUCT, "L2"), text.split(", "), []
+    await market.a.captured(events.making("manufacturer", bags, "10", "", "2031-06-30", AT_MS))
+    for at in map(int, order):
+        step, *words = lines[at].split()
+        packs = [pack for pack, name in zip(PACKS, "abc", strict=True) if name in words]
+        event = events.shipping(
+            "manufacturer", packs, THIRD if "third" in words else B, AT_MS + at + 1
+        )
+        if step == "void":
+            event |= {"bizStep": "void_shipping", "disposition": "in_progress"}
+        elif step == "receive":
+            event = events.receiving(B, packs, AT_MS + at + 1)
+        count = next(int(it) for it in words if it.isdigit())
+        event["quantityList"] = [{"epcClass": names.link(bags), "quantity": count}]
+        client = market.b if step == "receive" else market.a
+        replies.append(await client.post("/events", document(event)))
+        await market.retried()
+    assert {it.status for it in replies} <= {201, 202}
+    url = f"{market.a.hospital.runner.url}/v1"
+    assert (await market.a.get(f"{url}/supply/waiting")).document["items"] == []
+    rows = (await market.a.get(f"{url}/stock")).document["rows"]
+    assert [it["usable"] for it in rows if it["id"] == f"01/{PRODUCT}"] == [left]
+    assert (await market.a.get(f"{url}/supply/alerts")).document["attempts"] == []
 
 
 async def test_resent_event_is_published_once_if_nothing_arrives(market: Market) -> None:
