@@ -249,11 +249,12 @@ def recordings(
     is_report = event.binding and parsed.error_declaration is None and not (is_dose or is_sold)
     is_report = is_report and (is_measured or is_adverse(parsed))
     is_arrival = rule_of(outline).who in {"receiver", "sender"}
-    if is_arrival and event.may_wait and code in EARLY and not parsed.epcs:
-        # An amount that has not arrived or come back yet gets its hold when the event is accepted.
-        is_report = is_report and len(parsed.quantities) != 1
+    # An amount that has not arrived or come back yet gets its hold when the event is accepted.
+    only_items = is_arrival and event.may_wait and code in EARLY and bool(parsed.quantities)
+    is_report = is_report and (not only_items or bool(_sighting(parsed)["epcList"]))
     is_detail = code in _ABOUT_ONE_ITEM or code in {_MISDATED, BEHIND} or code.startswith(_LIMITS)
-    observed = (_observation(event, parsed, now_ms),) if is_report and is_detail else ()
+    is_report = is_report and is_detail
+    observed = (_observation(event, parsed, now_ms, only_items=only_items),) if is_report else ()
     is_mixed = parsed.type is EventType.TRANSFORMATION
     if not (is_dose or is_sold or is_mixed or set(event.tags) - {NO_PATIENT}):
         return observed
@@ -341,22 +342,29 @@ def _listed(event: Event, *names: str) -> list[Value]:
     return [each for name in names for each in cast("list[Value]", event.raw.get(name, []))]
 
 
-def _observation(event: PlannedEvent, parsed: Event, now_ms: int) -> PlannedEvent:
+def _observation(
+    event: PlannedEvent, parsed: Event, now_ms: int, *, only_items: bool
+) -> PlannedEvent:
     """Returns an OBSERVE event to capture instead of `event`, a rejected report about the condition
-    of goods. `parsed` is the parsed form of `event`.
+    of goods. `parsed` is the parsed form of `event`. With `only_items`, it omits the quantities.
 
     If the report says that the goods are unusable, the new event places a quality hold on the ones
     in the member's custody. Otherwise, the new event repeats the temperature readings, so that
     the ledger checks them against the product's limits.
     """
-    raw, event_id = parsed.raw, derived_id(_fallback_id(event), "holding")
+    # A final rejection must still be able to hold the quantities, so it needs another ID.
+    raw, event_id = (
+        parsed.raw,
+        derived_id(_fallback_id(event), "items" if only_items else "holding"),
+    )
+    amounts = () if only_items else ("quantityList", "childQuantityList", "inputQuantityList")
     own = "disposition" if is_adverse(parsed) else "sensorElementList"
     holding: dict[str, Value] = {
         **_sighting(parsed),
         "eventID": event_id,
         **({own: raw[own]} if own in raw else {}),
         "bizStep": "holding" if is_adverse(parsed) else "inspecting",
-        "quantityList": _listed(parsed, "quantityList", "childQuantityList", "inputQuantityList"),
+        "quantityList": _listed(parsed, *amounts),
     }
     if parsed.event_time_ms > now_ms:
         holding["eventTime"] = datetime.fromtimestamp(now_ms // 1_000, UTC).isoformat()

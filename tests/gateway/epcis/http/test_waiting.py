@@ -352,6 +352,23 @@ async def test_final_dispensing_cannot_overtake(market: Market) -> None:
     assert (refused["code"], refused["recorded"]) == ("capture.behind", True)
 
 
+@pytest.mark.parametrize("is_shipped", [False, True])
+async def test_early_receipt_of_a_damaged_pack_and_bags_holds_them_once(
+    market: Market, is_shipped: bool
+) -> None:
+    await make(market)
+    send = partial(events.shipping_of_amount, "manufacturer", LOT)
+    made = events.making("manufacturer", LOT, "60", "", "2031-06-30", AT_MS)
+    await market.a.captured(made, send("50", "", B, AT_MS + 1))
+    await market.b.captured(bags(50, 2))
+    await market.b.capture(bags(10, 4, disposition="damaged") | {"epcList": [names.link(ONE)]})
+    if is_shipped:
+        await ship(market, ONE)
+        await market.a.captured(send("10", "", B, AT_MS + 3))
+    await market.pass_grace_period()
+    assert await stock(market) == [(50, 11) if is_shipped else (40, 10)]
+
+
 async def test_early_receipt_of_damaged_bags_holds_them_once(market: Market) -> None:
     await market.register(PRODUCT)
     send = partial(events.shipping_of_amount, "manufacturer", LOT)
