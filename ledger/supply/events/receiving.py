@@ -189,7 +189,8 @@ class Arrivals:
                     left -= self._receive(quantity, left, action.shipper, only_returns=True)
                 if not (may_draw and self._shipper and action.may_wait):
                     left -= restock.take_amount(item_class, left, quantity.amount.unit)
-                    may_draw = may_draw and not restock.may_await_dispensing
+                    if may_draw and restock.may_await_dispensing:
+                        left, may_draw = self._await_dispensing(item_class, left), False
             if self._returning:
                 sender = action.shipper or self._context.organization
                 _note_arrival(self._context, sender, receiver, item_class, left)
@@ -200,6 +201,17 @@ class Arrivals:
                     left -= self._receive(quantity, left)
             if left and not self._precede(item_class, left):
                 raise Rejected("supply.not_in_transit", f"quantities[{index}].amount")
+
+    def _await_dispensing(self, lot: str, missing: int) -> int:
+        """Accepts a ward's return without its `missing` amount if its items have had later events,
+        because their dispensing then waits for this return. Returns the amount that rejects it."""
+        context, at_ms = self._context, self._context.action.event_time_ms
+        if not (missing and context.passed):
+            return missing
+        context.note(context.organization, lot, CardLine(at_ms, awaited=missing))
+        ask_for_count(context.state, context.organization, lot, 0)
+        self._confirms = True
+        return 0
 
     def _precede(self, lot: str, wanted: int) -> bool:
         """Takes `wanted` from later receipts, which then await their own shippings, or returns

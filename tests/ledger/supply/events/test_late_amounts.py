@@ -1072,6 +1072,29 @@ def test_a_case_that_came_back_did_not_supply_a_later_return(
         assert not faults(chain, lines, [*range(first), *order], real), order
 
 
+@pytest.mark.parametrize(
+    ("text", "left"),
+    [
+        ("H compounding tote 1", 2),
+        ("H destroying tote 1", 2),
+        ("H dispensing tote 3, H administering tote 3", 0),
+        ("H dispensing tote 3, H receiving tote 1 ward returned", 3),
+    ],
+)
+def test_an_item_and_a_quantity_go_to_a_ward_and_back_together(
+    chain: SupplyHarness, text: str, left: int
+) -> None:
+    trip = "H packing tote 2, H dispensing tote 7, H receiving tote 2 ward returned"
+    count, start = len(text.split(", ")) + 3, dict(chain.state.scan(b""))
+    for order in permutations(range(1, count)):
+        chain.state = DictState(dict(start))
+        story = begin(chain, f"{trip}, {text}")
+        waiting = [story[it] for it in (0, *order)]
+        for _ in story:
+            waiting = [each for each in waiting if not chain.capture(*each).ok]
+        assert (waiting, usable(chain, "hospital"), uncertain(chain)) == ([], left, ""), order
+
+
 def test_a_case_that_comes_back_late_frees_no_held_return(chain: SupplyHarness) -> None:
     text = "H packing case 10, H dispensing case, H receiving case ward returned"
     story = begin(chain, f"{text}, H receiving 8 ward returned, H inspecting 8 damaged")
