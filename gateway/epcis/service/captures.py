@@ -306,13 +306,25 @@ class Captures:
                 self.waiting.discard(batch)
                 progress.job = progress.job.with_error(error)
 
+    def _waited_ms(self, batch: Batch) -> int:
+        return max(self._chain.clock.wall_ms() - batch.progress.job.created_ms, 0)
+
     def _is_overdue(self, batch: Batch) -> bool:
-        return max(self._chain.clock.wall_ms() - batch.progress.job.created_ms, 0) >= self.grace_ms
+        return self._waited_ms(batch) >= self.grace_ms
+
+    def _divide(self, batch: Batch) -> bool:
+        """Lets an atomic `batch` be captured up to the event that waits, if it has held back a
+        shipping for half the grace period. The other half is for the events that need that
+        shipping. Returns whether the batch has changed."""
+        if 2 * self._waited_ms(batch) < self.grace_ms or not batch.holds_back_shipping:
+            return False
+        batch.events = [replace(each, stepwise=True) for each in batch.events]
+        return True
 
     async def _is_due(self, batch: Batch) -> bool:
         """Returns whether anything has happened that could change the outcome of `batch`."""
         wait, height = batch.progress.waiting[batch], self._chain.tip().height
-        if self._is_overdue(batch):
+        if self._divide(batch) or self._is_overdue(batch):
             return True
         if any(len(self.waiting.with_id(each.id)) > 1 for each in batch.declarations):
             return True  # The declared event may have arrived and started to wait.
@@ -351,6 +363,8 @@ class Captures:
             outcome = await postpone(self._ledger, events, item)
 
         failure = outcome.failure
+        progress.has_changed |= bool(outcome.captured)
+        progress.job = progress.job.with_outcome(outcome)
         if failure and failure.event and (failure.is_early or await self._is_held(batch, failure)):
             if not failure.is_early and await is_captured(self._ledger, [failure.event]):
                 # The rest of the document goes on, but the caller must learn of this dose.
@@ -368,12 +382,6 @@ class Captures:
             outcome.failure = CaptureFailed(Busy("epcis.waiting_full", cause, 60), failure.event)
             outcome.failure.recorded = failure.recorded
         self.waiting.discard(batch)
-        progress.job = replace(
-            progress.job,
-            captured=progress.job.captured + len(outcome.captured),
-            exported=progress.job.exported + sum(it.event.is_export for it in outcome.captured),
-            record=outcome.record,
-        )
         if outcome.failure is not None:
             progress.job = progress.job.with_error(_error_of(outcome.failure, events))
         return outcome

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from chain.codec import Codec
 from chain.types import Milliseconds, PrincipalId, RecordId, Unsigned
+from client.epcis.capture import Outcome
 from client.epcis.document import EVENTS_MAX
 from client.epcis.planning import PlannedEvent
 from client.fhir_json import Number, Value
@@ -126,6 +127,17 @@ class Job(Redacted, frozen=True):
     def batches(self) -> list[tuple[PlannedEvent, ...]]:
         """The events to do, in the groups that succeed, fail or wait together."""
         return [self.to_do] if self.behaviour == "rollback" else [(each,) for each in self.to_do]
+
+    def with_outcome(self, outcome: Outcome) -> "Job":
+        """Adds what an attempt has captured. An attempt at a `rollback` document also reports the
+        events that earlier attempts captured."""
+        captured = len(outcome.captured)
+        exported = sum(it.event.is_export for it in outcome.captured)
+        if self.behaviour == "proceed":
+            captured, exported = captured + self.captured, exported + self.exported
+        elif captured < self.captured:
+            return self
+        return replace(self, captured=captured, exported=exported, record=outcome.record)
 
     def with_error(self, error: JobError) -> "Job":
         is_repeat = self.errors[-1:] == (error,)

@@ -139,6 +139,16 @@ class Batch:
     def is_waiting(self) -> bool:
         return self in self.progress.waiting
 
+    @property
+    def holds_back_shipping(self) -> bool:
+        """Whether the batch is atomic, and waits at a receipt that follows a shipping to a member.
+        The awaited delivery may be in a document that waits for this one."""
+        step, at_ms = self.steps[self.progress.waiting[self].index]
+        if step not in {"receiving", "accepting"} or any(it.stepwise for it in self.events):
+            return False
+        sent = (self.steps[it.index] for it in self.events if not (it.is_export or it.is_intake))
+        return any(name == "shipping" and time_ms < at_ms for name, time_ms in sent)
+
     def summary(self, grace_ms: int) -> WaitingEvent:
         """Describes the event that makes this batch wait."""
         job, wait = self.progress.job, self.progress.waiting[self]

@@ -1,0 +1,151 @@
+"""Tests of `rollback` documents of different members that wait for each other."""
+
+from itertools import permutations
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from gateway.epcis.service.supply import EpcisSettings
+from testnet.goods import events, names
+from tests.gateway.epcis.epcis_client import EpcisClient
+from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, B, Market
+from tests.gateway.http.harness import hospital
+
+pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=["grace"])
+
+LOT = names.lot(PRODUCT, "L1")
+PACKS = [names.pack(PRODUCT, f"S{number}") for number in range(3)]
+START_MS = AT_MS - 9_000_000
+MEMBERS = {"M": "manufacturer", "W": THIRD, "H": B}
+GOODS = dict(zip("abc", PACKS, strict=True))
+SWAP = "W gets a, W ships a H, H gets a, H gets b, H ships b W, W gets b"
+RING = "M ships c W, W gets c, W ships a H, H gets a, H ships b M, M gets b"
+
+
+def event(line: str, at_ms: int) -> dict[str, Any]:
+    """Reads `W ships a H` or `H gets a`. A number is an amount, whose receipt may name a sender."""
+    who, verb, goods, *others = (MEMBERS.get(each, each) for each in line.split())
+    packs = [GOODS[goods]] if goods in GOODS else []
+    found = events.receiving(who, packs, at_ms)
+    if verb == "ships":
+        found = events.shipping(who, packs, others[0], at_ms)
+    elif others:
+        source = f"https://id.gs1.org/417/{names.gln(others[0])}"
+        found["sourceList"] = [{"type": "possessing_party", "source": source}]
+    if not packs:
+        found["quantityList"] = [{"epcClass": names.link(LOT), "quantity": int(goods)}]
+    return found
+
+
+def client(market: Market, who: str) -> EpcisClient:
+    return {"M": market.a, "W": market.third, "H": market.b}[who]
+
+
+async def supply(market: Market) -> None:
+    """Gives W the pack a, and H the pack b. M keeps the pack c and an amount."""
+    await market.register(PRODUCT)
+    await market.a.captured(
+        events.commissioning("manufacturer", PACKS, "L1", "2031-06-30", START_MS),
+        events.making("manufacturer", LOT, "9", "", "2031-06-30", START_MS),
+        event("M ships a W", START_MS + 1),
+        event("M ships b H", START_MS + 2),
+    )
+    await market.pass_time(1)
+
+
+async def send(market: Market, story: str, senders: str, behaviour: str = "rollback") -> None:
+    """Each of `senders` sends its lines of `story` as one document."""
+    for who in senders:
+        lines = enumerate(story.split(", "), 1)
+        own = [event(it, START_MS + at * 900_000) for at, it in lines if it[0] == who]
+        await client(market, who).capture(*own, behaviour=behaviour)
+        await market.retried()
+
+
+async def published(market: Market) -> list[str]:
+    alerts = await market.b.get(f"{market.b.hospital.runner.url}/v1/supply/alerts")
+    return [each["code"] for each in alerts.document["attempts"]]
+
+
+async def results(market: Market, senders: str) -> list[tuple[str, int]]:
+    """Returns the state of each sender's latest job, and how many events it has captured."""
+    found = []
+    for who in senders:
+        jobs = (await client(market, who).get("/capture")).document
+        job = max(jobs, key=lambda it: it["createdAt"])
+        state = "waiting" if job["running"] else "done" if job["success"] else "failed"
+        found.append((state, job["eventsCaptured"]))
+    return found
+
+
+@pytest.mark.parametrize(
+    ("story", "senders"),
+    [
+        (story, "".join(order))
+        for story in (
+            SWAP,
+            RING,
+            "W ships a H, H ships b W, H gets a, W gets b",
+            "W ships a H, H gets a, H ships a W, W gets a, W ships a H, H gets a",
+            "M ships c W, W gets c, W ships c H, H gets c, H ships c M, M gets c",
+            "M ships 5 W, W gets 5 M, W ships 2 M, M gets 2 W",
+            "W ships a M, M gets a, M ships 5 W, W gets 5",
+        )
+        for order in permutations(sorted({it[0] for it in story.split(", ")}))
+    ],
+)
+async def test_documents_that_wait_for_each_other_are_captured(
+    market: Market, story: str, senders: str
+) -> None:
+    await supply(market)
+    for who in senders:
+        await send(market, story, who)
+        await market.pass_time(10_000)
+    assert await results(market, senders) == [("waiting", 0)] * len(senders)
+    for _ in range(6):
+        await market.pass_time(10_000)
+    sizes = [sum(it[0] == who for it in story.split(", ")) for who in senders]
+    assert await results(market, senders) == [("done", each) for each in sizes]
+    assert await published(market) == []
+
+
+async def test_divided_document_survives_a_restart(market: Market, tmp_path: Path) -> None:
+    story, harness = "H ships b W, W gets b, W ships a H, H gets a", market.harness
+    await supply(market)
+    await send(market, story, "H")
+    await market.pass_time(50_000)
+    assert await results(market, "H") == [("waiting", 1)]
+    await harness.b.stop()
+    async with hospital(
+        harness.hospitals, tmp_path, harness.solo, B, harness.b.session, EpcisSettings()
+    ) as harness.b:
+        await send(market, story, "H")
+        assert await results(market, "H") == [("waiting", 1)]
+        await send(market, story, "W")
+        assert await results(market, "HW") == [("done", 2), ("done", 2)]
+        assert len((await market.b.get("/capture")).document) == 1
+        await market.settled()
+        assert len(await market.b.ids("EQ_bizStep=shipping")) == 4
+        assert await published(market) == []
+
+
+@pytest.mark.parametrize(
+    ("story", "captured", "attempts"),
+    [
+        ("H gets b, H gets a", 0, ["supply.not_receiver"]),
+        ("H gets b, H gets a, H ships b W", 0, ["supply.not_receiver"]),
+        ("H ships b W, H ships b M", 0, []),
+        ("H ships b W, H ships c W", 0, ["supply.not_custodian"]),
+        ("H ships b W, H gets a, H gets c", 1, ["supply.not_receiver"]),
+    ],
+)
+async def test_wrong_document_is_divided_only_if_a_receipt_holds_back_a_shipping(
+    market: Market, story: str, captured: int, attempts: list[str]
+) -> None:
+    await supply(market)
+    await send(market, story, "H")
+    for _ in range(2):
+        await market.pass_time(50_000)
+    assert await results(market, "H") == [("failed", captured)]
+    assert await published(market) == attempts
