@@ -45,6 +45,7 @@ from ledger.schema.supply_fields import (
 )
 from ledger.supply.amounts import amount_of, millionths, rounded
 from ledger.supply.events.steps import is_given, is_movement, names_patient, rule_of
+from ledger.supply.naming import is_pack
 from ledger.supply.quality.conditions import terms_of, verdict_of
 
 T = TypeVar("T")
@@ -137,9 +138,7 @@ def capture_of(
         content=content,
     )
     if action.action == "ADD" and action.kind in {"object", "association"} and not devices:
-        # Giving goods to a patient neither creates them nor leaves them in stock, inside a parent.
-        seen = replace(action, kind="object", action="OBSERVE", parent=None)
-        action = seen if names_patient(seen) and is_given(seen) and not action.lot else action
+        action = _as_given(action)
     if action.step == "void_shipping":
         shipper = or_default(lambda: _member_among(event.sources, parties), None)
         action = replace(action, shipper=shipper)
@@ -152,6 +151,14 @@ def capture_of(
     if binding and is_report and rule_of(action).who in {"custodian", "party"}:
         quantities = _or_unspecified(quantities)
     return replace(action, quantities=_amounts(quantities, "quantities", binding=binding))
+
+
+def _as_given(added: SupplyCapture) -> SupplyCapture:
+    """Corrects an ADD event that gives goods to a patient, which neither creates them nor leaves
+    them in stock. A parent with a GTIN stays, because its own recall must find the patient."""
+    seen = replace(added, kind="object", action="OBSERVE", parent=None)
+    is_plain = added.lot is None and not is_pack(added.parent or "")
+    return seen if is_plain and names_patient(seen) and is_given(seen) else added
 
 
 def _or_unspecified(quantities: tuple[Quantity, ...]) -> tuple[Quantity, ...]:

@@ -29,13 +29,17 @@ _CODINGS: Final = tuple(
 _USED: Final = tuple(
     f"{each}.identifier"
     for each in (
-        *("medicationReference", "ingredient.itemReference", "ingredient.substanceReference"),
-        *("device", "parent", "focalDevice.manipulated", "usedReference", "productReference"),
-        *("suspectEntity.instance", "suppliedItem.itemReference", "procedure.udi", "item.udi"),
-        *("item.detail.udi", "item.detail.subDetail.udi"),
+        *("medicationReference", "device", "focalDevice.manipulated", "usedReference"),
+        *("productReference", "suspectEntity.instance", "suppliedItem.itemReference"),
+        *("procedure.udi", "item.udi", "item.detail.udi", "item.detail.subDetail.udi"),
     )
 )
-"""The identifiers in the references to a drug or device."""
+"""The identifiers in the references to a drug or device that a resource is about."""
+_RELATED: Final = tuple(
+    f"{each}.identifier"
+    for each in ("parent", "ingredient.itemReference", "ingredient.substanceReference")
+)
+"""The identifiers of other goods, to which the resource's own lot does not belong."""
 _DATED_LOT: Final = re.compile(r"^(?:\]..)?(?:1[17][0-9]{6})+10")
 """The start of a barcode that has a date and the lot, while another one has the GTIN."""
 _LOINC_LOT, _LOINC_UDI = "30959-1", "74711-3"
@@ -46,6 +50,8 @@ def goods_in(resource: Resource) -> Iterator[Goods]:
     """Yields the goods that `resource` and the resources inside it state. If elements contradict
     each other, it yields every combination, so the caller must limit how many it takes."""
     yield from _combined(*_stated(resource))
+    for _, related in objects_at(resource, _RELATED):
+        yield from _combined(*_stated({"identifier": related}))
     for used in goods_used(resource):
         parts = [each for _, each in objects_at(used, ("extension",))]
         codes, lots, serials = (
@@ -64,7 +70,8 @@ def goods_used(resource: Resource) -> list[Resource]:
 
 def identifiers_used(resource: Resource) -> Iterator[tuple[str, str]]:
     """Yields (system, value) of the identifiers by which `resource` refers to drugs and devices."""
-    for _, each in objects_at(resource, (*_USED, *(f"contained.{it}" for it in _USED))):
+    paths = (*_USED, *_RELATED)
+    for _, each in objects_at(resource, (*paths, *(f"contained.{it}" for it in paths))):
         yield from (("".join(_texts(each, "system")), it) for it in _texts(each, "value"))
 
 

@@ -331,3 +331,13 @@ async def test_an_event_that_waited_leaves_no_doubt(
     assert await found(market, recall) == set()
     page = await market.b.get(market.b.hospital.runner.url + "/v1/supply/alerts")
     assert "recall.dispensed" not in [each["kind"] for each in page.document["alerts"]]
+
+
+async def test_a_device_is_found_if_a_part_is_installed_in_it(market: Market) -> None:
+    await deliver(market)
+    event = events.dispensing(B, [VIAL], AT_MS + 1) | {"action": "ADD", "bizStep": "installing"}
+    event |= {"type": "AssociationEvent", "parentID": names.link(SECOND)}
+    event["childEPCs"] = event.pop("epcList")
+    await market.b.post("/events", document(event), headers={"Medlock-Patient": "ann"})
+    for each in (VIAL, SECOND):
+        assert await found(market, await market.recall(each)) == {"ann"}

@@ -423,3 +423,15 @@ async def test_own_records_with_a_lost_key_are_reported(market: Market, author: 
     assert gaps == (["undecrypted"] if author == "b" else [])
     await harness.submit(sender, RecordRetract(record, 2, None))
     assert (await market.b.get(url)).document["gaps"] == []
+
+
+async def test_the_gtin_of_a_parent_or_ingredient_does_not_rule_out_a_lot(market: Market) -> None:
+    await market.register(PRODUCT)
+    await market.a.captured(commissioning())
+    other = {"identifier": {"system": GS1, "value": OTHER}}
+    mixture = {"resourceType": "Medication", "code": {"text": "x"}, "batch": {"lotNumber": "L1"}}
+    await write(market, "Part", device(lotNumber="L1", serialNumber=SERIAL, parent=other))
+    await write(market, "Mix", mixture | {"ingredient": [{"itemReference": other}]}, given(FIRST))
+    await market.settled()
+    found, _ = await listed(market, await market.recall(LOT))
+    assert len(found) == 2
