@@ -490,7 +490,7 @@ class Timeline:
                 if event is not None and event.error is not None:
                     moves = [it for it in moves if not _repeats(it, number, event)]
             if item not in self._cut and any(it.effect == "transform" for it in moves):
-                moves = self._with_creation(moves, numbers)
+                moves = self._with_creation(item, moves, numbers)
             self._guesses[item] = [each for each in moves if each.is_guess]
             # Two containers may each have been in the other, so `_is_carried` can come back here.
             self._moves[item], self._carried[item] = kept, carried = list[Move](), list[Move]()
@@ -499,10 +499,12 @@ class Timeline:
             self._moves[item] = _without_paperwork(kept)
         return self._moves[item]
 
-    def _with_creation(self, moves: list[Move], numbers: Sequence[int]) -> list[Move]:
+    def _with_creation(self, item: str, moves: list[Move], numbers: Sequence[int]) -> list[Move]:
         """Corrects the move of a transformation that made an item instead of consuming it. Only
         such a transformation can be the first of the events `numbers`, its whole history."""
-        first = min(it for it in numbers if (event := self._events.get(it)) and is_effective(event))
+        events = {it: self._events[it] for it in numbers if it in self._events}
+        # A container outlasts the reversal of the packing that created it.
+        first = min(at for at, it in events.items() if is_effective(it) or it.parent == item)
         return [
             it._replace(effect="commission", status="active")
             if (it.number, it.effect) == (first, "transform")

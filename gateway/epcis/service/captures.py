@@ -319,6 +319,7 @@ class Captures:
         if 2 * self._waited_ms(batch) < self.grace_ms or not batch.holds_back_shipping:
             return False
         batch.events = [replace(each, stepwise=True) for each in batch.events]
+        batch.declarations = [replace(each, stepwise=True) for each in batch.declarations]
         return True
 
     async def _is_due(self, batch: Batch) -> bool:
@@ -414,7 +415,7 @@ class Captures:
                     continue
                 if await is_captured(self._ledger, [event]):
                     continue
-                batch.events = [recording if it is declaration else it for it in batch.events]
+                batch.events = [recording if it == declaration else it for it in batch.events]
                 if (await self._attempt([recording])).failure is None:
                     await self._drop(other.progress, event)
 

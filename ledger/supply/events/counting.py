@@ -28,6 +28,8 @@ def count(context: EventContext) -> None:
         if lot is not None and lot.unit is None and _is_outdated(context, quantity):
             ask_for_count(state, member, name, at_ms)
             continue
+        if action.declares_error and not card.lines:
+            continue  # The count was outdated, and left nothing to remove.
         if lot is None or not (card.lines or has_goods(state, name, member)):
             raise Rejected("supply.not_enough", f"{field}.amount")
         if at_ms <= card.opening.at_ms:

@@ -190,7 +190,7 @@ class Arrivals:
                 if not (may_draw and self._shipper and action.may_wait):
                     left -= restock.take_amount(item_class, left, quantity.amount.unit)
                     if may_draw and restock.may_await_dispensing:
-                        left, may_draw = self._await_dispensing(item_class, left), False
+                        left, may_draw = self._await_dispensing(restock, item_class, left), False
             if self._returning:
                 sender = action.shipper or self._context.organization
                 _note_arrival(self._context, sender, receiver, item_class, left)
@@ -202,15 +202,16 @@ class Arrivals:
             if left and not self._precede(item_class, left):
                 raise Rejected("supply.not_in_transit", f"quantities[{index}].amount")
 
-    def _await_dispensing(self, lot: str, missing: int) -> int:
+    def _await_dispensing(self, restock: Restock, lot: str, missing: int) -> int:
         """Accepts a ward's return without its `missing` amount if its items have had later events,
         because their dispensing then waits for this return. Returns the amount that rejects it."""
         context, at_ms = self._context, self._context.action.event_time_ms
-        if not (missing and context.passed):
+        # The hold of a damaged return would fall on other goods until its own are in stock.
+        if not (missing and context.passed) or context.verdict == "hold":
             return missing
         context.note(context.organization, lot, CardLine(at_ms, awaited=missing))
         ask_for_count(context.state, context.organization, lot, 0)
-        self._confirms = True
+        restock.sources["dispensed"] = None
         return 0
 
     def _precede(self, lot: str, wanted: int) -> bool:

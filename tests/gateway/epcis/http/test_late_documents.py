@@ -149,3 +149,18 @@ async def test_wrong_document_is_divided_only_if_a_receipt_holds_back_a_shipping
         await market.pass_time(50_000)
     assert await results(market, "H") == [("failed", captured)]
     assert await published(market) == attempts
+
+
+async def test_divided_document_withdraws_a_waiting_event(market: Market) -> None:
+    await supply(market)
+    wrong = event("H gets c", START_MS + 100) | {"eventID": "urn:own:1"}
+    declaration = wrong | {"errorDeclaration": {"declarationTime": "2024-01-01T00:00:00Z"}}
+    sent = event("H ships b W", START_MS + 900_000), event("H gets a", START_MS + 1_800_000)
+    await market.b.capture(*sent, declaration)
+    await market.pass_time(50_000)
+    await market.b.capture(wrong)
+    await market.pass_time(10)
+    await market.third.capture(event("W ships a H", START_MS + 1_000_000))
+    await market.pass_time(10)
+    jobs = (await market.b.get("/capture")).document
+    assert {(it["running"], it["eventsCaptured"]) for it in jobs} == {(False, 3), (False, 0)}

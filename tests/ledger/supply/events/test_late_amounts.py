@@ -1095,6 +1095,30 @@ def test_an_item_and_a_quantity_go_to_a_ward_and_back_together(
         assert (waiting, usable(chain, "hospital"), uncertain(chain)) == ([], left, ""), order
 
 
+@pytest.mark.parametrize(("first", "left"), [("H storing 1", 1), ("H dispensing 1", 0)])
+def test_a_return_that_awaits_its_dispensing_can_be_withdrawn(
+    chain: SupplyHarness, first: str, left: int
+) -> None:
+    trip = "H packing tote 2, H dispensing tote 7, H receiving tote 2 ward returned"
+    *start, dispensing, back, end = begin(chain, f"{first}, {trip}, H destroying tote")
+    assert all(chain.capture(*each).ok for each in (*start, end, back))
+    assert chain.declare(*back) == chain.declare(*end) == chain.capture(*dispensing) == OK
+    assert (usable(chain, "hospital"), uncertain(chain)) == (left, "")
+
+
+def test_an_outdated_count_of_packs_can_be_withdrawn(chain: SupplyHarness) -> None:
+    made = quantities((lot("L2"), 10, 0, ""))
+    found = quantities((lot(), 1, 0, ""), (lot("L2"), 1, 0, ""))
+    assert chain.commission("manufacturer", pack("a"), event_time_ms=0).ok
+    assert chain.commission("manufacturer", quantities=made, lot="L2", event_time_ms=0).ok
+    assert chain.ship("manufacturer", "hospital", pack("a")) == chain.receive("hospital", pack("a"))
+    count = chain.event("object", "OBSERVE", "stock_taking", disposition="completeness_verified")
+    at_ms = chain.timestamp_ms - 3_600_000
+    count = replace(count, event_time_ms=at_ms, quantities=found)
+    assert (chain.capture("manufacturer", count), usable(chain, "manufacturer")) == (OK, 1)
+    assert (chain.declare("manufacturer", count), usable(chain, "manufacturer")) == (OK, 10)
+
+
 def test_a_case_that_comes_back_late_frees_no_held_return(chain: SupplyHarness) -> None:
     text = "H packing case 10, H dispensing case, H receiving case ward returned"
     story = begin(chain, f"{text}, H receiving 8 ward returned, H inspecting 8 damaged")
