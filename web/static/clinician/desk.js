@@ -61,11 +61,13 @@ function Connect({ session, patient }) {
   // Fetch the name only once, because each read appears in the patient's access log.
   const [named] = useState(() => identify(session, patient));
   const load = useLoad(async () => {
-    const [person, { principal }, changes] = await Promise.all([
+    const [person, changes] = await Promise.all([
       named,
-      session.get(`/v1/principals/${patient}`),
       session.list(`/v1/patients/${patient}/identity-changes`),
     ]);
+    // Read the keys last. If they were older than an approval, the page would show no phone and
+    // stop polling.
+    const { principal } = await session.get(`/v1/principals/${patient}`);
     const home = session.actingFor(principal.organization) ?? principal.organization;
     // First keys already work while they wait.
     const open = changes.findLast(
