@@ -134,10 +134,10 @@ def run_seed(
         outcome.invariant, outcome.violation = violation.invariant, str(violation)
         outcome.last = list(map(str, simulation.trace.last()))
     finally:
-        outcome.goals = sorted(goals.reached)
-        conclude(simulation, outcome)
-        finished(simulation)
-        simulation.close()
+        with simulation:
+            outcome.goals = sorted(goals.reached)
+            conclude(simulation, outcome)
+            finished(simulation)
     return outcome
 
 

@@ -83,33 +83,40 @@ class Simulation(Cluster):
         names = member_names(n, standbys)
         unknown = {first}.difference(names[:n]) | {*(byzantine or ())}.difference(names)
         assert not unknown, f"no such member: {sorted(unknown)}"
-        self._closing = ExitStack()
-        self._closing.enter_context(keyed_hashes(wanted=not real_signatures))
-        self._closing.enter_context(shared_results())
-        super().__init__(
-            n, seed, parameters=parameters, first=first, standbys=standbys, keep_trace=keep_trace
-        )
-        self.network.conditions = conditions or NetworkConditions()
-        self.network.on_send = self._sent
-        self.network.on_penalty = self._penalized
-        self.submissions: list[Submission] = []
-        self._adversaries: dict[str, Adversary] = {}
-        self._metrics = Metrics()
-        self._views: dict[str, tuple[int, int]] = {}
-        self._loss: dict[str, Loss] = {}
-        self._sampled_us = 0
-        self.administrators = Administrators(self, self.deliver)
-        self.membership = Membership(self, self.administrators, self._restart_running)
-        self.amendments = Amendments(self, self.administrators)
-        self.observers: list[Observer] = [*(make() for make in invariants), *observers]
-        self._listener = EventDispatcher(self, self.observers, self._cut)
-        self._clients = Clients(self.loop, self._acknowledged, self.report)
-        for name in self.consortium.names:
-            self._add_machine(name, name)
-        for name, adversary in (byzantine or {}).items():
-            self.corrupt(name, adversary)
-        for observer in self.observers:
-            observer.attach(self)
+        with ExitStack() as closing:
+            closing.enter_context(keyed_hashes(wanted=not real_signatures))
+            closing.enter_context(shared_results())
+            super().__init__(
+                n,
+                seed,
+                parameters=parameters,
+                first=first,
+                standbys=standbys,
+                keep_trace=keep_trace,
+            )
+            closing.callback(self.loop.close)
+            self.network.conditions = conditions or NetworkConditions()
+            self.network.on_send = self._sent
+            self.network.on_penalty = self._penalized
+            self.submissions: list[Submission] = []
+            self._adversaries: dict[str, Adversary] = {}
+            self._metrics = Metrics()
+            self._views: dict[str, tuple[int, int]] = {}
+            self._loss: dict[str, Loss] = {}
+            self._sampled_us = 0
+            self.administrators = Administrators(self, self.deliver)
+            self.membership = Membership(self, self.administrators, self._restart_running)
+            self.amendments = Amendments(self, self.administrators)
+            self.observers: list[Observer] = [*(make() for make in invariants), *observers]
+            self._listener = EventDispatcher(self, self.observers, self._cut)
+            self._clients = Clients(self.loop, self._acknowledged, self.report)
+            for name in self.consortium.names:
+                self._add_machine(name, name)
+            for name, adversary in (byzantine or {}).items():
+                self.corrupt(name, adversary)
+            for observer in self.observers:
+                observer.attach(self)
+            self._closing = closing.pop_all()
 
     @property
     def views_seen(self) -> set[int]:
@@ -581,14 +588,13 @@ class Simulation(Cluster):
 
     def close(self) -> None:
         """Stops all nodes, and undoes the patches for fast signatures and cached decoding."""
-        for machine in self.machines.values():
-            if machine.process is not None:
-                machine.process.power.on = False
-                self._end_process(machine, "stop", "the simulation ended")
-        with suppress(Stuck):  # already reported as a violation
-            self.loop.settle()
-        self._closing.close()
-        self.loop.close()
+        with self._closing:
+            for machine in self.machines.values():
+                if machine.process is not None:
+                    machine.process.power.on = False
+                    self._end_process(machine, "stop", "the simulation ended")
+            with suppress(Stuck):  # already reported as a violation
+                self.loop.settle()
 
     def leaked_tasks(self) -> list[str]:
         """Returns the names of unfinished tasks, which are leaks once all nodes have stopped."""

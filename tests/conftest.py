@@ -16,6 +16,7 @@ import pytest
 from aiohttp import web_app
 from nacl import bindings
 
+from chain import keys
 from gateway import gateway
 from gateway.database import Database
 from tests.node.api.solo import Solo
@@ -149,6 +150,14 @@ def freeze_survivors() -> None:
     """Keeps full garbage collections cheap, by exempting what has outlived the earlier files."""
     gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def real_signatures_afterward() -> Iterator[None]:
+    """Names the file that leaves a simulation open, which would fail unrelated tests later."""
+    before = keys.bindings
+    yield
+    assert keys.bindings is before, "a test in this file did not close its simulation"
 
 
 @pytest.fixture(scope="session")

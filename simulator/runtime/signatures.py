@@ -11,6 +11,7 @@ from functools import lru_cache
 from hashlib import blake2b, sha256
 from typing import Final
 
+from nacl import bindings
 from nacl.exceptions import BadSignatureError
 
 from chain import keys
@@ -20,6 +21,8 @@ _SIGNATURE_BYTES: Final = 64
 _SEED_BYTES: Final = 32
 _SIGNATURES_MAX: Final = 4_096
 """The size of the signature cache, which helps because every node verifies each signature."""
+_users: Final[set[object]] = set()
+"""The open `keyed_hashes` blocks, which can end in any order."""
 
 
 class KeyedHashes:
@@ -67,11 +70,13 @@ def keyed_hashes(*, wanted: bool = True) -> Iterator[None]:
     if not wanted:
         yield
         return
-    namespace = vars(keys)
-    sodium = namespace["bindings"]
-    namespace["bindings"] = KeyedHashes
+    user = object()
     try:
+        _users.add(user)
+        vars(keys)["bindings"] = KeyedHashes
         yield
     finally:
-        namespace["bindings"] = sodium
-        _signature.cache_clear()
+        _users.discard(user)
+        if not _users:
+            vars(keys)["bindings"] = bindings
+            _signature.cache_clear()

@@ -93,9 +93,9 @@ def play(
             outcome.invariant, outcome.violation = violation.invariant, str(violation)
             outcome.last = list(map(str, simulation.trace.last()))
     finally:
-        conclude(simulation, outcome)
-        finished(simulation)
-        simulation.close()
+        with simulation:
+            conclude(simulation, outcome)
+            finished(simulation)
     if is_strict and outcome.passed and not expected:
         for event, cause in actions.skipped:
             outcome.harness_error = f"{scenario.path}:{event.line}: {event.action}: {cause}"

@@ -1,7 +1,10 @@
 """Whole networks in virtual time, under one fault at a time."""
 
 import asyncio
+import sys
+from collections.abc import Callable
 
+import nacl.bindings
 import pytest
 
 import chain.keys
@@ -11,8 +14,10 @@ from simulator.clients import Submission
 from simulator.cluster import Violation
 from simulator.consortium import MEMBERS_MAX
 from simulator.faults.chaos import repair
+from simulator.run import run_seed
 from simulator.runtime.loop import VirtualLoop
 from simulator.runtime.network import NetworkConditions
+from simulator.runtime.signatures import KeyedHashes
 from simulator.simulation import NotReached, Simulation
 
 
@@ -233,6 +238,35 @@ def test_invalid_arguments_leave_nothing_open(monkeypatch: pytest.MonkeyPatch) -
             Simulation(**wrong)  # type: ignore[arg-type]
     assert chain.keys.bindings is before
     assert all(each.is_closed() for each in loops)
+
+
+def fail_to_create() -> None:
+    Simulation(invariants=[sys.exit])
+
+
+def fail_to_close() -> None:
+    with Simulation() as simulation:
+        simulation.loop.call_soon(sys.exit)
+
+
+def fail_to_report() -> None:
+    run_seed(0, procedure=lambda *_: None, finished=lambda _: sys.exit())
+
+
+def close_out_of_order() -> None:
+    with Simulation() as first:
+        second = Simulation()
+    with second:
+        assert chain.keys.bindings is KeyedHashes
+        sys.exit(first.seed)
+
+
+@pytest.mark.parametrize("run", [fail_to_create, fail_to_close, fail_to_report, close_out_of_order])
+def test_real_signatures_return_however_a_simulation_ends(run: Callable[[], None]) -> None:
+    """A run's time limit raises `SystemExit` at any point, and the process runs more seeds."""
+    with pytest.raises(SystemExit) as raised:
+        run()
+    assert chain.keys.bindings is nacl.bindings, raised
 
 
 def test_close_leaves_no_task() -> None:
