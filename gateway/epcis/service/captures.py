@@ -319,7 +319,6 @@ class Captures:
         if 2 * self._waited_ms(batch) < self.grace_ms or not batch.holds_back_shipping:
             return False
         batch.events = [replace(each, stepwise=True) for each in batch.events]
-        batch.declarations = [replace(each, stepwise=True) for each in batch.declarations]
         return True
 
     async def _is_due(self, batch: Batch) -> bool:

@@ -91,15 +91,15 @@ class Batch:
         self.reused: set[str] = set()
         """The ledger's names for the items whose earlier events may depend on this batch. A tote's
         late sale needs its refill, and the voiding of a quantity can need the next shipping."""
-        self.declarations: list[PlannedEvent] = []
+        self._declaring: list[int] = []
         self.steps: dict[int, tuple[str, int]] = {}
         """The business step and the time of each event, by its position in the document."""
-        for planned in events:
+        for position, planned in enumerate(events):
             event = planned.parsed()
             outline = planned.outline(event)
             self.steps[planned.index] = outline.step, event.event_time_ms
             if event.error_declaration is not None:
-                self.declarations.append(planned)
+                self._declaring.append(position)
                 continue
             is_dose = is_given(outline) and not planned.is_intake
             named = (event.parent, *event.epcs, *event.children, *event.inputs, *event.outputs)
@@ -134,6 +134,11 @@ class Batch:
         """The `fingerprint` of the awaited goods before the latest retry."""
         self.height = -1
         """The height at which `seen` was last compared with the ledger."""
+
+    @property
+    def declarations(self) -> list[PlannedEvent]:
+        """The error declarations among `events`."""
+        return [self.events[position] for position in self._declaring]
 
     @property
     def is_waiting(self) -> bool:

@@ -166,7 +166,8 @@ _ROUTES: Final = (
         "POST",
         "/capture",
         "captureEvents",
-        "Capture a document as a job (atomic with rollback; Medlock-Visibility sets who can "
+        "Capture a document as a job (atomic with rollback, unless it is too large for one "
+        "transaction or is divided while it waits; Medlock-Visibility sets who can "
         "read it: consortium or parties; a dispensing needs Medlock-Patient or "
         "Medlock-No-Patient: true; Medlock-Intake: true takes in an outside supplier's file; "
         "Medlock-Final: true rejects an event that would otherwise wait for an earlier one; "
