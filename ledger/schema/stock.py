@@ -163,11 +163,23 @@ class Loan(Record, frozen=True):
     listed_in: Item | None = None
 
 
+class Voiding(Record, frozen=True):
+    """`count` millionths that `sender` voided at `at_ms`, although later events had taken them from
+    its shipments to `receiver`. It must have shipped them again by `until_ms`."""
+
+    at_ms: Milliseconds
+    count: Unsigned
+    sender: MemberId
+    receiver: MemberId
+    until_ms: Milliseconds
+
+
 class CardEntry(Record, frozen=True):
     """A stock card (`ledger.supply.cards`). Older lines are summed up in `opening`. Counts have
     written off `lost`, and have added `unverified`, which nobody commissioned. `barred` was given
     out of containers on hold. The member can ship neither that nor what is unverified. Draws up
-    to `forgotten_ms` may be missing from `draws`."""
+    to `forgotten_ms` may be missing from `draws`. The `voidings` await shippings from or to the
+    member."""
 
     opening: Balance
     lines: Annotated[tuple[CardLine, ...], Meta(max_length=CARD_LINES_MAX)]
@@ -177,6 +189,7 @@ class CardEntry(Record, frozen=True):
     draws: Annotated[tuple[Draw, ...], Meta(max_length=DRAWS_MAX)] = ()
     loans: Annotated[tuple[Loan, ...], Meta(max_length=DRAWS_MAX)] = ()
     forgotten_ms: Milliseconds = 0
+    voidings: Annotated[tuple[Voiding, ...], Meta(max_length=DRAWS_MAX)] = ()
 
 
 class BlockedEntry(Record, frozen=True):

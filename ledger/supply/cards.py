@@ -45,7 +45,8 @@ def doubted_ms(card: CardEntry) -> int:
     balance = balance_of(card.opening, card.lines)
     is_overdrawn = card.unverified and balance.stock < balance.packed
     times = (it.at_ms for it in card.lines if it.awaited or (is_overdrawn and it.counted is None))
-    return max([0, *times, *(it.at_ms for it in card.loans)])
+    resent = (it.until_ms for it in card.voidings)
+    return max([0, *times, *resent, *(it.at_ms for it in card.loans)])
 
 
 def departed_ms(card: CardEntry) -> int:
@@ -249,11 +250,13 @@ def post(
     dropped = [each.at_ms for each in card.draws if each.at_ms <= opening.at_ms]
     forgotten_ms = max([card.forgotten_ms, *dropped])
     loans = tuple([each for each in card.loans if each.at_ms > opening.at_ms])
-    if len(loans) < len(card.loans) or any(it.awaited for it in card.lines[:-CARD_LINES_MAX]):
+    voidings = tuple([each for each in card.voidings if each.until_ms > opening.at_ms])
+    is_dropped = (loans, voidings) != (card.loans, card.voidings)
+    if is_dropped or any(it.awaited for it in card.lines[:-CARD_LINES_MAX]):
         ask_for_count(state, member, lot, opening.at_ms)  # The doubt outlasts its line.
-    lines = card.lines[-CARD_LINES_MAX:]
+    lines, lost = card.lines[-CARD_LINES_MAX:], card.lost - found
     card = CardEntry(
-        opening, lines, card.lost - found, unverified, card.barred, draws, loans, forgotten_ms
+        opening, lines, lost, unverified, card.barred, draws, loans, forgotten_ms, voidings
     )
     _check_range(card)
     if gain > 0 or departed_ms(card):

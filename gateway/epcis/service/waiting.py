@@ -88,9 +88,8 @@ class Batch:
         """The ledger's names for the items that go to patients."""
         self.used_up: set[str] = set()
         """Those of `given` of which nothing is left for another patient."""
-        self.reused: set[str] = set()
-        """The ledger's names for the items whose earlier events may depend on this batch. A tote's
-        late sale needs its refill, and the voiding of a quantity can need the next shipping."""
+        self.filled: set[str] = set()
+        """The ledger's names for the containers that get new contents."""
         self._declaring: list[int] = []
         self.steps: dict[int, tuple[str, int]] = {}
         """The business step and the time of each event, by its position in the document."""
@@ -111,9 +110,8 @@ class Batch:
                     self.given.add(name)
                 if is_dose and rule_of(outline).effect == "finish":
                     self.used_up.add(name)
-                is_refill = each is event.parent and rule_of(outline).effect == "pack"
-                if is_refill or (outline.step == "shipping" and event.quantities):
-                    self.reused.add(name)
+                if each is event.parent and rule_of(outline).effect == "pack":
+                    self.filled.add(name)
         self.order = min(time_ms for _, time_ms in self.steps.values()), number
         self.names = {*self.items, *(each.id for each in events)}
         size = sum(len(each.document) + len(each.file) for each in events) + _ITEM_BYTES * len(
@@ -232,8 +230,8 @@ class WaitingEvents:
         for item, time_ms in batch.items.items():
             for first_ms, _, first in self._queues.get(item, [])[:1]:
                 wait = first.progress.waiting[first]
-                if item in batch.reused and wait.code != BEHIND and wait.goods in {"", item}:
-                    continue
+                if item in batch.filled and wait.code != BEHIND and wait.goods in {"", item}:
+                    continue  # A tote's late sale may wait for this refill to show that it is back.
                 if wait.code in HELD:
                     continue  # The member must be able to release, return or destroy the item.
                 # An event with the same time may be the awaited one, unless both give out the item.

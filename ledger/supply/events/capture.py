@@ -248,6 +248,10 @@ def _perform(context: EventContext) -> None:  # noqa: C901, PLR0912 - one visibl
             packing.unpack(context)
         case "ship":
             shipping.ship(context)
+            # Goods that have already left must not be taken from the present stock, which may be
+            # on hold. A shipping that brings a hold has to enter the delivery log first.
+            for each in () if context.ships_held else context.action.quantities:
+                receiving.complete_voidings(context, context.organization, each.item_class)
         case "receive":
             receiving.receive(context)
         case "accept":

@@ -560,8 +560,8 @@ class EventContext:
             if receiver is None and (own or status == "active"):
                 line = self._line(at_ms or self.action.event_time_ms, status, own, loose)
                 self.note(member, lot, line)
-            elif receiver is not None and count > 0 and self.precedes(receiver, lot):
-                self.review(receiver, lot, self.at_ms)  # It may have used these goods already.
+            elif receiver is not None and count > 0:
+                self._review_route(member, receiver, lot)
         changes: defaultdict[str, Counter[str]] = defaultdict(Counter)
         borrowers: defaultdict[str, list[str]] = defaultdict(list)
         for (member, lot), card in self.cards.items():
@@ -596,6 +596,13 @@ class EventContext:
         self._redated.clear()
         self.moves = Moves()
 
+    def _review_route(self, sender: str, receiver: str, lot: str) -> None:
+        """Has cards checked if the goods that set out may have been used or voided already."""
+        if self.precedes(receiver, lot):
+            self.review(receiver, lot, self.at_ms)
+        if self.card(sender, lot).voidings:
+            self.review(sender, lot, self.at_ms)
+
     def _post(self, member: str, lot: str, *, is_correction: bool) -> bool:
         """Saves a changed stock card. Returns True if its member may run into debt."""
         state, card, action = self.state, self.cards[member, lot], self.action
@@ -615,29 +622,19 @@ class EventContext:
                 self.review(member, lot, since_ms)
         return may_overdraw
 
-    @property
-    def may_repeat_shipping(self) -> bool:
-        """True if the event may name items that are already on their way to its receiver. One with
-        amounts would ship those twice, so it may only if a voiding may be waiting for it."""
-        lots = [each.item_class for each in self.action.quantities]
-        return not lots or any(map(self._may_resend, lots))
-
-    def _may_resend(self, lot: str) -> bool:
+    def _may_replace_shipping(self, lot: str, card: CardEntry) -> bool:
         """Returns True if the event may resend a voided shipment. If a later receipt or voiding
         has taken goods from that shipment, its own voiding has to wait for this event."""
         receiver = self.action.receiver
         if self.rule.effect != "ship" or receiver is None or not self.action.may_wait:
             return False
-        lines = (*self.card(self.organization, lot).lines, *self.card(receiver, lot).lines)
-        is_taken = any(it.shipped_ms is not None and it.at_ms > self.at_ms for it in lines)
-        return is_taken and self.sent_before(lot, receiver) > 0
-
-    def _may_replace_shipping(self, lot: str, card: CardEntry) -> bool:
-        """Returns True if missing voidings can explain the shortfall that the event causes."""
         balance = cards.balance_at(card, self.at_ms)
         # A count after the missing voiding has booked those goods as an unverified surplus.
         short = max(balance.packed - balance.stock, card.unverified)
-        if short <= 0 or not self._may_resend(lot):
+        lines = (*card.lines, *self.card(receiver, lot).lines)
+        if not any(it.shipped_ms is not None and it.at_ms > self.at_ms for it in lines):
+            return False
+        if short <= 0 or self.sent_before(lot, receiver) <= 0:
             return False
         # In between, the goods may have been in voided shipments to others, which wait as well.
         keys = (key for key, _ in self.state.scan(ORGANIZATION.prefix, ORGANIZATION))

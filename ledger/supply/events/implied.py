@@ -304,8 +304,9 @@ class _Steps:
                 is_gone = action.may_wait and not (is_active and receiver is None)
                 repeats = is_out and (self._is_late(found) or not (found.containers or is_gone))
             case "ship":
-                repeats = action.receiver is not None and receiver == action.receiver
-                repeats = repeats and context.may_repeat_shipping
+                # Amounts have no serial numbers, so a repeated event would ship them twice.
+                repeats = not action.quantities and action.receiver is not None
+                repeats = repeats and receiver == action.receiver
             case "receive" | "accept" | "void":
                 is_late = self._effect != "void" and action.disposition != RETURNED
                 is_late = is_late and receiver != context.organization and self._is_late(found)

@@ -499,7 +499,8 @@ class Late:
             return False
         # A sender can still void, repeat or observe a shipping while the goods are underway.
         is_repeat = self._effect == "ship" and move.holder == context.action.receiver
-        is_repeat = is_repeat and context.may_repeat_shipping
+        if is_repeat and context.action.quantities and self._is_sending(item):
+            raise overtaken()  # It would ship its amounts twice, unless a voiding is missing.
         if is_repeat and containers:  # A repeat must not take an item out of its container.
             exits = (it for it in self._later(item)[:1] if not it.stays_in(containers[0]))
             is_repeat = any(it.member == move.holder for it in exits)

@@ -25,19 +25,19 @@ from ledger.schema.goods import (
     LooseEntry,
     ShipmentEntry,
 )
-from ledger.schema.stock import DRAWS_MAX, CardLine, DeliveryLine, Draw
+from ledger.schema.stock import DELIVERY_LOG, DRAWS_MAX, CardLine, DeliveryLine, Draw, Voiding
 from ledger.schema.supply_fields import RECEIPTS_MAX, ClassQuantity
 from ledger.state import EntryReader
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.cards import underway, with_confirmation, without_draw
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events.delivering import note_delivery, pass_on_holds
-from ledger.supply.events.event_context import EventContext, is_unsellable
+from ledger.supply.events.event_context import FUTURE_MS, EventContext, is_unsellable
 from ledger.supply.events.observing import Observer, observe_amounts
 from ledger.supply.events.restocking import Restock, complete_return
 from ledger.supply.events.shipping import log_route, read_shipment, write_loose, write_shipment
 from ledger.supply.events.steps import RETURNED
-from ledger.supply.holdings import ask_for_count, free_at, in_transit, loose_at
+from ledger.supply.holdings import ask_for_count, free_at, in_transit, loose_at, parts_of, routes_to
 from ledger.supply.quality.holds import place_hold
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import time_of
@@ -193,14 +193,33 @@ class Arrivals:
                         left, may_draw = self._await_dispensing(restock, item_class, left), False
             if self._returning:
                 sender = action.shipper or self._context.organization
-                _note_arrival(self._context, sender, receiver, item_class, left)
-                left -= self._draw(receiver, item_class, left, sender)
+                left -= self._void(sender, receiver, item_class, left)
             elif left and may_draw:
                 left -= self._receive(quantity, left, self._shipper)
                 if left and self._shipper and not action.may_wait:
                     left -= self._receive(quantity, left)
             if left and not self._precede(item_class, left):
                 raise Rejected("supply.not_in_transit", f"quantities[{index}].amount")
+
+    def _void(self, sender: str, receiver: str, lot: str, wanted: int) -> int:
+        """Voids up to `wanted`, and returns how much. A sender's voiding does not wait for goods
+        that later events have taken, because their own shipping can depend on it. The sender gets
+        those only until the last such event, so neither member's present stock changes."""
+        context, found = self._context, self._draw(receiver, lot, wanted, sender)
+        _note_arrival(context, sender, receiver, lot, found)
+        if found == wanted or sender != context.organization or not context.action.may_wait:
+            return found
+        missing, takers = wanted - found, _later_takers(context, receiver, lot)
+        is_taken = missing <= sum([it.count for it in takers])
+        is_full = len(context.card(sender, lot).voidings) == DRAWS_MAX
+        if is_full or not is_taken or context.sent_before(lot, receiver) < wanted:
+            return found
+        voiding = Voiding(context.at_ms, missing, sender, receiver, takers[-1].at_ms)
+        context.redate(sender, lot, missing, voiding.until_ms, context.action.event_time_ms)
+        log_route(context, sender, receiver, context.goods(lot, missing), -1)
+        _replace_voiding(context, lot, None, voiding)
+        self._confirms = True
+        return wanted
 
     def _await_dispensing(self, restock: Restock, lot: str, missing: int) -> int:
         """Accepts a ward's return without its `missing` amount if its items have had later events,
@@ -476,7 +495,7 @@ def _date_void(context: EventContext, number: int, loose: Tally, sign: int) -> N
     for lot, count in loose.amounts.items():
         # Only the route's log can say which shipping an unpacked amount belongs to.
         context.redate(shipment.sender, lot, sign * count, shipped_ms, at_ms)
-    log_route(context, shipment, loose, -sign)
+    log_route(context, shipment.sender, shipment.receiver, loose, -sign)
     context.settle(shipped_ms)
 
 
@@ -498,17 +517,25 @@ def _reload(context: EventContext, number: int, loose: Tally) -> None:
 def deliveries(context: EventContext, member: str, lot: str) -> list[tuple[int, int, int]]:
     """Returns the number, the event time and the unpacked amount of the oldest shipments of a lot
     that are on their way to `member`. Omits senders that have any of those goods on hold."""
-    state, prefix, found = context.state, SHIPMENT_LOOSE.prefix_for(member, lot), []
+    state, found = context.state, []
+    for each in _open_amounts(context, member, lot):
+        sender = shipping_of(state, each[0]).organization
+        holding = HOLDING.get(state, lot, in_transit(sender, member))
+        if holding is not None and not (holding.held or has_quarantined(state, sender, lot)):
+            found.append(each)
+    return found
+
+
+def _open_amounts(context: EventContext, route: str, lot: str) -> list[tuple[int, int, int]]:
+    """Like `deliveries`, for a receiver or a route, and including goods on hold."""
+    state, prefix, found = context.state, SHIPMENT_LOOSE.prefix_for(route, lot), []
     assert state.meter is not None, "only events receive goods"
     state.meter.spend(8)  # Even an empty scan goes through all of the block's changes.
     for key, entry in islice(state.scan(prefix, SHIPMENT_LOOSE), DRAWS_MAX):
         state.meter.spend(4)
         number = int.from_bytes(key[len(prefix) :], "big")
-        event = shipping_of(state, number)
-        holding = HOLDING.get(state, lot, in_transit(event.organization, member))
-        is_quarantined = has_quarantined(state, event.organization, lot)
-        if holding is not None and not (holding.held or is_quarantined):
-            found.append((number, event.event_time_ms, millionths(entry.amount)))
+        event = context.action if number == context.number else shipping_of(state, number)
+        found.append((number, event.event_time_ms, millionths(entry.amount)))
     return found
 
 
@@ -524,6 +551,51 @@ def complete_receipts(context: EventContext, member: str, lot: str) -> None:
             if shipped_ms <= line.at_ms and (part := min(count, left)):
                 _deliver(context, lot, number, part, CardLine(line.at_ms, awaited=-part))
                 left -= part
+
+
+def _later_takers(context: EventContext, receiver: str, lot: str) -> list[DeliveryLine]:
+    """Returns the receipts and voidings after the event that took goods from the member's shipments
+    to `receiver`. Omits receipts that may have meant another member's delivery, unless the event's
+    items have had later events, whose shipping cannot be accepted first."""
+    state, sender = context.state, context.organization
+    senders = (parts_of(it)[0] for it in routes_to(state, lot, receiver))
+    is_clear = context.passed or all(it == sender for it in senders)
+    log = DELIVERY_LOG.get(state, receiver, lot)
+    return [
+        it
+        for it in (log.lines if log else ())
+        if it.kind in {"received", "voided", "marked"} and it.at_ms > context.at_ms
+        if it.sender == sender or (it.sender is None and is_clear)
+    ]
+
+
+def complete_voidings(context: EventContext, sender: str, lot: str) -> bool:
+    """Gives a sender's voidings the goods that they await, as far as those are on their way.
+    Returns True if that has moved any, which the caller must settle."""
+    before = context.card(sender, lot).voidings
+    for voiding in [it for it in before if it.sender == sender]:
+        way, left = in_transit(sender, voiding.receiver), voiding
+        for number, shipped_ms, count in _open_amounts(context, way, lot):
+            if shipped_ms <= voiding.until_ms + FUTURE_MS and (part := min(count, left.count)):
+                line = DeliveryLine(voiding.at_ms, "voided", sender, part)
+                note_delivery(context, voiding.receiver, lot, line)
+                old, left = left, replace(left, count=left.count - part)
+                _replace_voiding(context, lot, old, left)
+                _unload(context, lot, number, part, sender)
+                context.redate(sender, lot, part, context.action.event_time_ms, voiding.until_ms)
+    return context.card(sender, lot).voidings != before
+
+
+def _replace_voiding(context: EventContext, lot: str, old: Voiding | None, new: Voiding) -> None:
+    """Updates a voiding on both members' cards, so that both are alerted while it awaits goods."""
+    for member in (new.sender, new.receiver):
+        card = context.card(member, lot)
+        kept = [it for it in (*card.voidings, new) if it.count]
+        if old in kept:
+            kept.remove(old)
+        if len(kept) <= DRAWS_MAX:
+            context.cards[member, lot] = replace(card, voidings=tuple(kept))
+        ask_for_count(context.state, member, lot, 0 if len(kept) <= DRAWS_MAX else new.until_ms)
 
 
 def imply_arrival(context: EventContext, lot: str, number: int, at_ms: int, count: int) -> None:
@@ -544,14 +616,20 @@ def imply_arrival(context: EventContext, lot: str, number: int, at_ms: int, coun
 def _deliver(context: EventContext, lot: str, number: int, count: int, line: CardLine) -> None:
     """Moves `count` millionths from shipment `number` to its receiver, at the time of `line`."""
     state, shipment = context.state, read_shipment(context.state, number)
-    member, back = shipment.receiver, context.goods(lot, -count)
+    member = shipment.receiver
     _pass_on_expiry(context, lot, shipment.sender, member)
-    context.moves.move_loose(back, member, in_transit(shipment.sender, member))
     context.note(member, lot, replace(line, shipped_ms=shipping_of(state, number).event_time_ms))
+    _unload(context, lot, number, count, member)
+    context.settle(line.at_ms, is_correction=True)
+
+
+def _unload(context: EventContext, lot: str, number: int, count: int, member: str) -> None:
+    """Moves `count` millionths from shipment `number` to the stock of `member`."""
+    shipment, back = read_shipment(context.state, number), context.goods(lot, -count)
+    context.moves.move_loose(back, member, in_transit(shipment.sender, shipment.receiver))
     _reload(context, number, back)
     back.add(shipment.open)
-    write_shipment(state, number, replace(shipment, open=back.contents()))
-    context.settle(line.at_ms, is_correction=True)
+    write_shipment(context.state, number, replace(shipment, open=back.contents()))
 
 
 def return_all(context: EventContext, number: int, receipt: int) -> None:

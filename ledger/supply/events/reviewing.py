@@ -16,6 +16,7 @@ from ledger.schema.stock import DRAWS_MAX, Draw, Loan
 from ledger.supply import cards
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events import fillings
+from ledger.supply.events.delivering import pass_on_holds
 from ledger.supply.events.draws import (
     NEVER,
     book_loan,
@@ -28,7 +29,7 @@ from ledger.supply.events.draws import (
 )
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.metering import is_nearly_spent
-from ledger.supply.events.receiving import complete_receipts
+from ledger.supply.events.receiving import complete_receipts, complete_voidings
 from ledger.supply.events.recounting import (
     recount,
     review_moved,
@@ -60,6 +61,9 @@ def _review_cards(context: EventContext) -> None:
             ask_for_count(context.state, member, lot, context.now_ms - 1)
             del context.unreviewed[member, lot]
             continue
+        if complete_voidings(context, member, lot):
+            context.settle(is_correction=True)
+            pass_on_holds(context)
         complete_receipts(context, member, lot)
         recount(context, member, lot, since_ms)
         del context.unreviewed[member, lot]

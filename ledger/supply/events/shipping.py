@@ -97,15 +97,15 @@ def _open(context: EventContext, receiver: str, count: int, carried: Tally, loos
     write_shipment(state, number, replace(shipment, shipped=contents, open=contents, items=count))
     for quantity in loose.contents():
         write_loose(state, number, quantity.item_class, quantity.amount)
-    log_route(context, shipment, loose, 1)
+    log_route(context, context.organization, receiver, loose, 1)
     context.shipment = number
 
 
-def log_route(context: EventContext, shipment: ShipmentEntry, loose: Tally, sign: int) -> None:
-    """Notes that the event sends the unpacked amounts `loose` on the route of `shipment`, or takes
+def log_route(context: EventContext, sender: str, receiver: str, loose: Tally, sign: int) -> None:
+    """Notes that the event sends the unpacked amounts `loose` to `receiver`, or takes
     them back if `sign` is -1. Dates the route's voidings again on the sender's stock card."""
     for lot, count in loose.amounts.items():
-        key = context.state, in_transit(shipment.sender, shipment.receiver), lot
+        key = context.state, in_transit(sender, receiver), lot
         lines = (ROUTE_LOG.get(*key) or RouteLogEntry(())).lines
         sent = Counter({it.at_ms: it.sent for it in lines})
         before, own_ms = _backdated(sent), context.action.event_time_ms
@@ -115,11 +115,11 @@ def log_route(context: EventContext, shipment: ShipmentEntry, loose: Tally, sign
         changes = _backdated(sent)
         is_unmatched = sign < 0 and sent[own_ms] < changes[own_ms]
         if is_unmatched and len(lines) == ROUTE_LINES_MAX:  # A count may include the voided goods.
-            ask_for_count(context.state, shipment.sender, lot, own_ms)
+            ask_for_count(context.state, sender, lot, own_ms)
         changes.subtract(before)
         for at_ms, change in changes.items():
             if change:
-                context.note(shipment.sender, lot, CardLine(at_ms, change))
+                context.note(sender, lot, CardLine(at_ms, change))
         lines = tuple([RouteLine(*it) for it in sorted(sent.items()) if it[1]])
         ROUTE_LOG.put(*key, entry=RouteLogEntry(lines[-ROUTE_LINES_MAX:]) if lines else None)
 
@@ -193,7 +193,7 @@ def reverse_shipment(context: EventContext, number: int) -> None:
     way = in_transit(shipment.sender, shipment.receiver)
     context.moves.carry(carried, way, context.organization)
     context.moves.move_loose(loose, way, context.organization)
-    log_route(context, shipment, loose, -1)
+    log_route(context, shipment.sender, shipment.receiver, loose, -1)
     for item_class, sent in loose.amounts.items():
         note_reversal(context, shipment.receiver, item_class, sent)
         write_loose(context.state, number, item_class, None)

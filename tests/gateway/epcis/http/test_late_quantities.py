@@ -1,5 +1,6 @@
 """Honest histories of a lot without serial numbers, sent to gateways in any order."""
 
+from collections import Counter
 from random import Random
 from typing import Any, ClassVar
 
@@ -105,6 +106,13 @@ class Story:
         await self.market.retried()
         return reply.status if reply.status < 300 else reply.document["code"]
 
+    async def tell(self, text: str) -> None:
+        """Sends a history whose lines start with their place in the order of arrival."""
+        rows = [each.split(maxsplit=1) for each in text.split(", ")]
+        await self.begin()
+        for minute, (_, line) in sorted(enumerate(rows), key=lambda it: int(it[1][0])):
+            await self.send(line, minute)
+
     async def read(self, who: str, path: str) -> Any:
         client = self.client(who)
         return (await client.get(f"{client.hospital.runner.url}/v1/{path}")).document
@@ -124,13 +132,10 @@ class Story:
 
 
 async def tell(market: Market, text: str) -> tuple[Story, bags.Bags]:
-    """Sends a history whose lines start with their place in the order of arrival."""
-    rows = [each.split(maxsplit=1) for each in text.split(", ")]
+    """Like `Story.tell`, and also returns the real outcome."""
     story, real = Story(market), bags.Bags()
-    assert all(real.happen(line) for _, line in rows)
-    await story.begin()
-    for minute, (_, line) in sorted(enumerate(rows), key=lambda it: int(it[1][0])):
-        await story.send(line, minute)
+    assert all(real.happen(each.split(maxsplit=1)[1]) for each in text.split(", "))
+    await story.tell(text)
     return story, real
 
 
@@ -168,6 +173,25 @@ UNPACKED = "0 H packing case 10, 8 H unpacking case, 1 H inspecting 3 damaged"
 )
 async def test_a_waiting_event_follows_the_missing_one_at_once(market: Market, text: str) -> None:
     story, real = await tell(market, text)
+    assert await story.faults(real) == []
+
+
+VOIDED = "0 H shipping 10 P, 2 H void_shipping 10 P, 3 H packing case 4, 3 H shipping case 6 P"
+
+
+@pytest.mark.parametrize(
+    ("text", "stock"),
+    [
+        (f"{VOIDED}, 1 P receiving 6, 3 P receiving case", {"P": 10}),
+        (f"{VOIDED}, 1 P receiving 6 from H", {"P": 6}),
+    ],
+)
+async def test_a_case_and_a_quantity_travel_together(
+    market: Market, text: str, stock: dict[str, int]
+) -> None:
+    story, real = Story(market), bags.Bags()
+    real.bags = Counter(stock)  # The model has no events that list both.
+    await story.tell(text)
     assert await story.faults(real) == []
 
 

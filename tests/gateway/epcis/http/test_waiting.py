@@ -104,6 +104,8 @@ async def test_refill_passes_the_late_dispensing_that_needs_it(market: Market) -
         ("ship a 9, void a 9, ship a 5, void a 5, ship 2", "03214", 11),
         ("ship a b 6, void a b 6, ship b 5, receive 1", "0321", 7),
         ("ship a 9, void a 9, ship a 9 third, void a 9 third, ship a 9, receive a 9", "051234", 3),
+        ("ship a 3, ship a 3 repeat, receive a 3", "012", 9),
+        ("ship a 3, ship a 3 repeat, receive a 3", "021", 9),
     ],
 )
 async def test_packs_and_a_quantity_are_voided_and_shipped_again(
@@ -128,6 +130,8 @@ async def test_packs_and_a_quantity_are_voided_and_shipped_again(
         replies.append(await client.post("/events", document(event)))
         await market.retried()
     assert {it.status for it in replies} <= {201, 202}
+    if "repeat" in text:
+        await market.pass_grace_period()
     url = f"{market.a.hospital.runner.url}/v1"
     assert (await market.a.get(f"{url}/supply/waiting")).document["items"] == []
     rows = (await market.a.get(f"{url}/stock")).document["rows"]

@@ -157,6 +157,13 @@ def faults(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags)
         ("H shipping 5 P, P receiving 1, P shipping 1 outside", "021"),
         (
             (
+                "H shipping 9 P, H void_shipping 9 P, H inspecting 4 damaged, H shipping 6 P, "
+                "P receiving 6"
+            ),
+            "04123",
+        ),
+        (
+            (
                 "H packing case 8, H shipping case W, W receiving case, W stock_taking 8, "
                 "W unpacking case 8, W inspecting 3 damaged"
             ),
@@ -1163,6 +1170,25 @@ def test_a_voiding_cannot_undo_a_receipt_an_earlier_use_or_a_hold(
     chain.capture(*voiding)  # The voiding of a received case only joins its history.
     assert usable(chain, "hospital") <= 2
     assert not cards.card_of(decoded(chain.state), "pharmacy", lot()).loans
+
+
+@pytest.mark.parametrize("hold", ["returned", "damaged"])
+@pytest.mark.parametrize("is_reversed", [False, True])
+def test_a_voiding_of_received_goods_moves_nothing_while_their_receipt_stands(
+    chain: SupplyHarness, hold: str, is_reversed: bool
+) -> None:
+    text = f"H shipping 4 W, H inspecting 4 damaged, H shipping 4 {hold} P, H void_shipping 4 P"
+    *story, voiding, receipt, late = begin(chain, f"{text}, P receiving 4, W shipping 4 P")
+    assert all(chain.capture(*each).ok for each in (*story, receipt))
+    before = items.holders(chain.state, lot(), limit=9)
+    assert chain.capture(*voiding) == OK
+    assert (uncertain(chain), items.holders(chain.state, lot(), limit=9)) == ("HP", before)
+    assert chain.capture(*late) == OK
+    if is_reversed:
+        assert chain.declare(*receipt) == OK
+    stock = Moves().after(decoded(chain.state), lot(), "hospital")[0] // 10**6
+    assert (stock, uncertain(chain)) == ((6, "") if is_reversed else (2, "HP"))
+    assert (usable(chain, "hospital"), usable(chain, "pharmacy")) == (2, 0)
 
 
 @pytest.mark.parametrize(
