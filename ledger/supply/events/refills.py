@@ -23,7 +23,8 @@ from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Move
 def rearrange(context: EventContext) -> None:
     """Moves the old contents of totes whose refills the stored event has given another meaning."""
     before = context.timeline_before
-    is_return = context.rule.effect == "receive" and not context.action.vouched
+    is_returned = context.action.disposition == RETURNED
+    is_return = context.rule.effect == "receive" and (is_returned or not context.action.vouched)
     for tote in [it for it in context.unsettled if context.known(it).contains]:
         was, now = before.refills(tote), context.timeline.refills(tote)
         for refill, ending in was.items():
@@ -33,7 +34,7 @@ def rearrange(context: EventContext) -> None:
             is_done = refill.number == context.number and _emptied_by(context, tote, refill)
             if not is_done and ending not in was.values():
                 _leave_behind(context, tote, ending, refill)
-        if is_return and context.action.disposition == RETURNED and tote in context.named():
+        if is_return and is_returned and tote in context.named():
             _close_again(context, tote)
 
 

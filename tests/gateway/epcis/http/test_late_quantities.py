@@ -177,6 +177,7 @@ async def test_a_waiting_event_follows_the_missing_one_at_once(market: Market, t
 
 
 VOIDED = "0 H shipping 10 P, 2 H void_shipping 10 P, 3 H packing case 4, 3 H shipping case 6 P"
+SOLD = "0 H packing case 4, 2 H shipping case"
 
 
 @pytest.mark.parametrize(
@@ -184,6 +185,8 @@ VOIDED = "0 H shipping 10 P, 2 H void_shipping 10 P, 3 H packing case 4, 3 H shi
     [
         (f"{VOIDED}, 1 P receiving 6, 3 P receiving case", {"P": 10}),
         (f"{VOIDED}, 1 P receiving 6 from H", {"P": 6}),
+        (f"{SOLD} 3 outside, 3 H receiving case 3 returned intake, 1 H packing case 3", {"H": 10}),
+        (f"{SOLD} outside, 3 H receiving case returned, 2 H packing case 3", {"H": 10}),
     ],
 )
 async def test_a_case_and_a_quantity_travel_together(
