@@ -179,7 +179,7 @@ class CardEntry(Record, frozen=True):
     written off `lost`, and have added `unverified`, which nobody commissioned. `barred` was given
     out of containers on hold. The member can ship neither that nor what is unverified. Draws up
     to `forgotten_ms` may be missing from `draws`. The `voidings` await shippings from or to the
-    member."""
+    member. `emptied` has what containers seemed to lack on their return from a ward."""
 
     opening: Balance
     lines: Annotated[tuple[CardLine, ...], Meta(max_length=CARD_LINES_MAX)]
@@ -190,6 +190,7 @@ class CardEntry(Record, frozen=True):
     loans: Annotated[tuple[Loan, ...], Meta(max_length=DRAWS_MAX)] = ()
     forgotten_ms: Milliseconds = 0
     voidings: Annotated[tuple[Voiding, ...], Meta(max_length=DRAWS_MAX)] = ()
+    emptied: Annotated[tuple[Draw, ...], Meta(max_length=DRAWS_MAX)] = ()
 
 
 class BlockedEntry(Record, frozen=True):

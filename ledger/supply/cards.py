@@ -173,6 +173,16 @@ def unpacked_levels(card: CardEntry) -> dict[int, int]:
     return levels
 
 
+def lowest_ward(card: CardEntry, from_ms: int, until_ms: int) -> int:
+    """Returns the least that the wards had from `from_ms` until just before `until_ms`."""
+    balance = balance_at(card, from_ms)
+    lowest = balance.ward
+    for line in [it for it in card.lines if from_ms < it.at_ms < until_ms]:
+        balance = balance_of(balance, [line])
+        lowest = min(lowest, balance.ward)
+    return lowest
+
+
 def past_stock(card: CardEntry, at_ms: int) -> int:
     """Returns the most stock that there can have been at `at_ms`, apart from what was packed just
     then. Returns -1 if the card has no later lines or does not reach back that far."""
@@ -254,9 +264,17 @@ def post(
     is_dropped = (loans, voidings) != (card.loans, card.voidings)
     if is_dropped or any(it.awaited for it in card.lines[:-CARD_LINES_MAX]):
         ask_for_count(state, member, lot, opening.at_ms)  # The doubt outlasts its line.
-    lines, lost = card.lines[-CARD_LINES_MAX:], card.lost - found
     card = CardEntry(
-        opening, lines, lost, unverified, card.barred, draws, loans, forgotten_ms, voidings
+        opening,
+        card.lines[-CARD_LINES_MAX:],
+        card.lost - found,
+        unverified,
+        card.barred,
+        draws,
+        loans,
+        forgotten_ms,
+        voidings,
+        tuple([each for each in card.emptied if each.at_ms > opening.at_ms]),
     )
     _check_range(card)
     if gain > 0 or departed_ms(card):

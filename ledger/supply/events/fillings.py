@@ -126,7 +126,7 @@ def change(
     context.settle(new.at_ms, is_correction=is_correction)
 
 
-def _lots_at(context: EventContext, container: str, at_ms: int) -> list[str]:
+def lots_at(context: EventContext, container: str, at_ms: int) -> list[str]:
     """Returns the lots that may have been directly in `container` at `at_ms`."""
     prefix = FILLINGS.prefix_for(container)
     assert context.state.meter is not None, "only events empty containers"
@@ -142,7 +142,7 @@ def amounts_at(context: EventContext, container: str, at_ms: int) -> Tally:
     """Returns the amounts that were directly in `container` at `at_ms`, and `ANY_GOODS` if some
     are no longer known."""
     found = Tally()
-    for lot in _lots_at(context, container, at_ms):
+    for lot in lots_at(context, container, at_ms):
         found.add(context.goods(lot, level_at(context, container, lot, at_ms)).contents())
         if is_forgotten(context, container, lot, at_ms):
             found.count(ANY_GOODS)
@@ -156,7 +156,7 @@ def empty_late(context: EventContext, container: str, emptying: Filling) -> None
         or quarantine_left(context, container, context.organization)
     ):
         raise overtaken()  # Unpacked amounts cannot inherit every kind of hold.
-    for lot in _lots_at(context, container, emptying.at_ms):
+    for lot in lots_at(context, container, emptying.at_ms):
         if emptying.status != "active":
             count = level_at(context, container, lot, emptying.at_ms)
             _leave(context, container, lot, (emptying, emptying), count)
@@ -167,10 +167,8 @@ def restock(context: EventContext, container: str, ending: Move, emptying: Move)
     """Puts back the amounts that were assumed to have stayed where `ending` took `container`,
     because of the move `emptying`."""
     state, member, source = context.state, ending.member, ended(ending.member, ending.status)
-    for lot in _lots_at(context, container, ending.at_ms):
-        lines = fillings_of(context, container, lot)
-        left = [it for it in lines if (it.at_ms, it.status) == (ending.at_ms, ending.status)]
-        count = -sum([it.change for it in left])
+    for lot in lots_at(context, container, ending.at_ms):
+        count = left_at(context, container, lot, ending)
         if emptying.is_guess and (short := count - loose_at(state, lot, source)) > 0:
             if free_at(state, lot, member) < min(short, loose_at(state, lot, member)):
                 raise overtaken()  # The goods would lose their hold inside the container.
@@ -182,14 +180,27 @@ def restock(context: EventContext, container: str, ending: Move, emptying: Move)
             context, container, lot, ending.at_ms
         ):
             raise overtaken()
-        # The assumed emptying becomes an unpacking, which packing the same amount cancels.
-        kept = [it for it in lines if it not in left]
-        kept += [Filling(context.at_ms, member, -count, -count)] if count else []
-        kept.sort(key=lambda it: it.at_ms)
-        FILLINGS.put(state, container, lot, entry=FillingsEntry(tuple(kept)))
-        if count:
-            context.moves.move_loose(context.goods(lot, count), source, member)
-            change(context, container, lot, Filling(context.at_ms, member, count))
+        bring_back(context, container, lot, ending, context.at_ms)
+
+
+def left_at(context: EventContext, container: str, lot: str, ending: Move) -> int:
+    """Returns how much of a lot was assumed to have stayed where `ending` took `container`."""
+    lines, key = fillings_of(context, container, lot), (ending.at_ms, ending.status)
+    return -sum([it.change for it in lines if (it.at_ms, it.status) == key])
+
+
+def bring_back(context: EventContext, container: str, lot: str, ending: Move, at_ms: int) -> None:
+    """Books that the amount `left_at` the place of `ending` came back in `container` at `at_ms`."""
+    member, count = ending.member, left_at(context, container, lot, ending)
+    lines, key = fillings_of(context, container, lot), (ending.at_ms, ending.status)
+    # The assumed emptying becomes an unpacking, which packing the same amount cancels.
+    kept = [it for it in lines if (it.at_ms, it.status) != key]
+    kept += [Filling(at_ms, member, -count, -count)] if count else []
+    kept.sort(key=lambda it: it.at_ms)
+    FILLINGS.put(context.state, container, lot, entry=FillingsEntry(tuple(kept)))
+    if count:
+        context.moves.move_loose(context.goods(lot, count), ended(member, ending.status), member)
+        change(context, container, lot, Filling(at_ms, member, count))
 
 
 def insert(context: EventContext, container: str, lot: str, new: Filling, inside: int) -> int:

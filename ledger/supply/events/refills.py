@@ -7,15 +7,20 @@ between. Any of these three events can arrive last, and change what the others m
 from msgspec.structs import replace
 
 from ledger.schema.goods import EMPTIED, ITEM, SETTLED, EmptiedEntry, SettledEntry
-from ledger.schema.stock import Filling
+from ledger.schema.stock import DRAWS_MAX, Draw, Filling
+from ledger.supply.cards import lowest_ward
 from ledger.supply.events import fillings
+from ledger.supply.events.draws import is_changeable
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.handovers import add_contents
 from ledger.supply.events.late import Late
 from ledger.supply.events.picking import custody
 from ledger.supply.events.relocating import ITEM_COST, Place, overtaken, relocate
+from ledger.supply.events.restocking import open_dispensed
 from ledger.supply.events.settling import settle_item
 from ledger.supply.events.steps import RETURNED
+from ledger.supply.holdings import ended, free_at
+from ledger.supply.packed_amounts import update_index
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Move
 
@@ -36,6 +41,51 @@ def rearrange(context: EventContext) -> None:
                 _leave_behind(context, tote, ending, refill)
         if is_return and is_returned and tote in context.named():
             _close_again(context, tote)
+    is_applied = context.action.binding and not context.action.declares_error
+    for case in context.named() if is_return and is_returned and is_applied else ():
+        _note_emptied(context, case)
+
+
+def _note_emptied(context: EventContext, case: str) -> None:
+    """Remembers the amounts that earlier returns were assumed to have taken from a case that the
+    event returns from a ward."""
+    if not (context.container(case).generation and context.timeline.openings(case, 0)):
+        return
+    ending, around = context.timeline_before.locate(case, context.at_ms)
+    if ending is None or around or ending.status != "dispensed":
+        return
+    for lot in fillings.lots_at(context, case, ending.at_ms):
+        if count := fillings.left_at(context, case, lot, ending):
+            card = context.card(context.organization, lot)
+            emptied = (*card.emptied[1 - DRAWS_MAX :], Draw(context.at_ms, count, case))
+            context.cards[context.organization, lot] = replace(card, emptied=emptied)
+            context.review(context.organization, lot, context.at_ms)
+            context.settle()
+
+
+def refill_emptied(context: EventContext, member: str, lot: str, since_ms: int) -> None:
+    """Refills the cases that came back from a ward at or after `since_ms`, if the wards turn out to
+    have had enough other goods for the returns that were taken from them."""
+    state, ward = context.state, ended(member, "dispensed")
+    for each in context.card(member, lot).emptied if member == context.organization else ():
+        case = each.container
+        if case is None or each.at_ms < since_ms or not is_changeable(context, case):
+            continue
+        ending, _ = context.timeline.locate(case, each.at_ms - 1)
+        back, _ = context.timeline.locate(case, each.at_ms)
+        if not (ending and back and back.is_return and ending.member == back.member == member):
+            continue
+        card, count = context.card(member, lot), fillings.left_at(context, case, lot, ending)
+        if count != each.count or lowest_ward(card, ending.at_ms, each.at_ms) < count:
+            continue
+        update_index(state)  # The event itself may have dispensed a container.
+        open_dispensed(context, lot, count, spared=case)
+        context.settle(each.at_ms, is_correction=True)
+        if free_at(state, lot, ward) >= count:
+            card = context.card(member, lot)
+            emptied = tuple([it for it in card.emptied if it != each])
+            context.cards[member, lot] = replace(card, emptied=emptied)
+            fillings.bring_back(context, case, lot, ending, each.at_ms)
 
 
 def _close_again(context: EventContext, case: str) -> None:

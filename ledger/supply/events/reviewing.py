@@ -34,6 +34,7 @@ from ledger.supply.events.recounting import (
     recount,
     review_moved,
 )
+from ledger.supply.events.refills import refill_emptied
 from ledger.supply.events.sources import Source, Sources
 from ledger.supply.holdings import ask_for_count, ended, free_at, loose_at
 from ledger.supply.quality.verdicts import match_reports
@@ -65,6 +66,7 @@ def _review_cards(context: EventContext) -> None:
             context.settle(is_correction=True)
             pass_on_holds(context)
         complete_receipts(context, member, lot)
+        refill_emptied(context, member, lot, since_ms)
         recount(context, member, lot, since_ms)
         del context.unreviewed[member, lot]
         _Review(context, member, lot, since_ms).step()

@@ -178,6 +178,7 @@ async def test_a_waiting_event_follows_the_missing_one_at_once(market: Market, t
 
 VOIDED = "0 H shipping 10 P, 2 H void_shipping 10 P, 3 H packing case 4, 3 H shipping case 6 P"
 SOLD = "0 H packing case 4, 2 H shipping case"
+GIVEN = "0 H packing case 6, 0 H dispensing case, 3 H dispensing 4"
 
 
 @pytest.mark.parametrize(
@@ -187,13 +188,14 @@ SOLD = "0 H packing case 4, 2 H shipping case"
         (f"{VOIDED}, 1 P receiving 6 from H", {"P": 6}),
         (f"{SOLD} 3 outside, 3 H receiving case 3 returned intake, 1 H packing case 3", {"H": 10}),
         (f"{SOLD} outside, 3 H receiving case returned, 2 H packing case 3", {"H": 10}),
+        (f"{GIVEN}, 1 H receiving 3 returned ward, 2 H receiving case returned ward", {"H": 9}),
     ],
 )
-async def test_a_case_and_a_quantity_travel_together(
+async def test_a_case_and_a_quantity_make_the_same_trip(
     market: Market, text: str, stock: dict[str, int]
 ) -> None:
     story, real = Story(market), bags.Bags()
-    real.bags = Counter(stock)  # The model has no events that list both.
+    real.bags = Counter(stock)  # The model has no such events.
     await story.tell(text)
     assert await story.faults(real) == []
 

@@ -1126,6 +1126,34 @@ def test_an_outdated_count_of_packs_can_be_withdrawn(chain: SupplyHarness) -> No
     assert (chain.declare("manufacturer", count), usable(chain, "manufacturer")) == (OK, 10)
 
 
+@pytest.mark.parametrize(
+    ("text", "left"),
+    [
+        ("H dispensing 4, {returns}", 9),
+        ("H dispensing 4, {returns}, H unpacking case 6", 9),
+        ("H dispensing 4, {returns}, H administering 3", 7),
+        ("H packing tote 4, H dispensing tote, {returns}", 9),
+    ],
+)
+def test_a_case_is_full_if_other_goods_supplied_an_earlier_return(
+    chain: SupplyHarness, text: str, left: int
+) -> None:
+    text = text.format(returns="H receiving 3 ward returned, H receiving case ward returned")
+    lines = ["H packing case 6", "H dispensing case", *text.split(", ")]
+    start, real = dict(chain.state.scan(b"")), Bags()
+    real.bags["H"] = left
+    for order in permutations(range(2, len(lines))):
+        chain.state = DictState(dict(start))
+        assert not faults(chain, lines, [0, 1, *order], real), order
+
+
+def test_a_later_dispensing_does_not_refill_a_case(chain: SupplyHarness) -> None:
+    text = "H packing case 6, H dispensing case, H receiving 3 ward returned, H dispensing 4"
+    story = begin(chain, f"{text}, H receiving case ward returned")
+    assert all(chain.capture(*each).ok for each in story)
+    assert usable(chain, "hospital") == 3
+
+
 def test_a_case_that_comes_back_late_frees_no_held_return(chain: SupplyHarness) -> None:
     text = "H packing case 10, H dispensing case, H receiving case ward returned"
     story = begin(chain, f"{text}, H receiving 8 ward returned, H inspecting 8 damaged")
