@@ -25,11 +25,9 @@ def count(context: EventContext) -> None:
         if not (action.declares_error or _is_expected(context, quantity)):
             date_containers(context, member, name, at_ms)
         lot, card = LOT.get(state, name), context.card(member, name)
-        if lot is not None and lot.unit is None and _is_outdated(context, quantity):
+        if lot is not None and _is_outdated(context, quantity, lot.unit):
             ask_for_count(state, member, name, at_ms)
             continue
-        if action.declares_error and not card.lines:
-            continue  # The count was outdated, and left nothing to remove.
         if lot is None or not (card.lines or has_goods(state, name, member)):
             raise Rejected("supply.not_enough", f"{field}.amount")
         if at_ms <= card.opening.at_ms:
@@ -51,11 +49,12 @@ def count(context: EventContext) -> None:
     context.settle()
 
 
-def _is_outdated(context: EventContext, quantity: ClassQuantity) -> bool:
+def _is_outdated(context: EventContext, quantity: ClassQuantity, unit: str | None) -> bool:
     """Returns True if an old count of serialized packs differs from today's stock. Packs have no
     stock card, so the ledger cannot tell whether the count was right at its time."""
-    action = context.action
-    if action.may_wait or action.declares_error or context.now_ms <= context.at_ms + FUTURE_MS:
+    if context.action.declares_error:  # Such a count has left nothing to remove.
+        return not context.card(context.organization, quantity.item_class).lines
+    if unit is not None or context.action.may_wait or context.now_ms <= context.at_ms + FUTURE_MS:
         return False
     return _without_packs(context, quantity) != 0
 
