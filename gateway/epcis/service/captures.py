@@ -328,10 +328,10 @@ class Captures:
             return True
         if any(len(self.waiting.with_id(each.id)) > 1 for each in batch.declarations):
             return True  # The declared event may have arrived and started to wait.
-        if wait.code == BEHIND:
-            return self.waiting.blocked_item(batch) is None
         if self._chain.clock.monotonic_s() >= batch.recheck_s:
             return True
+        if wait.code == BEHIND:
+            return self.waiting.blocked_item(batch) is None
         if height == batch.height:
             return False
 
@@ -365,16 +365,21 @@ class Captures:
         failure = outcome.failure
         progress.has_changed |= bool(outcome.captured)
         progress.job = progress.job.with_outcome(outcome)
+        for each in outcome.captured:
+            for other in self.waiting.with_id(each.event.id) if each.is_new else ():
+                other.recheck_s = other.not_before_s = 0.0  # It was corrected, or sent twice.
         if failure and failure.event and (failure.is_early or await self._is_held(batch, failure)):
             if not failure.is_early and await is_captured(self._ledger, [failure.event]):
                 # The rest of the document goes on, but the caller must learn of this dose.
                 progress.job = progress.job.with_error(_error_of(failure, events))
+            settled = await self._settled_items(batch)
             if self.waiting.has_room(batch):
                 detail = to_problem(failure).cause
                 wait = Wait(
                     failure.event.index, failure.code, detail, failure.goods, failure.recorded
                 )
                 self.waiting.put(batch, wait)
+                self.waiting.release(batch, settled)
                 batch.back_off(self._chain.clock.monotonic_s())
                 self._has_waiting.set()
                 return outcome
@@ -385,6 +390,16 @@ class Captures:
         if outcome.failure is not None:
             progress.job = progress.job.with_error(_error_of(outcome.failure, events))
         return outcome
+
+    async def _settled_items(self, batch: Batch) -> set[str]:
+        """Returns the items of `batch` whose events are all on the chain, because it is not atomic
+        or another request had them too. That takes long, so it is checked only on a recheck."""
+        if len(batch.events) == 1 or self._chain.clock.monotonic_s() < batch.recheck_s:
+            return set()
+        rest = [each for each in batch.events if not await is_captured(self._ledger, [each])]
+        if len(rest) in {0, len(batch.events)}:
+            return set()
+        return batch.items.keys() - (await self._batch(batch.progress, rest)).items.keys()
 
     async def _is_held(self, batch: Batch, failure: CaptureFailed) -> bool:
         """Returns whether `batch` should wait for an event that releases its goods. A dose has

@@ -5,7 +5,7 @@ Everything here is in memory, and is rebuilt from the unfinished capture jobs at
 
 import asyncio
 from bisect import bisect_left, insort
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from operator import itemgetter
 from typing import Final
@@ -216,9 +216,13 @@ class WaitingEvents:
             del self._by_id[event_id][batch]
             if not self._by_id[event_id]:
                 del self._by_id[event_id]
-        for item, time_ms in batch.items.items():
+        self.release(batch, list(batch.items))
+
+    def release(self, batch: Batch, items: Iterable[str]) -> None:
+        """Stops `batch` from holding back the later events of `items`."""
+        for item in items:
             queue = self._queues[item]
-            del queue[bisect_left(queue, (time_ms, batch.number), key=_PLACE)]
+            del queue[bisect_left(queue, (batch.items.pop(item), batch.number), key=_PLACE)]
             if not queue:
                 del self._queues[item]
 

@@ -280,6 +280,34 @@ async def test_corrected_event_replaces_one_in_a_waiting_document(market: Market
     assert [market.item(each).custodian == B for each in PACKS] == [True, False, True]
 
 
+@pytest.mark.parametrize("has_ids", [False, True])
+async def test_captured_events_of_a_waiting_document_hold_back_nothing(
+    market: Market, *, has_ids: bool
+) -> None:
+    await make(market)
+    await ship(market, *PACKS)
+    typo = names.pack(PRODUCT, "typo")
+    first, wrong, corrected, last = (
+        events.receiving(B, [each], AT_MS + 2) for each in (ONE, typo, TWO, THREE)
+    )
+    if has_ids:
+        wrong["eventID"] = corrected["eventID"] = "urn:example:receipt"
+    # A document of nothing but receipts would hold back no event anyway.
+    last |= {"bizStep": "storing"}
+    await market.b.captured(events.receiving(B, [THREE], AT_MS + 2))
+    await market.b.captured(first)
+    job = await market.b.capture(first, wrong, last)
+    assert (await give(market, "Ann", given(ONE))).status == 201
+    assert (await give(market, "Bob", given(THREE))).status == 202
+
+    await market.b.captured(first, corrected, last)
+    await market.retried()
+    assert market.item(THREE).status == "dispensed"
+    job = (await market.b.get(f"/capture/{job['captureID']}")).document
+    assert [each["code"] for each in job["errors"]] == ["supply.event_exists"] * has_ids
+    assert (job["running"], await published(market)) == (not has_ids, [])
+
+
 async def test_early_sale_and_return_count_once(market: Market) -> None:
     await market.register(PRODUCT)
     await market.a.captured(events.making("manufacturer", LOT, "9", "", "2031-06-30", AT_MS))
