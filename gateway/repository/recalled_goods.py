@@ -24,7 +24,7 @@ from ledger.supply.naming import (
     product_name,
 )
 from ledger.supply.queries.inventory import lots_of
-from ledger.supply.queries.recalled import covered, unmarked_lots
+from ledger.supply.queries.recalled import covered, kit_lots, unmarked_lots
 
 Cautions = tuple[RecordCaution, ...]
 
@@ -32,7 +32,8 @@ Cautions = tuple[RecordCaution, ...]
 @dataclass(slots=True)
 class _Part:
     """What is recalled of one product. `bare_lots` and `item_lots` have `bare` lot numbers, and
-    `item_lots` has `""` if the lot of an item is unknown."""
+    `item_lots` has `""` if the lot of an item is unknown. `bare_lots` also has the lots of kits
+    that may contain recalled goods."""
 
     is_whole: bool = False
     lots: set[str] = field(default_factory=set)
@@ -52,7 +53,8 @@ class RecalledGoods:
         self._key_of = cache(key_of)
         self._parts: defaultdict[str, _Part] = defaultdict(_Part)
         marked = (each.item_class for _, each in covered(state, recall))
-        for name in (*marked, *sorted(unmarked_lots(state, recall))):
+        unmarked = unmarked_lots(state, recall)
+        for name in (*marked, *sorted(unmarked)):
             if (gtin := gtin_of(name)) is None:
                 continue
             part = self._parts[gtin]
@@ -66,6 +68,9 @@ class RecalledGoods:
                 part.item_lots.add(bare(self._lot_of(name)))
         for part in self._parts.values():
             part.bare_lots.update(map(bare, part.lots))
+        for name in sorted(kit_lots(state, recall, unmarked)):
+            if (gtin := gtin_of(name)) is not None:
+                self._parts[gtin].bare_lots.add(bare(_lot_number(name)))
 
     def terms(self) -> Iterator[tuple[str, str]]:
         """Yields the (search parameter, code) pairs that find all records that may be affected."""
@@ -91,7 +96,7 @@ class RecalledGoods:
         lot = fold_code(lot) or self._lot_of(item)
         if (stated and part.is_whole) or lot in part.lots or fold_code(item) in part.items:
             return ()
-        if (stated and part.lots and not lot) or readings(lot) & part.bare_lots:
+        if (stated and part.bare_lots and not lot) or readings(lot) & part.bare_lots:
             return ("lot_unknown",)
         is_in_lot = readings(lot) & part.item_lots
         may_be_in_lot = stated and (not lot or "" in part.item_lots)

@@ -125,6 +125,12 @@ def recorded_inputs(number: int) -> str:
     return f"{own_lot(number)}/inputs"
 
 
+def packed_lot(lot: str) -> str:
+    """Returns a name that is linked to the lots of the kits and cases that `lot` was packed into.
+    Only queries follow these links, because other kits of such a lot may be unaffected."""
+    return f"{MADE}packed/{lot}"
+
+
 def shared_lot(organization: str, transformation: bytes) -> str:
     """Returns a placeholder lot that links the ingredients and products of a manufacturing step
     that is reported in several events, which share the ID `transformation`."""

@@ -31,8 +31,8 @@ from ledger.supply.events import fillings
 from ledger.supply.events.commissioning import label
 from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.events.vouching import break_up
-from ledger.supply.naming import is_same_trade_item, names_in
-from ledger.supply.outcomes import link
+from ledger.supply.naming import is_same_trade_item, names_in, packaging_levels
+from ledger.supply.outcomes import link, packed_lot
 from ledger.supply.quality.cold_chain import check_reporting_gap, place_excursion, worst_of
 from ledger.supply.quality.holds import check_bits
 from ledger.supply.quality.roles import classes_in, manufacturer_of_class
@@ -82,19 +82,26 @@ def link_packaging(context: EventContext, change: int, *, is_new: bool = False) 
     itself brought the case in and fills it for the first time (`is_new`).
 
     A `change` of 1 adds the links and the mark, and -1 removes them. An assembly of parts
-    (an association event) is a product, not packaging, so it gets neither.
+    (an association event) is a product, not packaging, so it gets neither. Both kinds are linked
+    from the `packed_lot` of their contents, so that a recall finds who got one of them by lot.
     """
     state, member = context.state, context.organization
     parent = context.known(parent_of(context))
     outer = parent.lot
     is_own = manufacturer_of_class(state, outer) == member
-    if not outer or context.action.kind == "association" or not (is_own or context.action.vouched):
+    if not outer or not (is_own or context.action.vouched):
         return
     named = [each.item_class for each in context.action.quantities]
     lots = dict.fromkeys(each for each in named if each not in context.unmatched)
     for item in names_in(context.action.items):
         lots.update(dict.fromkeys(classes_in(state, item, context.known(item))))
     others = [each for each in lots if gtin_of(each) != gtin_of(outer)]
+    levels = packaging_levels(outer)  # A recall covers these anyway.
+    for each in others:
+        if each not in levels:
+            link(state, [packed_lot(each)], [outer], change)
+    if context.action.kind == "association":
+        return
     if is_own:
         inside = [each for each in others if manufacturer_of_class(state, each) == member]
     else:

@@ -39,7 +39,7 @@ from ledger.supply.naming import (
     packaging_levels,
     wider_class,
 )
-from ledger.supply.outcomes import outcomes_of
+from ledger.supply.outcomes import outcomes_of, packed_lot
 from ledger.supply.quality.classes import recalls_on
 from ledger.supply.quality.recalls import links_of
 from ledger.supply.quality.roles import manufacturer_of_class
@@ -206,12 +206,23 @@ def searched_lots(
             vague.update(it + SOME_PACKS for it in lots if it not in names and it not in vague)
     entry = RECALL.get(decoded(state), recall)
     unmarked = unmarked_lots(state, recall)
+    kits = kit_lots(state, recall, unmarked)
+    by_lot = {it for kit in kits for it in (kit, wider_class(kit))}
+    vague.update(it + SOME_PACKS for it in by_lot - names - vague)
     if entry is not None and entry.outcomes:
         vague = set(reachable(vague | unmarked, partial(possible_outcomes, state), set(names)))
     seen = after if position == UNCERTAIN else ""
     for name in sorted({ANY_GOODS, *vague} - names):
         if name > seen:
             yield UNCERTAIN, name, name in unmarked
+
+
+def kit_lots(state: StateReader, recall: bytes, unmarked: set[str]) -> set[str]:
+    """Returns the other lots in which a kit, case or assembly has contained a recall's goods.
+    `unmarked` are its `unmarked_lots`."""
+    view, names = decoded(state), {lot for _, lot in covered_lots(state, recall)} | unmarked
+    lots = {(_lot_of_pack(state, it) if is_pack(it) else None) or it for it in names}
+    return set(reachable(lots, lambda it: outcomes_of(view, packed_lot(it)), set())) - lots
 
 
 def unmarked_lots(state: StateReader, recall: bytes) -> set[str]:

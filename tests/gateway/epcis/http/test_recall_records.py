@@ -14,8 +14,9 @@ from gateway.hl7v2.message import parse
 from gateway.index.search.tables import CURSOR
 from ledger.schema.quality import RecallAcknowledge
 from ledger.schema.record import RecordRetract
-from testnet.goods import names
-from tests.gateway.epcis.http.market import PACK, PRODUCT, THIRD, B, Market, commissioning
+from testnet.goods import events, names
+from tests.gateway.epcis.epcis_client import document
+from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, B, Market, commissioning
 from tests.gateway.hl7v2.feeds import ADT, merge, message, pid
 from tests.gateway.http.harness import patient, transaction
 from tests.gateway.http.helpers import erase
@@ -435,3 +436,37 @@ async def test_the_gtin_of_a_parent_or_ingredient_does_not_rule_out_a_lot(market
     await market.settled()
     found, _ = await listed(market, await market.recall(LOT))
     assert len(found) == 2
+
+
+@pytest.mark.parametrize("kind", ["AggregationEvent", "AssociationEvent"])
+@pytest.mark.parametrize("scope", [LOT, f"01/{PRODUCT}", PACK])
+async def test_finds_a_kit_that_is_named_instead_of_its_contents(
+    market: Market, kind: str, scope: str
+) -> None:
+    kits = [names.pack(OTHER, f"S{number}") for number in range(4)]
+    await market.register(PRODUCT)
+    await market.register(OTHER)
+    await market.a.captured(
+        commissioning(),
+        events.commissioning("manufacturer", kits[:3], "K1", "2031-06-30", AT_MS),
+        events.commissioning("manufacturer", kits[3:], "K2", "2031-06-30", AT_MS),
+        events.packing("manufacturer", kits[0], [PACK], AT_MS + 1) | {"type": kind},
+        events.shipping("manufacturer", kits, B, AT_MS + 2),
+    )
+    await market.b.captured(events.receiving(B, kits, AT_MS + 3))
+    for name, packs, lot in (("Ann", [], "K1"), ("Bob", [], "K2"), ("Cy", kits[1:2], "")):
+        dose = events.dispensing(B, packs, AT_MS + 4)
+        if lot:
+            dose["quantityList"] = [{"epcClass": names.link(names.lot(OTHER, lot)), "quantity": 1}]
+        reply = await market.b.post("/events", document(dose), headers={"Medlock-Patient": name})
+        assert reply.status == 201, reply.body
+    await write(market, "Lot", shot("K1", OTHER))
+    await write(market, "Serial", implant(f"(01){OTHER}(21)S0"))
+    await write(market, "Unaffected", shot("K2", OTHER))
+
+    recall = await market.recall(scope)
+    (row,) = await market.patients(recall, ["Ann", "Bob", "Cy"])
+    assert (row["patient"], row["dispensing"]["cautions"]) == ("Ann", [NO_LOT])
+    found, _ = await listed(market, recall)
+    cautions = {family: record["cautions"] for family, (record,) in found.items()}
+    assert cautions == {"Lot": [NO_LOT], "Serial": [NO_LOT]}
