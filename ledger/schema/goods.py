@@ -876,8 +876,10 @@ PACKED_ITEMS: Final = Table(
 """The items of each packing event, and the outputs that a recorded transformation cannot link."""
 SETTLED: Final = Table("settled/", SettledEntry, uint64("event") + text("item"))
 """The items that each late event moved to the end of their histories, for its reversal."""
-CONTRADICTION: Final = Table("contradiction/", ContradictionEntry, uint64("event") + text("item"))
-"""The items whose histories may not add up since each event."""
+CONTRADICTION: Final = Table(
+    "contradiction/", ContradictionEntry, uint64("time") + uint64("event") + text("item")
+)
+"""The items whose histories may not add up since each event, by the time of its capture."""
 REMARK: Final = Table("remark/", RemarkEntry, uint64("event") + text("item"))
 """The events in an item's history that were late, were repeats, or did not name it."""
 EVENT_NUMBER: Final = Table(

@@ -298,6 +298,8 @@ class VerificationEntry(Record, frozen=True):
 
 RECALL: Final = Table("recall/", RecallEntry, binary("recall"))
 """Recalls, including closed ones."""
+RECALL_OPEN: Final = Table("recall-open/", NumberEntry, terminated("class") + binary("recall"))
+"""Open recalls, class I first."""
 RECALL_COVERED: Final = Table(
     "recall-covered/", CoveredEntry, binary("recall") + uint32("position")
 )
@@ -316,8 +318,18 @@ QUARANTINE: Final = Table(
 """Active quarantines."""
 EXCURSION: Final = Table("excursion/", ExcursionEntry, text("item"))
 """The latest temperature excursion of each item."""
+EXCURSION_OPEN: Final = Table("excursion-open/", NumberEntry, text("item"))
+"""The items with an excursion that have neither been released nor got a final status."""
 SUSPECT: Final = Table("suspect/", SuspectEntry, binary("report"))
 """Reports of suspect items."""
+SUSPECT_OPEN: Final = Table("suspect-open/", NumberEntry, terminated("item or class"))
+"""The goods with open reports, and the `cleared` count of those reports."""
+SUSPECT_REPORT: Final = Table(
+    "suspect-report/",
+    NumberEntry,
+    terminated("item or class") + uint64("cleared") + binary("report"),
+)
+"""The reports of each item. They stay when they are closed, so that one write closes them all."""
 SUSPECT_HOLD: Final = Table("suspect-hold/", SuspectEntry, text("item or class"))
 """The latest report that put a quality hold on an item, lot or product."""
 SUSPICION: Final = Table("suspicion/", SuspicionEntry, text("item"))

@@ -6,6 +6,7 @@ from msgspec import Meta
 
 from chain.codec import Record
 from chain.types import MemberId, Milliseconds, Unsigned
+from ledger.schema.goods import NumberEntry
 from ledger.schema.supply_fields import Amount, Item, LotName, Status
 from ledger.schema.table import MeteredTable, Table, terminated, text, uint64
 
@@ -337,6 +338,8 @@ COUNTED: Final = Table("counted/", CountedEntry, text("member"))
 """When each member last counted its stock."""
 DEBTS: Final = MeteredTable("debts/", DebtsEntry, text("class"), lambda it: len(it.debts))
 """What members have shipped of each lot in late events, and have yet to get back."""
+DEBT_PARTY: Final = Table("debt-party/", NumberEntry, terminated("member") + text("class"))
+"""The lots whose debts have involved each member, and the products that it has registered."""
 DRAWN: Final = Table("drawn/", DrawnEntry, text("container"))
 """The lots whose stock cards may have draws on each container."""
 FILLED: Final = Table("filled/", FilledEntry, terminated("class") + text("container"))
@@ -378,3 +381,9 @@ NOTICE: Final = Table(
     "notice/", NoticeEntry, terminated("class") + terminated("kind") + text("member")
 )
 """Needs, offers and shortages, by lot or product."""
+NOTICE_END: Final = Table(
+    "notice-end/",
+    NumberEntry,
+    uint64("time") + terminated("class") + terminated("kind") + text("member"),
+)
+"""The same notices, by the time at which they run out."""

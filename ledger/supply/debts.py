@@ -13,8 +13,8 @@ from collections.abc import Mapping
 from typing import Final
 
 from chain.errors import Rejected
-from ledger.schema.goods import LOT
-from ledger.schema.stock import DEBTS, DEBTS_MAX, Debt, DebtsEntry
+from ledger.schema.goods import LOT, NumberEntry
+from ledger.schema.stock import DEBT_PARTY, DEBTS, DEBTS_MAX, Debt, DebtsEntry
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import millionths
 from ledger.supply.cards import card_of, kept_by, peak_stock
@@ -69,6 +69,9 @@ class Debts:
         if debts != self._before.debts:
             entry = DebtsEntry(self._before.since_ms, self._due_ms, debts)
             DEBTS.put(self._state, self._lot, entry=entry if debts else None)
+            parties = {it for each in debts for it in (each.debtor, *parts_of(each.location)[:2])}
+            for member in sorted(filter(None, parties)):
+                DEBT_PARTY.put(self._state, member, self._lot, entry=NumberEntry(0))
 
     def relieved(self) -> list[str]:
         """Returns the members that have fewer unbacked goods after `settle`."""

@@ -7,8 +7,15 @@ from chain.errors import Rejected
 from chain.types import DAY_MS
 from ledger.authority import is_regulator
 from ledger.request import Request
-from ledger.schema.goods import LOT, STOCKED
-from ledger.schema.stock import BLOCKED, NOTICE, NOTICE_DAYS_MAX, NoticeEntry, NoticePost
+from ledger.schema.goods import LOT, STOCKED, NumberEntry
+from ledger.schema.stock import (
+    BLOCKED,
+    NOTICE,
+    NOTICE_DAYS_MAX,
+    NOTICE_END,
+    NoticeEntry,
+    NoticePost,
+)
 from ledger.supply.custody import holds_of_class, origin_at, product_of
 from ledger.supply.naming import is_lot, is_product
 from ledger.supply.quality.roles import manufacturer_of_class
@@ -23,8 +30,10 @@ def post(request: Request, action: NoticePost) -> None:
     """Posts, replaces or ends an organization's need, offer or shortage notice for some goods."""
     state, subject, now_ms = request.state, action.subject, request.block.timestamp_ms
     key = (subject, action.kind, request.member)
+    if known := NOTICE.get(state, *key):
+        NOTICE_END.put(state, known.until_ms, *key, entry=None)
     if action.until_ms is None:
-        if NOTICE.get(state, *key) is None:
+        if known is None:
             raise Rejected("notice.unknown", "subject")
         NOTICE.put(state, *key, entry=None)
         return
@@ -43,6 +52,7 @@ def post(request: Request, action: NoticePost) -> None:
     NOTICE.put(
         state, *key, entry=NoticeEntry(action.quantity, now_ms, action.until_ms, action.text)
     )
+    NOTICE_END.put(state, action.until_ms, *key, entry=NumberEntry(0))
 
 
 def _has_usable(request: Request, subject: str, unit: str) -> bool:

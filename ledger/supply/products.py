@@ -30,6 +30,7 @@ from ledger.schema.goods import (
     ShareEntry,
 )
 from ledger.schema.identity import ORGANIZATION
+from ledger.schema.stock import DEBT_PARTY
 from ledger.schema.supply_fields import EARLIER_DATES_MAX
 from ledger.state import EntryReader
 from ledger.succession import acting_for, check_not_former
@@ -97,6 +98,7 @@ def register_product(request: Request, action: ProductRegister) -> None:
         elif owner is not None and known.seals is not None:
             entry = replace(entry, seals=_swap_keys(request, action.gtin, owner, known.seals))
     PRODUCT.put(request.state, action.gtin, entry=entry)
+    DEBT_PARTY.put(request.state, organization, product_name(action.gtin), entry=NumberEntry(0))
 
 
 def _swap_keys(request: Request, gtin: str, previous: str, seals: bytes) -> bytes:

@@ -88,6 +88,22 @@ class DictState:
                 self.entries[key] = value
 
 
+class CountingState(DictState):
+    """Counts lookups, scans and scanned entries."""
+
+    reads = 0
+
+    def get(self, key: bytes) -> bytes | None:
+        self.reads += 1
+        return super().get(key)
+
+    def scan(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
+        self.reads += 1
+        for pair in super().scan(prefix, after):
+            self.reads += 1
+            yield pair
+
+
 def person(name: str) -> bytes:
     """Derives a principal id from a name. A name like "restored x" is for a restore card, and
     "x admin" and "x service" are for the card of the member x."""

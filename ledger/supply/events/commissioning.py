@@ -33,6 +33,7 @@ from ledger.supply.histories import NO_HISTORY, append_event
 from ledger.supply.holdings import NOWHERE, loose_at
 from ledger.supply.outcomes import own_lot
 from ledger.supply.products import check_prefix
+from ledger.supply.quality.holds import save_item
 from ledger.supply.quality.recalls import recall_new_lots
 from ledger.supply.quality.suspects import suspicions_cleared
 from ledger.supply.tallies import Tally
@@ -184,7 +185,7 @@ class _Commissioner:
                 self._meet_vouched(item)
                 return
             history = append_event(context.state, item, known.history, context.number)
-            context.state.write(key, ITEM, _recommissioned(pack, known, history))
+            save_item(context.state, item, _recommissioned(pack, known, history))
             if known.holds:
                 self._pieces.blocked.append(Content(pack.lot, 1, None))
         else:

@@ -64,7 +64,7 @@ from ledger.supply.holdings import Moves, ended, in_transit, note_doses, parts_o
 from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import keep_filling
 from ledger.supply.quality.conditions import verdict_of
-from ledger.supply.quality.holds import reject_for_hold
+from ledger.supply.quality.holds import reject_for_hold, save_item
 from ledger.supply.quality.onsets import Onsets
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import Move, Timeline
@@ -349,7 +349,7 @@ class EventContext:
             receipts = (Receipt(at_ms, self.organization),) if is_receipt else ()
             self.note_inside(entry.packed.container, at_ms, receipts)
         dated_ms = max(entry.dated_ms, at_ms)
-        self.state.write(ITEM.key(item), ITEM, replace(entry, history=history, dated_ms=dated_ms))
+        save_item(self.state, item, replace(entry, history=history, dated_ms=dated_ms))
 
     def watch(self, item: str, *, is_trip: bool = False) -> None:
         """Has the history of `item` checked for gaps after this event (`ContradictionEntry`)."""

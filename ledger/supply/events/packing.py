@@ -34,7 +34,7 @@ from ledger.supply.events.vouching import break_up
 from ledger.supply.naming import is_same_trade_item, names_in, packaging_levels
 from ledger.supply.outcomes import link, packed_lot
 from ledger.supply.quality.cold_chain import check_reporting_gap, place_excursion, worst_of
-from ledger.supply.quality.holds import check_bits
+from ledger.supply.quality.holds import check_bits, save_excursion
 from ledger.supply.quality.roles import classes_in, manufacturer_of_class
 from ledger.supply.tallies import Tally
 
@@ -358,7 +358,7 @@ class Unpacker:
         quality hold caused by a temperature excursion."""
         context, entry = self._context, self._entry
         if not entry.lot and is_empty(container):
-            EXCURSION.put(context.state, self._parent, entry=None)
+            save_excursion(context.state, self._parent, None)
             entry = replace(entry, holds=entry.holds & ~HELD_EXCURSION)
         context.save_container(self._parent, container)
         context.write(self._parent, replace(entry, contains=True))

@@ -13,7 +13,6 @@ from ledger.schema.goods import (
     CONTAINER,
     HELD_EXCURSION,
     IMPLIED,
-    ITEM,
     ImpliedEntry,
     ItemEntry,
 )
@@ -25,7 +24,7 @@ from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.events.shipping import read_shipment, write_shipment
 from ledger.supply.histories import latest
 from ledger.supply.quality.cold_chain import check_reporting_gap, place_excursion
-from ledger.supply.quality.holds import lift_hold
+from ledger.supply.quality.holds import lift_hold, save_excursion, save_item
 from ledger.supply.tallies import Tally
 
 
@@ -61,11 +60,11 @@ def pick(
             IMPLIED.put(state, context.number, each.item, entry=was)
             context.write(each.item, freed)
         else:
-            ITEM.put(state, each.item, entry=freed)
+            save_item(state, each.item, freed)
         if excursion is not None:
             place_excursion(context, each.item, excursion)
     if container in held and not around.entry.lot and is_empty(context.container(container)):
-        EXCURSION.put(state, container, entry=None)
+        save_excursion(state, container, None)
         lift_hold(state, container, HELD_EXCURSION)
 
 
@@ -88,7 +87,7 @@ def put_back(context: EventContext, number: int, container: str, items: Sequence
         assert was is not None, "a picked item has no record of its container"
         exposure_ms = max(entry.exposure_ms - was.inherited_ms, 0)
         packed = replace(entry, packed=was.packed, status="active", exposure_ms=exposure_ms, uses=0)
-        context.state.write(ITEM.key(item), ITEM, packed)
+        save_item(context.state, item, packed)
 
 
 def is_untouched(context: EventContext, number: int, item: str) -> bool:

@@ -12,7 +12,6 @@ from chain.errors import Rejected
 from ledger.schema.goods import (
     HELD_BY_CUSTODIAN,
     HELD_BY_EVENT,
-    ITEM,
     Content,
     Packed,
 )
@@ -26,7 +25,7 @@ from ledger.supply.events.picking import count_inside, custody, pick
 from ledger.supply.events.shipping import read_shipment, write_shipment
 from ledger.supply.holdings import in_transit, location_of
 from ledger.supply.quality.cold_chain import worst_of
-from ledger.supply.quality.holds import place_hold
+from ledger.supply.quality.holds import place_hold, save_item
 from ledger.supply.quality.roles import classes_in, manufacturer_of_class
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import HANDED_OVER, Move
@@ -153,7 +152,7 @@ def relocate(
     entry = replace(
         entry, packed=target.packed, status="active" if target.packed else target.status
     )
-    ITEM.put(context.state, item, entry=entry)
+    save_item(context.state, item, entry)
     if target.packed:
         around = custody(context, target.packed.container)
         goods.add(context.container(around.outermost).contents)

@@ -140,7 +140,7 @@ def note_contradictions(context: EventContext) -> None:
     context.timeline.reads = 0  # The event needs no more reads of its own.
     for item, is_trip in items.items():
         if is_doubtful(context.timeline, entry := ContradictionEntry(number, item, is_trip), event):
-            CONTRADICTION.put(state, number, item, entry=entry)
+            CONTRADICTION.put(state, event.recorded_ms, number, item, entry=entry)
 
 
 def _retract_openings(context: EventContext, case: str) -> None:

@@ -31,7 +31,7 @@ from ledger.supply.devices import reporting_device
 from ledger.supply.events.event_context import FUTURE_MS, EventContext, is_empty
 from ledger.supply.events.steps import is_movement
 from ledger.supply.naming import names_in
-from ledger.supply.quality.holds import place_hold
+from ledger.supply.quality.holds import place_hold, save_excursion
 
 
 class Limits(NamedTuple):
@@ -243,7 +243,7 @@ def place_excursion(context: EventContext, item: str, excursion: ExcursionEntry)
     """
     known = EXCURSION.get(context.state, item)
     if known is None or known.disposal == "release":
-        EXCURSION.put(context.state, item, entry=excursion)
+        save_excursion(context.state, item, excursion)
         context.excursion = True
     place_hold(context.state, item, HELD_EXCURSION)
 

@@ -12,7 +12,7 @@ from ledger.schema.goods import CONTAINER, HELD_EXCURSION, ITEM
 from ledger.schema.quality import EXCURSION, ExcursionDispose, ExcursionEntry
 from ledger.supply.custody import Custody, item_of
 from ledger.supply.events.event_context import is_empty
-from ledger.supply.quality.holds import lift_hold
+from ledger.supply.quality.holds import lift_hold, save_excursion
 from ledger.supply.quality.roles import (
     manufacturer_of_item,
     require_active,
@@ -43,7 +43,7 @@ def dispose(request: Request, action: ExcursionDispose) -> None:
         disposed_ms=request.block.timestamp_ms,
         note=action.note,
     )
-    EXCURSION.put(request.state, action.item, entry=decided)
+    save_excursion(request.state, action.item, decided)
     if action.disposal == "release":
         lift_hold(request.state, action.item, HELD_EXCURSION)
         _reset_exposure(request, action.item)

@@ -11,8 +11,12 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.schema.goods import (
     CONTAINER,
+    HELD_EXCURSION,
     ITEM,
+    ItemEntry,
+    NumberEntry,
 )
+from ledger.schema.quality import EXCURSION, EXCURSION_OPEN, ExcursionEntry
 from ledger.schema.supply_fields import Hold, Item
 from ledger.state import Overlay
 from ledger.supply.blocked import blocked_in, count_blocked
@@ -57,6 +61,23 @@ def lift_hold(state: Overlay, item: Item, bit: int) -> None:
     entry = item_of(state, item)
     assert entry is not None, "the item must exist in the state before this call"
     _set(state, item, entry.holds & ~bit)
+
+
+def save_item(state: Overlay, item: Item, entry: ItemEntry) -> None:
+    """Saves an item whose status may have changed. An excursion's alerts end with a final status,
+    and resume if the item comes back."""
+    state.write(ITEM.key(item), ITEM, entry)
+    if entry.holds & HELD_EXCURSION and (excursion := EXCURSION.get(state, item)):
+        save_excursion(state, item, excursion)
+
+
+def save_excursion(state: Overlay, item: Item, excursion: ExcursionEntry | None) -> None:
+    """Saves or deletes an item's excursion, and lists it for alerts while it is open."""
+    EXCURSION.put(state, item, entry=excursion)
+    # Only the item's own status counts, because that of its container changes without a write.
+    entry = ITEM.get(state, item) if excursion and excursion.disposal != "release" else None
+    is_open = entry is not None and entry.status == "active"
+    EXCURSION_OPEN.put(state, item, entry=NumberEntry(0) if is_open else None)
 
 
 def _set(state: Overlay, item: Item, holds: int) -> None:

@@ -15,11 +15,12 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.authority import is_regulator
 from ledger.request import Request
-from ledger.schema.goods import EVENT_COUNT, HELD_RECALLED, VOUCHED, Recalled
+from ledger.schema.goods import EVENT_COUNT, HELD_RECALLED, VOUCHED, NumberEntry, Recalled
 from ledger.schema.quality import (
     ACKNOWLEDGMENT,
     RECALL,
     RECALL_COVERED,
+    RECALL_OPEN,
     AcknowledgmentEntry,
     Ahead,
     CoveredEntry,
@@ -76,6 +77,7 @@ def open_recall(request: Request, action: RecallOpen) -> None:
             unreleased=0,
         )
         RECALL.put(state, recall, entry=entry)
+        RECALL_OPEN.put(state, entry.recall_class, recall, entry=NumberEntry(0))
     elif known.lifted or known.organization != request.member:
         raise Rejected("recall.exists", "recall")
     for index, name in enumerate(action.scope):
@@ -311,6 +313,7 @@ def close(request: Request, action: RecallClose) -> None:
     unreleased = max(entry.unreleased - RELEASED_MAX, 0) if action.lift else entry.unreleased
     ended = replace(entry, closed_ms=closed_ms, lifted=action.lift, unreleased=unreleased)
     RECALL.put(state, action.recall, entry=ended)
+    RECALL_OPEN.put(state, entry.recall_class, action.recall, entry=None)
     for position in range(unreleased, entry.unreleased):
         covered = RECALL_COVERED.get(state, action.recall, position)
         assert covered is not None, "a recall's list of covered lots has a gap"

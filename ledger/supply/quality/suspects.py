@@ -15,10 +15,12 @@ from typing import Final
 from chain.errors import Rejected
 from ledger.authority import is_regulator
 from ledger.request import Request
-from ledger.schema.goods import HELD_SUSPECT
+from ledger.schema.goods import HELD_SUSPECT, NumberEntry
 from ledger.schema.quality import (
     SUSPECT,
     SUSPECT_HOLD,
+    SUSPECT_OPEN,
+    SUSPECT_REPORT,
     SUSPICION,
     SuspectEntry,
     SuspectReport,
@@ -107,6 +109,7 @@ def clear(request: Request, item: str) -> None:
     before = suspicions_cleared(request, item)
     entry = SuspicionEntry(before + 1, request.block.timestamp_ms)
     SUSPICION.put(request.state, item, entry=entry)
+    SUSPECT_OPEN.put(request.state, item, entry=None)
     if not is_held_as_suspect(request.state, item):
         return
     if is_class(item):
@@ -152,4 +155,6 @@ def _keep(
     cleared = suspicions_cleared(request, item)
     entry = SuspectEntry(organization, item, reason, now_ms, cleared, note, taker)
     SUSPECT.put(request.state, report, entry=entry)
+    SUSPECT_OPEN.put(request.state, item, entry=NumberEntry(cleared))
+    SUSPECT_REPORT.put(request.state, item, cleared, report, entry=NumberEntry(0))
     return entry

@@ -2,14 +2,14 @@
 holds, suspect items and pending verifications.
 
 Alerts are computed from the state, so each lasts as long as its cause. A page examines a limited
-number of possible causes, so a short or empty page is not necessarily the last.
+number of possible causes, so a short or empty page is not necessarily the last. Other members'
+causes are read only while they are open (docs/supply.md, "What alerts read").
 """
 
-from bisect import bisect_left
 from collections.abc import Callable, Iterator
 from functools import cached_property, partial
 from itertools import islice
-from typing import Final, Literal, NamedTuple, TypeAlias, get_args
+from typing import Final, Literal, NamedTuple, TypeAlias
 
 from chain.types import DAY_MS
 from ledger.ids import OWNER_BYTES, TIME_BYTES, organization_owner
@@ -29,15 +29,18 @@ from ledger.schema.identity import ORGANIZATION
 from ledger.schema.quality import (
     ACKNOWLEDGMENT,
     EXCURSION,
+    EXCURSION_OPEN,
     QUARANTINE,
     RECALL,
+    RECALL_OPEN,
     SUSPECT,
+    SUSPECT_OPEN,
+    SUSPECT_REPORT,
     VERIFICATION,
     VERIFICATION_OPEN,
     RecallEntry,
 )
-from ledger.schema.stock import CORRECTED, COUNTED, DEBTS, RECOUNT, CardEntry, Draw
-from ledger.schema.supply_fields import RecallClass
+from ledger.schema.stock import CORRECTED, COUNTED, DEBT_PARTY, DEBTS, RECOUNT, CardEntry, Draw
 from ledger.schema.table import time_bytes
 from ledger.state import Overlay, StateReader, decoded
 from ledger.supply.cards import (
@@ -52,7 +55,6 @@ from ledger.supply.contradictions import long_timeline, members_at_odds
 from ledger.supply.custody import custody_of, lot_for
 from ledger.supply.events.fillings import level_in
 from ledger.supply.events.receiving import shipping_of
-from ledger.supply.histories import next_event
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import parts_of
 from ledger.supply.naming import SOME_PACKS, is_class, is_product
@@ -60,7 +62,7 @@ from ledger.supply.outcomes import last_linked
 from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item, may_hold
 from ledger.supply.queries.given import Index, RecordedPackings, possible_outcomes, reachable
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
-from ledger.supply.queries.quality import is_open, subject_of
+from ledger.supply.queries.quality import subject_of
 from ledger.supply.queries.recalled import UNCERTAIN, checked_lots, claimed, indexed, listed
 from ledger.supply.usage import measures
 
@@ -197,18 +199,15 @@ def alerts(
 
 def _recalls(view: View, after: bytes) -> Found:
     """Yields the alerts of open recalls, class I first."""
-    ranked = {
-        bytes([get_args(RecallClass).index(entry.recall_class)]) + recall: (recall, entry)
-        for recall, entry in RECALL.scan(view.state)
-        if entry.closed_ms is None
-    }
     packings = RecordedPackings(view.state, view.member)
-    for key, (recall, entry) in sorted(ranked.items()):
-        if key > after:
-            names, is_cut = checked_lots(view.state, recall)
-            yield key, _of_recall(view, recall, entry, packings, names, is_cut=is_cut)
-            # Any member can make a recall large, so its size counts toward the page's limit.
-            yield from [(key, ())] * (max(entry.covered, len(names)) // OPEN_RECALL_COST)
+    for key, _ in view.state.scan(RECALL_OPEN.prefix, after):
+        recall = key.partition(b"\0")[2]
+        entry = RECALL.get(decoded(view.state), recall)
+        assert entry is not None, "an indexed recall is missing from the state"
+        names, is_cut = checked_lots(view.state, recall)
+        yield key, _of_recall(view, recall, entry, packings, names, is_cut=is_cut)
+        # Any member can make a recall large, so its size counts toward the page's limit.
+        yield from [(key, ())] * (max(entry.covered, len(names)) // OPEN_RECALL_COST)
 
 
 def _of_recall(
@@ -283,8 +282,10 @@ def _shipments(view: View, prefix: bytes, after: bytes) -> Found:
 
 
 def _debts(view: View, after: bytes) -> Found:
-    for key, raw in view.state.scan(DEBTS.prefix, after):
-        lot, entry = key[len(DEBTS.prefix) :].decode("ascii"), DEBTS.decode(raw)
+    for key in sorted({it for it in _debt_keys(view) if it > after}):
+        if (entry := decoded(view.state).read(key, DEBTS)) is None:
+            continue
+        lot = key[len(DEBTS.prefix) :].decode("ascii")
         maker = manufacturer_of_class(decoded(view.state), lot)
         debtors = {
             each.debtor: None
@@ -296,18 +297,23 @@ def _debts(view: View, after: bytes) -> Found:
         yield key, (alert,) if debtors else ()
 
 
+def _debt_keys(view: View) -> Iterator[bytes]:
+    """Yields the state keys of the debts that may concern the member, or may have been paid."""
+    state = view.state
+    if _is_regulator(view):
+        yield from (key for key, _ in state.scan(DEBTS.prefix))
+    for member in (view.member, *predecessors(state, view.member)):
+        for name, _ in DEBT_PARTY.scan(state, member.encode() + b"\0"):
+            if is_product(name.decode()):
+                yield from (key for key, _ in state.scan(DEBTS.prefix + name))
+            else:
+                yield DEBTS.prefix + name
+
+
 def _contradictions(view: View, after: bytes) -> Found:
     state, shown = decoded(view.state), set[str]()
-
-    def is_recent(number: int) -> bool:
-        event = EVENT.get(state, number)
-        return event is not None and view.at_ms < event.recorded_ms + CORRECTED_MS
-
-    if not any(view.state.scan(CONTRADICTION.prefix, after)):
-        return
     # Entries are never deleted, so skip those whose alerts have ended.
-    first = bisect_left(range(next_event(state)), x=True, key=is_recent)
-    after = max(after, CONTRADICTION.prefix_for(first))
+    after = max(after, CONTRADICTION.prefix_for(max(view.at_ms - CORRECTED_MS + 1, 0)))
     for key, raw in view.state.scan(CONTRADICTION.prefix, after):
         entry = CONTRADICTION.decode(raw)
         item, event = entry.item, EVENT.get(state, entry.event)
@@ -386,8 +392,10 @@ def _doubtful_holds(view: View, after: bytes) -> Found:
 
 
 def _excursions(view: View, after: bytes) -> Found:
-    for key, raw in view.state.scan(EXCURSION.prefix, after):
-        item, entry = key[len(EXCURSION.prefix) :].decode("ascii"), EXCURSION.decode(raw)
+    for key, _ in view.state.scan(EXCURSION_OPEN.prefix, after):
+        item = key[len(EXCURSION_OPEN.prefix) :].decode("ascii")
+        entry = EXCURSION.get(decoded(view.state), item)
+        assert entry is not None, "an indexed excursion is missing from the state"
         details = (entry.custodian,)
         if entry.disposal is None and _is_involved(view, item):
             yield key, (SupplyAlert("excursion", item, entry.since_ms, details),)
@@ -399,19 +407,29 @@ def _excursions(view: View, after: bytes) -> Found:
 
 
 def _suspects(view: View, after: bytes) -> Found:
-    for key, raw in view.state.scan(SUSPECT.prefix, after):
-        entry = SUSPECT.decode(raw)
+    for key, report in _open_reports(view.state, after):
+        entry = SUSPECT.get(decoded(view.state), report)
+        assert entry is not None, "an indexed suspect report is missing from the state"
         ours = view.member in {entry.organization, entry.taker} or _is_involved(view, entry.item)
         if entry.taker and (found := custody_of(decoded(view.state), entry.item)):
             # The copy may be on its way to the member, or a patient there may have got it.
             ours = ours or may_hold(decoded(view.state), found.outer, view.member)
             ours = ours or _is_regulator(view)
-        if ours and is_open(view.state, entry):
-            report = key[len(SUSPECT.prefix) :].hex()
+        # A verdict may have replaced the report that had its ID.
+        if ours and key == SUSPECT_REPORT.key(entry.item, entry.cleared, report):
             details = (entry.item, entry.organization)
-            yield key, (SupplyAlert("suspect", report, entry.reported_ms, details),)
+            yield key, (SupplyAlert("suspect", report.hex(), entry.reported_ms, details),)
         else:
             yield key, ()
+
+
+def _open_reports(state: StateReader, after: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Yields (state key, ID) for the open suspect reports, resuming after the key `after`."""
+    last = after.removeprefix(SUSPECT_REPORT.prefix).partition(b"\0")[0]
+    for item, entry in SUSPECT_OPEN.scan(state, after=last):
+        prefix = SUSPECT_REPORT.prefix + item + time_bytes(entry.number)
+        for key, _ in state.scan(prefix, after):
+            yield key, key[len(prefix) :]
 
 
 def _verifications(view: View, after: bytes) -> Found:

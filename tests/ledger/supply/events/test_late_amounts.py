@@ -9,7 +9,13 @@ import pytest
 from msgspec.structs import replace
 
 from chain.block import OK
-from ledger.schema.goods import HOLDING, SupplyCapture
+from ledger.schema.goods import (
+    HOLDING,
+    ProductRegister,
+    ProductShare,
+    RegisterAssign,
+    SupplyCapture,
+)
 from ledger.schema.stock import CARD, DELIVERY_LINES_MAX, DOSE_LINES_MAX, DRAWS_MAX, ROUTE_LINES_MAX
 from ledger.state import decoded
 from ledger.supply import cards, packed_amounts, timeline
@@ -22,7 +28,8 @@ from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.daily_use import Recent
 from ledger.supply.queries.evidence import may_predate_hold
 from node.api.routes.stock_list import stock_list
-from tests.ledger.harness import DictState
+from tests.ledger.governance_harness import leave
+from tests.ledger.harness import DictState, digest
 from tests.ledger.supply.bags import (
     CASES,
     CONTAINERS,
@@ -40,7 +47,7 @@ from tests.ledger.supply.bags import (
     Bags,
     history,
 )
-from tests.ledger.supply.harness import TAG, SupplyHarness, groups, lot, pack, quantities
+from tests.ledger.supply.harness import GTIN, TAG, SupplyHarness, groups, lot, pack, quantities
 from tests.ledger.supply.quality_harness import quarantine, quarantine_lift
 from tests.support import campaign
 
@@ -993,6 +1000,21 @@ def test_a_backdated_use_leaves_the_debt(chain: SupplyHarness, use: str) -> None
     *late, sale = begin(chain, f"H shipping 10 P, {use}, H shipping 10 W")
     assert all(chain.capture(*each).ok for each in (sale, *late))
     assert debtors(chain) == debtors(chain, "pharmacy") == ["hospital"]
+
+
+@pytest.mark.parametrize("has_left", [False, True])
+def test_a_debt_alerts_a_new_manufacturer(chain: SupplyHarness, has_left: bool) -> None:
+    late, sale = begin(chain, "H shipping 10 P, H shipping 10 W")
+    assert chain.capture(*sale) == chain.capture(*late) == OK
+    assert debtors(chain, "rival") == []
+    if has_left:
+        leave(chain, "manufacturer", "rival")
+    else:
+        offer = RegisterAssign(GTIN, "rival"), ProductShare(GTIN, "rival", digest("sealed"))
+        assert chain.submit("manufacturer-admin", *offer).ok
+        taken = ProductRegister(GTIN, None, 0, None, False, None, None)
+        assert chain.submit("rival-admin", taken).ok
+    assert debtors(chain, "rival") == debtors(chain, "regulator") == ["hospital"]
 
 
 @pytest.mark.parametrize("seed", range(campaign.examples(12)))

@@ -126,8 +126,11 @@ def test_excursion_alerts_the_manufacturer_then_the_custodian(chain: SupplyHarne
     assert alerts_for(chain, "manufacturer")[0].subject == CASE
     chain.submit("manufacturer-admin", disposal(CASE, "destroy"))
     assert (kinds(chain, "manufacturer"), kinds(chain, "wholesaler")) == ([], ["excursion.destroy"])
-    chain.observe("wholesaler", "destroying", CASE)
+    destruction = chain.event("object", "OBSERVE", "destroying", [CASE])
+    assert chain.capture("wholesaler", destruction).ok
     assert kinds(chain, "wholesaler") == []
+    assert chain.declare("wholesaler", destruction).ok
+    assert kinds(chain, "wholesaler") == ["excursion.destroy"]
 
 
 def test_reports_and_requests_alert_the_manufacturer(chain: SupplyHarness) -> None:

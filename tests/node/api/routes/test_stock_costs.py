@@ -1,36 +1,18 @@
 """Other members' goods neither hide a member's alerts nor make its reports expensive."""
 
-from collections.abc import Iterator
-
 import pytest
 
 from chain.types import DAY_MS
 from ledger.supply.queries.alerts import alerts
 from node.api.routes.stock_alerts import stock_alerts
 from node.api.routes.stock_list import stock_list
-from tests.ledger.harness import DictState
+from tests.ledger.harness import CountingState
 from tests.ledger.supply.harness import RIVALS, SupplyHarness, lot, pack
 from tests.ledger.supply.quality_harness import PRODUCT, quarantine, recall, sold_to
 
 MEMBER = "hospital"
 OWN_ALERTS = ["recall.held", "recall.dispensed", "quarantine", "lot.expired", "stock.low"]
 READS_PER_RECALL_MAX = 50
-
-
-class CountingState(DictState):
-    """Counts lookups, scans and scanned entries."""
-
-    reads = 0
-
-    def get(self, key: bytes) -> bytes | None:
-        self.reads += 1
-        return super().get(key)
-
-    def scan(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        self.reads += 1
-        for pair in super().scan(prefix, after):
-            self.reads += 1
-            yield pair
 
 
 @pytest.fixture
