@@ -7,17 +7,19 @@ consumed and, for a supplier, what it shipped.
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
+from math import inf
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from chain.types import DAY_MS
-from ledger.schema.goods import EVENT
+from ledger.schema.goods import EVENT, EventEntry
 from ledger.schema.identity import ORGANIZATION
 from ledger.state import DecodedState, StateReader, decoded
 from ledger.supply.custody import gtin_of
 from ledger.supply.histories import next_event
 from ledger.supply.queries.movements import EventMovements, Movement
 from ledger.supply.queries.trace import ActionAt
-from ledger.supply.timeline import is_effective
+from ledger.supply.timeline import is_effective, time_of
 
 USAGE_DAYS: Final = 28
 _KEPT_DAYS: Final = 30
@@ -37,12 +39,14 @@ UNUSED: Final = ProductUse((), {}, set(), {})
 
 
 class Recent(NamedTuple):
-    """A member's `products` by GTIN, as of a `day` and a number of `events`."""
+    """A member's `products` by GTIN, as of a `day` and a number of `events`. `correctable` has the
+    movements that a late event can still change, by event number."""
 
     day: int
     events: int
     is_supplier: bool
     products: Mapping[str, ProductUse]
+    correctable: Mapping[int, tuple[EventEntry, list[Movement]]] = {}
 
 
 class DailyUse:
@@ -67,36 +71,68 @@ class DailyUse:
             return event is not None and event.recorded_ms >= start_ms
 
         first = bisect_left(range(events + 1), 1, known.events + 1, key=is_recent)
-        changed, reversed_events = _read(view, action_at, member, first)
-        is_stale = reversed_events or (known.day, known.is_supplier) != (day, supplies)
+        correctable = dict(known.correctable)
+        changed, outdated = _read(view, action_at, member, first, correctable)
+        is_stale = outdated or (known.day, known.is_supplier) != (day, supplies)
         products = dict(known.products)
         for gtin in {**products, **changed} if is_stale else changed:
-            found = [*(products.pop(gtin).movements if gtin in products else ()), *changed[gtin]]
-            if kept := [
-                it for it in found if it.at_ms >= start_ms and it.number not in reversed_events
-            ]:
+            old = products.pop(gtin, UNUSED).movements
+            found = [*(it for it in old if it.number not in outdated), *changed[gtin]]
+            if kept := [it for it in found if it.at_ms >= start_ms]:
+                kept.sort(key=attrgetter("number"))
                 products[gtin] = totals(kept, day, is_supplier=supplies)
-        recent = self._members[member] = Recent(day, max(events, known.events), supplies, products)
+        correctable = {at: it for at, it in correctable.items() if it[0].recorded_ms >= start_ms}
+        events = max(events, known.events)
+        recent = self._members[member] = Recent(day, events, supplies, products, correctable)
         return recent
 
 
-def _read(
-    state: DecodedState, action_at: ActionAt, member: str, first: int
-) -> tuple[defaultdict[str, list[Movement]], set[int]]:
-    """Returns a member's movements by GTIN from event `first` on, and the events reversed since."""
-    found: defaultdict[str, list[Movement]] = defaultdict(list)
-    reversed_events = set()
+def _events_from(
+    state: DecodedState, member: str, first: int
+) -> tuple[dict[int, EventEntry], set[int], float]:
+    """Returns a member's events from number `first` on, the events that were reversed since, and
+    the earliest time of any member's late event among them."""
+    events, reversed_events, late_ms = dict[int, EventEntry](), set[int](), inf
     for number, (_, raw) in enumerate(state.scan(EVENT.prefix, EVENT.key(first - 1)), first):
         event = EVENT.decode(raw)
+        if event.late:
+            late_ms = min(late_ms, time_of(event))
         may_reach_others = event.before == "exported" or event.step == "void_shipping"
         if not (may_reach_others or member in {event.organization, event.receiver}):
             continue
         if event.declares_error and event.error is not None:
             reversed_events.add(event.error)
         elif is_effective(event):
-            for each in EventMovements(state, action_at, number, event).of(member):
-                found[gtin_of(each.lot)].append(each)
-    return found, reversed_events
+            events[number] = event
+    return events, reversed_events, late_ms
+
+
+def _read(
+    state: DecodedState,
+    action_at: ActionAt,
+    member: str,
+    first: int,
+    correctable: dict[int, tuple[EventEntry, list[Movement]]],
+) -> tuple[defaultdict[str, list[Movement]], set[int]]:
+    """Returns a member's new and corrected movements by GTIN from event `first` on, and the earlier
+    events that have been reversed or corrected since. Updates `correctable`."""
+    events, outdated, late_ms = _events_from(state, member, first)
+    for number in outdated:
+        correctable.pop(number, None)
+    overtaking = {at: it for at, (it, _) in correctable.items() if time_of(it) >= late_ms}
+    found: defaultdict[str, list[Movement]] = defaultdict(list)
+    for number, event in (overtaking | events).items():
+        reader = EventMovements(state, action_at, number, event)
+        movements = list(reader.of(member))
+        if number in overtaking:
+            if movements == correctable[number][1]:
+                continue
+            outdated.add(number)
+        if reader.may_change:
+            correctable[number] = event, movements
+        for each in movements:
+            found[gtin_of(each.lot)].append(each)
+    return found, outdated
 
 
 def totals(movements: Sequence[Movement], day: int, *, is_supplier: bool) -> ProductUse:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from typing import Literal, NamedTuple
 
-from ledger.schema.goods import EXPORT, IMPLIED, ITEM, REMARK, SHIPMENT, EventEntry
+from ledger.schema.goods import CONTAINER, EXPORT, IMPLIED, ITEM, REMARK, SHIPMENT, EventEntry
 from ledger.state import DecodedState
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import gtin_of
@@ -17,7 +17,7 @@ from ledger.supply.events.steps import RETURNED, is_export, rule_of
 from ledger.supply.histories import next_event, numbers_between
 from ledger.supply.naming import names_in
 from ledger.supply.quality.conditions import verdict_of
-from ledger.supply.queries.manifests import Load, Manifest
+from ledger.supply.queries.manifests import CorrectedManifest, Load
 from ledger.supply.queries.trace import ActionAt
 from ledger.supply.usage import PIECE, by_unit
 
@@ -48,8 +48,10 @@ class EventMovements:
         self, state: DecodedState, action_at: ActionAt, number: int, event: EventEntry
     ) -> None:
         self._state, self._number, self._event = state, number, event
-        self._manifest = Manifest(state, action_at, number)
+        self._manifest = CorrectedManifest(state, action_at, number)
         self._rule = rule_of(event)
+        self.may_change = False
+        """Whether the movements that were read depend on contents that a late event can correct."""
         # An outside supplier's times say nothing about when the member had the goods.
         is_suppliers = event.vouched and self._rule.effect != "receive"
         self._at_ms = min(
@@ -153,6 +155,7 @@ class EventMovements:
 
     def _shipment(self, kind: Kind, number: int) -> Iterator[Movement]:
         shipment = SHIPMENT.get(self._state, number)  # A repeated shipping event has none.
+        self.may_change = True
         for each in shipment.shipped if shipment else ():
             amount = (millionths(each.amount), each.amount.unit) if each.amount else (0, "")
             for unit, count in by_unit(each.pieces, *amount).items():
@@ -168,6 +171,7 @@ class EventMovements:
 
     def _loaded(self, kind: Kind, top: Load) -> Iterator[Movement]:
         counts: Counter[tuple[str, str, bool]] = Counter()
+        self.may_change |= any(CONTAINER.get(self._state, it) for it in top.items)
         for load in self._manifest.loads(top):
             for item in load.items:
                 if (entry := ITEM.get(self._state, item)) and entry.lot:

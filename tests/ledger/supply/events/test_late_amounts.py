@@ -1492,3 +1492,26 @@ def test_a_misdated_packing_gives_the_receiver_no_surplus(chain: SupplyHarness) 
     for who, event in story:
         assert chain.capture(who, replace(event, may_wait=False)) == OK
     assert (usable(chain, "pharmacy"), debtors(chain)) == (0, [])
+
+
+@pytest.mark.parametrize(
+    ("text", "who", "count"),
+    [
+        ("H packing case a, H packing case b, H dispensing case", "H", 2),
+        ("H packing case a b, H unpacking case b, H dispensing case", "H", 1),
+        ("H packing case 2, H packing case 3, H dispensing case", "H", 5),
+        ("H packing case a b, H unpacking case b, H shipping case P, P dispensing case", "P", 1),
+        ("H packing case 5, H unpacking case 3, H shipping case W, W shipping case P", "W", 2),
+    ],
+)
+def test_use_counts_what_a_case_held_at_the_time(text: str, who: str, count: int) -> None:
+    for order in permutations(range(text.count(",") + 1)):
+        chain = SupplyHarness()
+        story, waiting = begin(chain, text, serialized=" a" in text), set[int]()
+        for arrival in order:
+            waiting.add(arrival)
+            while done := [at for at in sorted(waiting) if chain.capture(*story[at]).ok]:
+                waiting.difference_update(done)
+                chain.recent(MEMBERS[who])  # A node keeps the totals that it has reported.
+        (product,) = chain.recent(MEMBERS[who]).products.values()
+        assert (waiting, product.used) == (set(), {(lot(), ""): count * 10**6}), order
