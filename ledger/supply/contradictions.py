@@ -151,7 +151,7 @@ def _is_bridged(timeline: Timeline, item: str, number: int) -> bool:
     moves = timeline.after(item, -1)
     sent = next((it for it in moves if it.number == number), None)
     if sent is None:
-        return False
+        return timeline.is_listing(item, number)  # Its container made the trip.
     for move in moves:
         is_own = move.member == sent.member and sent.effect == "ship"
         if move > sent and (is_own or move.number < number):

@@ -20,7 +20,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
 from ledger.state import EntryReader, Overlay
-from ledger.supply.events.steps import IN_STOCK, RETURNED, Effect, is_export, rule_of
+from ledger.supply.events.steps import IN_STOCK, RETURNED, Effect, is_export, keeps_packed, rule_of
 from ledger.supply.histories import NO_HISTORY, latest
 
 LATE_MS: Final = 3 * DAY_MS
@@ -168,13 +168,25 @@ class Timeline:
     def carried(self, item: str, at_ms: int) -> list[Move]:
         """Returns the moves after `at_ms` that `after` omits, because their events also name a
         container that `item` was in. They count once a late event takes it out of there."""
-        self._moves_of(item)
-        return [each for each in self._carried[item] if each.at_ms > at_ms]
+        return [it for it in self.listings(item) if it.at_ms > at_ms and not it.is_receipt]
 
-    def seemed_inside(self, item: str, move: Move) -> bool:
-        """Returns True if the ledger had `item` in a container that the event of `move` names."""
-        remark = None if move.is_applied else REMARK.get(self._state, move.number, item)
-        return remark is not None and remark.packed is not None
+    def listings(self, item: str) -> list[Move]:
+        """Returns the moves, including receipts, that only list `item` among the contents of a
+        container."""
+        self._moves_of(item)
+        return self._carried[item]
+
+    def seemed_inside(self, item: str, number: int) -> bool:
+        """Returns True if the ledger has had `item` in a container that event `number` names."""
+        remark = REMARK.get(self._state, number, item)
+        return remark is not None and remark.kind == "repeated" and remark.packed is not None
+
+    def is_listing(self, item: str, number: int) -> bool:
+        """Returns True if event `number` is noted as one of the `listings` of `item`, and no late
+        event has refuted that. The event may be too old to be put in order."""
+        if not self.seemed_inside(item, number):
+            return False
+        return all(it.number != number or it.is_rescan for it in self._moves_of(item))
 
     def _until(self, item: str, at_ms: int) -> list[Move]:
         moves = self._moves_of(item)
@@ -495,7 +507,12 @@ class Timeline:
             # Two containers may each have been in the other, so `_is_carried` can come back here.
             self._moves[item], self._carried[item] = kept, carried = list[Move](), list[Move]()
             for move in (it for it in moves if not it.is_guess):
-                (carried if self._is_carried(item, move) else kept).append(move)
+                if not self._is_carried(item, move):
+                    kept.append(move)
+                    continue
+                carried.append(move)
+                if move.is_receipt:  # A scan still shows that the item arrived.
+                    kept.append(move._replace(is_rescan=True, is_applied=False))
             self._moves[item] = _without_paperwork(kept)
         return self._moves[item]
 
@@ -514,17 +531,17 @@ class Timeline:
 
     def _is_carried(self, item: str, move: Move) -> bool:
         """Returns True if `move` only lists `item` among the contents of a container."""
-        if move.is_receipt or not self.seemed_inside(item, move):
+        if move.is_filling or not keeps_packed(move.effect, move.status):
             return False
-        if self._depth > _CHAIN_MAX:
-            return True  # The stack would overflow, and not on every node alike.
+        if self._depth > _CHAIN_MAX:  # The stack would overflow, and not on every node alike.
+            return self.seemed_inside(item, move.number)
         self._depth += 1
         _, around = self._locate(item, move.at_ms)
         self._depth -= 1
         outer = [it for each in around for it in self.after(each, move.at_ms - 1)]
         self._count_reads(len(outer) // _STEPS_PER_READ)
         is_named = any(it.number == move.number and not it.is_filling for it in outer)
-        return is_named or any(map(self.is_cut, around))
+        return is_named or (any(map(self.is_cut, around)) and self.seemed_inside(item, move.number))
 
     def _move_of(self, item: str, number: int) -> Move | None:
         event = self._events.get(number) or EVENT.get(self._state, number)

@@ -213,6 +213,9 @@ class EventContext:
             yield self.action.parent
         yield from names_in(self.action.items)
 
+    def names(self, item: str) -> bool:
+        return item in self._named
+
     def each(self, groups: ItemGroups, field: str, touch: Callable[[str], None]) -> None:
         """Calls the function `touch` with each item identifier in `groups`. If it raises
         `Rejected`, the error gets that item's field path, which starts with `field`."""

@@ -54,6 +54,8 @@ def add_contents(
         given = context.enclosed[handover]
         given.add(amounts.contents())
         for item in names:
+            if timeline.is_listing(item, handover.number):
+                continue  # The handover has counted it already.
             if all(it > handover or it.stays_in(container) for it in timeline.after(item, at_ms)):
                 given.add(goods_at(context, item, handover.at_ms))
 

@@ -47,7 +47,7 @@ from ledger.supply.events.recounting import lots_in
 from ledger.supply.events.restocking import return_by_lot
 from ledger.supply.events.shipping import read_shipment
 from ledger.supply.events.sources import Source, Sources
-from ledger.supply.events.steps import IN_STOCK, RETURNED, is_export
+from ledger.supply.events.steps import IN_STOCK, RETURNED, is_export, keeps_packed
 from ledger.supply.holdings import holdings_of, location_of
 from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import containers_at, incoming, update_index
@@ -345,11 +345,8 @@ class _Steps:
     def _moves_with(self, found: Custody, subjects: dict[str, None]) -> bool:
         """Returns True if the item `found` stays packed, because the event also lists a container
         around it in `subjects`."""
-        if self._effect in {"commission", "unpack", "use", "observe"}:
-            return False
-        # Only an empty container can be decommissioned.
-        is_emptied = self._context.rule.status == "decommissioned"
-        return not is_emptied and any(each in subjects for each in found.containers)
+        may_stay = keeps_packed(self._effect, self._context.rule.status)
+        return may_stay and any(each in subjects for each in found.containers)
 
     def _plan(self, found: Custody) -> None:
         """Works out whether the item `found` must be unpacked or received before the event can

@@ -46,7 +46,7 @@ from ledger.supply.events.relocating import (
     relocate,
 )
 from ledger.supply.events.settling import course_of, settle_missing
-from ledger.supply.events.steps import RETURNED, is_export
+from ledger.supply.events.steps import RETURNED, is_export, keeps_packed
 from ledger.supply.naming import ANY_GOODS, names_in
 from ledger.supply.products import check_prefix
 from ledger.supply.quality.holds import lift_hold, place_hold
@@ -122,11 +122,12 @@ class Late:
 
     def _arrange_item(self, item: str, listed: dict[str, None]) -> None:
         later, carried = self._later(item), self._timeline.carried(item, self._context.at_ms)
-        if carried and self._has_left(item, listed):
-            later = sorted(later + carried)
+        later = sorted(later + carried) if carried and self._has_left(item, listed) else later
         if item == self._parent or not self._had(item):
             self._check_order(item)
             self._note_receipt(item)
+        elif self._is_inside(item, listed):
+            self._keep_inside(item)
         elif self._effect in _RECEIPTS and self._timeline.has_arrived_packed(
             item, self._member, self._context.at_ms
         ):
@@ -146,6 +147,16 @@ class Late:
             self._pass_over(item)  # The repeat must not imply the arrival of a later shipment.
         elif self._is_return and self._context.action.may_wait:
             self._check_return(item)
+
+    def _keep_inside(self, item: str) -> None:
+        """Notes that the event only lists an item among the contents of a container."""
+        context = self._context
+        _, around = self._timeline.locate(item, context.at_ms)
+        context.skipped[item] = None
+        context.write(item, context.known(item))
+        context.note_ahead(around, context.at_ms)
+        self._note_receipt(item)
+        self._remark(item, RemarkEntry("repeated", packed=packed_in(context, around[0])))
 
     def _open_cases(self, item: str) -> None:
         """Has the cases around `item` taken off their pallet, as a timely event would."""
@@ -175,7 +186,7 @@ class Late:
         for item, is_foreign in self._search(items):
             entry = context.known(item)
             context.watch(item)
-            is_carried = self._timeline.carried(item, context.at_ms)
+            is_carried = self._timeline.carried(item, context.at_ms) or self._joins_parent(item)
             if is_carried or (entry.packed and self._is_shipped_alone(item)):
                 context.unsettled[item] = None
             if self._parent is None and not self._hands_over:
@@ -184,6 +195,15 @@ class Late:
                 context.unsettled[item] = None  # A second scan may have closed its next shipment.
             elif context.rule.status == "dispensed":
                 context.unsettled[item] = None  # Its return may have been from the ward.
+
+    def _joins_parent(self, item: str) -> bool:
+        """Returns True if a later event names both `item` and the container that is being filled,
+        or one around it."""
+        if self._effect != "pack" or self._parent is None:
+            return False
+        numbers = {it.number for it in self._timeline.after(item, self._context.at_ms)}
+        outer = self._timeline.moves_since(self._parent, self._context.at_ms)
+        return any(it.number in numbers and not it.is_filling for it in outer)
 
     def _is_shipped_alone(self, item: str) -> bool:
         """Returns True if a later shipping of a packed item was taken for a repeat."""
@@ -271,6 +291,8 @@ class Late:
                     if context.known(item).dated_ms > context.at_ms:
                         self._touch(item)
                     self._touch_scanned(item, levels - 1)
+                elif context.names(item):
+                    continue  # `_find_unsettled` touches it anyway.
                 elif (entry := context.known(item)).contains or entry.dated_ms > context.at_ms:
                     for lot in classes_in(context.state, item, entry):
                         alert_corrected(context, self._member, lot, is_loss=False)
@@ -425,6 +447,12 @@ class Late:
         context.skipped[parent] = None
         context.write(parent, context.known(parent))
         self._remark(parent, RemarkEntry("emptied"))
+
+    def _is_inside(self, item: str, listed: dict[str, None]) -> bool:
+        """Returns True if `item` stayed in one of the `listed` containers."""
+        _, around = self._timeline.locate(item, self._context.at_ms)
+        may_stay = keeps_packed(self._effect, self._context.rule.status)
+        return may_stay and any(each in listed for each in around)
 
     def _has_left(self, item: str, listed: dict[str, None]) -> bool:
         """Returns True if the event means that `item` did not travel on with its container."""

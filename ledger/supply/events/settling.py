@@ -38,6 +38,7 @@ from ledger.supply.events.relocating import (
     move_to,
     packed_in,
     place_in,
+    place_of,
     relocate,
 )
 from ledger.supply.events.shipping import TRANSIT_MS, new_shipment, write_shipment
@@ -108,18 +109,14 @@ def _is_reflected(context: EventContext, item: str, move: Move) -> bool:
 
 def settle(context: EventContext) -> None:
     """Moves each item in `EventContext.unsettled` to the end of its course."""
+    # These go first, because the place of a container can depend on whether it is empty.
+    for item in filter(context.timeline.listings, context.unsettled):
+        _settle_and_note(context, item)
     for item in context.unsettled:
         _retract_picks(context, item)
+        _retract_moves(context, item)
         _retract_openings(context, item)
-        if was := settle_item(context, item):
-            known = SETTLED.get(context.state, context.number, item)
-            SETTLED.put(
-                context.state,
-                context.number,
-                item,
-                entry=known if known and known.rearranged else was,
-            )
-            context.is_late = True
+        _settle_and_note(context, item)
         later = context.timeline.after(item, context.at_ms)
         if not (context.is_late or later) and context.known(item).contains:
             # A trace must not give goods the observations of a container that they had left.
@@ -129,6 +126,14 @@ def settle(context: EventContext) -> None:
             context.note_inside(packed.container, 0, (*own, *context.container(item).receipts))
     if context.rule.effect == "pack" and context.is_late and not context.action.declares_error:
         _note_packed(context)
+
+
+def _settle_and_note(context: EventContext, item: str) -> None:
+    if was := settle_item(context, item):
+        known = SETTLED.get(context.state, context.number, item)
+        was = known if known and known.rearranged else was
+        SETTLED.put(context.state, context.number, item, entry=was)
+        context.is_late = True
 
 
 def note_contradictions(context: EventContext) -> None:
@@ -219,6 +224,18 @@ def _retract_picks(context: EventContext, item: str) -> None:
                 add_contents(context, around[0], at_ms, [item], Tally())
 
 
+def _retract_moves(context: EventContext, item: str) -> None:
+    """Notes that events did not move an item by itself, if it turns out to have been inside a
+    container that they name. Reversals and traces then leave it there."""
+    state, timeline = context.state, context.timeline
+    for move in timeline.listings(item):
+        if not timeline.seemed_inside(item, move.number):
+            for container in timeline.locate(item, move.at_ms)[1][:1]:
+                IMPLIED.put(state, move.number, item, entry=ImpliedEntry(None, 0))
+                remark = RemarkEntry("repeated", packed=packed_in(context, container))
+                REMARK.put(state, move.number, item, entry=remark)
+
+
 def _note_packed(context: EventContext) -> None:
     """Makes sure that recalls find who got the goods of a late packing with their container."""
     parent, amounts = context.action.parent or "", Tally()
@@ -265,6 +282,7 @@ def settle_item(context: EventContext, item: str) -> SettledEntry | None:
     target = None if is_closed or (is_ended and not assumed) else _destination(context, item)
     if target is None or target == assumed:
         return None
+    _keep_sale(context, item, assumed or place_of(context, item), target)
     if assumed:
         relocate(context, item, assumed, target)
     else:
@@ -275,10 +293,21 @@ def settle_item(context: EventContext, item: str) -> SettledEntry | None:
     return SettledEntry(item, found.custodian, found.shipment, found.entry.packed, is_ended)
 
 
+def _keep_sale(context: EventContext, item: str, source: Place, target: Place) -> None:
+    """Keeps a customer listed for an item that it did get, and that has come back."""
+    sale = source.ending if source.status == "exported" else None
+    if sale is not None and not (target.ending and target.ending.number == sale.number):
+        last, _ = context.timeline.locate(item, sale.at_ms)
+        if last is not None and last.number == sale.number:
+            context.tally(item, context.known(item), context.handed[sale])
+
+
 def _left_behind(context: EventContext, item: str) -> Place | None:
-    """Returns where a tote that came back empty was assumed to have left an item, if it was."""
+    """Returns where an ended item is, if that rests on an assumption: that its tote came back
+    empty, or that it was outside the container that was ended with it."""
     entry, before = context.known(item), context.timeline_before
-    if entry.history.events[-1] == context.number and item not in context.passed:
+    is_skipped = item in context.passed or context.timeline.is_listing(item, context.number)
+    if entry.history.events[-1] == context.number and not is_skipped:
         return None  # The event itself has ended the item.
     start, later = before.since_applied(item)
     for move in (start, *later) if start is not None and start.status == "active" else ():
@@ -286,7 +315,10 @@ def _left_behind(context: EventContext, item: str) -> Place | None:
         is_left = move.container is not None and not around
         if is_left and last and (last.member, last.status) == (entry.custodian, entry.status):
             return _place_after(last)
-    return None
+    carried = context.timeline.carried(item, -1)
+    moves = (*carried, *context.timeline.after(item, -1))
+    endings = [it for it in moves if (it.member, it.status) == (entry.custodian, entry.status)]
+    return _place_after(max(endings)) if endings and max(endings) in carried else None
 
 
 def _place_after(ending: Move) -> Place:
@@ -302,8 +334,12 @@ def _destination(context: EventContext, item: str) -> Place | None:
     last, containers = context.timeline.follow(course.end, context.now_ms)
     if containers:
         name = containers[0]
-        # Unpacking would make a used pack look new.
-        stays = found.containers[:1] == (name,) or found.entry.uses
+        # Shipping the container must not pass a used pack on as new.
+        is_used = found.entry.uses and (
+            found.entry.uses > custody(context, name).outer.uses
+            or context.timeline.uses(item, course.end.at_ms)
+        )
+        stays = found.containers[:1] == (name,) or is_used
         return None if stays else place_in(context, packed_in(context, name))
     if last is None:
         return None
@@ -311,7 +347,7 @@ def _destination(context: EventContext, item: str) -> Place | None:
         ITEM.put(context.state, item, entry=replace(found.entry, dated_ms=last.at_ms))
     if last.status != "active":
         is_overdue = last.status == "destroyed" and not last.is_applied
-        was_inside = course.end.container or context.timeline.seemed_inside(item, last)
+        was_inside = course.end.container or context.timeline.seemed_inside(item, last.number)
         return _place_after(last) if was_inside or is_overdue else None
     return _loose_destination(context, item, course, last)
 

@@ -194,6 +194,12 @@ def is_movement(action: SupplyCapture) -> bool:
     return rule.effect != "observe" or (rule.who == "party" and action.step != "sensor_reporting")
 
 
+def keeps_packed(effect: Effect, status: Status) -> bool:
+    """Returns True if an event leaves an item inside a container that it lists too."""
+    # Only an empty container can be decommissioned.
+    return effect not in {"commission", "unpack", "use", "observe"} and status != "decommissioned"
+
+
 def is_export(event: SupplyCapture | EventEntry) -> bool:
     """Returns True if an event ships goods to a company outside the consortium."""
     return event.receiver is None and not event.vouched and rule_of(event).effect == "ship"

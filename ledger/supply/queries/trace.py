@@ -457,14 +457,10 @@ def _stayed(state: StateReader, item: str, number: int, event: EventEntry) -> bo
 
 
 def _is_carried(state: StateReader, item: str, number: int) -> bool:
-    """Returns True if event `number` only lists `item` among the contents of a container."""
-    remark = REMARK.get(decoded(state), number, item)
-    if remark is None or remark.kind != "repeated" or remark.packed is None:
-        return False
     try:
-        return all(it.number != number for it in Timeline(decoded(state)).after(item, -1))
+        return Timeline(decoded(state)).is_listing(item, number)
     except Rejected:
-        return True
+        return True  # The history is too long to show that the item had left its container.
 
 
 def _concerns_content(event: EventEntry, container: str) -> bool:

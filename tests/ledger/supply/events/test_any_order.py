@@ -51,6 +51,9 @@ class Gateways:
     def reverse(self, index: int) -> None:
         assert self._chain.declare(MEMBERS[self._lines[index][0]], self._events[index]).ok
 
+    def refuses(self, index: int) -> bool:
+        return not self._chain.capture(MEMBERS[self._lines[index][0]], self._events[index]).ok
+
     def unbacked(self, member: str) -> list[tuple[str, ...]]:
         """Returns the details of a member's `shipment.unbacked` alerts."""
         found = alerts(self._chain.state, member, self._chain.timestamp_ms, 99).alerts
@@ -181,6 +184,27 @@ def test_a_picked_pack_goes_along_if_it_is_named_beside_its_case(shuffled: str) 
         check(lines, [0, 1, 2, *order])
 
 
+@pytest.mark.parametrize(
+    "shuffled",
+    [
+        "H packing K b, H packing P K b, H shipping P b W",
+        "H packing P K, H shipping P a b W, W receiving P K a b",
+        "H packing K b, H shipping K a b W, W receiving K",
+        "H packing K b, H shipping K b W, H void_shipping K a W",
+        "H packing K b, H dispensing K a b, H receiving K returned",
+        "H packing K b, H dispensing K b, H receiving K b returned",
+        "H packing K b, H dispensing K b, H administering K b",
+        "H packing K b, H destroying K b",
+        "H packing K b, H shipping K b outside, H receiving b returned",
+        "H shipping K a outside, H receiving K returned, H unpacking K a",
+    ],
+)
+def test_packs_stay_in_a_tote_if_they_are_listed_beside_it(shuffled: str) -> None:
+    lines = f"M packing K a, M shipping K b H, H receiving K b, {shuffled}".split(", ")
+    for order in permutations(range(3, len(lines))):
+        check(lines, [0, 1, 2, *order])
+
+
 def test_a_pack_that_is_named_beside_its_case_stays_inside() -> None:
     lines = ["M packing K a", "M packing P a K", "M unpacking P K", "M shipping K H"]
     gateways = Gateways(lines)
@@ -199,16 +223,39 @@ def test_reversals_put_back_a_pack_that_was_beside_its_case(step: str) -> None:
     assert (place[:3], tote) == (("hospital", None, "active"), (ITEMS["K"],))
 
 
-@pytest.mark.parametrize(("count", "is_warned"), [(250, False), (1000, True)])
+@pytest.mark.parametrize("step", ["shipping K b W", "packing P K b"])
+def test_a_pack_goes_beside_its_case_if_its_late_packing_is_reversed(step: str) -> None:
+    lines = ["M packing K a", "M packing K b", f"M {step}"]
+    gateways, unpacked = Gateways(lines), Gateways(lines)
+    gateways.deliver([0, 2, 1])
+    gateways.reverse(1)
+    unpacked.deliver([0, 2])
+    assert gateways.result("b") == unpacked.result("b")
+
+
+@pytest.mark.parametrize("use", ["H dispensing K b", "H shipping K b outside"])
+@pytest.mark.parametrize("copy", ["H dispensing b", "H shipping b W"])
+def test_a_late_packing_does_not_free_a_pack_that_was_used(use: str, copy: str) -> None:
+    lines = ["M packing K a", "M shipping K b H", "H packing K b", "H unpacking K b", use, copy]
+    gateways = Gateways(lines)
+    for index in (0, 1, 4, 2, 3):
+        gateways.deliver([index])
+        assert index < 2 or gateways.refuses(5), index
+        assert index < 2 or gateways.recalled("b") == {4}, index
+
+
+@pytest.mark.parametrize(
+    ("count", "listed", "is_warned"), [(250, 0, False), (1000, 0, True), (300, 300, False)]
+)
 def test_a_late_receipt_warns_if_it_cannot_repack_everything(
-    chain: SupplyHarness, count: int, is_warned: bool
+    chain: SupplyHarness, count: int, listed: int, is_warned: bool
 ) -> None:
     packs, tote, at_ms = [pack(str(it)) for it in range(count)], ITEMS["K"], chain.timestamp_ms - 9
     assert chain.commission("manufacturer", *packs, event_time_ms=at_ms).ok
     assert chain.pack("manufacturer", tote, *packs, event_time_ms=at_ms + 1).ok
     assert chain.ship("manufacturer", "hospital", tote, event_time_ms=at_ms + 2).ok
     assert chain.receive("hospital", *packs, event_time_ms=at_ms + 4).ok
-    assert chain.receive("hospital", tote, event_time_ms=at_ms + 3, heavy=True).ok
+    assert chain.receive("hospital", tote, *packs[:listed], event_time_ms=at_ms + 3, heavy=True).ok
     found = alerts(chain.state, "hospital", chain.timestamp_ms, 99).alerts
     assert any(it.kind == "shipment.corrected" for it in found) == is_warned
     assert all(chain.custody(it).containers for it in packs) != is_warned
@@ -333,7 +380,33 @@ def test_generated_histories_in_any_order(seed: int, length: int) -> None:
     check(world.lines, random.sample(range(len(world.lines)), len(world.lines)), world.given)
 
 
+@budget(8)
+@given(seed=st.integers(0, 2**32), listing=st.sampled_from((0.5, 1)))
+def test_generated_histories_that_list_contents(seed: int, listing: float) -> None:
+    random = Random(seed)
+    world = World(random, 15, listing)
+    order = random.sample(range(len(world.lines)), len(world.lines))
+    # These totes have no company prefix, so each belongs to the first member that names it.
+    check(world.lines, sorted(order, key=lambda it: it not in world.labelings), world.given)
+
+
 HISTORIES = {
+    "a pack is listed on a pallet that its case had yet to join": """
+        0 M packing K b, 3 M packing P K, 1 M packing P c, 2 M shipping P b W""",
+    "a listed pack seems to leave a case that was taken off its pallet": """
+        0 M packing K a b, 1 M packing P K, 3 M unpacking P K, 4 M packing P K,
+        2 M shipping P b H""",
+    "a pallet seems to come back empty, without its listed pack": """
+        0 M packing K b, 1 M packing P K, 4 M unpacking P K, 5 M shipping K outside,
+        6 M packing P c, 2 M shipping P c W, 3 M receiving K returned""",
+    "a listed pack seems to begin a trip of its own": """
+        0 M packing K b, 5 M packing K a, 4 M shipping K a W, 1 W receiving K, 6 W unpacking K a,
+        2 W shipping a M, 7 M receiving a, 3 M shipping a H""",
+    "a listed pack's return overtakes its packing and sale": """
+        1 M packing K a, 2 M shipping K a outside, 0 M receiving a returned""",
+    "a voiding lists a pack whose packing is late": """
+        5 M packing K a, 0 M shipping K W, 1 W receiving K, 2 W shipping K M,
+        3 W void_shipping K a M, 6 W shipping K M, 7 M receiving K, 4 M unpacking K a""",
     "a pack had left before its tote went to a ward": """
         0 M packing K a, 6 M packing K b, 2 M unpacking K, 7 M packing K a, 1 M shipping K H,
         5 H receiving K, 4 H dispensing K, 3 H receiving K returned""",

@@ -13,11 +13,13 @@ ITEMS = {**{it: pack(it) for it in PACKS}, **{it: f"urn:{it}" for it in TOTES + 
 
 
 class World:
-    """Moves goods at random, and reports every step in `lines`."""
+    """Moves goods at random, and reports every step in `lines`. `listing` is the share of a
+    tote's contents that events list beside it."""
 
-    def __init__(self, random: Random, length: int) -> None:
+    def __init__(self, random: Random, length: int, listing: float = 0) -> None:
         self.lines: list[str] = []
         self._random = random
+        self._listing = listing
         self._holder = dict.fromkeys(PACKS, "M")
         self._tote: dict[str, str] = {}
         self._seller: dict[str, str] = {}
@@ -26,6 +28,8 @@ class World:
         self._used: set[str] = set()
         self.given: dict[str, set[int]] = {it: set() for it in ITEMS}
         """The lines in which each item went to a patient or an outside customer."""
+        self.labelings: set[int] = set()
+        """The lines that are the first to name a tote."""
         for item, tote in [("a", "K"), ("b", "K"), ("K", "P")][: random.randint(1, 3)]:
             self._pack(item, tote)
         steps = [self._ship, self._pack, self._empty, self._dispense, self._sell, self._destroy]
@@ -54,12 +58,18 @@ class World:
     def _within(self, item: str) -> list[str]:
         return [item, *(it for child in self._children(item) for it in self._within(child))]
 
+    def _listed(self, item: str) -> str:
+        """Returns the words with which an event names `item`."""
+        inside = self._within(item)[1:] if self._listing else []
+        return " ".join([item, *(it for it in inside if self._random.random() < self._listing)])
+
     def _report(self, item: str, step: str, rest: str = "") -> None:
         """Reports a step of `item`, after unpacking it from the outermost tote inward."""
         if item in self._tote:
             self._report(self._tote.pop(item), "unpacking", item)
         if step:
-            self.lines.append(f"{self._holder[item]} {step} {item} {rest}".strip())
+            named = item if step.endswith("packing") else self._listed(item)
+            self.lines.append(f"{self._holder[item]} {step} {named} {rest}".strip())
         for each in self._within(item) if step == "dispensing" or rest == "outside" else ():
             self.given[each].add(len(self.lines) - 1)
 
@@ -69,7 +79,8 @@ class World:
         self._report(item, "shipping", f"{mark} {receiver}".strip())
         self._holder.update(dict.fromkeys(self._within(item), receiver))
         scanned = self._children(item) if self._random.random() < 0.3 else []
-        self.lines.append(f"{receiver} receiving {' '.join(scanned) or item}{mark}")
+        named = " ".join(map(self._listed, scanned or [item]))
+        self.lines.append(f"{receiver} receiving {named}{mark}")
         if scanned:  # The receiver scans only the contents, and throws the tote away.
             self._retired.add(item)
             self._tote = {it: tote for it, tote in self._tote.items() if tote != item}
@@ -95,9 +106,12 @@ class World:
         is_sold = any(tote in self._within(each) for each in self._seller)
         is_at_hand = self._holder.get(tote, member) == member and not is_sold
         if is_at_hand and tote not in self._retired and (item in PACKS or item < tote):
+            is_new = not any(tote in it.split() for it in self.lines)
             self._holder[tote] = member
             self._report(item, "")
-            self._report(tote, "packing", item)
+            if is_new:
+                self.labelings.add(len(self.lines))
+            self._report(tote, "packing", self._listed(item))
             self._tote[item] = tote
             self._used.update(self._within(tote) if tote in self._used else ())
 
