@@ -548,6 +548,7 @@ class ImpliedEntry(Record, frozen=True):
 class RemarkEntry(Record, frozen=True):
     """Why an event in an item's history did not simply move the item.
 
+    - `made`: the event is a transformation, and the item is an output instead of an input
     - `unnamed`: the event only implied a step for it, such as opening it
     - `retracted`: a late event has shown that such a step did not happen
     - `repeated`: the event said what the ledger already knew, or named it together with a
@@ -560,7 +561,7 @@ class RemarkEntry(Record, frozen=True):
     """
 
     kind: Literal[
-        "unnamed", "retracted", "repeated", "passed", "borrowed", "emptied", "held", "taken"
+        "made", "unnamed", "retracted", "repeated", "passed", "borrowed", "emptied", "held", "taken"
     ]
     custodian: MemberId | None = None
     packed: Packed | None = None

@@ -1,7 +1,7 @@
 """Says where an item was at a past time, from its history in the order of event times."""
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -501,8 +501,6 @@ class Timeline:
                 event = self._events.get(number)
                 if event is not None and event.error is not None:
                     moves = [it for it in moves if not _repeats(it, number, event)]
-            if item not in self._cut and any(it.effect == "transform" for it in moves):
-                moves = self._with_creation(item, moves, numbers)
             self._guesses[item] = [each for each in moves if each.is_guess]
             # Two containers may each have been in the other, so `_is_carried` can come back here.
             self._moves[item], self._carried[item] = kept, carried = list[Move](), list[Move]()
@@ -515,19 +513,6 @@ class Timeline:
                     kept.append(move._replace(is_rescan=True, is_applied=False))
             self._moves[item] = _without_paperwork(kept)
         return self._moves[item]
-
-    def _with_creation(self, item: str, moves: list[Move], numbers: Sequence[int]) -> list[Move]:
-        """Corrects the move of a transformation that made an item instead of consuming it. Only
-        such a transformation can be the first of the events `numbers`, its whole history."""
-        events = {it: self._events[it] for it in numbers if it in self._events}
-        # A container outlasts the reversal of the packing that created it.
-        first = min(at for at, it in events.items() if is_effective(it) or it.parent == item)
-        return [
-            it._replace(effect="commission", status="active")
-            if (it.number, it.effect) == (first, "transform")
-            else it
-            for it in moves
-        ]
 
     def _is_carried(self, item: str, move: Move) -> bool:
         """Returns True if `move` only lists `item` among the contents of a container."""
@@ -558,6 +543,8 @@ class Timeline:
         """Returns what an event says about an item that has a remark of this `kind`, or none."""
         event = self._events[number]
         rule = rule_of(event)
+        if kind == "made":
+            rule = rule._replace(effect="commission", status="active")
         effect, is_guess = rule.effect, kind == "unnamed"
         if not is_effective(event) or effect in ("observe", "detach") or kind == "retracted":
             return None
@@ -583,5 +570,5 @@ class Timeline:
             is_intake=event.vouched,
             is_guess=is_guess,
             is_rescan=is_scan and kind == "repeated",
-            is_applied=kind in (None, "unnamed", "taken"),
+            is_applied=kind in (None, "made", "unnamed", "taken"),
         )

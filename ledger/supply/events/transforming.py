@@ -20,8 +20,10 @@ from ledger.schema.goods import (
     LOT,
     RECORDED_LINKS,
     RECORDED_OUTPUT,
+    REMARK,
     LinksEntry,
     NumberEntry,
+    RemarkEntry,
 )
 from ledger.schema.supply_fields import EVENT_LOTS_MAX
 from ledger.supply.custody import item_of, lot_of
@@ -59,6 +61,8 @@ def transform(context: EventContext) -> None:
     context.settle()
     action = context.action
     made = make(context, action.outputs, action.output_quantities, "outputs", "output_quantities")
+    for item in names_in(action.outputs):
+        REMARK.put(context.state, context.number, item, entry=RemarkEntry("made"))
     if made and action.transformation is not None:
         shared = shared_lot(context.organization, action.transformation)
         context.check_class(shared, "transformation")

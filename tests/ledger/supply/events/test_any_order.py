@@ -165,6 +165,11 @@ def test_the_output_of_a_transformation_moves_like_any_pack(text: str) -> None:
         check(lines, [0, *order])
 
 
+def test_an_output_with_a_long_history_was_not_consumed_when_it_was_made() -> None:
+    lines = ["M shipping a H", "H compounding a i", *["H inspecting i"] * 62]
+    check([*lines, "H dispensing i", "H administering i"], [*range(64), 65, 64])
+
+
 @pytest.mark.parametrize(
     "shuffled",
     [
