@@ -101,6 +101,13 @@ def _repeats(move: Move, number: int, event: EventEntry) -> bool:
     return is_same and move.at_ms >= time_of(event)
 
 
+def _overrides(move: Move, moves: list[Move]) -> bool:
+    """Returns True if the ledger carried out `move` after a later one, as if a clock was wrong. The
+    item's place then rests on `move`, so it has to stay in the history."""
+    later = (it for it in moves if it > move and it.is_applied and not it.is_guess)
+    return move.is_applied and any(it.number < move.number for it in later)
+
+
 def _without_paperwork(moves: list[Move]) -> list[Move]:
     """Omits what a member merely booked after it had sold or used the item, so it stays gone."""
     if not any(it.status in HANDED_OVER for it in moves):
@@ -505,7 +512,7 @@ class Timeline:
             # Two containers may each have been in the other, so `_is_carried` can come back here.
             self._moves[item], self._carried[item] = kept, carried = list[Move](), list[Move]()
             for move in (it for it in moves if not it.is_guess):
-                if not self._is_carried(item, move):
+                if not self._is_carried(item, move) or _overrides(move, moves):
                     kept.append(move)
                     continue
                 carried.append(move)

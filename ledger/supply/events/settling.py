@@ -318,7 +318,10 @@ def _left_behind(context: EventContext, item: str) -> Place | None:
     carried = context.timeline.carried(item, -1)
     moves = (*carried, *context.timeline.after(item, -1))
     endings = [it for it in moves if (it.member, it.status) == (entry.custodian, entry.status)]
-    return _place_after(max(endings)) if endings and max(endings) in carried else None
+    course = course_of(context, item) if endings and max(endings) in carried else None
+    # A gap in the history must not bring the item back to where it was before its packing.
+    is_followed = course and (course.end.container or course.end > max(endings))
+    return _place_after(max(endings)) if is_followed else None
 
 
 def _place_after(ending: Move) -> Place:

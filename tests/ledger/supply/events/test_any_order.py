@@ -134,6 +134,7 @@ def check(lines: list[str], order: list[int], given: dict[str, set[int]] | None 
             "W receiving K returned, W receiving a returned, W shipping K H",
         ),
         ("M shipping K H", "H receiving K, H receiving a, H dispensing K"),
+        ("M shipping K H", "H receiving K, H receiving a, H dispensing K, H receiving K returned"),
         ("M shipping K W", "W receiving K, W receiving a b, W shipping K H, H dispensing a"),
         ("M shipping K W", "W receiving K, W receiving a, W shipping K H, H dispensing K"),
         (
@@ -377,25 +378,19 @@ def test_a_recall_of_a_pack_omits_the_patient_of_its_neighbor() -> None:
     check(lines, [3, 2, 1, 0], {"a": {3}, "b": set(), "c": set()})
 
 
+@pytest.mark.parametrize("listing", [0, 0.5, 1])
 @budget(8)
 @given(seed=st.integers(0, 2**32), length=st.sampled_from((15, 25)))
-def test_generated_histories_in_any_order(seed: int, length: int) -> None:
+def test_generated_histories_in_any_order(listing: float, seed: int, length: int) -> None:
     random = Random(seed)
-    world = World(random, length)
+    world = World(random, length, listing)
     check(world.lines, random.sample(range(len(world.lines)), len(world.lines)), world.given)
 
 
-@budget(8)
-@given(seed=st.integers(0, 2**32), listing=st.sampled_from((0.5, 1)))
-def test_generated_histories_that_list_contents(seed: int, listing: float) -> None:
-    random = Random(seed)
-    world = World(random, 15, listing)
-    order = random.sample(range(len(world.lines)), len(world.lines))
-    # These totes have no company prefix, so each belongs to the first member that names it.
-    check(world.lines, sorted(order, key=lambda it: it not in world.labelings), world.given)
-
-
 HISTORIES = {
+    "a listed pack's second trip looks like its first": """
+        0 M packing K a b, 4 M shipping K W, 5 W receiving K, 1 W shipping K b H,
+        6 H receiving a b, 7 H shipping b M, 8 M receiving b, 2 M shipping b W, 3 W receiving b""",
     "a pack is listed on a pallet that its case had yet to join": """
         0 M packing K b, 3 M packing P K, 1 M packing P c, 2 M shipping P b W""",
     "a listed pack seems to leave a case that was taken off its pallet": """

@@ -22,14 +22,13 @@ class World:
         self._listing = listing
         self._holder = dict.fromkeys(PACKS, "M")
         self._tote: dict[str, str] = {}
+        self._filler: dict[str, str] = {}
         self._seller: dict[str, str] = {}
         self._retired: set[str] = set()
         self._on_ward: set[str] = set()
         self._used: set[str] = set()
         self.given: dict[str, set[int]] = {it: set() for it in ITEMS}
         """The lines in which each item went to a patient or an outside customer."""
-        self.labelings: set[int] = set()
-        """The lines that are the first to name a tote."""
         for item, tote in [("a", "K"), ("b", "K"), ("K", "P")][: random.randint(1, 3)]:
             self._pack(item, tote)
         steps = [self._ship, self._pack, self._empty, self._dispense, self._sell, self._destroy]
@@ -98,6 +97,8 @@ class World:
 
     def _pack(self, item: str, tote: str = "") -> None:
         tote, member = tote or self._random.choice(TOTES), self._holder[item]
+        if self._listing and self._filler.setdefault(tote, member) != member:
+            return  # Without a company prefix, only a receipt of the tote alone shows whose it was.
         if self._seller.get(tote) == member and item in PACKS:  # The tote has come back empty.
             self._retired.update(self._within(tote)[1:])
             self._tote = {it: around for it, around in self._tote.items() if around != tote}
@@ -106,11 +107,8 @@ class World:
         is_sold = any(tote in self._within(each) for each in self._seller)
         is_at_hand = self._holder.get(tote, member) == member and not is_sold
         if is_at_hand and tote not in self._retired and (item in PACKS or item < tote):
-            is_new = not any(tote in it.split() for it in self.lines)
             self._holder[tote] = member
             self._report(item, "")
-            if is_new:
-                self.labelings.add(len(self.lines))
             self._report(tote, "packing", self._listed(item))
             self._tote[item] = tote
             self._used.update(self._within(tote) if tote in self._used else ())
