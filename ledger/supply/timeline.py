@@ -104,7 +104,7 @@ def _repeats(move: Move, number: int, event: EventEntry) -> bool:
 def _overrides(move: Move, moves: list[Move]) -> bool:
     """Returns True if the ledger carried out `move` after a later one, as if a clock was wrong. The
     item's place then rests on `move`, so it has to stay in the history."""
-    later = (it for it in moves if it > move and it.is_applied and not it.is_guess)
+    later = (it for it in moves if it > move and it.is_applied)
     return move.is_applied and any(it.number < move.number for it in later)
 
 
@@ -509,17 +509,20 @@ class Timeline:
                 if event is not None and event.error is not None:
                     moves = [it for it in moves if not _repeats(it, number, event)]
             self._guesses[item] = [each for each in moves if each.is_guess]
-            # Two containers may each have been in the other, so `_is_carried` can come back here.
-            self._moves[item], self._carried[item] = kept, carried = list[Move](), list[Move]()
-            for move in (it for it in moves if not it.is_guess):
-                if not self._is_carried(item, move) or _overrides(move, moves):
-                    kept.append(move)
-                    continue
-                carried.append(move)
-                if move.is_receipt:  # A scan still shows that the item arrived.
-                    kept.append(move._replace(is_rescan=True, is_applied=False))
-            self._moves[item] = _without_paperwork(kept)
+            self._moves[item] = _without_paperwork(self._own_moves(item, moves))
         return self._moves[item]
+
+    def _own_moves(self, item: str, moves: list[Move]) -> list[Move]:
+        """Sets the `listings` of an item aside, and returns its other `moves`."""
+        # Two containers may each have been in the other, so `_is_carried` can come back here.
+        self._moves[item], self._carried[item] = kept, carried = list[Move](), list[Move]()
+        for move in (it for it in moves if not it.is_guess):
+            (carried if self._is_carried(item, move) else kept).append(move)
+        standing = [it for it in carried if _overrides(it, kept)]
+        self._carried[item] = carried = [it for it in carried if it not in standing]
+        # A scan still shows that the item arrived.
+        scans = [it._replace(is_rescan=True, is_applied=False) for it in carried if it.is_receipt]
+        return sorted(kept + standing + scans)
 
     def _is_carried(self, item: str, move: Move) -> bool:
         """Returns True if `move` only lists `item` among the contents of a container."""

@@ -388,6 +388,9 @@ def test_generated_histories_in_any_order(listing: float, seed: int, length: int
 
 
 HISTORIES = {
+    "a listed pack's receipt seems to end its second trip": """
+        0 M packing K a, 5 M packing K b, 1 M shipping K H, 2 H receiving K b, 6 H shipping K b M,
+        3 M receiving K, 4 M shipping K b H""",
     "a listed pack's second trip looks like its first": """
         0 M packing K a b, 4 M shipping K W, 5 W receiving K, 1 W shipping K b H,
         6 H receiving a b, 7 H shipping b M, 8 M receiving b, 2 M shipping b W, 3 W receiving b""",
