@@ -12,7 +12,7 @@ from chain.errors import Rejected
 from ledger.schema.goods import ContradictionEntry, EventEntry
 from ledger.state import EntryReader
 from ledger.supply.events.event_context import FUTURE_MS
-from ledger.supply.timeline import Move, Timeline, time_of
+from ledger.supply.timeline import HANDED_OVER, Move, Timeline, time_of
 
 _LOOK_BACK: Final = 4_096
 
@@ -77,7 +77,7 @@ def _gaps(timeline: Timeline, item: str, from_ms: int, until: int) -> Iterator[t
             raise Rejected("supply.overtaken", "items")
         if last is None:
             continue
-        last = repeated.get(last, last)
+        last = _before_scans(timeline, item, repeated.get(last, last))
         if move.effect == "ship" and move.member != move.holder == last.holder:
             source = _source_of(timeline, item, last)
             if source is None or move.member in {source.member, source.holder}:
@@ -90,6 +90,15 @@ def _gaps(timeline: Timeline, item: str, from_ms: int, until: int) -> Iterator[t
         is_impossible = not is_allowed or (is_spent and move.number <= until)
         if is_impossible and not _was_outside(timeline, item, last, move):
             yield last, move
+
+
+def _before_scans(timeline: Timeline, item: str, move: Move) -> Move:
+    """Returns the item's sale or use if it is followed only by scans up to `move`, because those
+    do not bring it back. Otherwise, returns `move`."""
+    last: Move | None = move
+    while last is not None and last.is_rescan and not (last.is_return or last.is_filling):
+        last, _ = timeline.locate(item, last.at_ms - 1)
+    return last if last is not None and last.status in HANDED_OVER else move
 
 
 def _moves_from(timeline: Timeline, item: str, from_ms: int) -> list[Move]:

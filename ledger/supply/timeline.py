@@ -48,6 +48,8 @@ class Move(NamedTuple):
     member: str
     holder: str
     status: Status
+    is_packed: bool
+    """True if there is a `container`. A packing's moves differ only in that, and must sort."""
     container: str | None
     recorded_ms: int
     is_return: bool
@@ -567,6 +569,7 @@ class Timeline:
         if is_guess:
             effect = "unpack"
         is_scan = effect in ("receive", "accept", "void") or (effect == "pack" and not is_child)
+        is_packed = is_child and effect == "pack"
         return Move(
             time_of(event),
             number,
@@ -574,7 +577,8 @@ class Timeline:
             event.organization,
             (event.receiver if effect == "ship" else None) or event.organization,
             "active" if is_guess else "exported" if is_export(event) else rule.status,
-            event.parent if is_child and effect == "pack" else None,
+            is_packed,
+            event.parent if is_packed else None,
             event.recorded_ms,
             is_return=effect == "receive" and event.disposition == RETURNED,
             is_intake=event.vouched,

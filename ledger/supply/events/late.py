@@ -126,7 +126,7 @@ class Late:
         if item == self._parent or not self._had(item):
             self._check_order(item)
             self._note_receipt(item)
-        elif self._is_inside(item, listed):
+        elif self._is_inside(item, listed, later):
             self._keep_inside(item)
         elif self._effect in _RECEIPTS and self._timeline.has_arrived_packed(
             item, self._member, self._context.at_ms
@@ -448,11 +448,16 @@ class Late:
         context.write(parent, context.known(parent))
         self._remark(parent, RemarkEntry("emptied"))
 
-    def _is_inside(self, item: str, listed: dict[str, None]) -> bool:
-        """Returns True if `item` stayed in one of the `listed` containers."""
-        _, around = self._timeline.locate(item, self._context.at_ms)
-        may_stay = keeps_packed(self._effect, self._context.rule.status)
-        return may_stay and any(each in listed for each in around)
+    def _is_inside(self, item: str, listed: dict[str, None], later: list[Move]) -> bool:
+        """Returns True if `item`, with its `later` moves, stayed in a `listed` container."""
+        context = self._context
+        around = [it for it in self._timeline.locate(item, context.at_ms)[1] if it in listed]
+        if not (around and keeps_packed(self._effect, context.rule.status)):
+            return False
+        if not (self._hands_over or self._effect == "finish") or self._leads_to(item, later):
+            return True
+        # This may be a second use. Alerts see that only after a handover that fits its container.
+        return self._hands_over and all(self._leads_to(it, self._later(it)) for it in around)
 
     def _has_left(self, item: str, listed: dict[str, None]) -> bool:
         """Returns True if the event means that `item` did not travel on with its container."""

@@ -92,6 +92,10 @@ def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
         context.settle()  # Putting items back needs the counts after the reversal.
     for container, items in picked.items():
         put_back(context, number, container, items)
+        # A late event may have shown that the container had left before they were picked from it.
+        last, _ = context.timeline.locate(container, context.at_ms - 1)
+        if last and (last.holder, last.status) != (context.organization, "active"):
+            context.unsettled.update(dict.fromkeys(items))
     late.give_back(number, guard)
 
 

@@ -13,7 +13,8 @@ from msgspec.structs import replace
 from ledger.state import decoded
 from ledger.supply.contradictions import is_taken_from
 from ledger.supply.queries.alerts import CORRECTED_MS, alerts
-from tests.ledger.supply.events.totes import MEMBERS, PACKS, World, event_of
+from ledger.supply.timeline import Timeline
+from tests.ledger.supply.events.totes import ITEMS, MEMBERS, PACKS, World, event_of
 from tests.ledger.supply.harness import SupplyHarness, pack
 from tests.support.campaign import rounds
 
@@ -196,6 +197,52 @@ def test_withdrawing_an_alibi_hides_no_copy(alibi: str, is_late: bool) -> None:
     assert ledger.play(rows[4 if is_late else 2 :]) == []
     is_withdrawn = ledger.declare("manufacturer", unpacking).ok
     assert ("shipment.unbacked" in ledger.warnings("wholesaler")) == is_withdrawn
+
+
+@pytest.mark.parametrize("ending", ["dispensing K", "dispensing K a", "shipping K a outside"])
+@pytest.mark.parametrize("pick", ["H dispensing a", "H packing L a", "H shipping a W"])
+def test_withdrawing_a_pick_leaves_the_pack_with_its_case(pick: str, ending: str) -> None:
+    ledger = Ledger()
+    assert ledger.play(parse(DELIVERED)) == []
+    picking = event_of(ledger, pick, ledger.start_ms + 4)
+    assert ledger.capture("hospital", picking).ok
+    assert ledger.play([(3, f"H {ending}")]) == []
+    assert ledger.declare("hospital", picking).ok
+    assert ledger.custody(pack("a")).status == ledger.custody(pack("b")).status != "active"
+    assert ledger.warnings("manufacturer") == set()
+
+
+@pytest.mark.parametrize(
+    "story",
+    [
+        "4 H packing P K, 5 H packing L a, 3 H dispensing K a, 6 H dispensing a",
+        "4 H packing P K, 5 H dispensing a, 3 H dispensing K a",
+        "4 H packing P K, 5 H shipping a W, 3 H shipping K a outside",
+        "4 H dispensing a, 3 H destroying K a",
+    ],
+)
+def test_listing_a_pack_beside_its_case_hides_no_second_use(story: str) -> None:
+    ledger = Ledger()
+    rows = parse(f"0 M packing K a, 1 M shipping K H, 2 H receiving K, {story}")
+    rejected = [it for row in rows for it in ledger.play([row])]
+    assert rejected or ledger.warnings("manufacturer")
+
+
+@pytest.mark.parametrize("given", ["K", "K a"])
+@pytest.mark.parametrize("scan", ["receiving a", "receiving K a", "void_shipping K a W"])
+def test_a_scan_hides_no_second_use(scan: str, given: str) -> None:
+    ledger = Ledger()
+    story = f"6 H dispensing a, 5 H {scan}, 4 H packing K c, 3 H dispensing {given}"
+    rows = parse(f"0 M packing K a, 0 M shipping c H, 1 M shipping K H, 2 H receiving K c, {story}")
+    assert ledger.play(rows) == []
+    assert "shipment.unbacked" in ledger.warnings("manufacturer")
+
+
+def test_the_moves_of_one_packing_can_be_compared() -> None:
+    ledger = Ledger()
+    assert ledger.play(parse("0 M packing K a")) == []
+    timeline = Timeline(decoded(ledger.state))
+    assert timeline.after(ITEMS["K"], 0) < timeline.after(pack("a"), 0)
 
 
 def with_lies(random: Random, lines: list[str], liar: str) -> list[Row]:
