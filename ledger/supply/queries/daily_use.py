@@ -91,11 +91,12 @@ def _events_from(
     state: DecodedState, member: str, first: int
 ) -> tuple[dict[int, EventEntry], set[int], float]:
     """Returns a member's events from number `first` on, the events that were reversed since, and
-    the earliest time of any member's late event among them."""
+    the earliest time from which any of those may have corrected contents."""
     events, reversed_events, late_ms = dict[int, EventEntry](), set[int](), inf
     for number, (_, raw) in enumerate(state.scan(EVENT.prefix, EVENT.key(first - 1)), first):
         event = EVENT.decode(raw)
-        if event.late:
+        # The member's own events can change its containers' past without being marked as late.
+        if event.late or (event.organization == member and not event.vouched):
             late_ms = min(late_ms, time_of(event))
         may_reach_others = event.before == "exported" or event.step == "void_shipping"
         if not (may_reach_others or member in {event.organization, event.receiver}):

@@ -1169,6 +1169,14 @@ def test_a_case_is_full_if_other_goods_supplied_an_earlier_return(
         assert not faults(chain, lines, [0, 1, *order], real), order
 
 
+def test_use_follows_an_unpacking_that_is_not_marked_as_late(chain: SupplyHarness) -> None:
+    text = "H packing case 4, H dispensing case, H unpacking case, H receiving case ward returned"
+    *story, (who, unpacking), back = begin(chain, text)
+    for each in (*story, back, (who, replace(unpacking, may_wait=False))):
+        assert chain.capture(*each) == OK
+        chain.recent(who)  # This compares a running node with a restarted one.
+
+
 def test_a_later_dispensing_does_not_refill_a_case(chain: SupplyHarness) -> None:
     text = "H packing case 6, H dispensing case, H receiving 3 ward returned, H dispensing 4"
     story = begin(chain, f"{text}, H receiving case ward returned")
