@@ -82,14 +82,15 @@ def link_packaging(context: EventContext, change: int, *, is_new: bool = False) 
     itself brought the case in and fills it for the first time (`is_new`).
 
     A `change` of 1 adds the links and the mark, and -1 removes them. An assembly of parts
-    (an association event) is a product, not packaging, so it gets neither. Both kinds are linked
-    from the `packed_lot` of their contents, so that a recall finds who got one of them by lot.
+    (an association event) is a product, not packaging, so it gets neither.
+
+    Whoever packs a case or an assembly also links the `packed_lot` of its contents to its lot, so
+    that a recall of the contents finds the patients whose events or records name only that lot.
     """
     state, member = context.state, context.organization
     parent = context.known(parent_of(context))
     outer = parent.lot
-    is_own = manufacturer_of_class(state, outer) == member
-    if not outer or not (is_own or context.action.vouched):
+    if not outer:
         return
     named = [each.item_class for each in context.action.quantities]
     lots = dict.fromkeys(each for each in named if each not in context.unmatched)
@@ -100,7 +101,8 @@ def link_packaging(context: EventContext, change: int, *, is_new: bool = False) 
     for each in others:
         if each not in levels:
             link(state, [packed_lot(each)], [outer], change)
-    if context.action.kind == "association":
+    is_own = manufacturer_of_class(state, outer) == member
+    if context.action.kind == "association" or not (is_own or context.action.vouched):
         return
     if is_own:
         inside = [each for each in others if manufacturer_of_class(state, each) == member]

@@ -438,10 +438,11 @@ async def test_the_gtin_of_a_parent_or_ingredient_does_not_rule_out_a_lot(market
     assert len(found) == 2
 
 
+@pytest.mark.parametrize("packer", ["manufacturer", B])
 @pytest.mark.parametrize("kind", ["AggregationEvent", "AssociationEvent"])
 @pytest.mark.parametrize("scope", [LOT, f"01/{PRODUCT}", PACK])
 async def test_finds_a_kit_that_is_named_instead_of_its_contents(
-    market: Market, kind: str, scope: str
+    market: Market, kind: str, scope: str, packer: str
 ) -> None:
     kits = [names.pack(OTHER, f"S{number}") for number in range(4)]
     await market.register(PRODUCT)
@@ -450,10 +451,13 @@ async def test_finds_a_kit_that_is_named_instead_of_its_contents(
         commissioning(),
         events.commissioning("manufacturer", kits[:3], "K1", "2031-06-30", AT_MS),
         events.commissioning("manufacturer", kits[3:], "K2", "2031-06-30", AT_MS),
-        events.packing("manufacturer", kits[0], [PACK], AT_MS + 1) | {"type": kind},
-        events.shipping("manufacturer", kits, B, AT_MS + 2),
     )
-    await market.b.captured(events.receiving(B, kits, AT_MS + 3))
+    packing = events.packing(packer, kits[0], [PACK], AT_MS + (3 if packer == B else 1))
+    packings = {packer: [packing | {"type": kind}]}
+    goods = [*kits, PACK] if packer == B else kits
+    shipping = events.shipping("manufacturer", goods, B, AT_MS + 2)
+    await market.a.captured(*packings.get("manufacturer", ()), shipping)
+    await market.b.captured(events.receiving(B, goods, AT_MS + 3), *packings.get(B, ()))
     for name, packs, lot in (("Ann", [], "K1"), ("Bob", [], "K2"), ("Cy", kits[1:2], "")):
         dose = events.dispensing(B, packs, AT_MS + 4)
         if lot:
