@@ -179,8 +179,9 @@ class CardEntry(Record, frozen=True):
     """A stock card (`ledger.supply.cards`). Older lines are summed up in `opening`. Counts have
     written off `lost`, and have added `unverified`, which nobody commissioned. `barred` was given
     out of containers on hold. The member can ship neither that nor what is unverified. Draws up
-    to `forgotten_ms` may be missing from `draws`. The `voidings` await shippings from or to the
-    member. `emptied` has what containers seemed to lack on their return from a ward."""
+    to `forgotten_ms` may be missing from `draws`. `voidings` lists the voidings that were
+    accepted before the shippings that replace them. `emptied` lists the amounts that were assumed
+    to have been taken from containers before they came back from a ward."""
 
     opening: Balance
     lines: Annotated[tuple[CardLine, ...], Meta(max_length=CARD_LINES_MAX)]

@@ -213,7 +213,7 @@ class EventContext:
             yield self.action.parent
         yield from names_in(self.action.items)
 
-    def names(self, item: str) -> bool:
+    def is_named(self, item: str) -> bool:
         return item in self._named
 
     def each(self, groups: ItemGroups, field: str, touch: Callable[[str], None]) -> None:

@@ -291,7 +291,7 @@ class Late:
                     if context.known(item).dated_ms > context.at_ms:
                         self._touch(item)
                     self._touch_scanned(item, levels - 1)
-                elif context.names(item):
+                elif context.is_named(item):
                     continue  # `_find_unsettled` touches it anyway.
                 elif (entry := context.known(item)).contains or entry.dated_ms > context.at_ms:
                     for lot in classes_in(context.state, item, entry):
@@ -456,7 +456,8 @@ class Late:
             return False
         if not (self._hands_over or self._effect == "finish") or self._leads_to(item, later):
             return True
-        # This may be a second use. Alerts see that only after a handover that fits its container.
+        # The item may have been used twice. An alert reports that only if this event is a handover
+        # that agrees with the later events of the containers.
         return self._hands_over and all(self._leads_to(it, self._later(it)) for it in around)
 
     def _has_left(self, item: str, listed: dict[str, None]) -> bool:

@@ -9,6 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from math import inf
 from operator import attrgetter
+from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from chain.types import DAY_MS
@@ -38,15 +39,22 @@ class ProductUse(NamedTuple):
 UNUSED: Final = ProductUse((), {}, set(), {})
 
 
+class Correctable(NamedTuple):
+    """An `event` whose `movements` depend on contents that a late event can correct."""
+
+    event: EventEntry
+    movements: list[Movement]
+
+
 class Recent(NamedTuple):
-    """A member's `products` by GTIN, as of a `day` and a number of `events`. `correctable` has the
-    movements that a late event can still change, by event number."""
+    """A member's `products` by GTIN, as of a `day` and a number of `events`. `correctable` is
+    keyed by event number."""
 
     day: int
     events: int
     is_supplier: bool
     products: Mapping[str, ProductUse]
-    correctable: Mapping[int, tuple[EventEntry, list[Movement]]] = {}
+    correctable: Mapping[int, Correctable] = MappingProxyType({})
 
 
 class DailyUse:
@@ -81,7 +89,7 @@ class DailyUse:
             if kept := [it for it in found if it.at_ms >= start_ms]:
                 kept.sort(key=attrgetter("number"))
                 products[gtin] = totals(kept, day, is_supplier=supplies)
-        correctable = {at: it for at, it in correctable.items() if it[0].recorded_ms >= start_ms}
+        correctable = {at: it for at, it in correctable.items() if it.event.recorded_ms >= start_ms}
         events = max(events, known.events)
         recent = self._members[member] = Recent(day, events, supplies, products, correctable)
         return recent
@@ -113,24 +121,24 @@ def _read(
     action_at: ActionAt,
     member: str,
     first: int,
-    correctable: dict[int, tuple[EventEntry, list[Movement]]],
+    correctable: dict[int, Correctable],
 ) -> tuple[defaultdict[str, list[Movement]], set[int]]:
     """Returns a member's new and corrected movements by GTIN from event `first` on, and the earlier
     events that have been reversed or corrected since. Updates `correctable`."""
     events, outdated, late_ms = _events_from(state, member, first)
     for number in outdated:
         correctable.pop(number, None)
-    overtaking = {at: it for at, (it, _) in correctable.items() if time_of(it) >= late_ms}
+    to_reread = {at: it.event for at, it in correctable.items() if time_of(it.event) >= late_ms}
     found: defaultdict[str, list[Movement]] = defaultdict(list)
-    for number, event in (overtaking | events).items():
+    for number, event in (to_reread | events).items():
         reader = EventMovements(state, action_at, number, event)
         movements = list(reader.of(member))
-        if number in overtaking:
-            if movements == correctable[number][1]:
+        if number in to_reread:
+            if movements == correctable[number].movements:
                 continue
             outdated.add(number)
         if reader.may_change:
-            correctable[number] = event, movements
+            correctable[number] = Correctable(event, movements)
         for each in movements:
             found[gtin_of(each.lot)].append(each)
     return found, outdated

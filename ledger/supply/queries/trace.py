@@ -346,7 +346,7 @@ class _Tracer:
                         stay = replace(stay, end=moment, emptied=True)
                 if _remark(self.state, container, moment.number) not in {"unnamed", "retracted"}:
                     is_away = is_export(event) or rule.status in HANDED_OVER
-                    is_away = is_away and not _is_carried(self.state, container, moment.number)
+                    is_away = is_away and not _is_listing(self.state, container, moment.number)
         return stay
 
     def _was_emptied(self, container: str, history: History) -> bool:
@@ -448,7 +448,7 @@ def _stayed(state: StateReader, item: str, number: int, event: EventEntry) -> bo
     implied, effect = IMPLIED.get(decoded(state), number, item), rule_of(event).effect
     if implied is not None and implied.packed is not None:
         return False
-    if effect == "pack" and _is_carried(state, item, number):
+    if effect == "pack" and _is_listing(state, item, number):
         return True
     if effect in PACKING:
         return effect == "detach" and event.parent == item
@@ -456,7 +456,7 @@ def _stayed(state: StateReader, item: str, number: int, event: EventEntry) -> bo
     return is_seen or _remark(state, item, number) == "repeated"
 
 
-def _is_carried(state: StateReader, item: str, number: int) -> bool:
+def _is_listing(state: StateReader, item: str, number: int) -> bool:
     try:
         return Timeline(decoded(state)).is_listing(item, number)
     except Rejected:
