@@ -527,6 +527,11 @@ class ContainerEntry(Record, frozen=True):
     receipts: Annotated[tuple[Receipt, ...], Meta(max_length=RECEIVERS_MAX)] = ()
     ahead_ms: Milliseconds = 0
 
+    @property
+    def first_lot(self) -> str:
+        """The first of the lots inside, or "" if there is none."""
+        return self.contents[0].item_class if self.contents else ""
+
     def emptied(self) -> "ContainerEntry":
         """Returns a copy of this entry that has no contents and counts one more emptying."""
         empty = replace(self, children=0, levels=0, held=0, contents=(), loose=(), worst_ms=0)
@@ -779,6 +784,10 @@ PARTY: Final = Table("party/", PartyEntry, text("GLN"))
 """Registered Global Location Numbers."""
 PRODUCT: Final = Table("product/", ProductEntry, text("GTIN"))
 """Registered products."""
+REGISTERED: Final = Table("registered/", NumberEntry, terminated("member") + text("GTIN"))
+"""The products that each member has registered, including those that it has since transferred."""
+GROUPED: Final = Table("grouped/", NumberEntry, terminated("group") + text("GTIN"))
+"""The products in each group of interchangeable products."""
 PRODUCT_SHARE: Final = Table("product-share/", ShareEntry, text("GTIN") + binary("organization"))
 """The secret keys with which serial numbers are hashed, encrypted for each permitted member."""
 LOT: Final = Table("lot/", LotEntry, text("class"))
@@ -839,6 +848,10 @@ OWN_EXPIRY: Final = Table("own-expiry/", NumberEntry, terminated("class") + text
 """When a member's goods of a lot from outside the consortium expire, if intakes disagree."""
 CLAIM: Final = Table("claim/", ClaimEntry, terminated("member") + binary("facts"))
 """Open claims. A claim's ID is the hash of its event's content."""
+CLAIM_ON: Final = Table(
+    "claim-on/", NumberEntry, terminated("item or class") + terminated("member") + binary("facts")
+)
+"""The same claims, by their subjects."""
 CLAIMED: Final = Table("claimed/", ClaimedEntry, terminated("member") + text("item or class"))
 """The claim in which a member named an item or lot."""
 SHIPMENT: Final = MeteredTable(

@@ -1,6 +1,6 @@
 """Recalls, quarantines, excursions, suspect items and verifications."""
 
-from typing import Annotated, Final, TypeAlias
+from typing import Annotated, Final, Literal, TypeAlias
 
 from msgspec import Meta
 
@@ -14,6 +14,7 @@ from ledger.schema.supply_fields import (
     ItemClass,
     ItemOrEmpty,
     LotFacts,
+    LotName,
     QuarantineReason,
     RecallClass,
     Right,
@@ -22,9 +23,12 @@ from ledger.schema.supply_fields import (
     Totals,
     Verdict,
 )
-from ledger.schema.table import Table, binary, terminated, text, uint32, uint64
+from ledger.schema.table import KeyFormat, Table, binary, terminated, text, uint32, uint64
 
 Count = Annotated[int, Meta(ge=0, le=10**12)]
+CaseKind = Literal["claim", "excursion", "quarantine", "suspect"]
+CASE_MEMBERS_MAX: Final = 12
+"""Goods whose cases name more members are filed for all, so that closing them takes few writes."""
 
 
 class RecallOpen(Record, frozen=True, tag="recall.open"):
@@ -283,6 +287,14 @@ class SuspicionEntry(Record, frozen=True):
     cleared_ms: Milliseconds
 
 
+class FilingEntry(Record, frozen=True):
+    """The `kinds` of open cases that some goods have, and the names under which they are filed."""
+
+    kinds: Annotated[tuple[CaseKind, ...], Meta(max_length=4)]
+    subject: LotName
+    members: Annotated[tuple[Item, ...], Meta(max_length=CASE_MEMBERS_MAX)]
+
+
 class VerificationEntry(Record, frozen=True):
     """A verification request and, once given, the manufacturer's response."""
 
@@ -312,18 +324,21 @@ ACKNOWLEDGMENT: Final = Table(
     "recall-acknowledgment/", AcknowledgmentEntry, binary("recall") + binary("organization")
 )
 """Organizations' responses to recalls."""
+_KIND: Final[KeyFormat[CaseKind]] = KeyFormat(("kind", "first letter", lambda it: it[0].encode()))
+CASE: Final = Table(
+    "case/", NumberEntry, _KIND + terminated("subject") + terminated("item or class")
+)
+"""The goods with open cases, by lot, product or member (`ledger.supply.cases`)."""
+FILING: Final = Table("filing/", FilingEntry, text("item or class"))
+"""Where `case/` lists each item, lot or product."""
 QUARANTINE: Final = Table(
     "quarantine/", QuarantineEntry, terminated("item or class") + binary("organization")
 )
 """Active quarantines."""
 EXCURSION: Final = Table("excursion/", ExcursionEntry, text("item"))
 """The latest temperature excursion of each item."""
-EXCURSION_OPEN: Final = Table("excursion-open/", NumberEntry, text("item"))
-"""The items with an excursion that have neither been released nor got a final status."""
 SUSPECT: Final = Table("suspect/", SuspectEntry, binary("report"))
 """Reports of suspect items."""
-SUSPECT_OPEN: Final = Table("suspect-open/", NumberEntry, terminated("item or class"))
-"""The goods with open reports, and the `cleared` count of those reports."""
 SUSPECT_REPORT: Final = Table(
     "suspect-report/",
     NumberEntry,

@@ -340,7 +340,7 @@ COUNTED: Final = Table("counted/", CountedEntry, text("member"))
 DEBTS: Final = MeteredTable("debts/", DebtsEntry, text("class"), lambda it: len(it.debts))
 """What members have shipped of each lot in late events, and have yet to get back."""
 DEBT_PARTY: Final = Table("debt-party/", NumberEntry, terminated("member") + text("class"))
-"""The lots whose debts have involved each member, and the products that it has registered."""
+"""The lots whose debts have involved each member."""
 DRAWN: Final = Table("drawn/", DrawnEntry, text("container"))
 """The lots whose stock cards may have draws on each container."""
 FILLED: Final = Table("filled/", FilledEntry, terminated("class") + text("container"))
@@ -379,12 +379,12 @@ CARD: Final = MeteredTable(
 )
 """Each member's latest movements and counts of a lot without serial numbers."""
 NOTICE: Final = Table(
-    "notice/", NoticeEntry, terminated("class") + terminated("kind") + text("member")
+    "notice/", NoticeEntry, terminated("member") + terminated("kind") + text("class")
 )
-"""Needs, offers and shortages, by lot or product."""
+"""Each member's needs, offers and shortages."""
 NOTICE_END: Final = Table(
     "notice-end/",
     NumberEntry,
-    uint64("time") + terminated("class") + terminated("kind") + text("member"),
+    text("GTIN") + uint64("time") + terminated("member") + terminated("kind") + text("class"),
 )
-"""The same notices, by the time at which they run out."""
+"""The same notices, by product and the time at which they run out."""

@@ -59,8 +59,8 @@ Item = Annotated[str, Meta(min_length=1, max_length=160, pattern=_PRINTABLE)]
 ItemClass = Annotated[str, Meta(min_length=1, max_length=160, pattern=_PRINTABLE)]
 """The identifier of a lot (`01/GTIN/10/LOT`), or of a product (`01/GTIN`) if no lot is known."""
 
-_LOT_NAME_MAX: Final = len("01/09521141012345/10/") + LOT_NUMBER_CHARACTERS_MAX
-LotName = Annotated[str, Meta(min_length=1, max_length=_LOT_NAME_MAX, pattern=_PRINTABLE)]
+LOT_NAME_MAX: Final = len("01/09521141012345/10/") + LOT_NUMBER_CHARACTERS_MAX
+LotName = Annotated[str, Meta(min_length=1, max_length=LOT_NAME_MAX, pattern=_PRINTABLE)]
 """The identifier of a lot (`01/GTIN/10/LOT`), or of a product that has no lots (`01/GTIN`)."""
 
 ItemOrEmpty = Annotated[str, Meta(max_length=160, pattern=r"^[!-~]*\Z")]

@@ -16,7 +16,7 @@ from ledger.schema.stock import (
     NoticeEntry,
     NoticePost,
 )
-from ledger.supply.custody import holds_of_class, origin_at, product_of
+from ledger.supply.custody import gtin_of, holds_of_class, origin_at, product_of
 from ledger.supply.naming import is_lot, is_product
 from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.usage import measures
@@ -29,9 +29,9 @@ goods. If the member has more lots, the offer is accepted anyway."""
 def post(request: Request, action: NoticePost) -> None:
     """Posts, replaces or ends an organization's need, offer or shortage notice for some goods."""
     state, subject, now_ms = request.state, action.subject, request.block.timestamp_ms
-    key = (subject, action.kind, request.member)
+    key, gtin = (request.member, action.kind, subject), gtin_of(subject)
     if known := NOTICE.get(state, *key):
-        NOTICE_END.put(state, known.until_ms, *key, entry=None)
+        NOTICE_END.put(state, gtin, known.until_ms, *key, entry=None)
     if action.until_ms is None:
         if known is None:
             raise Rejected("notice.unknown", "subject")
@@ -52,7 +52,7 @@ def post(request: Request, action: NoticePost) -> None:
     NOTICE.put(
         state, *key, entry=NoticeEntry(action.quantity, now_ms, action.until_ms, action.text)
     )
-    NOTICE_END.put(state, action.until_ms, *key, entry=NumberEntry(0))
+    NOTICE_END.put(state, gtin, action.until_ms, *key, entry=NumberEntry(0))
 
 
 def _has_usable(request: Request, subject: str, unit: str) -> bool:

@@ -10,11 +10,13 @@ from ledger.authority import is_regulator, organization_of
 from ledger.ids import organization_owner
 from ledger.request import Request
 from ledger.schema.goods import (
+    GROUPED,
     LOT,
     OWN_EXPIRY,
     PARTY,
     PRODUCT,
     PRODUCT_SHARE,
+    REGISTERED,
     VOUCHED,
     Amendment,
     Assignment,
@@ -30,7 +32,6 @@ from ledger.schema.goods import (
     ShareEntry,
 )
 from ledger.schema.identity import ORGANIZATION
-from ledger.schema.stock import DEBT_PARTY
 from ledger.schema.supply_fields import EARLIER_DATES_MAX
 from ledger.state import EntryReader
 from ledger.succession import acting_for, check_not_former
@@ -98,7 +99,11 @@ def register_product(request: Request, action: ProductRegister) -> None:
         elif owner is not None and known.seals is not None:
             entry = replace(entry, seals=_swap_keys(request, action.gtin, owner, known.seals))
     PRODUCT.put(request.state, action.gtin, entry=entry)
-    DEBT_PARTY.put(request.state, organization, product_name(action.gtin), entry=NumberEntry(0))
+    REGISTERED.put(request.state, organization, action.gtin, entry=NumberEntry(0))
+    if known is not None and known.group:
+        GROUPED.put(request.state, known.group, action.gtin, entry=None)
+    if action.group:
+        GROUPED.put(request.state, action.group, action.gtin, entry=NumberEntry(0))
 
 
 def _swap_keys(request: Request, gtin: str, previous: str, seals: bytes) -> bytes:

@@ -49,6 +49,7 @@ from tests.ledger.supply.quality_harness import (
     verification_request,
     verification_response,
 )
+from tests.ledger.supply.stock_harness import register_group
 
 ROOT: Final = Path(__file__).parents[2]
 PAGE: Final = (ROOT / "docs" / "ledger.md").read_text()
@@ -129,6 +130,12 @@ def supply_scenario(chain: SupplyHarness) -> None:
     """Runs a scenario that touches every supply chain table."""
     one, two = pack("1", COLD), pack("2", COLD)
     bulk = quantities((lot("bulk", COLD), 5, 0, "KGM"))
+    register_group(chain)
+    owed = quantities((lot("owed"), 5, 0, ""))
+    assert chain.commission("manufacturer", quantities=owed, event_time_ms=0).ok
+    for receiver, at_ms in (("hospital", chain.timestamp_ms), ("pharmacy", chain.timestamp_ms - 9)):
+        fields: dict[str, Any] = {"quantities": owed, "event_time_ms": at_ms, "may_wait": True}
+        assert chain.ship("manufacturer", receiver, **fields).ok
     assert chain.submit("manufacturer-service", PartyRegister("9521141000014")).ok
     assert chain.submit("manufacturer-service", ProductShare(COLD, "hospital", digest("sealed"))).ok
     expires_ms = chain.timestamp_ms + 900_000_000

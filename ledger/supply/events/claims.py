@@ -12,9 +12,20 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.authority import is_regulator
 from ledger.request import Request
-from ledger.schema.goods import CLAIM, CLAIMED, VOUCHED, ClaimDecide, ClaimedEntry, ClaimEntry
+from ledger.schema.goods import (
+    CLAIM,
+    CLAIM_ON,
+    CLAIMED,
+    VOUCHED,
+    ClaimDecide,
+    ClaimedEntry,
+    ClaimEntry,
+    NumberEntry,
+)
 from ledger.schema.supply_fields import RIVALS_MAX, ClassQuantity
+from ledger.state import Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
+from ledger.supply.cases import close_cases, open_case
 from ledger.supply.custody import Custody, claim_on, custody_of, gtin_of, lot_of
 from ledger.supply.events import vouching
 from ledger.supply.events.commissioning import class_of, label, shrink
@@ -36,8 +47,17 @@ def decide(request: Request, action: ClaimDecide) -> None:
     claim = CLAIM.get(request.state, action.organization, action.claim)
     if claim is None:
         raise Rejected("claim.unknown", "claim")
-    entry = replace(claim, upheld=True) if action.upheld else None
-    CLAIM.put(request.state, action.organization, action.claim, entry=entry)
+    if action.upheld:
+        CLAIM.put(request.state, claim.member, action.claim, entry=replace(claim, upheld=True))
+    else:
+        _close(request.state, claim, action.claim)
+
+
+def _close(state: Overlay, claim: ClaimEntry, facts: bytes) -> None:
+    CLAIM.put(state, claim.member, facts, entry=None)
+    CLAIM_ON.put(state, claim.subject, claim.member, facts, entry=None)
+    if not any(state.scan(CLAIM_ON.prefix_for(claim.subject), CLAIM_ON)):
+        close_cases(state, "claim", claim.subject)
 
 
 def check_sold(context: EventContext) -> None:
@@ -79,7 +99,7 @@ def contest(context: EventContext) -> bool:
     lacking = dict(contested)
     if not lacking:
         if claim is not None:
-            CLAIM.put(state, member, facts, entry=None)
+            _close(state, claim, facts)
         return False
     if claim is not None:
         raise Rejected("supply.contested", "event")
@@ -87,6 +107,8 @@ def contest(context: EventContext) -> bool:
     rivals = tuple(sorted({rival for _, rival in contested}))[:RIVALS_MAX]
     claim = ClaimEntry(member, next(iter(lacking)), rivals, context.now_ms, goods.contents())
     CLAIM.put(state, member, facts, entry=claim)
+    CLAIM_ON.put(state, claim.subject, member, facts, entry=NumberEntry(0))
+    open_case(state, "claim", claim.subject, member, *rivals)
     items = (item for item in context.named() if item in lacking or _creates(context, item))
     for name in (*items, *goods.amounts):
         if claim_on(state, member, name) is None:

@@ -26,6 +26,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.supply_fields import ClassQuantities, ClassQuantity, ItemGroups, LotFacts
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
+from ledger.supply.cases import refile
 from ledger.supply.custody import custody_of, gtin_of, lot_for, lot_of, product_of
 from ledger.supply.events import vouching
 from ledger.supply.events.event_context import EventContext, is_empty
@@ -81,7 +82,7 @@ def label(context: EventContext, item: str) -> ItemEntry:
         raise Rejected("supply.already_commissioned")
     if known.status == "decommissioned":  # A late packing may have put goods inside.
         vouching.break_up(context, item, known.custodian, known.status)
-    return _recommissioned(new, known, known.history)
+    return _recommissioned(context, item, new, known, known.history)
 
 
 def _new_item(context: EventContext, lot: str, history: History) -> ItemEntry:
@@ -90,9 +91,12 @@ def _new_item(context: EventContext, lot: str, history: History) -> ItemEntry:
     return ItemEntry(lot, member, None, None, "active", 0, 0, False, history, vouch=vouch)
 
 
-def _recommissioned(new: ItemEntry, known: ItemEntry, history: History) -> ItemEntry:
+def _recommissioned(
+    context: EventContext, item: str, new: ItemEntry, known: ItemEntry, history: History
+) -> ItemEntry:
     """Returns `new`, the entry of an item that is commissioned again, with `history` set. It keeps
     the holds and time out of range of the old entry, `known`, so relabeling cannot clear them."""
+    refile(context.state, item, new.lot)
     return replace(
         new,
         holds=known.holds,
@@ -185,7 +189,7 @@ class _Commissioner:
                 self._meet_vouched(item)
                 return
             history = append_event(context.state, item, known.history, context.number)
-            save_item(context.state, item, _recommissioned(pack, known, history))
+            save_item(context.state, item, _recommissioned(context, item, pack, known, history))
             if known.holds:
                 self._pieces.blocked.append(Content(pack.lot, 1, None))
         else:
@@ -225,7 +229,7 @@ class _Commissioner:
         if vouch is None or vouch.exporter is not None or context.rule.effect != "commission":
             raise Rejected("supply.already_commissioned")
         context.before = "active"
-        if not suspicions_cleared(context.request, item):
+        if not suspicions_cleared(context.state, item):
             vouching.dispute(context, item, found)
 
     def _label(self, item: str) -> None:

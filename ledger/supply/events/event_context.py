@@ -45,6 +45,7 @@ from ledger.state import Overlay
 from ledger.supply import cards
 from ledger.supply.amounts import millionths
 from ledger.supply.blocked import blocked_in
+from ledger.supply.cases import refile
 from ledger.supply.custody import (
     ORDER,
     Origin,
@@ -412,6 +413,8 @@ class EventContext:
         if container.generation != before.generation:
             keep_filling(self.state, item, before)
         CONTAINER.put(self.state, item, entry=container)
+        if container.first_lot != before.first_lot:
+            refile(self.state, item)
 
     def tally(self, item: str, entry: ItemEntry, tally: Tally) -> None:
         """Adds an item and its contents to the running per-lot totals in `tally`."""

@@ -37,8 +37,8 @@ def variable_weight(action: SupplyCapture) -> int:
     Some writes are known only during execution, so they have their own limits instead: lots in
     containers (`metered`), links from input lots to output lots (`LINKS_MAX`) and containers
     whose quality holds change (`EVENT_CONTAINERS_MAX`). The occasional write that archives an
-    item's or lot's older event numbers is not counted. Nor are remarks (`RemarkEntry`), or the
-    links to a kit from each lot that is packed into it.
+    item's or lot's older event numbers is not counted. Nor are remarks (`RemarkEntry`), the
+    index of open cases, or the links to a kit from each lot that is packed into it.
     """
     least = _HEAVY_WEIGHT if action.heavy else 0
     is_indexed = action.tag is not None or action.kind == "transformation"

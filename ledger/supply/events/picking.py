@@ -9,13 +9,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import (
-    CONTAINER,
-    HELD_EXCURSION,
-    IMPLIED,
-    ImpliedEntry,
-    ItemEntry,
-)
+from ledger.schema.goods import HELD_EXCURSION, IMPLIED, ImpliedEntry, ItemEntry
 from ledger.schema.quality import EXCURSION
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.blocked import count_blocked
@@ -126,7 +120,7 @@ def count_inside(
             opened=context.number if sign < 0 else container.opened,
             ahead_ms=max(container.ahead_ms, context.at_ms if sign < 0 else 0),
         )
-        CONTAINER.put(context.state, name, entry=counted)
+        context.save_container(name, counted)
         if context.known(name).holds:
             blocked = moved
     if sign > 0 and around.status == "active" and around.shipment is None:

@@ -9,17 +9,12 @@ from typing import Final, NoReturn, get_args
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import (
-    CONTAINER,
-    HELD_EXCURSION,
-    ITEM,
-    ItemEntry,
-    NumberEntry,
-)
-from ledger.schema.quality import EXCURSION, EXCURSION_OPEN, ExcursionEntry
+from ledger.schema.goods import CONTAINER, HELD_EXCURSION, ITEM, ItemEntry
+from ledger.schema.quality import EXCURSION, ExcursionEntry
 from ledger.schema.supply_fields import Hold, Item
 from ledger.state import Overlay
 from ledger.supply.blocked import blocked_in, count_blocked
+from ledger.supply.cases import close_cases, open_case
 from ledger.supply.custody import container_of, holds_in, item_of
 from ledger.supply.tallies import Tally
 
@@ -76,8 +71,10 @@ def save_excursion(state: Overlay, item: Item, excursion: ExcursionEntry | None)
     EXCURSION.put(state, item, entry=excursion)
     # Only the item's own status counts, because that of its container changes without a write.
     entry = ITEM.get(state, item) if excursion and excursion.disposal != "release" else None
-    is_open = entry is not None and entry.status == "active"
-    EXCURSION_OPEN.put(state, item, entry=NumberEntry(0) if is_open else None)
+    if entry is not None and entry.status == "active":
+        open_case(state, "excursion", item)
+    else:
+        close_cases(state, "excursion", item)
 
 
 def _set(state: Overlay, item: Item, holds: int) -> None:

@@ -25,6 +25,7 @@ from ledger.schema.goods import (
 from ledger.schema.quality import QUARANTINE, QuarantineEntry, QuarantineLift, QuarantinePlace
 from ledger.schema.stock import UNMATCHED
 from ledger.schema.supply_fields import Right
+from ledger.supply.cases import close_cases, open_case
 from ledger.supply.custody import custody_of, item_of, product_of
 from ledger.supply.holdings import has_goods, hold_amount
 from ledger.supply.naming import is_class
@@ -68,6 +69,7 @@ def impose(request: Request, subject: str, right: Right, reason: str, note: byte
     role in which it does so: custodian, manufacturer or regulator."""
     entry = QuarantineEntry(request.member, right, reason, request.block.timestamp_ms, note)
     QUARANTINE.put(request.state, subject, request.author, entry=entry)
+    open_case(request.state, "quarantine", subject, request.member)
     if is_class(subject):
         change_holds(request, subject, bit=BITS[right], held=True)
     else:
@@ -76,8 +78,7 @@ def impose(request: Request, subject: str, right: Right, reason: str, note: byte
 
 def withdraw(request: Request, lot: str) -> None:
     """Ends the quarantine that the sender's events placed on its own stock of a lot."""
-    QUARANTINE.put(request.state, lot, request.author, entry=None)
-    UNMATCHED.put(request.state, lot, request.member, entry=None)
+    _remove(request, lot, request.member)
     if "custodian" not in _placed(request, lot):
         _lift(request, lot, HELD_BY_CUSTODIAN)
 
@@ -93,16 +94,14 @@ def lift(request: Request, action: QuarantineLift) -> None:
     organization = request.member
     if not decides_for(request, action.organization):
         raise Rejected("quarantine.not_permitted", "subject")
-    key = QUARANTINE.key(action.subject, organization_owner(action.organization))
-    entry = request.state.read(key, QUARANTINE)
+    entry = QUARANTINE.get(request.state, action.subject, organization_owner(action.organization))
     by_event = _is_held_by_event(request, action.subject, organization)
     amount_lifted = is_class(action.subject) and hold_amount(
         request, action.subject, action.organization, held=False
     )
     lifted: tuple[Right, ...] = ()
     if entry is not None:
-        request.state.write(key, QUARANTINE, None)
-        UNMATCHED.put(request.state, action.subject, action.organization, entry=None)
+        _remove(request, action.subject, action.organization)
         lifted = (entry.right,)
     elif not amount_lifted:
         lifted = _inherited(request, action.subject, organization)
@@ -114,6 +113,13 @@ def lift(request: Request, action: QuarantineLift) -> None:
             _lift(request, action.subject, BITS[right])
     if by_event:
         lift_hold(request.state, action.subject, HELD_BY_EVENT)
+
+
+def _remove(request: Request, subject: str, organization: str) -> None:
+    QUARANTINE.put(request.state, subject, organization_owner(organization), entry=None)
+    UNMATCHED.put(request.state, subject, organization, entry=None)
+    if not _placed(request, subject):
+        close_cases(request.state, "quarantine", subject)
 
 
 def _inherited(request: Request, subject: str, organization: str) -> tuple[Right, ...]:

@@ -19,7 +19,6 @@ from ledger.schema.goods import HELD_SUSPECT, NumberEntry
 from ledger.schema.quality import (
     SUSPECT,
     SUSPECT_HOLD,
-    SUSPECT_OPEN,
     SUSPECT_REPORT,
     SUSPICION,
     SuspectEntry,
@@ -29,9 +28,10 @@ from ledger.schema.quality import (
 from ledger.schema.supply_fields import SuspectReason
 from ledger.state import EntryReader
 from ledger.succession import acting_for
+from ledger.supply.cases import close_cases, open_case
 from ledger.supply.custody import custody_of, item_of, product_of
 from ledger.supply.holdings import hold_amount
-from ledger.supply.naming import is_class
+from ledger.supply.naming import ANY_GOODS, is_class
 from ledger.supply.quality.classes import change_holds, own_holds
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.losses import Losses
@@ -106,10 +106,10 @@ def mark_suspect(
 
 def clear(request: Request, item: str) -> None:
     """Records that an item is genuine, which closes its suspect reports and lifts their hold."""
-    before = suspicions_cleared(request, item)
+    before = suspicions_cleared(request.state, item)
     entry = SuspicionEntry(before + 1, request.block.timestamp_ms)
     SUSPICION.put(request.state, item, entry=entry)
-    SUSPECT_OPEN.put(request.state, item, entry=None)
+    close_cases(request.state, "suspect", item)
     if not is_held_as_suspect(request.state, item):
         return
     if is_class(item):
@@ -135,10 +135,15 @@ def is_own_dispute(state: EntryReader, item: str) -> bool:
     return manufacturer_of_item(state, item, item_of(state, item)) in parties
 
 
-def suspicions_cleared(request: Request, item: str) -> int:
+def suspicions_cleared(state: EntryReader, item: str) -> int:
     """Returns the number of times that the item was found to be genuine."""
-    entry = SUSPICION.get(request.state, item)
+    entry = SUSPICION.get(state, item)
     return 0 if entry is None else entry.cleared
+
+
+def is_open(state: EntryReader, report: SuspectEntry) -> bool:
+    """Returns True if a suspect report is open: the manufacturer has not found the item genuine."""
+    return report.cleared == suspicions_cleared(state, report.item)
 
 
 def _keep(
@@ -152,9 +157,10 @@ def _keep(
     taker: str | None,
 ) -> SuspectEntry:
     now_ms = request.block.timestamp_ms
-    cleared = suspicions_cleared(request, item)
+    cleared = suspicions_cleared(request.state, item)
     entry = SuspectEntry(organization, item, reason, now_ms, cleared, note, taker)
     SUSPECT.put(request.state, report, entry=entry)
-    SUSPECT_OPEN.put(request.state, item, entry=NumberEntry(cleared))
     SUSPECT_REPORT.put(request.state, item, cleared, report, entry=NumberEntry(0))
+    # A dispute also concerns whoever has used the copy, which leaves nothing in its stock.
+    open_case(request.state, "suspect", item, ANY_GOODS if taker else organization)
     return entry

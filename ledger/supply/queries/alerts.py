@@ -3,12 +3,15 @@ holds, suspect items and pending verifications.
 
 Alerts are computed from the state, so each lasts as long as its cause. A page examines a limited
 number of possible causes, so a short or empty page is not necessarily the last. Other members'
-causes are read only while they are open (docs/supply.md, "What alerts read").
+causes are found through the member's own goods (docs/supply.md, "What alerts read").
 """
 
+from bisect import bisect
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from functools import cached_property, partial
-from itertools import islice
+from heapq import merge
+from itertools import groupby, islice
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from chain.types import DAY_MS
@@ -16,10 +19,12 @@ from ledger.ids import OWNER_BYTES, TIME_BYTES, organization_owner
 from ledger.queries import predecessors
 from ledger.schema.goods import (
     CLAIM,
+    CLAIM_ON,
     CONTRADICTION,
     DISPENSING,
     EVENT,
     EXPORT,
+    REGISTERED,
     SHIPMENT,
     SHIPMENT_FROM,
     SHIPMENT_TO,
@@ -28,16 +33,16 @@ from ledger.schema.goods import (
 from ledger.schema.identity import ORGANIZATION
 from ledger.schema.quality import (
     ACKNOWLEDGMENT,
+    CASE,
     EXCURSION,
-    EXCURSION_OPEN,
     QUARANTINE,
     RECALL,
     RECALL_OPEN,
     SUSPECT,
-    SUSPECT_OPEN,
     SUSPECT_REPORT,
     VERIFICATION,
     VERIFICATION_OPEN,
+    CaseKind,
     RecallEntry,
 )
 from ledger.schema.stock import CORRECTED, COUNTED, DEBT_PARTY, DEBTS, RECOUNT, CardEntry, Draw
@@ -57,12 +62,20 @@ from ledger.supply.events.fillings import level_in
 from ledger.supply.events.receiving import shipping_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import parts_of
-from ledger.supply.naming import SOME_PACKS, is_class, is_product
+from ledger.supply.naming import (
+    ANY_GOODS,
+    SOME_PACKS,
+    is_class,
+    is_pack,
+    is_product,
+    product_name,
+    wider_class,
+)
 from ledger.supply.outcomes import last_linked
 from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item, may_hold
+from ledger.supply.quality.suspects import is_open, suspicions_cleared
 from ledger.supply.queries.given import Index, RecordedPackings, possible_outcomes, reachable
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
-from ledger.supply.queries.quality import subject_of
 from ledger.supply.queries.recalled import UNCERTAIN, checked_lots, claimed, indexed, listed
 from ledger.supply.usage import measures
 
@@ -155,7 +168,8 @@ Recorded: TypeAlias = Callable[[StateReader, bytes, int], SupplyAlertKind | None
 """A function that returns a recall's alert, if any, for medical records written since a time."""
 
 
-class View(NamedTuple):
+@dataclass(frozen=True)
+class View:
     """What supply chain alerts are computed from: the state, the member to alert and the current
     time."""
 
@@ -163,6 +177,31 @@ class View(NamedTuple):
     member: str
     at_ms: int
     recorded: Recorded | None = None
+
+    @cached_property
+    def lots(self) -> set[str]:
+        """The lots that the member has, is sending or is to receive."""
+        state, owner = decoded(self.state), self.member.encode() + b"\0"
+        prefix = STOCKED.prefix + owner
+        found = {key[len(prefix) :].decode() for key, _ in state.scan(prefix)}
+        for number, _ in (*SHIPMENT_FROM.scan(state, owner), *SHIPMENT_TO.scan(state, owner)):
+            shipment = SHIPMENT.get(state, int.from_bytes(number))
+            assert shipment is not None, "an indexed shipment is missing from the state"
+            found.update(each.item_class for each in shipment.open)
+        return found
+
+    @cached_property
+    def products(self) -> set[str]:
+        """The products that the member, or a former member that it took over, has registered."""
+        members = (self.member, *predecessors(self.state, self.member))
+        found = (REGISTERED.scan(self.state, it.encode() + b"\0") for it in members)
+        return {product_name(gtin.decode()) for each in found for gtin, _ in each}
+
+    @cached_property
+    def subjects(self) -> list[str]:
+        """The names under which the member's cases are filed, apart from the lots that it makes."""
+        goods = {*self.lots, *map(wider_class, self.lots), *self.products}
+        return sorted({ANY_GOODS, self.member, *goods})
 
 
 Found: TypeAlias = Iterator[tuple[bytes, tuple[SupplyAlert, ...]]]
@@ -229,7 +268,8 @@ def _of_recall(
     linked = (it for it in unmarked if answer and last_linked(state, it) > answer.events)
     newly_linked = set(reachable(linked, partial(possible_outcomes, state), set()))
     for position, lot, is_recalled in names:
-        for each in inventory_of(view.state, lot) if is_recalled else ():
+        may_have = is_recalled and (lot in view.lots or is_pack(lot))
+        for each in inventory_of(view.state, lot) if may_have else ():
             if each.state == IN_HAND and each.member == view.member:
                 lots.setdefault("recall.held", {})[lot] = None
             elif each.state == IN_TRANSIT and each.receiver == view.member:
@@ -302,12 +342,10 @@ def _debt_keys(view: View) -> Iterator[bytes]:
     state = view.state
     if _is_regulator(view):
         yield from (key for key, _ in state.scan(DEBTS.prefix))
-    for member in (view.member, *predecessors(state, view.member)):
-        for name, _ in DEBT_PARTY.scan(state, member.encode() + b"\0"):
-            if is_product(name.decode()):
-                yield from (key for key, _ in state.scan(DEBTS.prefix + name))
-            else:
-                yield DEBTS.prefix + name
+    for product in view.products:
+        yield from (key for key, _ in state.scan(DEBTS.key(product)))
+    for lot, _ in DEBT_PARTY.scan(state, view.member.encode() + b"\0"):
+        yield DEBTS.prefix + lot
 
 
 def _contradictions(view: View, after: bytes) -> Found:
@@ -370,16 +408,49 @@ def _expiry(left_ms: int) -> SupplyAlertKind:
     return "lot.expires_within_30_days" if left_ms <= 30 * DAY_MS else "lot.expires_within_90_days"
 
 
+def _cases(view: View, kind: CaseKind, after: bytes) -> Iterator[str]:
+    """Yields the goods whose open cases may concern the member, in order. `after` is a key that
+    begins with the goods to resume at."""
+    start = after.partition(b"\0")[0]
+
+    def filed(subject: str) -> Iterator[str]:
+        # Each step has its own scan, so that thousands of them need not be open at once.
+        prefix = CASE.prefix_for(kind, subject)
+        key = prefix + start
+        while row := next(iter(view.state.scan(prefix, key)), None):
+            key = row[0]
+            yield key[len(prefix) : -1].decode()
+
+    return (name for name, _ in groupby(merge(*map(filed, _subjects(view, kind)))))
+
+
+def _subjects(view: View, kind: CaseKind) -> Iterator[str]:
+    """Yields the member's subjects that have open cases. It skips ahead in both sorted lists, so
+    the shorter one determines the cost."""
+    prefix, after = CASE.prefix_for(kind), b""
+    sees_all = kind == "claim" and _is_regulator(view)
+    while row := next(iter(view.state.scan(prefix, after)), None):
+        subject = row[0][len(prefix) :].partition(b"\0")[0].decode()
+        position = bisect(view.subjects, subject)
+        is_listed = view.subjects[position - 1] == subject
+        if sees_all or is_listed or wider_class(subject) in view.products:
+            yield subject
+            after = CASE.prefix_for(kind, subject) + b"\xff"
+        elif position < len(view.subjects):
+            after = CASE.prefix_for(kind, view.subjects[position])
+        else:
+            return
+
+
 def _quarantines(view: View, after: bytes) -> Found:
     owner = organization_owner(view.member)
-    for key, raw in view.state.scan(QUARANTINE.prefix, after):
-        subject, entry = subject_of(key), QUARANTINE.decode(raw)
-        is_stock = entry.right == "custodian" and is_class(subject)
-        if key[-OWNER_BYTES:] == owner or (not is_stock and _has(view, subject)):
-            result = SupplyAlert("quarantine", subject, entry.placed_ms, (entry.organization,))
-            yield key, (result,)
-        else:
-            yield key, ()
+    for subject in _cases(view, "quarantine", after.removeprefix(QUARANTINE.prefix)):
+        for key, raw in view.state.scan(QUARANTINE.prefix_for(subject), after):
+            entry = QUARANTINE.decode(raw)
+            is_stock = entry.right == "custodian" and is_class(subject)
+            ours = key[-OWNER_BYTES:] == owner or (not is_stock and _has(view, subject))
+            alert = SupplyAlert("quarantine", subject, entry.placed_ms, (entry.organization,))
+            yield key, (alert,) if ours else ()
 
 
 def _doubtful_holds(view: View, after: bytes) -> Found:
@@ -392,8 +463,9 @@ def _doubtful_holds(view: View, after: bytes) -> Found:
 
 
 def _excursions(view: View, after: bytes) -> Found:
-    for key, _ in view.state.scan(EXCURSION_OPEN.prefix, after):
-        item = key[len(EXCURSION_OPEN.prefix) :].decode("ascii")
+    for item in _cases(view, "excursion", after):
+        if (key := item.encode()) == after:
+            continue
         entry = EXCURSION.get(decoded(view.state), item)
         assert entry is not None, "an indexed excursion is missing from the state"
         details = (entry.custodian,)
@@ -407,29 +479,22 @@ def _excursions(view: View, after: bytes) -> Found:
 
 
 def _suspects(view: View, after: bytes) -> Found:
-    for key, report in _open_reports(view.state, after):
-        entry = SUSPECT.get(decoded(view.state), report)
-        assert entry is not None, "an indexed suspect report is missing from the state"
-        ours = view.member in {entry.organization, entry.taker} or _is_involved(view, entry.item)
-        if entry.taker and (found := custody_of(decoded(view.state), entry.item)):
-            # The copy may be on its way to the member, or a patient there may have got it.
-            ours = ours or may_hold(decoded(view.state), found.outer, view.member)
-            ours = ours or _is_regulator(view)
-        # A verdict may have replaced the report that had its ID.
-        if ours and key == SUSPECT_REPORT.key(entry.item, entry.cleared, report):
-            details = (entry.item, entry.organization)
-            yield key, (SupplyAlert("suspect", report.hex(), entry.reported_ms, details),)
-        else:
-            yield key, ()
-
-
-def _open_reports(state: StateReader, after: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Yields (state key, ID) for the open suspect reports, resuming after the key `after`."""
-    last = after.removeprefix(SUSPECT_REPORT.prefix).partition(b"\0")[0]
-    for item, entry in SUSPECT_OPEN.scan(state, after=last):
-        prefix = SUSPECT_REPORT.prefix + item + time_bytes(entry.number)
+    state = decoded(view.state)
+    for item in _cases(view, "suspect", after.removeprefix(SUSPECT_REPORT.prefix)):
+        prefix = SUSPECT_REPORT.prefix_for(item, suspicions_cleared(state, item))
         for key, _ in state.scan(prefix, after):
-            yield key, key[len(prefix) :]
+            entry = SUSPECT.get(state, report := key[len(prefix) :])
+            assert entry is not None, "an indexed suspect report is missing from the state"
+            ours = view.member in {entry.organization, entry.taker} or _is_involved(view, item)
+            if entry.taker and (found := custody_of(state, item)):
+                # The copy may be on its way to the member, or a patient there may have got it.
+                ours = ours or may_hold(state, found.outer, view.member) or _is_regulator(view)
+            # A verdict may have replaced the report that had its ID.
+            ours = ours and entry.item == item and is_open(state, entry)
+            alert = SupplyAlert(
+                "suspect", report.hex(), entry.reported_ms, (item, entry.organization)
+            )
+            yield key, (alert,) if ours else ()
 
 
 def _verifications(view: View, after: bytes) -> Found:
@@ -449,17 +514,16 @@ def _verifications(view: View, after: bytes) -> Found:
 
 
 def _claims(view: View, after: bytes) -> Found:
-    is_regulator = _is_regulator(view)
-    for key, raw in view.state.scan(CLAIM.prefix, after):
-        claim = CLAIM.decode(raw)
-        kind: SupplyAlertKind = "intake.upheld" if claim.upheld else "intake.contested"
-        parties = (claim.member, *claim.rivals)
-        name = key[len(CLAIM.prefix_for(claim.member)) :].hex()
-        alert = SupplyAlert(
-            kind, name, claim.claimed_ms, (*parties[: DETAILS_MAX - 1], claim.subject)
-        )
-        is_involved = is_regulator or view.member in parties or _has(view, claim.subject)
-        yield key, (alert,) if is_involved else ()
+    for subject in _cases(view, "claim", after.removeprefix(CLAIM_ON.prefix)):
+        for key, _ in view.state.scan(prefix := CLAIM_ON.prefix_for(subject), after):
+            member, _, facts = key[len(prefix) :].partition(b"\0")
+            claim = CLAIM.get(decoded(view.state), member.decode(), facts)
+            assert claim is not None, "an indexed claim is missing from the state"
+            kind: SupplyAlertKind = "intake.upheld" if claim.upheld else "intake.contested"
+            parties = (claim.member, *claim.rivals)
+            details = (*parties[: DETAILS_MAX - 1], subject)
+            ours = _is_regulator(view) or view.member in parties or _has(view, subject)
+            yield key, (SupplyAlert(kind, facts.hex(), claim.claimed_ms, details),) if ours else ()
 
 
 def _corrections(view: View, after: bytes) -> Found:

@@ -15,7 +15,6 @@ from ledger.schema.quality import (
     QUARANTINE,
     RECALL,
     SUSPECT,
-    SUSPICION,
     VERIFICATION,
     AcknowledgmentEntry,
     ExcursionEntry,
@@ -28,6 +27,7 @@ from ledger.state import StateReader, decoded
 from ledger.supply.custody import container_of, custody_of, item_of, product_of
 from ledger.supply.naming import names_in
 from ledger.supply.quality.cold_chain import limits_of
+from ledger.supply.quality.suspects import is_open
 from ledger.supply.queries.items import event_number
 
 
@@ -76,10 +76,10 @@ def quarantines(
     subject, organization = after
     start = QUARANTINE.key(subject, organization_owner(organization)) if subject else b""
     found = islice(state.scan(QUARANTINE.prefix, start), limit)
-    return tuple(Quarantine(subject_of(key), QUARANTINE.decode(raw)) for key, raw in found)
+    return tuple(Quarantine(_subject_of(key), QUARANTINE.decode(raw)) for key, raw in found)
 
 
-def subject_of(key: bytes) -> str:
+def _subject_of(key: bytes) -> str:
     """Extracts the quarantined item, lot or product from a `quarantine/` state key."""
     return key[len(QUARANTINE.prefix) : -OWNER_BYTES - 1].decode("ascii")
 
@@ -135,13 +135,7 @@ def suspects(state: StateReader, limit: int, after: bytes = b"") -> tuple[Suspec
 
 
 def _suspect(state: StateReader, report: bytes, entry: SuspectEntry) -> Suspect:
-    return Suspect(report, entry, is_open(state, entry))
-
-
-def is_open(state: StateReader, entry: SuspectEntry) -> bool:
-    """Returns True if a suspect report is open: the manufacturer has not found the item genuine."""
-    cleared = SUSPICION.get(decoded(state), entry.item)
-    return entry.cleared == (0 if cleared is None else cleared.cleared)
+    return Suspect(report, entry, is_open(decoded(state), entry))
 
 
 def verification(state: StateReader, verification: bytes) -> VerificationEntry | None:

@@ -52,7 +52,7 @@ from ledger.supply.quality.classes import recalls_on
 from ledger.supply.quality.cold_chain import limits_of
 from ledger.supply.quality.conditions import adverse_term, verdict_of
 from ledger.supply.quality.quarantines import BITS
-from ledger.supply.queries.quality import is_open
+from ledger.supply.quality.suspects import is_open
 
 EVENTS_SHOWN: Final = 16
 
@@ -204,7 +204,7 @@ def _reported(state: DecodedState, subject: str) -> Reason:
     """Returns the reason why `subject` is on quality hold as suspect, with who reported it and
     when. Those details are missing if the hold was inherited from a container."""
     report = SUSPECT_HOLD.get(state, subject)
-    if report is None or not is_open(state, report):
+    if report is None or not is_open(decoded(state), report):
         return Reason("suspect", subject)
     return Reason("suspect", subject, report.organization, report.reported_ms, report.reason)
 

@@ -1,13 +1,12 @@
 """Alerts that follow from a member's stock: low stock, other members' notices, and exported goods
 that another member has brought back."""
 
-from collections.abc import Iterator
 from functools import cache
 
 from chain.types import DAY_MS
 from client.models.stock import Notice, StockRow
 from ledger.schema.goods import EVENT
-from ledger.schema.stock import NOTICE, NOTICE_END
+from ledger.schema.stock import NOTICE
 from ledger.state import decoded
 from ledger.supply.custody import gtin_of
 from ledger.supply.naming import product_name
@@ -19,7 +18,7 @@ from ledger.supply.queries.alerts import (
     View,
 )
 from ledger.supply.queries.daily_use import UNUSED, Recent
-from node.api.routes.stock_list import notice_of, stock_list
+from node.api.routes.stock_list import group_of, notices, stock_list
 
 
 def stock_alerts(recent: Recent) -> tuple[Source, ...]:
@@ -64,25 +63,16 @@ def _medicine(notice: Notice) -> str:
     return notice.group or product_name(gtin_of(notice.subject))
 
 
-def _active_notices(view: View) -> Iterator[tuple[bytes, bytes]]:
-    """Yields the state key and the encoded entry of each notice that has not run out."""
-    start = NOTICE_END.prefix_for(view.at_ms + 1)
-    for end, _ in view.state.scan(NOTICE_END.prefix, start):
-        raw = view.state.get(key := NOTICE.prefix + end[len(start) :])
-        assert raw is not None, "an indexed notice is missing from the state"
-        yield key, raw
-
-
 def _notices(view: View, after: bytes, rows: list[StockRow]) -> Found:
     totals = [row for row in rows if row.is_total]
     used = {row.id for row in totals if row.use_per_day}
     spare = {row.id for row in totals if row.will_expire}
     wanted = {row.id for row in totals if row.is_low}
-    own_need = f"\0need\0{view.member}".encode()
-    active = dict(_active_notices(view))
-    for key, raw in active.items():
-        if key.endswith(own_need) and (need := notice_of(view.state, key, raw, view.at_ms)):
-            wanted.add(_medicine(need))
+    state, prefix = view.state, NOTICE.prefix_for(view.member, "need")
+    for gtin in {gtin_of(key[len(prefix) :].decode()) for key, _ in state.scan(prefix)}:
+        for _, it in notices(state, view.at_ms, gtin):
+            if it and (it.organization, it.kind) == (view.member, "need"):
+                wanted.add(_medicine(it))
 
     def alert_kind(notice: Notice) -> SupplyAlertKind | None:
         if notice.kind == "shortage":
@@ -91,8 +81,8 @@ def _notices(view: View, after: bytes, rows: list[StockRow]) -> Found:
             return "notice.need" if _medicine(notice) in spare else None
         return "notice.offer" if notice.quantity and _medicine(notice) in wanted else None
 
-    for key in sorted(it for it in active if it > after):
-        it = notice_of(view.state, key, active[key], view.at_ms)
+    gtins = sorted(gtin for each in used | spare | wanted for gtin in group_of(state, each))
+    for key, it in (each for gtin in gtins for each in notices(state, view.at_ms, gtin, after)):
         if it and it.organization != view.member and (kind := alert_kind(it)):
             yield key, (SupplyAlert(kind, it.subject, it.posted_ms, (it.organization,)),)
         else:

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from chain.types import DAY_MS
 from client.models.stock import Notice, StockLot, StockRow
-from ledger.schema.goods import LOT, PRODUCT, SHIPMENT, SHIPMENT_TO, STOCKED, ProductEntry
-from ledger.schema.stock import BLOCKED, NOTICE, NoticeKind
+from ledger.schema.goods import GROUPED, LOT, PRODUCT, SHIPMENT, SHIPMENT_TO, STOCKED, ProductEntry
+from ledger.schema.stock import BLOCKED, NOTICE, NOTICE_END, NoticeKind
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths
@@ -25,6 +25,7 @@ from ledger.supply.naming import is_product, product_name
 from ledger.supply.queries.daily_use import UNUSED, USAGE_DAYS, Recent
 from ledger.supply.usage import PIECE, measures, usable_until
 
+_GTIN_LENGTH: Final = 14
 _KINDS: Final[dict[str, NoticeKind]] = {kind: kind for kind in get_args(NoticeKind)}
 
 
@@ -225,39 +226,36 @@ def group_of(state: StateReader, name: str) -> tuple[str, ...]:
     product in it.
 
     For a product without a group, returns only its own GTIN. The result is empty if `name` is
-    unknown. Finding a group reads the list of all products.
+    unknown.
     """
     if gtin := gtin_of(name):
         product = PRODUCT.get(decoded(state), gtin)
         if product is None or not product.group:
             return () if product is None else (gtin,)
         name = product.group
-    code = name.encode()
-    return tuple(
-        key[len(PRODUCT.prefix) :].decode()
-        for key, raw in state.scan(PRODUCT.prefix)
-        if code in raw and PRODUCT.decode(raw).group == name
-    )
+    return tuple(gtin.decode() for gtin, _ in GROUPED.scan(state, name.encode() + b"\0"))
 
 
 def notices(
     state: StateReader, now_ms: int, gtin: str = "", after: bytes = b""
 ) -> Iterator[tuple[bytes, Notice | None]]:
-    """Yields (state key, notice) for the needs, offers and shortages that members have posted for
-    the product `gtin` and its lots, or for all products if `gtin` is empty.
+    """Yields (state key, notice) for the active needs, offers and shortages of the product `gtin`
+    and its lots, or of all products if `gtin` is empty.
 
-    The list starts after the state key `after`. An expired notice yields (state key, None).
+    The list starts after the state key `after`. Each product whose expired notices are skipped
+    yields (state key, None).
     """
-    for key, raw in state.scan(NOTICE.prefix + product_name(gtin).encode(), after):
-        yield key, notice_of(state, key, raw, now_ms)
+    while row := next(iter(state.scan(NOTICE_END.prefix_for(gtin), after)), None):
+        product = row[0].removeprefix(NOTICE_END.prefix)[:_GTIN_LENGTH].decode()
+        start = NOTICE_END.prefix_for(product, now_ms + 1)
+        after = max(row[0], start)
+        yield after, _notice(state, after[len(start) :], now_ms) if after > start else None
 
 
-def notice_of(state: StateReader, key: bytes, raw: bytes, now_ms: int) -> Notice | None:
-    """Returns the notice in the state entry (`key`, `raw`), or None if it has expired."""
-    entry = NOTICE.decode(raw)
-    if entry.until_ms <= now_ms:
-        return None
-    subject, kind, member = key[len(NOTICE.prefix) :].decode().split("\0")
+def _notice(state: StateReader, key: bytes, now_ms: int) -> Notice:
+    member, kind, subject = key.decode().split("\0")
+    entry = NOTICE.get(decoded(state), member, kind, subject)
+    assert entry is not None, "an indexed notice is missing from the state"
     product = PRODUCT.get(decoded(state), gtin_of(subject))
     assert product is not None, "a notice's product is missing from the state"
     amount = entry.quantity

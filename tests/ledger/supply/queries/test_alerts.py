@@ -1,12 +1,18 @@
 """Alerts reach the members concerned, and last as long as their cause."""
 
+from random import Random
+
 import pytest
 
 from chain.types import DAY_MS
-from ledger.schema.supply_fields import RecallClass
+from ledger.schema.supply_fields import LotFacts, RecallClass
+from ledger.state import decoded
+from ledger.supply.custody import custody_of
 from ledger.supply.queries import alerts as source
 from ledger.supply.queries.alerts import SupplyAlert, alerts
 from tests.ledger.harness import person
+from tests.ledger.supply.events.totes import ITEMS, MEMBERS, World, event_of
+from tests.ledger.supply.events.totes import PACKS as PACK_NAMES
 from tests.ledger.supply.harness import GTIN, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality.excursion_helpers import held_case
 from tests.ledger.supply.quality_harness import (
@@ -157,10 +163,49 @@ def test_report_on_a_lot_alerts_every_custodian(chain: SupplyHarness) -> None:
     assert kinds(chain, "pharmacy") == []
 
 
+@pytest.mark.parametrize("seed", range(25))
+def test_a_case_follows_its_goods_through_any_history(chain: SupplyHarness, seed: int) -> None:
+    random = Random(seed)
+    lines, start_ms = World(random, 12).lines, chain.timestamp_ms - 12
+    for name in PACK_NAMES:
+        assert chain.commission("manufacturer", ITEMS[name], lot=name, event_time_ms=0).ok
+    for at in sorted(range(len(lines)), key=lambda it: it + random.uniform(0, seed % 4)):
+        chain.capture(MEMBERS[lines[at][0]], event_of(chain, lines[at], start_ms + at))
+        for item in ITEMS.values():
+            if (found := custody_of(decoded(chain.state), item)) and found.status == "active":
+                # Only the first report is accepted. It holds nothing, so the goods keep moving.
+                chain.submit("rival-admin", suspect_report(item, item))
+                listed = alerts(chain.state, found.custodian, chain.timestamp_ms, 99).alerts
+                assert (item, "rival") in [each.details for each in listed], (lines, at)
+
+
+def test_a_case_follows_a_pack_that_is_commissioned_again(chain: SupplyHarness) -> None:
+    mistake = chain.event("object", "ADD", "commissioning", [pack("1")], lot=LotFacts("A", None))
+    assert chain.capture("manufacturer", mistake).ok
+    assert chain.submit("rival-admin", suspect_report(pack("1"))).ok
+    assert chain.declare("manufacturer", mistake).ok
+    assert chain.commission("manufacturer", pack("1"), lot="B").ok
+    sold_to(chain, "pharmacy", pack("1"))
+    assert kinds(chain, "pharmacy") == ["suspect"]
+
+
+def test_a_case_that_names_many_members_reaches_them_all(
+    chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("ledger.supply.cases.CASE_MEMBERS_MAX", 1)
+    for member in ("hospital", "pharmacy", "wholesaler"):
+        assert chain.submit(f"{member}-admin", suspect_report(pack("false"), member)).ok
+    for member in ("hospital", "pharmacy", "wholesaler"):
+        assert kinds(chain, member) == ["suspect"]
+    assert kinds(chain, "rival") == []
+
+
 def test_entries_read_per_page_are_limited(
     chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(source, "ENTRIES_READ_MAX", 2)
+    chain.commission("manufacturer", pack("own"))
+    sold_to(chain, "pharmacy", pack("own"))
     for number in range(3):
         chain.submit("rival-nurse", suspect_report(pack(str(number)), str(number)))
     page = alerts(chain.state, "pharmacy", chain.timestamp_ms, 10)

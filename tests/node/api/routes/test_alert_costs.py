@@ -177,9 +177,9 @@ class Row(NamedTuple):
 SHIPPED = story("H shipping 10 P, P receiving 4, P receiving 6", "01", "2")
 ROWS = {
     "_recalls": Row(recalled, is_shared=True),
-    "_suspects": Row(suspected, is_shared=True),
-    "_excursions": Row(warmed, is_shared=True),
-    "_quarantines": Row(quarantined, is_shared=True),
+    "_suspects": Row(suspected),
+    "_excursions": Row(warmed),
+    "_quarantines": Row(quarantined),
     "_doubtful_holds": Row(
         story(
             "H packing case 10, H unpacking case 6, H inspecting 2 damaged, H shipping 4 P, "
@@ -188,7 +188,7 @@ ROWS = {
             "7",
         )
     ),
-    "_claims": Row(claimed, is_shared=True),
+    "_claims": Row(claimed),
     "_debts": Row(
         story(
             "H shipping 10 P, P receiving 10, P shipping 10 H, H receiving 10, H shipping 10 W",
@@ -212,9 +212,11 @@ ROWS = {
     "_outgoing": Row(SHIPPED),
     "_taken_in": Row(taken_in),
     "_low_stock": Row(story("H dispensing 9", "0")),
-    "_notices": Row(needed, is_shared=True),
+    "_notices": Row(needed),
     "_expiring": Row(expiring(9 * DAY_MS)),
 }
+SKIPPING_READS = dict.fromkeys(("_suspects", "_excursions", "_quarantines", "_claims"), 5)
+"""What it costs to skip over any number of others' cases to the member's own two subjects."""
 
 
 def sources(chain: SupplyHarness, member: str) -> dict[str, Source]:
@@ -227,7 +229,9 @@ def reads(chain: SupplyHarness, entries: dict[bytes, bytes], at_ms: int) -> dict
     counts = {}
     for name, source in sources(chain, MEMBER).items():
         state = CountingState(entries)
-        list(source(View(decoded(state), MEMBER, at_ms), b""))
+        view = View(decoded(state), MEMBER, at_ms)
+        assert view.subjects  # The sources of a page share these reads.
+        list(source(view, b""))
         counts[name] = state.reads
     return counts
 
@@ -240,16 +244,16 @@ def test_the_alerts_of_others_cause_no_reads(name: str) -> None:
     assert chain.submit(f"{MEMBER}-admin", *holds).ok
     alone, causes = dict(chain.state.entries), [row.cause(chain, it) for it in range(8)]
 
-    def grown(at_ms: int) -> set[str]:
+    def grown(at_ms: int, allowed: int = 0) -> set[str]:
         before, after = reads(chain, alone, at_ms), reads(chain, chain.state.entries, at_ms)
-        return {each for each in after if after[each] > before[each]}
+        return {each for each in after if after[each] > before[each] + allowed * (each == name)}
 
     for each in causes:
         next(each)
     at_ms = chain.timestamp_ms + 3_600_000
     views = (View(decoded(chain.state), it, at_ms) for it in MEMBERS.values())
     assert any(found for it in views for _, found in sources(chain, it.member)[name](it, b""))
-    assert grown(at_ms) == ({name} if row.is_shared else set())
+    assert grown(at_ms, SKIPPING_READS.get(name, 0)) == ({name} if row.is_shared else set())
     for each in causes:
         next(each, None)
     assert not grown(chain.timestamp_ms + CORRECTED_MS)

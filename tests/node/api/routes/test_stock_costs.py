@@ -8,7 +8,7 @@ from node.api.routes.stock_alerts import stock_alerts
 from node.api.routes.stock_list import stock_list
 from tests.ledger.harness import CountingState
 from tests.ledger.supply.harness import RIVALS, SupplyHarness, lot, pack
-from tests.ledger.supply.quality_harness import PRODUCT, quarantine, recall, sold_to
+from tests.ledger.supply.quality_harness import PRODUCT, quarantine, recall, sold_to, suspect_report
 
 MEMBER = "hospital"
 OWN_ALERTS = ["recall.held", "recall.dispensed", "quarantine", "lot.expired", "stock.low"]
@@ -43,6 +43,33 @@ def test_expired_lots_of_other_members_are_not_read(chain: SupplyHarness) -> Non
     before, expires_ms = reads(chain), chain.timestamp_ms + DAY_MS
     for name in map(str, range(50)):
         assert chain.commission("manufacturer", pack(name), lot=name, expires_ms=expires_ms).ok
+    assert reads(chain) == before
+
+
+def test_cases_in_other_lots_of_the_same_product_are_skipped(chain: SupplyHarness) -> None:
+    def cost_with(names: str) -> tuple[int, int]:
+        for name in names:
+            item, case = pack(f"other-{name}", RIVALS), f"urn:case:{name}"
+            assert chain.commission("rival", item, lot=name).ok
+            assert chain.pack("rival", case, item).ok
+            assert chain.submit("pharmacy-admin", suspect_report(item, name)).ok
+            assert chain.submit("rival-admin", quarantine(lot(name, RIVALS)), quarantine(case)).ok
+        return reads(chain)
+
+    assert chain.commission("rival", pack("own", RIVALS)).ok
+    sold_to(chain, MEMBER, pack("own", RIVALS), manufacturer="rival")
+    assert cost_with("a") == cost_with("bcdefgh")
+
+
+def test_an_unrelated_recall_costs_the_same_however_many_members_have_its_goods(
+    chain: SupplyHarness,
+) -> None:
+    packs = [pack(name, RIVALS) for name in "abc"]
+    assert chain.commission("rival", *packs).ok
+    assert chain.submit("rival-admin", recall(lot(gtin=RIVALS), name="other")).ok
+    before = reads(chain)
+    for item, member in zip(packs, ("wholesaler", "pharmacy"), strict=False):
+        assert chain.ship("rival", member, item, disposition="returned").ok
     assert reads(chain) == before
 
 
