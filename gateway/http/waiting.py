@@ -1,10 +1,11 @@
-"""Lists the EPCIS events that wait in the gateway for an earlier event."""
+"""Lists the EPCIS events that the gateway has accepted, but not captured yet."""
 
 from typing import Final
 
 from client import endpoints
 from client.models.paging import Page
 from client.models.supply import WaitingEvent
+from gateway.epcis.service.waiting import Batch, Queued
 from gateway.http.app_keys import SUPPLY
 from node.api.auth.access import Scope, scoped
 from node.api.server.calls import Call
@@ -23,10 +24,12 @@ WAITING_ROUTES: Final = Router()
     problems=(503,),
 )
 async def list_waiting_events(call: Call) -> Page[WaitingEvent]:
-    """Lists this organization's events that wait for an earlier event, in order of arrival."""
+    """Lists this organization's waiting events and queued capture jobs, in order of arrival."""
     supply = call.request.app[SUPPLY]
     await supply.load()
-    later = (it for it in supply.captures.waiting.in_order() if it.number > call.arguments["after"])
-    batches = sorted(later, key=lambda each: each.number)
-    page = to_page(batches, call.arguments["limit"], lambda each: each.number)
-    return Page(tuple(each.summary(supply.captures.grace_ms) for each in page.items), page.next)
+    captures = supply.captures
+    pending: list[Batch | Queued] = [*captures.waiting.in_order(), *captures.untried.values()]
+    later = [each for each in pending if each.number > call.arguments["after"]]
+    later.sort(key=lambda each: each.number)
+    page = to_page(later, call.arguments["limit"], lambda each: each.number)
+    return Page(tuple(each.summary(captures.grace_ms) for each in page.items), page.next)

@@ -55,6 +55,7 @@ from gateway.epcis.service.waiting import (
     HELD,
     Batch,
     Progress,
+    Queued,
     WaitingEvents,
     declared_in,
     fingerprint,
@@ -95,8 +96,8 @@ class Captures:
         """The memory that each caller's unfinished capture jobs may use."""
         self.grace_ms = grace_ms
         self.waiting = WaitingEvents()
-        self.untried: dict[bytes, set[str]] = {}
-        """The jobs with events that have had no attempt yet, and the items that each dispenses."""
+        self.untried: dict[bytes, Queued] = {}
+        """The jobs with events that have had no attempt yet, by ID."""
         self._has_waiting = asyncio.Event()
         self._claims = Claims()
         self._numbers = count(1)
@@ -111,7 +112,7 @@ class Captures:
                     self.waiting.put(await self._batch(progress, events), wait)
                 continue
             self._quota.take((job.caller,), _size(job))
-            self.untried[job.id] = await self._used_up_by(job)
+            self.untried[job.id] = await self._queued(job)
             self._queue.put_nowait(job)
 
     async def capture(
@@ -179,7 +180,7 @@ class Captures:
         job = self._new_job(caller, term, behaviour, events)
         if earlier := await self._resent(job):
             return earlier
-        used_up = await self._used_up_by(job)
+        queued = await self._queued(job)
         if self._quota.available((caller,)) < _size(job):
             raise Busy("epcis.jobs_full", "you have too many unfinished capture jobs")
         self._quota.take((caller,), _size(job))
@@ -188,13 +189,15 @@ class Captures:
         except BaseException:
             self._quota.give_back((job.caller,), _size(job))
             raise
-        self.untried[job.id] = used_up
+        self.untried[job.id] = queued
         self._queue.put_nowait(job)
         return job
 
-    async def _used_up_by(self, job: Job) -> set[str]:
+    async def _queued(self, job: Job) -> Queued:
+        first = await self._batch(Progress(job), job.to_do[:1])
         doses = [each for each in job.to_do if each.tags and each.binding]
-        return (await self._batch(Progress(job), doses)).used_up if doses else set()
+        used_up = (await self._batch(first.progress, doses)).used_up if doses else set()
+        return Queued(first.number, first, len(job.to_do), used_up)
 
     def _new_job(
         self, caller: bytes, term: int, behaviour: Behaviour, events: tuple[PlannedEvent, ...]
@@ -238,10 +241,12 @@ class Captures:
 
     async def _run_job(self, job: Job) -> None:
         progress = self._running[job.id] = Progress(job)
+        queued = self.untried[job.id]
         async with self._caller_locks.setdefault(job.caller, asyncio.Lock()):
             for events in job.batches:
-                batch = await self._batch(progress, events)
-                await _with_retries(partial(self._advance, batch))
+                queued.first = await self._batch(progress, events)
+                await _with_retries(partial(self._advance, queued.first))
+                queued.count -= len(events)
             del self.untried[job.id]
             progress.is_tried = True
             progress.job = replace(progress.job, to_do=())

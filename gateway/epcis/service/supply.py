@@ -130,7 +130,8 @@ class Supply:
         if member != self._chain.member:
             return []
         await self.load()
-        return [self.captures.waiting.given(), *self.captures.untried.values()]
+        queued = (each.used_up for each in self.captures.untried.values())
+        return [self.captures.waiting.given(), *queued]
 
     def is_capturing(self, member: str) -> bool:
         return member == self._chain.member and (not self._loaded or bool(self.captures.untried))

@@ -176,6 +176,26 @@ class Batch:
             self.not_before_s = now_s + min(1 << (self.retries - PROMPT_RETRIES), BACKOFF_S_MAX)
 
 
+@dataclass(repr=False)
+class Queued:
+    """A job with `count` events that have had no attempt yet, starting with those of `first`.
+    `number` is its place in the order of arrival, and `used_up` has the items that it dispenses."""
+
+    number: int
+    first: Batch
+    count: int
+    used_up: set[str]
+
+    def summary(self, _grace_ms: int) -> WaitingEvent:
+        """Describes the next event to try."""
+        event, job = self.first.events[0], self.first.progress.job
+        detail = "the job waits for the network, or for the caller's earlier jobs"
+        step = self.first.steps[event.index]
+        return WaitingEvent(
+            event.id, *step, "capture.queued", detail, "", False, self.count, job.id.hex(), None
+        )
+
+
 class WaitingEvents:
     """The waiting batches of all callers. Use it only in the event loop."""
 

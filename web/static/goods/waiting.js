@@ -1,4 +1,4 @@
-/** Lists the organization's events that wait in its gateway for an earlier event. */
+/** Lists the organization's events that its gateway has accepted, but not captured yet. */
 
 import { Failure, html } from "../lib/ui.js";
 import { dateTime, hasText, t } from "../lib/i18n.js";
@@ -18,6 +18,12 @@ const stepText = (step) =>
     ? t(`goods.trace.steps.${step}`)
     : t("goods.trace.other_step", { step });
 
+/** @param {any} event */
+const timesText = ({ event_time_ms, until_ms, events }) =>
+  until_ms === null
+    ? t("goods.waiting.queued", { at: dateTime(event_time_ms), steps: events })
+    : t("goods.waiting.times", { at: dateTime(event_time_ms), until: dateTime(until_ms) });
+
 /** @param {{load: {data?: any[], error?: unknown}}} props */
 export function Waiting({ load: { data, error } }) {
   if (!error && !data?.length) return null;
@@ -27,13 +33,10 @@ export function Waiting({ load: { data, error } }) {
     ${error && html`<${Failure} error=${error} />`}
     <ul class="list">
       ${data?.map(
-        ({ step, goods, code, event_time_ms, until_ms }) =>
+        ({ step, goods, code, ...event }) =>
           html`<li>
             ${stepText(step)}${goods && `: ${goodsName(goods)}`}
-            <div class="muted">
-              ${t("goods.waiting.times", { at: dateTime(event_time_ms), until: dateTime(until_ms) })}
-              ${" "}<code>${code}</code>
-            </div>
+            <div class="muted">${timesText(event)}${" "}<code>${code}</code></div>
           </li>`,
       )}
     </ul>

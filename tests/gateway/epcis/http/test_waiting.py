@@ -521,6 +521,40 @@ async def test_scanner_rejects_a_pack_whose_job_waits_for_a_quorum(
         assert await findings(market, ONE) == ["dispensed"]
 
 
+@pytest.mark.parametrize("behaviour", ["rollback", "proceed"])
+async def test_member_sees_the_jobs_that_are_queued_during_an_outage(
+    market: Market, tmp_path: Path, behaviour: str
+) -> None:
+    async def listed() -> list[tuple[str, str, int]]:
+        pages = [await read(market, "supply/waiting", limit="1")]
+        while after := pages[-1]["next"]:
+            pages.append(await read(market, "supply/waiting", limit="1", after=str(after)))
+        return [(it["job"], it["code"], it["events"]) for page in pages for it in page["items"]]
+
+    await make(market)
+    await ship(market, ONE, TWO)
+    early = (await give(market, "Ann", given(THREE))).document["captureID"]
+    harness, headers = market.harness, {"GS1-Capture-Error-Behaviour": behaviour}
+    harness.b.solo.is_ready = False
+    receipts = [events.receiving(B, [each], AT_MS + 2) for each in (ONE, TWO)]
+    jobs = [
+        await market.b.post("/capture", document(*each), headers=headers)
+        for each in (receipts, receipts[:1])
+    ]
+    first, second = (each.document["captureID"] for each in jobs)
+    waiting = [(early, "supply.not_custodian", 1)]
+    queued = [(first, "capture.queued", 2), (second, "capture.queued", 1)]
+    assert await listed() == waiting + queued
+    await harness.b.stop()
+    async with hospital(
+        harness.hospitals, tmp_path, harness.solo, B, harness.b.session, EpcisSettings()
+    ) as harness.b:
+        assert await listed() == waiting + queued
+        harness.b.solo.is_ready = True
+        assert [await errors(market, each) for each in jobs] == [[], []]
+        assert await listed() == waiting
+
+
 async def test_recall_warns_while_a_job_has_untried_events(market: Market) -> None:
     await make(market)
     path = f"recalls/{await market.recall(LOT)}"
