@@ -318,11 +318,14 @@ class Captures:
         return self._waited_ms(batch) >= self.grace_ms
 
     def _divide(self, batch: Batch) -> bool:
-        """Lets an atomic `batch` be captured up to the event that waits, if it has held back a
-        shipping for half the grace period. The other half is for the events that need that
-        shipping. Returns whether the batch has changed."""
-        if 2 * self._waited_ms(batch) < self.grace_ms or not batch.holds_back_shipping:
+        """Lets an atomic `batch` be captured up to the event that waits, if it may have been in a
+        deadlock for half the grace period. The other half is for the events that it held back.
+        Returns whether the batch has changed."""
+        if batch.is_divided or 2 * self._waited_ms(batch) < self.grace_ms:
             return False
+        if not self.waiting.may_be_awaited(batch):
+            return False
+        batch.is_divided = True
         batch.events = [replace(each, stepwise=True) for each in batch.events]
         return True
 

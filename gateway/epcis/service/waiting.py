@@ -7,6 +7,7 @@ import asyncio
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
+from itertools import takewhile
 from operator import itemgetter
 from typing import Final
 
@@ -43,6 +44,7 @@ HELD: Final = ("supply.quarantined", "supply.held_inside")
 """The rejections that an event can get if it arrives before the release of its goods."""
 _ITEM_BYTES: Final = 400
 _ARRIVALS: Final = ("receiving", "accepting", "unpacking", "void_shipping")
+_SENDINGS: Final = ("shipping", "void_shipping")
 _PLACE: Final = itemgetter(0, 1)
 
 
@@ -113,6 +115,9 @@ class Batch:
                 if each is event.parent and rule_of(outline).effect == "pack":
                     self.filled.add(name)
         self.order = min(time_ms for _, time_ms in self.steps.values()), number
+        self.last_ms = max(time_ms for _, time_ms in self.steps.values())
+        self.is_divided = False
+        """Whether the events before the waiting one take effect without it."""
         self.names = {*self.items, *(each.id for each in events)}
         size = sum(len(each.document) + len(each.file) for each in events) + _ITEM_BYTES * len(
             self.items
@@ -143,14 +148,9 @@ class Batch:
         return self in self.progress.waiting
 
     @property
-    def holds_back_shipping(self) -> bool:
-        """Whether the batch is atomic, and waits at a receipt that follows a shipping to a member.
-        The awaited delivery may be in a document that waits for this one."""
-        step, at_ms = self.steps[self.progress.waiting[self].index]
-        if step not in {"receiving", "accepting"} or any(it.stepwise for it in self.events):
-            return False
-        sent = (self.steps[it.index] for it in self.events if not (it.is_export or it.is_intake))
-        return any(name == "shipping" and time_ms < at_ms for name, time_ms in sent)
+    def waits_at_ms(self) -> int:
+        """The time of the event that makes this batch wait."""
+        return self.steps[self.progress.waiting[self].index][1]
 
     def summary(self, grace_ms: int) -> WaitingEvent:
         """Describes the event that makes this batch wait."""
@@ -249,6 +249,20 @@ class WaitingEvents:
     def with_id(self, event_id: str) -> list[Batch]:
         return list(self._by_id.get(event_id, ()))
 
+    def may_be_awaited(self, batch: Batch) -> bool:
+        """Returns whether the waiting `batch` may itself hold back what it waits for. That takes an
+        earlier event that sends goods, since another member's document may wait for them, or
+        another batch here that covers the same period."""
+        index = batch.progress.waiting[batch].index
+        earlier = list(takewhile(lambda each: each.index != index, batch.events))
+        if not earlier or earlier[0].is_intake:
+            return False
+        if any(batch.steps[each.index][0] in _SENDINGS for each in earlier):
+            return True
+        first_ms, until_ms = batch.order[0], batch.waits_at_ms
+        others = (each for each in self._batches if each is not batch)
+        return any(it.order[0] <= until_ms and first_ms <= it.last_ms for it in others)
+
     def blocked_item(self, batch: Batch) -> str | None:
         """Returns an item of `batch` for which an earlier event is waiting, if there is one."""
         for item, time_ms in batch.items.items():
@@ -260,8 +274,10 @@ class WaitingEvents:
                     continue  # The member must be able to release, return or destroy the item.
                 # An event with the same time may be the awaited one, unless both give out the item.
                 is_rival = item in batch.given and item in first.given
-                # Comparing whole batches too keeps two documents from waiting for each other.
-                if (first_ms < time_ms or is_rival) and first.order < batch.order:
+                may_be_needed = first.is_divided and batch.order[0] <= first.waits_at_ms
+                is_later = first_ms < time_ms and not (may_be_needed or batch.is_divided)
+                # Comparing whole batches too keeps two documents from queuing behind each other.
+                if (is_later or is_rival) and first.order < batch.order:
                     return item
         return None
 

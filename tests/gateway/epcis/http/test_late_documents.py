@@ -1,4 +1,4 @@
-"""Tests of `rollback` documents of different members that wait for each other."""
+"""Tests of `rollback` documents that wait for each other."""
 
 from itertools import permutations
 from pathlib import Path
@@ -15,21 +15,27 @@ from tests.gateway.http.harness import hospital
 pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=["grace"])
 
 LOT = names.lot(PRODUCT, "L1")
-PACKS = [names.pack(PRODUCT, f"S{number}") for number in range(3)]
+PACKS = [names.pack(PRODUCT, f"S{number}") for number in range(5)]
 START_MS = AT_MS - 9_000_000
-MEMBERS = {"M": "manufacturer", "W": THIRD, "H": B}
-GOODS = dict(zip("abc", PACKS, strict=True))
+MEMBERS = {"M": "manufacturer", "m": "manufacturer", "W": THIRD, "H": B, "h": B}
+"""A lowercase letter is a second system of the same member."""
+GOODS = dict(zip("abcde", PACKS, strict=True)) | {"t": names.sscc(1)}
 SWAP = "W gets a, W ships a H, H gets a, H gets b, H ships b W, W gets b"
 RING = "M ships c W, W gets c, W ships a H, H gets a, H ships b M, M gets b"
 
 
 def event(line: str, at_ms: int) -> dict[str, Any]:
-    """Reads `W ships a H` or `H gets a`. A number is an amount, whose receipt may name a sender."""
+    """Reads `W ships a H` or `H gets a`. A number is an amount, whose receipt may name a sender.
+    `M makes d` commissions a pack, and `M packs d` puts it into the tote `t`."""
     who, verb, goods, *others = (MEMBERS.get(each, each) for each in line.split())
     packs = [GOODS[goods]] if goods in GOODS else []
     found = events.receiving(who, packs, at_ms)
     if verb == "ships":
         found = events.shipping(who, packs, others[0], at_ms)
+    elif verb == "makes":
+        found = events.commissioning(who, packs, "L1", "2031-06-30", at_ms)
+    elif verb == "packs":
+        found = events.packing(who, GOODS["t"], packs, at_ms)
     elif others:
         source = f"https://id.gs1.org/417/{names.gln(others[0])}"
         found["sourceList"] = [{"type": "possessing_party", "source": source}]
@@ -39,14 +45,14 @@ def event(line: str, at_ms: int) -> dict[str, Any]:
 
 
 def client(market: Market, who: str) -> EpcisClient:
-    return {"M": market.a, "W": market.third, "H": market.b}[who]
+    return {"M": market.a, "W": market.third, "H": market.b}[who.upper()]
 
 
 async def supply(market: Market) -> None:
     """Gives W the pack a, and H the pack b. M keeps the pack c and an amount."""
     await market.register(PRODUCT)
     await market.a.captured(
-        events.commissioning("manufacturer", PACKS, "L1", "2031-06-30", START_MS),
+        events.commissioning("manufacturer", PACKS[:3], "L1", "2031-06-30", START_MS),
         events.making("manufacturer", LOT, "9", "", "2031-06-30", START_MS),
         event("M ships a W", START_MS + 1),
         event("M ships b H", START_MS + 2),
@@ -73,7 +79,7 @@ async def results(market: Market, senders: str) -> list[tuple[str, int]]:
     found = []
     for who in senders:
         jobs = (await client(market, who).get("/capture")).document
-        job = max(jobs, key=lambda it: it["createdAt"])
+        job = jobs[sum(it.upper() == who.upper() for it in senders.partition(who)[2])]
         state = "waiting" if job["running"] else "done" if job["success"] else "failed"
         found.append((state, job["eventsCaptured"]))
     return found
@@ -91,6 +97,12 @@ async def results(market: Market, senders: str) -> list[tuple[str, int]]:
             "M ships c W, W gets c, W ships c H, H gets c, H ships c M, M gets c",
             "M ships 5 W, W gets 5 M, W ships 2 M, M gets 2 W",
             "W ships a M, M gets a, M ships 5 W, W gets 5",
+            "W ships a H, H ships b W, H ships a M, W ships b M",
+            "W ships a M, M ships c W, M packs a, W gets c",
+            "M ships 5 W, W ships a M, W ships 2 H, M packs a",
+            "M makes d, m makes e, M ships e W, m ships d H",
+            "M makes d, m packs d, M ships t W",
+            "M makes d, m makes e, M packs e, m ships t W, m ships d H",
         )
         for order in permutations(sorted({it[0] for it in story.split(", ")}))
     ],
@@ -108,6 +120,19 @@ async def test_documents_that_wait_for_each_other_are_captured(
     sizes = [sum(it[0] == who for it in story.split(", ")) for who in senders]
     assert await results(market, senders) == [("done", each) for each in sizes]
     assert await published(market) == []
+
+
+async def test_resending_completes_a_document_whose_partner_came_too_late(market: Market) -> None:
+    story = "W ships a H, H ships b W, W ships b H, H ships b M, H ships a W, W ships a M"
+    await supply(market)
+    await send(market, story, "W")
+    for _ in range(2):
+        await market.pass_time(50_000)
+    await send(market, story, "H")
+    await market.pass_time(10)
+    await send(market, story, "W")
+    await market.pass_time(50_000)
+    assert await results(market, "WH") == [("done", 3), ("done", 3)]
 
 
 async def test_divided_document_survives_a_restart(market: Market, tmp_path: Path) -> None:
@@ -135,12 +160,13 @@ async def test_divided_document_survives_a_restart(market: Market, tmp_path: Pat
     [
         ("H gets b, H gets a", 0, ["supply.not_receiver"]),
         ("H gets b, H gets a, H ships b W", 0, ["supply.not_receiver"]),
-        ("H ships b W, H ships b M", 0, []),
-        ("H ships b W, H ships c W", 0, ["supply.not_custodian"]),
+        ("H ships b W, H ships b M", 1, []),
+        ("H ships b W, H ships c W", 1, ["supply.not_custodian"]),
+        ("H ships c W, H ships b W", 0, ["supply.not_custodian"]),
         ("H ships b W, H gets a, H gets c", 1, ["supply.not_receiver"]),
     ],
 )
-async def test_wrong_document_is_divided_only_if_a_receipt_holds_back_a_shipping(
+async def test_wrong_document_is_divided_only_if_it_holds_back_a_shipping(
     market: Market, story: str, captured: int, attempts: list[str]
 ) -> None:
     await supply(market)
