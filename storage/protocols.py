@@ -101,6 +101,9 @@ class Store(Protocol):
         transactions again.
         """
 
+    def written_keys(self, height: int) -> Sequence[bytes] | None:
+        """Returns the state keys that a block wrote, or None if it is too old or too large."""
+
     def advance_mark(self) -> None:
         """Durably sets the high-water mark to the tip. `commit` sets it too, but does not sync."""
 

@@ -123,6 +123,12 @@ class KnownKeys:
         return self._map[position >> 3] >> (position & 7) & 1 == 1
 
 
+WRITTEN_KEYS_MAX: Final = 1 << 15
+"""How many of the state keys that the latest blocks wrote are kept in memory."""
+_BLOCK_KEYS_MIN: Final = 512
+"""The least that a block counts toward `WRITTEN_KEYS_MAX`, which thereby limits their number."""
+
+
 class PairsState:
     """Implements `StateView` on a key-value database."""
 
@@ -169,6 +175,8 @@ class LedgerStore(BlockReader):
         self._tip = self._read_tip(pairs)
         self._count = super().transactions_count()
         self._recent: RecentIds | None = None
+        self._written: dict[int, tuple[bytes, ...]] = {}
+        self._written_count = 0
         self.state = PairsState(pairs, known)
 
     @staticmethod
@@ -292,7 +300,17 @@ class LedgerStore(BlockReader):
         changes = block_changes(
             block, certificate, results, validators, transaction_ids, self._count
         )
+        self._remember_written(header.height, tuple(writes))
         self._move(changes, staged, StoredTip(header, certificate), transaction_ids)
+
+    def written_keys(self, height: int) -> Sequence[bytes] | None:
+        return self._written.get(height)
+
+    def _remember_written(self, height: int, keys: tuple[bytes, ...]) -> None:
+        self._written[height] = keys
+        self._written_count += max(len(keys), _BLOCK_KEYS_MIN)
+        while self._written_count > WRITTEN_KEYS_MAX:
+            self._written_count -= max(len(self._written.pop(min(self._written))), _BLOCK_KEYS_MIN)
 
     def _move(
         self, changes: Changes, staged: StagedTree, tip: StoredTip, ids: Sequence[bytes]

@@ -119,6 +119,7 @@ class Chain:
         self.block = store.block
         self.block_bytes = store.block_bytes
         self.results = store.results
+        self.written_keys = store.written_keys
         self.receipt = backend.receipt
         self.supply_actions = partial(actions_of, store)
 

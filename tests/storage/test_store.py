@@ -41,6 +41,12 @@ def test_commit_stores_the_block_with_all_its_data(chain: Chain) -> None:
     assert store.state_root == block.header.state_root
 
 
+def test_only_the_keys_of_the_latest_blocks_are_remembered(chain: Chain) -> None:
+    for _ in range(65):
+        chain.grow({b"k": b"v", b"gone": None}, ())
+    assert [chain.store.written_keys(each) for each in (1, 2, 66)] == [None, (b"k", b"gone"), None]
+
+
 def test_unknown_lookups_return_none(chain: Chain) -> None:
     store = chain.store
     absent = [store.header(7), store.block(7), store.certificate(7), store.results(7)]

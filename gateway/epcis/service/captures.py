@@ -8,10 +8,10 @@ stay in their job and are tried again until the grace period ends (ADR 0075).
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import cache, partial
 from hashlib import sha256
-from itertools import count
+from itertools import count, islice
 from typing import Final, TypeVar
 from weakref import WeakValueDictionary
 
@@ -58,8 +58,8 @@ from gateway.epcis.service.waiting import (
     Queued,
     WaitingEvents,
     declared_in,
-    fingerprint,
 )
+from gateway.epcis.service.watches import Subject
 from ledger import queries
 from ledger.supply.queries.evidence import may_await_release
 from limits.budget import FairBudget
@@ -75,8 +75,6 @@ JOB_BYTES_MIN: Final = 1 << 20
 (`RUNNING_BYTES_MAX`), so that this limit also caps the number of jobs."""
 RETRY_S_MIN: Final = 0.2
 RETRY_S_MAX: Final = 10.0
-_PAUSE_S_PER_BATCH: Final = 0.001
-"""Lengthens the pause between two looks at the waiting events, which limits their share of CPU."""
 
 
 class Captures:
@@ -95,10 +93,11 @@ class Captures:
         self._quota = FairBudget(RUNNING_BYTES_MAX)
         """The memory that each caller's unfinished capture jobs may use."""
         self.grace_ms = grace_ms
-        self.waiting = WaitingEvents()
+        self.waiting = WaitingEvents(chain)
         self.untried: dict[bytes, Queued] = {}
         """The jobs with events that have had no attempt yet, by ID."""
         self._has_waiting = asyncio.Event()
+        self._unsaved: set[Progress] = set()
         self._claims = Claims()
         self._numbers = count(1)
         self._running = WeakValueDictionary[bytes, Progress]()
@@ -110,6 +109,7 @@ class Captures:
                 progress = self._running[job.id] = Progress(job, is_tried=True)
                 for events, wait in zip(job.batches, job.waits, strict=True):
                     self.waiting.put(await self._batch(progress, events), wait)
+                self._schedule(*progress.waiting)
                 continue
             self._quota.take((job.caller,), _size(job))
             self.untried[job.id] = await self._queued(job)
@@ -158,6 +158,7 @@ class Captures:
             self.waiting.discard(batch)
             raise
         batch.progress.is_tried = True
+        self._schedule(batch)
         return job
 
     async def _attempt(self, events: Sequence[PlannedEvent]) -> Outcome:
@@ -249,6 +250,7 @@ class Captures:
                 queued.count -= len(events)
             del self.untried[job.id]
             progress.is_tried = True
+            self._schedule(*progress.waiting)
             progress.job = replace(progress.job, to_do=())
             await self._save(progress)
             self._quota.give_back((job.caller,), _size(job))
@@ -259,32 +261,57 @@ class Captures:
 
     async def _save(self, progress: Progress) -> None:
         async with progress.saving:
+            self._unsaved.discard(progress)
             # Until all of a job's events have been tried, a restart needs all of them.
             if progress.is_tried and progress.has_changed:
                 progress.has_changed = False
                 job = progress.snapshot(self._chain.clock.wall_ms())
                 await run_with_retries(self._chain, lambda: self._storage.put(job))
 
+    def _schedule(self, *batches: Batch) -> None:
+        """Sets the time of the next retry for those of `batches` that wait."""
+        now_s = self._chain.clock.monotonic_s()
+        for each in batches:
+            if each.is_waiting and each.progress.is_tried:
+                retry_s = 0.0 if each.is_woken or each.is_unsure else each.recheck_s
+                limit_ms = self.grace_ms if each.is_past_half else self.grace_ms / 2
+                limit_s = now_s + (limit_ms - self._waited_ms(each)) / 1_000
+                self.waiting.agenda.put(each, min(max(retry_s, each.not_before_s), limit_s))
+                self._has_waiting.set()
+
+    def _wake_now(self, batches: Iterable[Batch]) -> None:
+        for each in batches:
+            each.is_woken, each.recheck_s, each.not_before_s = True, 0.0, 0.0
+            self._schedule(each)
+
     async def _watch(self) -> None:
         while True:
             self._has_waiting.clear()
-            batches, now_s = self.waiting.in_order(), self._chain.clock.monotonic_s()
-            if not batches:
+            if not self.waiting:
                 await self._has_waiting.wait()
-            ready = [it for it in batches if it.not_before_s <= now_s or self._is_overdue(it)]
-            await _with_retries(partial(self.retry, ready))
-            await asyncio.sleep(RETRY_S_MIN + _PAUSE_S_PER_BATCH * len(batches))
+            await _with_retries(self._retry_due)
+            await asyncio.sleep(RETRY_S_MIN)
 
-    async def retry(self, batches: Sequence[Batch]) -> None:
+    async def _retry_due(self) -> None:
+        self._schedule(*await self.waiting.wake())
+        due = iter(lambda: self.waiting.agenda.first_due(self._chain.clock.monotonic_s()), None)
+        # Jobs are saved at the end, so a pass must end even if batches keep becoming due.
+        await self.retry(islice(due, len(self.waiting)))
+
+    async def retry(self, batches: Iterable[Batch]) -> None:
         """Tries those of the waiting `batches` again whose outcome may have changed. Raises
         `NoQuorum` or `Busy`."""
         for batch in batches:
             if batch.progress.is_tried:
-                await self._advance(batch)
+                try:
+                    await self._advance(batch)
+                finally:
+                    self._schedule(batch)
+                    self._unsaved.add(batch.progress)
                 if not batch.progress.waiting:
                     await self._save(batch.progress)
             await asyncio.sleep(0)
-        for progress in {each.progress for each in batches}:
+        for progress in list(self._unsaved):
             await self._save(progress)
 
     async def _advance(self, batch: Batch) -> None:
@@ -301,7 +328,7 @@ class Captures:
                 else:
                     await self._try(batch)
             except (NoQuorum, Busy):
-                batch.seen, batch.height = None, -1
+                batch.is_woken = batch.is_waiting
                 raise
             except Exception as unexpected:  # noqa: BLE001 - one job that fails does not end the node
                 kind = type(unexpected).__name__
@@ -323,6 +350,7 @@ class Captures:
         Returns whether the batch has changed."""
         if batch.is_divided or 2 * self._waited_ms(batch) < self.grace_ms:
             return False
+        batch.is_past_half = True
         if not self.waiting.may_be_awaited(batch):
             return False
         batch.is_divided = True
@@ -331,24 +359,18 @@ class Captures:
 
     async def _is_due(self, batch: Batch) -> bool:
         """Returns whether anything has happened that could change the outcome of `batch`."""
-        wait, height = batch.progress.waiting[batch], self._chain.tip().height
+        self._schedule(*await self.waiting.wake())
+        may_have_changed = batch.is_woken or batch.is_unsure
+        batch.is_woken = batch.is_unsure = False
         if self._divide(batch) or self._is_overdue(batch):
             return True
         if any(len(self.waiting.with_id(each.id)) > 1 for each in batch.declarations):
             return True  # The declared event may have arrived and started to wait.
         if self._chain.clock.monotonic_s() >= batch.recheck_s:
             return True
-        if wait.code == BEHIND:
+        if batch.progress.waiting[batch].code == BEHIND:
             return self.waiting.blocked_item(batch) is None
-        if height == batch.height:
-            return False
-
-        def look() -> int:
-            with self._chain.snapshot() as state:
-                return fingerprint(state, self._chain.member, wait.goods)
-
-        before, batch.seen, batch.height = batch.seen, await self._chain.in_thread(look), height
-        return before != batch.seen
+        return may_have_changed
 
     async def _try(self, batch: Batch) -> Outcome:
         """Captures `batch`, whose names must be claimed. Afterward, it is either waiting or counted
@@ -374,22 +396,13 @@ class Captures:
         progress.has_changed |= bool(outcome.captured)
         progress.job = progress.job.with_outcome(outcome)
         for each in outcome.captured:
-            for other in self.waiting.with_id(each.event.id) if each.is_new else ():
-                other.recheck_s = other.not_before_s = 0.0  # It was corrected, or sent twice.
+            if each.is_new:  # A waiting event with its ID was corrected, or sent twice.
+                self._wake_now(self.waiting.with_id(each.event.id))
         if failure and failure.event and (failure.is_early or await self._is_held(batch, failure)):
             if not failure.is_early and await is_captured(self._ledger, [failure.event]):
                 # The rest of the document goes on, but the caller must learn of this dose.
                 progress.job = progress.job.with_error(_error_of(failure, events))
-            settled = await self._settled_items(batch)
-            if self.waiting.has_room(batch):
-                detail = to_problem(failure).cause
-                wait = Wait(
-                    failure.event.index, failure.code, detail, failure.goods, failure.recorded
-                )
-                self.waiting.put(batch, wait)
-                self.waiting.release(batch, settled)
-                batch.back_off(self._chain.clock.monotonic_s())
-                self._has_waiting.set()
+            if await self._wait(batch, failure, failure.event):
                 return outcome
             cause = "the event has to wait, but too many of your events are already waiting"
             outcome.failure = CaptureFailed(Busy("epcis.waiting_full", cause, 60), failure.event)
@@ -398,6 +411,23 @@ class Captures:
         if outcome.failure is not None:
             progress.job = progress.job.with_error(_error_of(outcome.failure, events))
         return outcome
+
+    async def _wait(self, batch: Batch, failure: CaptureFailed, event: PlannedEvent) -> bool:
+        """Lets `batch` wait because of the `failure` of `event`. Returns False if it lacks room."""
+        job, settled = batch.progress.job, await self._settled_items(batch)
+        seen = await self.waiting.watches.fingerprint(Subject(job.caller, job.term, failure.goods))
+        if not self.waiting.has_room(batch):
+            return False
+        if not batch.is_waiting:  # An error declaration may wait for one of the events.
+            namesakes = {it for each in batch.events for it in self.waiting.with_id(each.id)}
+            self._wake_now(each for each in namesakes if each.declarations)
+        detail = to_problem(failure).cause
+        wait = Wait(event.index, failure.code, detail, failure.goods, failure.recorded, seen)
+        self.waiting.put(batch, wait)
+        self.waiting.release(batch, settled)
+        batch.is_unsure |= bool(settled)
+        batch.back_off(self._chain.clock.monotonic_s())
+        return True
 
     async def _settled_items(self, batch: Batch) -> set[str]:
         """Returns the items of `batch` whose events are all on the chain, because it is not atomic
@@ -447,7 +477,8 @@ class Captures:
             current = next(it for it in progress.waiting if event in it.events)
             if rest := [each for each in current.events if each is not event]:
                 wait = replace(progress.waiting[current], index=rest[0].index)
-                self.waiting.put(await self._batch(progress, rest), wait)
+                self.waiting.put(batch := await self._batch(progress, rest), wait)
+                self._wake_now([batch])
             self.waiting.discard(current)
             progress.job = progress.job.with_error(replace(_WITHDRAWN, index=event.index))
         await self._save(progress)

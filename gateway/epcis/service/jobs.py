@@ -15,6 +15,7 @@ from client.redacted import Redacted
 from gateway.database import Database, Primary
 from gateway.epcis.model.documents import instant
 from gateway.epcis.problem import EXCEPTION
+from gateway.epcis.service.watches import FINGERPRINT_BYTES
 
 JOB_ID_BYTES: Final = 16
 JOB_BYTES_MAX: Final = 64 << 20
@@ -74,13 +75,15 @@ class JobError(Redacted, frozen=True):
 
 class Wait(Redacted, frozen=True):
     """Why the event at position `index` of the request is waiting: the rejection `code` of its
-    latest attempt, and the item or lot that it concerns (`goods`), which may be empty."""
+    latest attempt, and the item or lot that it concerns (`goods`), which may be empty.
+    `fingerprint` tells after a restart whether those goods have changed since."""
 
     index: Unsigned
     code: str
     detail: str
     goods: str
     recorded: bool
+    fingerprint: Annotated[bytes, Meta(max_length=FINGERPRINT_BYTES)]
 
     def document(self) -> dict[str, Value]:
         return {

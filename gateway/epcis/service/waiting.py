@@ -18,16 +18,10 @@ from client.epcis.identity import event_identity
 from client.epcis.keys import Kind
 from client.epcis.planning import BEHIND, PlannedEvent
 from client.models.supply import WaitingEvent
+from gateway.core.chain import Chain
 from gateway.epcis.service.jobs import Job, Wait
-from ledger.schema.goods import CONTAINER, EVENT_COUNT, HOLDING
-from ledger.schema.stock import BLOCKED, CARD, HOLD_LOG, UNMATCHED, UNNAMED
-from ledger.state import DecodedState, Overlay
-from ledger.supply.custody import custody_of
-from ledger.supply.debts import unbacked
+from gateway.epcis.service.watches import Subject, Watches
 from ledger.supply.events.steps import is_given, rule_of
-from ledger.supply.holdings import holdings_of, parts_of
-from ledger.supply.naming import is_class, is_product
-from ledger.supply.quality.roles import classes_in
 from limits.budget import FairBudget
 
 WAITING_BYTES_MAX: Final = 256 << 20
@@ -39,13 +33,14 @@ PROMPT_RETRIES: Final = 8
 for the same lot are not all tried again after each delivery."""
 BACKOFF_S_MAX: Final = 600
 RECHECK_S: Final = 3_600
-"""A batch is tried this often even if its `fingerprint`, which omits histories, stays the same."""
+"""A batch is tried this often even if its fingerprint, which omits histories, stays the same."""
 HELD: Final = ("supply.quarantined", "supply.held_inside")
 """The rejections that an event can get if it arrives before the release of its goods."""
 _ITEM_BYTES: Final = 400
 _ARRIVALS: Final = ("receiving", "accepting", "unpacking", "void_shipping")
 _SENDINGS: Final = ("shipping", "void_shipping")
 _PLACE: Final = itemgetter(0, 1)
+_Place = tuple[float, tuple[int, int], "Batch"]
 
 
 @dataclass(eq=False, repr=False)
@@ -73,6 +68,15 @@ class Batch:
     """Events that wait together: a `rollback` document, or one event. `number` is its place in the
     order of arrival. `serial_key` returns the key that hides a GTIN's serial numbers, if any.
     Creating a batch parses its events, so do it in a thread."""
+
+    is_woken = False
+    """Whether what the batch waits for has changed since its latest attempt."""
+    is_unsure = False
+    """Whether it may have changed unnoticed. That is less urgent."""
+    is_past_half = False
+    """Whether the batch was looked at after half the grace period."""
+    is_divided = False
+    """Whether the events before the waiting one take effect without it."""
 
     def __init__(
         self,
@@ -116,8 +120,6 @@ class Batch:
                     self.filled.add(name)
         self.order = min(time_ms for _, time_ms in self.steps.values()), number
         self.last_ms = max(time_ms for _, time_ms in self.steps.values())
-        self.is_divided = False
-        """Whether the events before the waiting one take effect without it."""
         self.names = {*self.items, *(each.id for each in events)}
         size = sum(len(each.document) + len(each.file) for each in events) + _ITEM_BYTES * len(
             self.items
@@ -133,10 +135,6 @@ class Batch:
         self.retries = 0
         self.not_before_s = 0.0
         self.recheck_s = 0.0
-        self.seen: int | None = None
-        """The `fingerprint` of the awaited goods before the latest retry."""
-        self.height = -1
-        """The height at which `seen` was last compared with the ledger."""
 
     @property
     def declarations(self) -> list[PlannedEvent]:
@@ -171,7 +169,6 @@ class Batch:
         """Counts a retry, and sets the earliest time for the next one."""
         self.retries += 1
         self.recheck_s = now_s + RECHECK_S
-        self.height = -1  # The batch may now wait for other goods.
         if self.retries > PROMPT_RETRIES:
             self.not_before_s = now_s + min(1 << (self.retries - PROMPT_RETRIES), BACKOFF_S_MAX)
 
@@ -196,15 +193,52 @@ class Queued:
         )
 
 
+class Agenda:
+    """The waiting batches by the time of their next retry. Of those that are due, the woken ones go
+    first, so that they never queue behind routine retries. Otherwise, they go by event time."""
+
+    def __init__(self) -> None:
+        self._later: list[_Place] = []
+        self._due: list[_Place] = []
+        self._places: dict[Batch, tuple[list[_Place], _Place]] = {}
+
+    def put(self, batch: Batch, at_s: float) -> None:
+        self._move(batch, self._later, at_s)
+
+    def discard(self, batch: Batch) -> None:
+        if batch in self._places:
+            queue, place = self._places.pop(batch)
+            del queue[bisect_left(queue, _PLACE(place), key=_PLACE)]
+
+    def first_due(self, now_s: float) -> Batch | None:
+        while self._later and self._later[0][0] <= now_s:
+            batch = self._later[0][2]
+            is_urgent = batch.is_woken and batch.retries <= PROMPT_RETRIES
+            self._move(batch, self._due, not is_urgent)
+        return self._due[0][2] if self._due else None
+
+    def _move(self, batch: Batch, queue: list[_Place], rank: float) -> None:
+        self.discard(batch)
+        self._places[batch] = queue, (place := (rank, batch.order, batch))
+        insort(queue, place)
+
+
 class WaitingEvents:
     """The waiting batches of all callers. Use it only in the event loop."""
 
-    def __init__(self) -> None:
+    def __init__(self, chain: Chain) -> None:
         self.budget = FairBudget(WAITING_BYTES_MAX)
+        self.agenda = Agenda()
+        self.watches = Watches[Batch](chain)
         self._batches: set[Batch] = set()
         self._by_id: dict[str, dict[Batch, None]] = {}
         self._queues: dict[str, list[tuple[int, int, Batch]]] = {}
         """The batches that name each item, sorted by event time and arrival."""
+        self._moved: set[str] = set()
+        """The items whose first batch has changed since the last call of `wake`."""
+
+    def __len__(self) -> int:
+        return len(self._batches)
 
     def in_order(self) -> list[Batch]:
         """Returns all batches by event time."""
@@ -224,6 +258,24 @@ class WaitingEvents:
                 insort(self._queues.setdefault(item, []), (time_ms, batch.number, batch))
         batch.progress.has_changed |= batch.progress.waiting.get(batch) != wait
         batch.progress.waiting[batch] = wait
+        self._moved.update(it for it in batch.items if self._queues[it][0][2] is batch)
+        subject = Subject(batch.progress.job.caller, batch.progress.job.term, wait.goods)
+        # The goods may have changed between the attempt and their fingerprint.
+        batch.is_unsure |= self.watches.put(batch, subject, wait.fingerprint)
+
+    async def wake(self) -> list[Batch]:
+        """Marks and returns the batches whose goods have changed, or whose turn has come."""
+        found = await self.watches.changed()
+        items, self._moved = self._moved, set()
+        queued = {each for item in items for _, _, each in self._queues.get(item, ())}
+        behind = (it for it in queued if it.progress.waiting[it].code == BEHIND and not it.is_woken)
+        found += [each for each in behind if self.blocked_item(each) is None]
+        for each in found:
+            if each.progress.waiting[each].goods:
+                each.is_woken = True
+            else:  # Any event changes its fingerprint.
+                each.is_unsure = True
+        return found
 
     def discard(self, batch: Batch) -> None:
         """Notes that `batch` is done, whether or not it was waiting."""
@@ -231,6 +283,8 @@ class WaitingEvents:
         if batch.progress.waiting.pop(batch, None) is None:
             return
         self._batches.remove(batch)
+        self.agenda.discard(batch)
+        self.watches.discard(batch)
         self.budget.give_back((batch.progress.job.caller,), batch.size)
         for event_id in {each.id for each in batch.events}:
             del self._by_id[event_id][batch]
@@ -242,6 +296,8 @@ class WaitingEvents:
         """Stops `batch` from holding back the later events of `items`."""
         for item in items:
             queue = self._queues[item]
+            if queue[0][2] is batch and len(queue) > 1:
+                self._moved.add(item)
             del queue[bisect_left(queue, (batch.items.pop(item), batch.number), key=_PLACE)]
             if not queue:
                 del self._queues[item]
@@ -284,28 +340,6 @@ class WaitingEvents:
     def given(self) -> set[str]:
         """Returns the items that waiting events dispense or administer."""
         return {item for batch in self._batches for item in batch.given}
-
-
-def fingerprint(state: DecodedState, member: str, goods: str) -> int:
-    """Returns a number that changes when an event affects the item `goods`, or `member`'s part of
-    that lot or its exports. Without `goods`, it changes with every event. Blocking."""
-    if not goods:
-        return hash(EVENT_COUNT.get(state))
-    if not is_class(goods):
-        found = custody_of(state, goods)
-        lots = classes_in(state, goods, found.entry) if found else ()
-        reports = (UNMATCHED.get(state, it, member) for it in lots)
-        return hash((goods, found, CONTAINER.get(state, goods), *reports))
-    prefix = HOLDING.prefix_for(goods)
-    holdings = [
-        (key, entry)
-        for key, entry in Overlay(state).scan(prefix, HOLDING)
-        if {member, "exported"} & set(parts_of(key[len(prefix) :].decode()))
-    ]
-    own = (it.get(state, member, goods) for it in (CARD, UNNAMED, BLOCKED))
-    holds = (it.get(state, goods, member) for it in (UNMATCHED, HOLD_LOG))
-    stock = holdings_of(Overlay(state), goods, member) if is_product(goods) else ()
-    return hash((goods, unbacked(state, goods, member), *own, *holds, *holdings, *stock))
 
 
 def declared_in(batch: Batch, declaration: PlannedEvent) -> PlannedEvent | None:

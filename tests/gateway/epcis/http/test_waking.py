@@ -1,0 +1,76 @@
+"""Tests that a flood of waiting events does not delay one whose predecessor has arrived."""
+
+from pathlib import Path
+
+import pytest
+
+from gateway.epcis.service.supply import EpcisSettings
+from testnet.goods import events, names
+from tests.gateway.epcis.http.market import AT_MS, PRODUCT, B, Market
+from tests.gateway.http.harness import hospital
+from tests.support.calls import counting_calls
+
+pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=["grace"])
+
+ONE, TWO, *OTHERS = PACKS = [names.pack(PRODUCT, f"S{number}") for number in range(152)]
+CASE = names.sscc(1)
+
+
+async def make(market: Market) -> None:
+    await market.register(PRODUCT)
+    await market.a.captured(events.commissioning("manufacturer", PACKS, "L1", "2031-06-30", AT_MS))
+
+
+async def wait(market: Market, *packs: str, after_ms: int = 3) -> None:
+    receipts = [events.receiving(B, [each], AT_MS + after_ms) for each in packs]
+    assert len((await market.b.capture(*receipts, behaviour="proceed"))["waiting"]) == len(packs)
+    await market.retried()
+
+
+async def ship(market: Market, goods: str) -> None:
+    await market.a.captured(events.shipping("manufacturer", [goods], B, AT_MS + 1))
+
+
+async def received(market: Market, pack: str) -> None:
+    """Waits for the gateway's own background task, without the work of polling."""
+    async for _ in market.harness.solo.heights(0):
+        if market.item(pack).custodian == B:
+            return
+
+
+async def test_waking_costs_the_same_among_unrelated_events(market: Market) -> None:
+    async def cost(pack: str) -> int:
+        await wait(market, pack)
+        await market.settled()
+        with counting_calls() as count:
+            await ship(market, pack)
+            await received(market, pack)
+        return count()
+
+    await make(market)
+    alone = await cost(ONE)
+    await wait(market, *OTHERS, after_ms=2)
+    assert await cost(TWO) < 1.25 * alone
+
+
+@pytest.mark.parametrize("is_shipped_first", [False, True])
+async def test_event_goes_ahead_of_the_retries_after_a_restart(
+    market: Market, tmp_path: Path, is_shipped_first: bool
+) -> None:
+    harness = market.harness
+    await make(market)
+    await market.a.captured(events.packing("manufacturer", CASE, [ONE], AT_MS))
+    await wait(market, *OTHERS, after_ms=2)
+    await wait(market, ONE)
+    await harness.b.stop()
+    before = len(harness.solo.groups)
+    if is_shipped_first:
+        await ship(market, CASE)
+    async with hospital(
+        harness.hospitals, tmp_path, harness.solo, B, harness.b.session, EpcisSettings()
+    ) as harness.b:
+        if not is_shipped_first:
+            await harness.b.gateway.supply.load()
+            await ship(market, CASE)
+        await received(market, ONE)
+        assert len(harness.solo.groups) - before < len(OTHERS) // 5
