@@ -4,9 +4,9 @@ Otherwise, a search could silently miss an allergy, or a known patient could be 
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final
+from typing import Final, TypeVar
 
 from gateway.core.chain import Chain
 from gateway.core.follower import READY_POLL_S, wait_until
@@ -15,7 +15,9 @@ from gateway.database import Database, DatabaseProblem
 from gateway.database.cursors import Cursors
 from node.backend import Busy
 
+T = TypeVar("T")
 WAIT_S: Final = 10.0
+_SEARCHES_MAX: Final = 3
 FIRST_LIVE: Final = "first live block"
 """The database key that stores the height from which the record index follows new blocks. Earlier
 blocks are indexed as part of a rebuild."""
@@ -81,6 +83,15 @@ class IndexStatus:
         """Waits until any rebuild is done and all writes since the gateway started are indexed."""
         await self._wait_for(self._missed_at)
 
+    async def while_complete(self, search: Callable[[], Awaitable[T]]) -> T:
+        """Runs `search` on a complete index, and again if a write went missing in the meantime."""
+        for _ in range(_SEARCHES_MAX):
+            await self._wait_for(missed_at := self._missed_at)
+            found = await search()
+            if missed_at == self._missed_at:
+                return found
+        raise _behind()
+
     async def wait_until_resumed(self) -> None:
         """Waits until the search index is complete, including writes from before the last restart.
 
@@ -106,7 +117,11 @@ class IndexStatus:
 
         self._changed.set()  # Background indexing stops pausing for the `awaited_height`.
         if not await wait_until(is_indexed, self._changed, WAIT_S):
-            raise Busy("gateway.behind", "the gateway is still indexing earlier blocks")
+            raise _behind()
 
     def _or_tip(self, height: int | None) -> int:
         return self._chain.tip().height if height is None else height
+
+
+def _behind() -> Busy:
+    return Busy("gateway.behind", "the gateway is still indexing earlier blocks")

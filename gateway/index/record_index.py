@@ -8,7 +8,7 @@ caller's permissions. The index is local to the gateway and can be rebuilt from 
 import asyncio
 import logging
 import re
-from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from datetime import UTC, tzinfo
@@ -139,6 +139,8 @@ class RecordIndex:
             self._index.relink,
         )
         self.inventory = Inventory(self._chain, self.known)
+        self.on_own_hidden: Callable[[], None] = lambda: None
+        """Called in any thread when a current record of this organization leaves the index."""
         self._being_written: set[bytes] = set()
         self._written = asyncio.Condition()
 
@@ -324,16 +326,17 @@ class RecordIndex:
     def _withdraw_replaced(self, rows: Rows, records: Sequence[bytes]) -> None:
         """Hides the outdated versions of `records` from searches, in the database transaction
         `rows`. Skips this organization's updates, which are about to be reindexed. If they vanished
-        until then, a conditional write would store them a second time."""
-
-        def is_being_updated(record: bytes) -> bool:
-            entry = queries.record(self._chain.state, record)
-            if entry is None or entry.content is None or entry.organization != self._chain.member:
-                return False
-            known = self._index.known(rows, [record]).get(record)
-            return known is not None and entry.content.category == known.category
-
-        self._withdraw_outdated(rows, [each for each in records if not is_being_updated(each)])
+        until then, a conditional write would store them a second time. One that changes the
+        category must vanish for the old one's readers, so requests wait for it instead."""
+        replaced, indexed = [], self._index.known(rows, records)
+        for record in records:
+            entry, known = queries.record(self._chain.state, record), indexed.get(record)
+            if entry and entry.content and known and entry.organization == self._chain.member:
+                if entry.content.category == known.category:
+                    continue
+                self.on_own_hidden()
+            replaced.append(record)
+        self._withdraw_outdated(rows, replaced)
 
     def _withdraw_outdated(self, rows: Rows, records: Sequence[bytes]) -> None:
         """Hides the replaced versions of `records` from searches, in the database transaction

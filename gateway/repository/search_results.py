@@ -315,7 +315,7 @@ async def match_conditions(
                         found[condition] = _matches(context, view, query)
         return found
 
-    return await context.in_search_thread(fetch)
+    return await context.store.index_status.while_complete(partial(context.in_search_thread, fetch))
 
 
 def _query(context: Context, lookup: Lookup) -> Query:

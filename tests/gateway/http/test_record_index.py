@@ -17,8 +17,10 @@ from gateway.database import DatabaseProblem, Rows, cursors
 from gateway.index import record_index
 from gateway.index.record_index_follower import RecordIndexUpdater
 from gateway.index.search.matches import Matches
+from gateway.records.writing import Destination
 from ledger import queries
 from ledger.access import patient_queries
+from ledger.ids import restricted_category
 from node.backend import Busy
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import Harness, hide, observation, patient, served
@@ -105,6 +107,21 @@ async def test_a_condition_finds_an_own_record_whose_update_is_not_indexed_yet(
         headers = {"Content-Type": "application/json-patch+json"}
     reply = await harness.a.ask(method, path, resource=resource, headers=headers)
     assert (reply.status, reply.document.get("id")) == (200, stored["id"])
+
+
+async def test_a_condition_finds_an_own_record_that_has_just_changed_its_category(
+    harness: Harness,
+) -> None:
+    pseudonym, _ = await harness.liz()
+    (found,) = (await harness.a.get(f"/Observation?patient={pseudonym.hex()}")).resources
+    headers = {"If-None-Exist": f"patient={pseudonym.hex()}"}
+    assert (await harness.a.post("/Observation", found, headers=headers)).status == 200
+    await harness.settled()
+    to, record = Destination(pseudonym, restricted_category(pseudonym)), bytes.fromhex(found["id"])
+    content = json.dumps(found).encode()
+    await harness.a.gateway.writer.write([to], lambda draft: draft.amend(to, record, 2, content))
+    reply = await harness.a.post("/Observation", found, headers=headers)
+    assert (reply.status, reply.document.get("id")) == (200, found["id"])
 
 
 async def test_malformed_content_does_not_stop_indexing(harness: Harness) -> None:
