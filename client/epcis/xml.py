@@ -6,7 +6,7 @@ The conversion ignores the order of elements, the names of prefixes, and the `ex
 
 import re
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from decimal import Decimal
 from types import MappingProxyType
 from typing import Final, NoReturn
@@ -31,6 +31,8 @@ DISTINCT_NAMES_MAX: Final = 1_000
 NAMESPACES_MAX: Final = 64
 NAMESPACE_CHARS_MAX: Final = 512
 MASTER_DATA: Final = "urn:epcglobal:cbv:mda"
+VENDOR: Final = "urn:medlock:vendor:"
+"""The namespace for a vendor's extension that has none, such as `SAPExtension`."""
 
 _START: Final = re.compile(rb"(?:\xef\xbb\xbf|\xff\xfe|\xfe\xff)?[\s\0]*+<")
 _ENCODING: Final = re.compile(
@@ -71,6 +73,8 @@ _REPEATED: Final = ("sensorReport", "set", "unset")
 _TYPED: Final = ("bizTransaction", "source", "destination")
 _OBJECTS: Final = (*_TYPED, "readPoint", "bizLocation", "ilmd", "sensorMetadata")
 _AROUND_EVENTS: Final = ("EPCISBody", "QueryResults", "resultsBody")
+_CREATING: Final = (("ObjectEvent", "ADD"), ("TransformationEvent", ""))
+_SAP_MASTER_DATA: Final = MappingProxyType({"LOTNO": "lotNumber", "DATEX": "itemExpirationDate"})
 
 
 @dataclass(slots=True)
@@ -258,9 +262,22 @@ class XmlDocument:
 
     def _event(self, node: _Node) -> Value:
         prefixes = dict[str, Value]()
+        _copy_sap_master_data(node)
+        for each in node.children:
+            if each.term.endswith("Extension"):
+                self._check_extension(each)
+                each.namespace, each.prefix = VENDOR, "vendor"
         event = self._object(node, prefixes, standard=True)
         event["type"] = None if "type" in event else node.term
         return event | {"@context": [prefixes]} if prefixes else event
+
+    def _check_extension(self, node: _Node) -> None:
+        """Refuses EPCIS fields inside a vendor's extension, where they would have no effect."""
+        for each in node.children:
+            is_field = each.name in self._reserved and each.name not in ("id", "type")
+            if is_field or each.name in (*_LISTS.values(), *_SAP_MASTER_DATA.values()):
+                _refuse("xml.content", each.place, "move this field out of the vendor's extension")
+            self._check_extension(each)
 
     def _value(self, node: _Node, prefixes: dict[str, Value], *, standard: bool) -> Value:
         term = node.term if standard else ""
@@ -330,6 +347,27 @@ def _events_in(node: _Node) -> Iterator[_Node]:
             yield from _events_in(child)
         elif child.term.endswith("Event"):
             _refuse("xml.content", child.place, "an event must be inside EventList")
+
+
+def _copy_sap_master_data(event: _Node) -> None:
+    """Adds the lot and expiry date that SAP states in its extension to the `ilmd` of an event that
+    creates goods. Without them, a recall of the lot would miss those goods."""
+    if (event.term, event.text_of("action")) not in _CREATING:
+        return
+    for own, name in _SAP_MASTER_DATA.items():
+        for each in [it for it in event.below("SAPExtension", "ObjAttributes", own) if it.text]:
+            if not event.below("ilmd"):
+                event.children.append(replace(each, name="ilmd", text="", children=[]))
+            fields = event.below("ilmd")[0].children
+            stated = {
+                it.text
+                for it in fields
+                if it.name == name and it.namespace.removesuffix(":") in ("", MASTER_DATA)
+            }
+            if stated - {each.text}:
+                _refuse("xml.content", each.place, f"the event has another {name} too")
+            if not stated:
+                fields.append(replace(each, namespace=MASTER_DATA, name=name))
 
 
 def _header(root: _Node) -> Value:

@@ -19,6 +19,10 @@ from tests.support.calls import count_calls
 from tests.support.randomness import rng
 
 MDA = "urn:epcglobal:cbv:mda"
+SAP = (
+    "<SAPExtension><ObjAttributes><LOTNO>{}</LOTNO><DATEX>{}</DATEX><DATMF>2023-01-02</DATMF>"
+    "</ObjAttributes><ObjAttGroupList/></SAPExtension>"
+)
 
 
 def faults(raw: bytes) -> list[tuple[str, str]]:
@@ -90,6 +94,18 @@ def test_faults_name_the_line_and_element(epcis: Path) -> None:
         ("<type>ObjectEvent</type>", "epcis.event_type", "line 3, element type"),
         ("<sourceList>urn:a:b</sourceList>", "xml.content", "line 3, element sourceList"),
         ("<sourceList>\n<epc/></sourceList>", "xml.content", "line 4, element epc"),
+        ("<dispositon>damaged</dispositon>", "epcis.unknown_field", "line 3, element dispositon"),
+        (
+            "<OurExtension><a>\n<epcList/></a></OurExtension>",
+            "xml.content",
+            "line 4, element epcList",
+        ),
+        (SAP.format("A", "310630"), "epcis.date", "line 3, element itemExpirationDate"),
+        (
+            f"<ilmd><lotNumber>B</lotNumber></ilmd>\n{SAP.format('A', '')}",
+            "xml.content",
+            "line 4, element LOTNO",
+        ),
         ("<own:note/>", "xml.namespace", "line 3"),
         (f"<{'kowalczyk' * 9}/>", "epcis.unknown_field", "line 2, element ObjectEvent"),
         (
@@ -104,6 +120,25 @@ def test_faults_name_the_line_and_element(epcis: Path) -> None:
 )
 def test_faults_inside_an_event(inside: str, code: str, place: str) -> None:
     assert faults(xml_document(inside).encode()) == [(code, place)]
+
+
+@pytest.mark.parametrize(
+    ("action", "beside", "lot", "expiry"),
+    [
+        ("ADD", "", "A", "2031-06-30"),
+        ("ADD", f'<ilmd><lotNumber xmlns="{MDA}">A</lotNumber></ilmd>', "A", "2031-06-30"),
+        ("OBSERVE", "", "", "None"),
+    ],
+)
+def test_keeps_a_vendors_extension_that_has_no_namespace(
+    action: str, beside: str, lot: str, expiry: str
+) -> None:
+    text = xml_document(beside + SAP.format("A", "2031-06-30")).replace("ADD", action)
+    (event,) = parse_document(text.encode()).events
+    (stored,) = parse_document(standalone(event)[1]).events
+    assert (stored.lot_number, str(stored.item_expiration)) == (lot, expiry)
+    assert b'"DATMF":"2023-01-02"' in standalone(event)[1]
+    assert hashes(text.encode()) != hashes(text.replace("2023-01-02", "2023-01-03").encode())
 
 
 @pytest.mark.parametrize("prefix", ["own", "gs1", "cbvmda", "type", "urn", "ns1", "é"])
