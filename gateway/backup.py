@@ -22,6 +22,7 @@ from client.wallets.encrypted_file import FILE_BYTES_MAX, MODERATE, PLAIN_BYTES_
 from gateway.database import Database, DatabaseProblem
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.engines import open_database
+from gateway.epcis.service.jobs import JobStore
 from gateway.epcis.service.supply import QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE
 from gateway.keys.vault import GATEWAY_FOLDER, VAULT_KEY, open_vault_key
 from gateway.records.local_log import set_aside
@@ -57,13 +58,16 @@ class _Origin(msgspec.Struct, frozen=True):
 class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The content of a backup. `files` is keyed by path within the node's directory, `passphrase`
     decrypts the key files, and `entries` has the (key, value) pairs of the gateway's staff names,
-    named queries and subscriptions, by the name of the database map that stores them."""
+    named queries and subscriptions, by the name of the database map that stores them.
+    `unfinished_jobs` has when each such capture job was accepted, by ID. Its events are left out,
+    because they can have patient tags, and may be withdrawn before a restore."""
 
     time_ms: int
     files: dict[str, bytes]
     passphrase: bytes
     entries: dict[str, list[tuple[bytes, bytes]]]
     release: str = VERSION
+    unfinished_jobs: dict[str, int] = {}
 
     def __post_init__(self) -> None:
         if any(each.is_absolute() or ".." in each.parts for each in map(PurePath, self.files)):
@@ -76,7 +80,7 @@ class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 def collect(directory: Directory, config: NodeConfig, time_ms: int) -> Backup:
     """Reads a node's files and gateway data into a backup with the timestamp `time_ms`. The node
     may be running. Raises `OperatorError` if its keys or database cannot be read."""
-    root, files, entries = directory.path, key_files(directory), {}
+    root, files, entries, jobs = directory.path, key_files(directory), {}, {}
     paths = [*(root / name for name in _PUBLIC_FILES), *directory.clients_path.glob("*")]
     paths += [each for each in configured_files(directory, config) if is_inside(each, directory)]
     # The configuration is last, so that an interrupted restore leaves no node that could start.
@@ -87,7 +91,8 @@ def collect(directory: Directory, config: NodeConfig, time_ms: int) -> Backup:
             maps = {namespace: EncryptedMap(database, namespace) for namespace in NAMESPACES}
             with database.reading():
                 entries = {namespace: each.items() for namespace, each in maps.items()}
-    return Backup(time_ms, files, directory.passphrase(config), entries)
+            jobs = {job.hex(): ms for job, ms in JobStore(database).running_since().items()}
+    return Backup(time_ms, files, directory.passphrase(config), entries, unfinished_jobs=jobs)
 
 
 def configured_files(directory: Directory, config: NodeConfig) -> list[Path]:

@@ -4,6 +4,7 @@ import asyncio
 import os
 import time
 from collections.abc import Iterator, Mapping
+from math import ceil
 from pathlib import Path
 from typing import Final
 
@@ -143,15 +144,27 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
                 "the node can run meanwhile"
             )
             raise
-    print_progress(
-        "Warning: a backup has no waiting or queued supply chain events. Once the node runs, send "
-        "them again. Until then, packs can be dispensed twice and recalls can miss patients."
-    )
+    print_progress(_resend_warning(found, config.gateway_epcis_grace_s))
     _print(
         found,
         f"The keys' passphrase is in {config.keys_passphrase_file or directory.keys_path}.\n"
         f"Next: medlock run --dir {path}",
     )
+
+
+def _resend_warning(content: Backup, grace_s: int) -> str:
+    text = (
+        "Warning: a backup has no waiting or queued supply chain events. Once the node runs, have "
+        f"your systems repeat their EPCIS requests in order, starting {ceil(grace_s / 3_600)} "
+        "hours before the node last worked normally. Until then, packs can be dispensed twice and "
+        "recalls can miss patients."
+    )
+    if jobs := content.unfinished_jobs:
+        text += (
+            f" At the time of the backup, {len(jobs)} capture job(s) were unfinished, the oldest "
+            f"since {format_time(min(jobs.values()))}. Unless they finished, repeat those too."
+        )
+    return text
 
 
 class _Keys:
@@ -226,5 +239,6 @@ async def _replaced(keys: _Keys, address: Address) -> list[str]:
 def _print(content: Backup, advice: str) -> None:
     counts = {namespace: len(each) for namespace, each in content.entries.items()}
     document = {"time_ms": content.time_ms, "files": list(content.files), "gateway": counts}
+    document["unfinished_jobs"] = content.unfinished_jobs
     shown = {"created": format_time(content.time_ms), "files": ", ".join(content.files)}
     print_document(document, f"{lines(shown | counts)}\n{advice}")

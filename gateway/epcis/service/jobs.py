@@ -225,6 +225,11 @@ class JobStore:
         """Returns the unfinished capture jobs in the order in which they were accepted."""
         return [it for it in self._select(b"", "running = 1 ORDER BY number + 0") if it.running]
 
+    def running_since(self) -> dict[bytes, int]:
+        """Maps the ID of each unfinished capture job to the time at which it was accepted."""
+        with self._database.reading() as rows:
+            return dict(rows.all("SELECT id, created_ms FROM capture_job WHERE running = 1"))
+
     def get(self, caller: bytes, name: bytes) -> Job | None:
         """Returns the capture job with the ID `name`, or None if `caller` has no such job."""
         found = self._select(

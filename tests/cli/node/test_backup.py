@@ -11,10 +11,14 @@ from pathlib import Path
 import pytest
 from msgspec import msgpack
 
+from chain.types import DAY_MS
+from cli.output import format_time
+from client.epcis.planning import PlannedEvent
 from client.wallets.encrypted_file import lock
 from client.wallets.wallet import encrypt_wallet, load_wallet
-from gateway.backup import NAMESPACES
+from gateway.backup import NAMESPACES, read_backup
 from gateway.database.encrypted_map import EncryptedMap
+from gateway.epcis.service.jobs import Job, JobStore
 from gateway.keys.vault import Vault, open_vault
 from node.api.server.limits import ASSERTION_LIFE_S_MAX
 from node.operator import keys
@@ -126,6 +130,26 @@ def test_each_certificate_is_restored_or_reported_missing(medlock: Terminal) -> 
         assert f"{each} is outside" in created.err
         assert f"{each} is missing" in restored.err
     assert "ward.pem" not in created.err + restored.err
+
+
+def test_restore_says_which_capture_jobs_are_lost(medlock: Terminal) -> None:
+    event = PlannedEvent(0, "urn:a:b", b"{}", True, "parties", (b"canary".ljust(16),))
+    with opened(NODE) as vault:
+        for name, at_ms, finished_ms in (
+            (b"a", 0, 1),
+            (b"b", DAY_MS, None),
+            (b"c", 2 * DAY_MS, None),
+        ):
+            job = Job(name * 16, OURS, at_ms, finished_ms, "rollback", (event,), 0, ())
+            JobStore(vault.database).add(job)
+    assert backup(medlock, "create", "second", "--dir", NODE).code == 0
+    assert b"urn:a:b" not in msgpack.encode(read_backup(Path("second"), b"correct horse"))
+    restored = backup(medlock, "restore", "second", "--dir", NEW)
+    assert restored.document["unfinished_jobs"] == {"62" * 16: DAY_MS, "63" * 16: 2 * DAY_MS}
+    assert "starting 24 hours before" in restored.err
+    assert (
+        f"2 capture job(s) were unfinished, the oldest since {format_time(DAY_MS)}" in restored.err
+    )
 
 
 def test_gateway_only_adds_the_missing_entries(medlock: Terminal, engine: str) -> None:
