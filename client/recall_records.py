@@ -26,12 +26,15 @@ class AffectedRecord(Redacted, frozen=True):
 
 class AffectedPatient(Redacted, frozen=True):
     """A patient whose `records` name recalled goods. `name` and the patient `numbers` are empty
-    unless the organization has a Patient resource that the caller may read."""
+    unless the organization has a Patient resource that the caller may read. A dispensing that
+    names one of the `aliases` is about the same person: those are the IDs and numbers of all
+    records that were merged."""
 
     patient: PrincipalId
     name: str
     numbers: tuple[str, ...]
     records: tuple[AffectedRecord, ...]
+    aliases: tuple[str, ...]
 
 
 class AffectedPatients(Redacted, frozen=True):

@@ -86,7 +86,7 @@ async def patients(session: Session, recall: bytes, names: tuple[str, ...]) -> N
     listed, gaps = await list_dispensings(session, recall, "patients")
     search = _Search(session, session.api.reader(), session.products())
     given = await search.results(listed, keys, names)
-    aliases = {it for each in recorded for it in (each["patient"], *each["numbers"])}
+    aliases = {it for each in recorded for it in each["aliases"]}
     progress = to_document(await session.api.get(endpoints.RECALL, recall))["progress"]
     own = [each for each in progress if each["organization"] == member]
     counts = {

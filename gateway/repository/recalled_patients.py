@@ -43,11 +43,12 @@ class _Match(NamedTuple):
 
 
 class _Person(NamedTuple):
-    """An affected patient, with their place in the list and their Patient record, if any."""
+    """An affected patient, with their place in the list and the Patient records of their merged
+    `ids`. The one in use comes first."""
 
     place: str
-    pseudonym: bytes
-    patient: bytes | None
+    ids: tuple[bytes, ...]
+    patients: list[bytes]
     matches: list[_Match]
 
 
@@ -60,10 +61,10 @@ async def affected_patients(
     people = await context.in_search_thread(
         partial(_people, context, recall, key_of, limit + 1, after)
     )
-    page, records = people[:limit], []
+    page, records = people[:limit], list[bytes]()
     for person in page:
         allowed = [each.record for each in person.matches if context.caller.may("rs", each.type)]
-        records += [*allowed, person.patient] if allowed and person.patient else allowed
+        records += [*allowed, *person.patients] if allowed else ()
     opened = await open_and_index(context, records)
 
     def build() -> AffectedPatients:
@@ -115,8 +116,8 @@ def _people(
     people = []
     for place in sorted(each for each in places if each > after)[:limit]:
         ids = places[place]
-        patient = next(iter(store.record_index.own_of_type(ids, "Patient")), None)
-        people.append(_Person(place, ids[0], patient, by_ids[ids]))
+        patients = store.record_index.own_of_type(ids, "Patient")
+        people.append(_Person(place, ids, patients, by_ids[ids]))
     return people
 
 
@@ -159,10 +160,12 @@ def _row(
         is_new = acknowledged_ms is not None and written_ms >= acknowledged_ms
         reference = f"{match.type}/{match.record.hex()}"
         records.append(AffectedRecord(reference, *match.goods, match.cautions, written_ms, is_new))
-    stored = opened.get(person.patient) if person.patient else None
-    patient = resource_of(stored) if stored else {}
-    numbers = (str(it["value"]) for _, it in objects_at(patient, ("identifier",)) if "value" in it)
-    return AffectedPatient(person.pseudonym, _name(patient), tuple(numbers), tuple(records))
+    patients = [resource_of(opened[each]) for each in person.patients if each in opened]
+    identifiers = (it for each in patients for _, it in objects_at(each, ("identifier",)))
+    numbers = tuple(dict.fromkeys(str(it["value"]) for it in identifiers if "value" in it))
+    aliases = (*(each.hex() for each in person.ids), *numbers)
+    name = _name(patients[0]) if patients else ""
+    return AffectedPatient(person.ids[0], name, numbers, tuple(records), aliases)
 
 
 def _name(patient: Resource) -> str:

@@ -71,11 +71,11 @@ export function Patients({ session, id, count, cut, gaps, onFound }) {
 }
 
 /**
- * Counts the patients in both lists. A dispensing can name a recorded patient by their number.
+ * Counts the patients in both lists. A dispensing can name a recorded patient by an alias.
  * @param {any[]} matches @param {any[]} recorded
  */
 function patientsIn(matches, recorded = []) {
-  const aliases = new Set(recorded.flatMap((each) => [each.patient, ...each.numbers]));
+  const aliases = new Set(recorded.flatMap((each) => each.aliases));
   const names = matches.flatMap((each) => each.patient ?? []);
   return recorded.length + new Set(names.filter((each) => !aliases.has(each))).size;
 }

@@ -234,8 +234,13 @@ async def test_finds_the_lots_in_hl7_messages_and_follows_merges(market: Market)
         merge(2, pid("1"), "2"),
     ):
         await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
-    found, _ = await listed(market, await recalled_lot(market))
+    found, _ = await listed(market, recall := await recalled_lot(market))
     assert {name: len(each) for name, each in found.items()} == {"Ames": 2, "Cole": 1, "Dunn": 1}
+    # A dispensing may have named the patient by either number or ID, and must not count again.
+    page = await market.b.get(f"{market.harness.b.runner.url}/v1/recalls/{recall}/records")
+    (merged,) = (it for it in page.document["items"] if it["name"] == "Anna Ames")
+    ids = {each["reference"].partition("/")[2][:32] for each in merged["records"]}
+    assert set(merged["aliases"]) == {"1", "2", *ids}
 
 
 async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) -> None:
