@@ -1,4 +1,4 @@
-"""Tests that a flood of waiting events does not delay one whose predecessor has arrived."""
+"""Tests that waiting events are tried again in time, even among a flood of unrelated ones."""
 
 from pathlib import Path
 
@@ -6,9 +6,10 @@ import pytest
 
 from gateway.epcis.service.supply import EpcisSettings
 from testnet.goods import events, names
-from tests.gateway.epcis.http.market import AT_MS, PRODUCT, B, Market
+from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, B, Market
 from tests.gateway.http.harness import hospital
 from tests.support.calls import counting_calls
+from tests.support.waiting import async_until
 
 pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=["grace"])
 
@@ -74,3 +75,19 @@ async def test_event_goes_ahead_of_the_retries_after_a_restart(
             await ship(market, CASE)
         await received(market, ONE)
         assert len(harness.solo.groups) - before < len(OTHERS) // 5
+
+
+async def test_background_task_divides_and_rejects_a_document_in_time(market: Market) -> None:
+    captures, clock = market.b.hospital.gateway.supply.captures, market.harness.clock
+    await make(market)
+    await ship(market, ONE)
+    await market.b.capture(
+        events.shipping(B, [ONE], THIRD, AT_MS + 2), events.receiving(B, [TWO], AT_MS + 3)
+    )
+    (batch,) = captures.waiting.in_order()
+    for has_happened in (lambda: batch.progress.job.captured, lambda: not batch.is_waiting):
+        # Stop short of the limit, so that the hourly retry cannot stand in for it.
+        await market.pass_time(captures.grace_ms / 2_000 - 10)
+        assert not has_happened()
+        clock.now_s += 11
+        await async_until(has_happened)
