@@ -300,8 +300,7 @@ def packing_recording(event: PlannedEvent, code: str) -> list[PlannedEvent]:
 def disputes(event: PlannedEvent, code: str) -> list[PlannedEvent]:
     """Returns recordings which insist that the member has the items of `event`, if its rejection
     `code` is final and can mean that a late event took them. The ledger accepts such a recording
-    only if one did, and then holds those items as suspect. A voiding disputes its quantities too,
-    which gives both members an alert if a receipt may have taken them by mistake."""
+    only if one did, and then holds those items as suspect."""
     if event.may_wait or event.vouched or not event.binding or code not in EARLY:
         return []
     parsed = event.parsed()
@@ -316,10 +315,6 @@ def disputes(event: PlannedEvent, code: str) -> list[PlannedEvent]:
             event.index, event_id, canonical(part), False, event.visibility, ()
         )
         found.append(replace(recording, disputes=True))
-    if parsed.biz_step == "void_shipping" and parsed.quantities:
-        event_id = derived_id(base_id, "dispute")
-        document = canonical({**parsed.raw, "eventID": event_id})
-        found.append(replace(event, id=event_id, document=document, binding=False, disputes=True))
     return found
 
 

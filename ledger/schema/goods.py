@@ -186,7 +186,6 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     `shipper` is the member whose goods are received or voided. `despite_hold` admits that goods on
     quality hold were given to a patient, so that they leave the stock. A recording that `disputes`
     says that the sender has items which another member's late event took, and makes them suspect.
-    For a voiding, it says that a receipt took its quantities, and asks both members to count.
     An intake, or a receipt from outside, that `awaits_sale` is rejected without blame if a member
     has yet to export its goods. A recorded packing or transformation that `was_refused` stands in
     for a binding event, so other members' recalls follow it.

@@ -166,13 +166,15 @@ class Loan(Record, frozen=True):
 
 class Voiding(Record, frozen=True):
     """`count` millionths that `sender` voided at `at_ms`, although later events had taken them from
-    its shipments to `receiver`. It must have shipped them again by `until_ms`."""
+    its shipments to `receiver`. It must have shipped them again by `until_ms`, unless a receipt
+    meant another member's `shipment`."""
 
     at_ms: Milliseconds
     count: Unsigned
     sender: MemberId
     receiver: MemberId
     until_ms: Milliseconds
+    shipment: Unsigned = 0
 
 
 class CardEntry(Record, frozen=True):
@@ -181,7 +183,8 @@ class CardEntry(Record, frozen=True):
     out of containers on hold. The member can ship neither that nor what is unverified. Draws up
     to `forgotten_ms` may be missing from `draws`. `voidings` lists the voidings that were
     accepted before the shippings that replace them. `emptied` lists the amounts that were assumed
-    to have been taken from containers before they came back from a ward."""
+    to have been taken from containers before they came back from a ward. `substituted` lists
+    the voidings for which the member's receipts were matched with other senders' shipments."""
 
     opening: Balance
     lines: Annotated[tuple[CardLine, ...], Meta(max_length=CARD_LINES_MAX)]
@@ -193,6 +196,7 @@ class CardEntry(Record, frozen=True):
     forgotten_ms: Milliseconds = 0
     voidings: Annotated[tuple[Voiding, ...], Meta(max_length=DRAWS_MAX)] = ()
     emptied: Annotated[tuple[Draw, ...], Meta(max_length=DRAWS_MAX)] = ()
+    substituted: Annotated[tuple[Voiding, ...], Meta(max_length=DRAWS_MAX)] = ()
 
 
 class BlockedEntry(Record, frozen=True):

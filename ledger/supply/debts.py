@@ -18,7 +18,7 @@ from ledger.schema.stock import DEBT_PARTY, DEBTS, DEBTS_MAX, Debt, DebtsEntry
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import millionths
 from ledger.supply.cards import card_of, kept_by, peak_stock
-from ledger.supply.holdings import Moves, parts_of
+from ledger.supply.holdings import Moves, ended, parts_of
 
 _UNUSED: Final = ("active", "decommissioned", "destroyed")
 _RETURNABLE: Final = (*_UNUSED, "dispensed", "exported")
@@ -63,6 +63,14 @@ class Debts:
         for debtor, location in self._debts:
             if _is_out(location) and self._changes.get(location, 0) > 0:
                 self._check_limit(debtor)
+        self._save()
+
+    def leave_outside(self, debtor: str, location: str) -> None:
+        """Books a member's debt at `location` on goods that it has passed on to no known place."""
+        self._debts[debtor, ended(debtor, "exported")] += self._debts.pop((debtor, location), 0)
+        self._save()
+
+    def _save(self) -> None:
         debts = tuple([Debt(*key, count) for key, count in self._debts.items() if count])
         if len(debts) > DEBTS_MAX:
             raise _unverified()

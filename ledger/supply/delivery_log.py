@@ -7,6 +7,8 @@ quantities are in millionths of the lot's unit.
 
 from collections import Counter
 from collections.abc import Collection
+from itertools import accumulate
+from operator import add
 
 from ledger.schema.stock import DeliveryLine
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
@@ -72,6 +74,20 @@ def _worst_case(
             for sender in senders:
                 amounts[sender] = max(min(amounts[sender], amounts[None]), 0)
     return found, held
+
+
+def voidable(lines: list[DeliveryLine], sender: str, at_ms: int) -> int:
+    """Returns how much a sender can void at `at_ms`, so that every receipt can still have had a
+    shipment that was on its way at its time."""
+    lines = sorted(lines, key=lambda it: (it.at_ms, it.kind != "shipped"))
+    changes = [it.count if it.kind == "shipped" else -it.count for it in lines]
+    own = [change * (it.sender == sender) for it, change in zip(lines, changes, strict=True)]
+    voided = (it.kind in {"shipped", "voided"} and it.at_ms <= at_ms for it in lines)
+    sent = [change * counts for change, counts in zip(own, voided, strict=True)]
+    # A voiding cancels the latest shippings, so it needs no goods from before those.
+    later = [sum(sent) - it for it in accumulate(sent, initial=0)]
+    levels = map(min, accumulate(changes, initial=0), accumulate(own, initial=0))
+    return max(min(map(add, levels, later)), 0)
 
 
 def summarize(lines: list[DeliveryLine]) -> list[DeliveryLine]:

@@ -120,8 +120,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     if action.despite_hold and not (is_used_up and context.is_held):
         raise Rejected("supply.not_held", "despite_hold")
     if action.disputes:
-        dispute = receiving.dispute_voiding if rule.effect == "void" else observing.dispute
-        dispute(context)
+        observing.dispute(context)
     _record(context, reversed_event)
     gaps.index_gaps(context)
     was_late = context.is_late
@@ -212,6 +211,7 @@ def apply_event(context: EventContext) -> int | None:
         vouching.take_container(context)
         draws.yield_to_unpacking(context)
         draws.yield_to_voiding(context)
+        receiving.reopen_substitutes(context)
         late = Late(context)
         late.arrange()
         implied.imply(context)

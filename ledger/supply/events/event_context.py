@@ -606,8 +606,8 @@ class EventContext:
         """Has cards checked if the goods that set out may have been used or voided already."""
         if self.precedes(receiver, lot):
             self.review(receiver, lot, self.at_ms)
-        if self.card(sender, lot).voidings:
-            self.review(sender, lot, self.at_ms)
+        for voiding in (*self.card(sender, lot).voidings, *self.card(receiver, lot).voidings):
+            self.review(voiding.sender, lot, self.at_ms)
 
     def _post(self, member: str, lot: str, *, is_correction: bool) -> bool:
         """Saves a changed stock card. Returns True if its member may run into debt."""

@@ -31,16 +31,20 @@ from ledger.state import EntryReader
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.cards import underway, with_confirmation, without_draw
 from ledger.supply.custody import has_quarantined
+from ledger.supply.debts import Debts
+from ledger.supply.delivery_log import voidable
 from ledger.supply.events.delivering import note_delivery, pass_on_holds
 from ledger.supply.events.event_context import FUTURE_MS, EventContext, is_unsellable
 from ledger.supply.events.observing import Observer, observe_amounts
+from ledger.supply.events.relocating import alert_corrected
 from ledger.supply.events.restocking import Restock, complete_return
 from ledger.supply.events.shipping import log_route, read_shipment, write_loose, write_shipment
 from ledger.supply.events.steps import RETURNED
-from ledger.supply.holdings import ask_for_count, free_at, in_transit, loose_at, parts_of, routes_to
+from ledger.supply.hold_log import HoldLog
+from ledger.supply.holdings import ask_for_count, free_at, in_transit, loose_at, routes_to
 from ledger.supply.quality.holds import place_hold
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import time_of
+from ledger.supply.timeline import LATE_MS, time_of
 
 
 def receive(context: EventContext) -> None:
@@ -105,23 +109,8 @@ def void(context: EventContext) -> None:
             raise Rejected("supply.not_sender", "shipper")
         arrivals.take_amounts(context.action.receiver)
     arrivals.close()
-
-
-def dispute_voiding(context: EventContext) -> None:
-    """Asks both members to count if a receipt has taken the quantity of a rejected voiding, and may
-    have meant another delivery. No goods move, because the voiding may be a lie."""
-    sender, receiver, is_disputed = context.organization, context.action.receiver, False
-    if receiver is None:
-        raise Rejected("supply.no_receiver", "receiver")
-    for quantity in context.action.quantities:
-        lot, wanted = quantity.item_class, millionths(quantity.amount)
-        left = loose_at(context.state, lot, in_transit(sender, receiver))
-        if left < wanted <= context.sent_before(lot, receiver) and context.precedes(receiver, lot):
-            is_disputed = True
-            for member in (sender, receiver):
-                ask_for_count(context.state, member, lot, context.now_ms - 1)
-    if not is_disputed:
-        raise Rejected("supply.not_taken", "disputes")
+    for each in context.action.quantities:
+        substitute_shipments(context, context.organization, each.item_class)
 
 
 class _Arrival:
@@ -204,17 +193,20 @@ class Arrivals:
     def _void(self, sender: str, receiver: str, lot: str, wanted: int) -> int:
         """Voids up to `wanted`, and returns how much. A sender's voiding does not wait for goods
         that later events have taken, because their own shipping can depend on it. The sender gets
-        those only until the last such event, so neither member's present stock changes."""
+        those only until the last such event, so neither member's present stock changes before
+        `complete_voidings` finds that shipping."""
         context, found = self._context, self._draw(receiver, lot, wanted, sender)
         _note_arrival(context, sender, receiver, lot, found)
-        if found == wanted or sender != context.organization or not context.action.may_wait:
+        if found == wanted or sender != context.organization:
             return found
         missing, takers = wanted - found, _later_takers(context, receiver, lot)
+        until_ms = takers[-1].at_ms if takers else context.at_ms
+        voiding = Voiding(context.at_ms, missing, sender, receiver, until_ms)
         is_taken = missing <= sum([it.count for it in takers])
+        is_taken = is_taken or missing == sum(_substitutes(context, lot, voiding).values())
         is_full = len(context.card(sender, lot).voidings) == DRAWS_MAX
         if is_full or not is_taken or context.sent_before(lot, receiver) < wanted:
             return found
-        voiding = Voiding(context.at_ms, missing, sender, receiver, takers[-1].at_ms)
         context.redate(sender, lot, missing, voiding.until_ms, context.action.event_time_ms)
         log_route(context, sender, receiver, context.goods(lot, missing), -1)
         _replace_voiding(context, lot, None, voiding)
@@ -554,18 +546,14 @@ def complete_receipts(context: EventContext, member: str, lot: str) -> None:
 
 
 def _later_takers(context: EventContext, receiver: str, lot: str) -> list[DeliveryLine]:
-    """Returns the receipts and voidings after the event that took goods from the member's shipments
-    to `receiver`. Omits receipts that may have meant another member's delivery, unless the event's
-    items have had later events, whose shipping cannot be accepted first."""
-    state, sender = context.state, context.organization
-    senders = (parts_of(it)[0] for it in routes_to(state, lot, receiver))
-    is_clear = context.passed or all(it == sender for it in senders)
-    log = DELIVERY_LOG.get(state, receiver, lot)
+    """Returns the receipts and voidings after the event that may have taken goods from the member's
+    shipments to `receiver`."""
+    log = DELIVERY_LOG.get(context.state, receiver, lot)
     return [
         it
         for it in (log.lines if log else ())
         if it.kind in {"received", "voided", "marked"} and it.at_ms > context.at_ms
-        if it.sender == sender or (it.sender is None and is_clear)
+        if it.sender in {None, context.organization}
     ]
 
 
@@ -577,13 +565,98 @@ def complete_voidings(context: EventContext, sender: str, lot: str) -> bool:
         way, left = in_transit(sender, voiding.receiver), voiding
         for number, shipped_ms, count in _open_amounts(context, way, lot):
             if shipped_ms <= voiding.until_ms + FUTURE_MS and (part := min(count, left.count)):
-                line = DeliveryLine(voiding.at_ms, "voided", sender, part)
-                note_delivery(context, voiding.receiver, lot, line)
-                old, left = left, replace(left, count=left.count - part)
-                _replace_voiding(context, lot, old, left)
-                _unload(context, lot, number, part, sender)
-                context.redate(sender, lot, part, context.action.event_time_ms, voiding.until_ms)
+                left = _complete(context, lot, left, number, part)
     return context.card(sender, lot).voidings != before
+
+
+def substitute_shipments(context: EventContext, sender: str, lot: str) -> bool:
+    """Like `complete_voidings`, with other members' shipments. The sender may be lying, so the
+    receiver's card remembers them for `reopen_substitutes`, and both others are told."""
+    before = context.card(sender, lot).voidings
+    for voiding in [it for it in before if it.sender == sender]:
+        receiver, left = voiding.receiver, voiding
+        for number, part in _substitutes(context, lot, voiding).items():
+            left, card = _complete(context, lot, left, number, part), context.card(receiver, lot)
+            kept = (*card.substituted, replace(voiding, count=part, shipment=number))
+            context.cards[receiver, lot] = replace(card, substituted=kept)
+            for member in (receiver, read_shipment(context.state, number).sender):
+                alert_corrected(context, member, lot, is_loss=member == receiver, sender=sender)
+    return context.card(sender, lot).voidings != before
+
+
+def _substitutes(context: EventContext, lot: str, voiding: Voiding) -> dict[int, int]:
+    """Returns the amounts, by open shipment of another member, that recent receipts can have meant
+    instead of the goods of `voiding`."""
+    state, receiver, found = context.state, voiding.receiver, dict[int, int]()
+    log = DELIVERY_LOG.get(state, receiver, lot)
+    lines = [*(log.lines if log else ()), *context.delivered.get((receiver, lot), ())]
+    recent = (it for it in lines if context.now_ms <= it.at_ms + LATE_MS)
+    unnamed = [it for it in recent if it.sender is None and it.kind != "shipped"]
+    is_damaged = any(it.held for it in lines if (it.kind, it.sender) == ("shipped", voiding.sender))
+    # A false voiding must not take the hold off goods that the receiver has.
+    if not unnamed or (is_damaged and any(it.held for it in unnamed)):
+        return found
+    last_ms = max(it.at_ms for it in unnamed)
+    room = DRAWS_MAX - len(context.card(receiver, lot).substituted)
+    left = min(voiding.count, voidable(lines, voiding.sender, voiding.at_ms))
+    for number, shipped_ms, count in _open_amounts(context, receiver, lot) if left else ():
+        if shipped_ms > last_ms or len(found) == room or not (part := min(count, left)):
+            continue
+        other = read_shipment(state, number).sender
+        # Only the holds in the delivery log would reach the receiver.
+        is_held = HoldLog(state, lot, in_transit(other, receiver)).provisional()
+        if other != voiding.sender and not (is_held or has_quarantined(state, other, lot)):
+            found[number] = part
+            left -= part
+    return found
+
+
+def _complete(context: EventContext, lot: str, old: Voiding, number: int, count: int) -> Voiding:
+    """Gives a voiding `count` millionths from shipment `number`. Returns what it still awaits."""
+    left = replace(old, count=old.count - count)
+    note_delivery(context, old.receiver, lot, DeliveryLine(old.at_ms, "voided", old.sender, count))
+    _replace_voiding(context, lot, old, left)
+    _unload(context, lot, number, count, old.sender)
+    context.redate(old.sender, lot, count, context.action.event_time_ms, old.until_ms)
+    return left
+
+
+def reopen_substitutes(context: EventContext) -> None:
+    """Reopens the shipments that were closed for other members' voidings, as far as a receipt that
+    has stopped waiting needs them. Those voidings then await their goods again."""
+    member, action = context.organization, context.action
+    is_receipt = context.rule.effect in {"receive", "accept"} and action.parent is None
+    is_local = action.vouched or (
+        action.disposition == RETURNED and action.shipper in {None, member}
+    )
+    for quantity in action.quantities if is_receipt and not (is_local or action.may_wait) else ():
+        lot, short = quantity.item_class, millionths(quantity.amount)
+        if not (substituted := context.card(member, lot).substituted):
+            continue
+        routes = routes_to(context.state, lot, member)
+        short -= sum([loose_at(context.state, lot, it) for it in routes])
+        if implied := UNCONFIRMED.get(context.state, member, lot):
+            short -= millionths(implied.amount)
+        for voiding in substituted[::-1]:
+            if (part := min(short, voiding.count)) > 0:
+                _reopen(context, lot, voiding, part)
+                short -= part
+
+
+def _reopen(context: EventContext, lot: str, old: Voiding, count: int) -> None:
+    card, way = context.card(old.receiver, lot), read_shipment(context.state, old.shipment)
+    kept = [*card.substituted, replace(old, count=old.count - count)]
+    kept.remove(old)
+    kept = [it for it in kept if it.count]
+    context.cards[old.receiver, lot] = replace(card, substituted=tuple(kept))
+    _replace_voiding(context, lot, None, replace(old, count=count, shipment=0))
+    note_delivery(context, old.receiver, lot, DeliveryLine(old.at_ms, "voided", old.sender, -count))
+    _unload(context, lot, old.shipment, -count, old.sender)
+    context.settle(old.until_ms, is_correction=True)
+    # The receiver's goods are real, so it is those that the voider has passed on that are unbacked.
+    debts = Debts(context.state, lot, {}, context.at_ms, context.now_ms)
+    debts.leave_outside(old.sender, in_transit(way.sender, way.receiver))
+    pass_on_holds(context)
 
 
 def _replace_voiding(context: EventContext, lot: str, old: Voiding | None, new: Voiding) -> None:

@@ -238,9 +238,12 @@ def note_corrections(context: EventContext) -> None:
             alert_corrected(context, told, lot, is_loss=False)
 
 
-def alert_corrected(context: EventContext, member: str, lot: str, *, is_loss: bool) -> None:
-    """Gives a member the alert `shipment.corrected` for a lot."""
-    key = member, lot, context.organization
+def alert_corrected(
+    context: EventContext, member: str, lot: str, *, is_loss: bool, sender: str = ""
+) -> None:
+    """Gives a member the alert `shipment.corrected` for a lot. It names `sender`, or else the
+    event's member."""
+    key = member, lot, sender or context.organization
     old = CORRECTED.get(context.state, *key)
     taken = None if old is None else old.taken
     if is_loss:

@@ -29,7 +29,11 @@ from ledger.supply.events.draws import (
 )
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.metering import is_nearly_spent
-from ledger.supply.events.receiving import complete_receipts, complete_voidings
+from ledger.supply.events.receiving import (
+    complete_receipts,
+    complete_voidings,
+    substitute_shipments,
+)
 from ledger.supply.events.recounting import (
     recount,
     review_moved,
@@ -62,9 +66,10 @@ def _review_cards(context: EventContext) -> None:
             ask_for_count(context.state, member, lot, context.now_ms - 1)
             del context.unreviewed[member, lot]
             continue
-        if complete_voidings(context, member, lot):
-            context.settle(is_correction=True)
-            pass_on_holds(context)
+        for complete in (complete_voidings, substitute_shipments):
+            if complete(context, member, lot):
+                context.settle(is_correction=True)
+                pass_on_holds(context)
         complete_receipts(context, member, lot)
         refill_emptied(context, member, lot, since_ms)
         recount(context, member, lot, since_ms)

@@ -2,8 +2,9 @@
 
 An event is a line such as `H shipping 4 P`: a member, a business step, containers, a number of
 bags, and a receiver or the words `returned`, `intake` or `outside`. A count that is `short` finds
-that an unpacked bag has been lost. A receipt may end with `from` and its sender. An inspection may
-find bags `damaged`, or `conformant` again. Damaged bags are the first to be destroyed.
+that an unpacked bag has been lost. A receipt may end with `from` and its sender, which the ledger
+is not told if `unnamed` follows. An inspection may find bags `damaged`, or `conformant` again.
+Damaged bags are the first to be destroyed.
 """
 
 from collections import Counter
@@ -34,6 +35,12 @@ RETURNS = (
     *("dispensing {n}", "receiving {n} returned ward"),
 )
 """Use these instead of `LOOSE`, whose receipts do not say where their goods are from."""
+RIVALS = (
+    *("shipping 4 W", "shipping 1 P", "shipping 2 P", "shipping 2 P"),
+    *("void_shipping 1 P", "void_shipping 2 P", "receiving {n} from {to} unnamed"),
+    *("receiving 2 from {to} unnamed", "receiving 4 from H unnamed") * 3,
+)
+"""Two members deliver to a third, whose receipts do not name them, and void some deliveries."""
 SIGHTINGS = ("storing {n}", "inspecting {n}", "storing {case}", "inspecting {case}")
 HOLDS = ("inspecting {n} damaged", "inspecting {n} conformant")
 ENDINGS = (
@@ -84,7 +91,7 @@ class Bags:
 
     def happen(self, line: str) -> bool:
         """Applies an event, or returns False if it is physically impossible."""
-        who, step, *words = line.split()
+        who, step, *words = line.removesuffix(" unnamed").split()
         count = sum(int(it) for it in words if it.isdigit())
         if step in {"storing", "inspecting"}:
             return self._inspect(who, count, words[-1])

@@ -248,8 +248,7 @@ async def test_a_voiding_that_a_receipt_may_have_overtaken_asks_for_a_count(mark
     )
     await market.b.captured(events.receiving("hospital-b", [], AT_MS - 5) | quantity(LOT, 20))
     voiding = shipping(AT_MS - 7) | {"bizStep": "void_shipping"}
-    reply = await market.a.post("/events", document(voiding))
-    assert problem(reply)["code"] == "supply.not_in_transit"
+    await market.a.captured(voiding)
     page = (await market.b.get(market.b.hospital.runner.url + "/v1/supply/alerts")).document
     assert [(it["kind"], it["subject"]) for it in page["alerts"]] == [("stock.uncertain", LOT)]
 

@@ -41,6 +41,7 @@ from tests.ledger.supply.bags import (
     MEMBERS,
     PALLETS,
     RETURNS,
+    RIVALS,
     SIGHTINGS,
     VOIDS,
     WRITE_OFFS,
@@ -100,6 +101,11 @@ def usable(chain: SupplyHarness, who: str) -> float:
 def debtors(chain: SupplyHarness, who: str = "manufacturer") -> list[str]:
     found = alerts(chain.state, who, chain.timestamp_ms, 99).alerts
     return [it for each in found if each.kind == "shipment.unbacked" for it in each.details]
+
+
+def correctors(chain: SupplyHarness, who: str) -> list[str]:
+    found = alerts(chain.state, who, chain.timestamp_ms, 99).alerts
+    return [it for each in found if each.kind == "shipment.corrected" for it in each.details]
 
 
 def faults(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags) -> list[str]:
@@ -1038,7 +1044,9 @@ def test_a_shuffled_history_gives_the_true_stock(
 
 
 @pytest.mark.parametrize("seed", range(8))
-@pytest.mark.parametrize("kinds", [LOOSE + WRITE_OFFS + SIGHTINGS, RETURNS + VOIDS], ids=len)
+@pytest.mark.parametrize(
+    "kinds", [LOOSE + WRITE_OFFS + SIGHTINGS, RETURNS + VOIDS, RIVALS * 3], ids=len
+)
 def test_shuffled_mishaps_give_the_true_stock(
     chain: SupplyHarness, kinds: tuple[str, ...], seed: int
 ) -> None:
@@ -1249,24 +1257,111 @@ def test_a_voiding_of_received_goods_moves_nothing_while_their_receipt_stands(
     assert (usable(chain, "hospital"), usable(chain, "pharmacy")) == (2, 0)
 
 
+SUPPLIED = "H shipping 5 W, W receiving 5 from H"
+
+
 @pytest.mark.parametrize(
-    ("text", "asked"),
+    "text",
     [
-        ("H void_shipping 4 P, P receiving 4", "HP"),
-        ("H void_shipping 5 P, P receiving 4", ""),
-        ("P receiving 4, H void_shipping 4 P", ""),
+        "H void_shipping 5 P, W shipping 5 P, P receiving 5 from W unnamed",
+        "W shipping 5 P, P receiving 5 from W unnamed, H void_shipping 5 P",
+        "W shipping 3 P, H void_shipping 4 P, P receiving 3 from W unnamed",
+        (
+            "H void_shipping 5 P, H shipping 5 W, W receiving 5 from H, W shipping 9 P, "
+            "P receiving 9 from W unnamed"
+        ),
     ],
 )
-def test_a_disputed_voiding_asks_for_counts_and_moves_nothing(
-    chain: SupplyHarness, text: str, asked: str
+def test_a_receipt_can_have_meant_another_senders_goods(chain: SupplyHarness, text: str) -> None:
+    lines = f"{SUPPLIED}, H shipping 5 P, {text}".split(", ")
+    start, real = dict(chain.state.scan(b"")), Bags()
+    assert all(map(real.happen, lines))
+    for order in permutations(range(max(len(lines) - 5, 2), len(lines))):
+        chain.state, first = DictState(dict(start)), range(min(order))
+        assert not faults(chain, lines, [*first, *order], real), order
+
+
+@pytest.mark.parametrize("source", ["", " from W"])
+@pytest.mark.parametrize(
+    ("excuse", "exposed"),
+    [
+        ("H storing 5", []),
+        ("H dispensing 5", []),
+        ("H packing case 5", []),
+        ("H shipping 5 M", ["hospital"]),
+        ("H shipping 5 outside", ["hospital"]),
+        ("H stock_taking 5, H shipping 5 M", ["hospital"]),
+    ],
+)
+def test_a_false_voiding_ends_when_the_other_delivery_arrives(
+    chain: SupplyHarness, source: str, excuse: str, exposed: list[str]
 ) -> None:
-    story = begin(chain, f"H shipping 4 W, H shipping 4 P, W shipping 4 P, {text}")
+    text = f"{SUPPLIED}, H shipping 5 P, H void_shipping 5 P, W shipping 5 P, P receiving 5"
+    *story, (who, receipt), use = begin(
+        chain, f"{text}, {excuse}, P receiving 5{source}, P dispensing 10"
+    )
+    story.insert(5, story.pop(3))
+    assert all(chain.capture(*each).ok for each in story)
+    assert correctors(chain, "pharmacy") == correctors(chain, "wholesaler") == ["hospital"]
+    # The receipt may be that of a third shipping, until its wait ends.
+    assert chain.capture(who, receipt).code == "supply.not_in_transit"
+    assert chain.capture(who, replace(receipt, may_wait=False)) == chain.capture(*use) == OK
+    assert (usable(chain, "hospital"), uncertain(chain)[-1:], debtors(chain)) == (0, "P", exposed)
+    more = quantities((lot(), 1, 0, ""))
+    assert chain.receive(who, quantities=more).code == "supply.not_in_transit"
+
+
+def test_the_goods_of_a_damaged_voiding_are_held(chain: SupplyHarness) -> None:
+    text = "H shipping 5 P, H void_shipping 5 damaged P, W shipping 5 P, P receiving 5"
+    shipping, receipt, *story = begin(chain, f"{SUPPLIED}, {text}")
+    assert chain.capture(*shipping) == chain.capture(*receipt) == OK
+    start = dict(chain.state.scan(b""))
+    for order in permutations(story):
+        chain.state, waiting = DictState(dict(start)), list(order)
+        for _ in story:
+            waiting = [each for each in waiting if not chain.capture(*each).ok]
+        assert (waiting, usable(chain, "hospital"), usable(chain, "pharmacy")) == ([], 0, 5)
+
+
+@pytest.mark.parametrize("damaged", "HW")
+def test_a_false_voiding_frees_no_damaged_delivery(chain: SupplyHarness, damaged: str) -> None:
+    text = f"{SUPPLIED}, H shipping 5 P, H void_shipping 5 P, W shipping 5 P"
+    text = text.replace(f"{damaged} shipping 5 P", f"{damaged} shipping 5 damaged P")
+    *story, (who, receipt) = begin(chain, f"{text}, P receiving 5, P receiving 5")
+    assert all(chain.capture(*story[int(at)]).ok for at in "012453")
+    assert usable(chain, "pharmacy") == 0
+    assert chain.capture(who, replace(receipt, may_wait=False)) == OK
+    assert (usable(chain, "hospital"), usable(chain, "pharmacy")) == (0, 5)
+
+
+@pytest.mark.parametrize(
+    ("text", "code", "asked"),
+    [
+        ("H void_shipping 5 P, P receiving 5, W shipping 5 P", "ok", "HP"),
+        ("H void_shipping 5 P, W shipping 5 P, P receiving 5 from H", "ok", "HP"),
+        ("H void_shipping 6 P, W shipping 5 P, P receiving 5", "supply.not_in_transit", ""),
+        ("P receiving 5, W shipping 5 P, H void_shipping 5 P", "supply.not_in_transit", ""),
+        (
+            "P receiving 5, W shipping 5 P, P receiving 1, H void_shipping 4 P",
+            "supply.not_in_transit",
+            "",
+        ),
+        (
+            "W shipping 5 P, P receiving 5 from H, P receiving 1, H void_shipping 4 P",
+            "supply.not_in_transit",
+            "",
+        ),
+    ],
+)
+@pytest.mark.parametrize("may_wait", [False, True])
+def test_a_voiding_moves_nothing_that_a_receipt_must_have_meant(
+    chain: SupplyHarness, text: str, code: str, asked: str, may_wait: bool
+) -> None:
+    story = begin(chain, f"{SUPPLIED}, H shipping 5 P, {text}")
     *others, (who, voiding) = sorted(story, key=lambda it: it[1].step == "void_shipping")
     assert all(chain.capture(*each).ok for each in others)
     before = items.holders(chain.state, lot(), limit=9)
-    assert chain.capture(who, voiding).code == "supply.not_in_transit"
-    result = chain.capture(who, replace(voiding, binding=False, may_wait=False, disputes=True))
-    assert result.code == ("ok" if asked else "supply.not_taken")
+    assert chain.capture(who, replace(voiding, may_wait=may_wait)).code == code
     assert (uncertain(chain), items.holders(chain.state, lot(), limit=9)) == (asked, before)
 
 
