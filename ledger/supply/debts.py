@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from chain.errors import Rejected
+from ledger.request import Request
 from ledger.schema.goods import LOT, NumberEntry
 from ledger.schema.stock import DEBT_PARTY, DEBTS, DEBTS_MAX, Debt, DebtsEntry
 from ledger.state import EntryReader, Overlay
@@ -24,6 +25,7 @@ _UNUSED: Final = ("active", "decommissioned", "destroyed")
 _RETURNABLE: Final = (*_UNUSED, "dispensed", "exported")
 _OPEN_TRIPS_MAX: Final = 2
 """How many times a debtor's whole stock can be dispensed or exported without backing."""
+_NO_PLACE: Final = ""
 
 
 def unbacked(state: EntryReader, lot: str, location: str, at_ms: int | None = None) -> int:
@@ -32,6 +34,14 @@ def unbacked(state: EntryReader, lot: str, location: str, at_ms: int | None = No
     if entry is None or (at_ms is not None and at_ms < entry.due_ms):
         return 0
     return sum([it.count for it in entry.debts if it.location == location])
+
+
+def pledge(request: Request, lot: str, member: str, count: int) -> None:
+    """Notes that `member` has to get `count` back for its own holds. That is a debt at no location,
+    which raises the alert but blocks no goods, because the member's stock is quarantined anyway."""
+    old = DEBTS.get(request.state, lot) or DebtsEntry(request.block.timestamp_ms, 0, ())
+    debts = [it for it in old.debts if (it.debtor, it.location) != (member, _NO_PLACE)]
+    _save(request.state, lot, old, old.due_ms, [*debts, Debt(member, _NO_PLACE, count)])
 
 
 class Debts:
@@ -48,7 +58,9 @@ class Debts:
         self._at_ms = at_ms
         self._now_ms = now_ms
         self._due_ms = self._before.due_ms
-        self._debts = Counter({(it.debtor, it.location): it.count for it in self._before.debts})
+        self._pledges = [it for it in self._before.debts if it.location == _NO_PLACE]
+        debts = (it for it in self._before.debts if it.location != _NO_PLACE)
+        self._debts = Counter({(it.debtor, it.location): it.count for it in debts})
 
     def settle(self, borrowers: list[str]) -> None:
         """Raises `Rejected` if the moves use unbacked goods, or if a member not in `borrowers`
@@ -71,20 +83,13 @@ class Debts:
         self._save()
 
     def _save(self) -> None:
-        debts = tuple([Debt(*key, count) for key, count in self._debts.items() if count])
-        if len(debts) > DEBTS_MAX:
-            raise _unverified()
-        if debts != self._before.debts:
-            entry = DebtsEntry(self._before.since_ms, self._due_ms, debts)
-            DEBTS.put(self._state, self._lot, entry=entry if debts else None)
-            parties = {it for each in debts for it in (each.debtor, *parts_of(each.location)[:2])}
-            for member in sorted(filter(None, parties)):
-                DEBT_PARTY.put(self._state, member, self._lot, entry=NumberEntry(0))
+        debts = [*(Debt(*key, count) for key, count in self._debts.items()), *self._pledges]
+        _save(self._state, self._lot, self._before, self._due_ms, debts)
 
     def relieved(self) -> list[str]:
         """Returns the members that have fewer unbacked goods after `settle`."""
         paid = (it for it in self._before.debts if self._debts[it.debtor, it.location] < it.count)
-        return [it.location for it in paid if it.location == _owner(it.location)]
+        return [it.location for it in paid if it.location == _owner(it.location) != _NO_PLACE]
 
     def _follow(self, source: str) -> None:
         """Moves the unbacked goods that no longer fit at `source` to where the event put goods."""
@@ -150,6 +155,17 @@ class Debts:
                 count -= part
                 parts.append((key, part))
         return parts
+
+
+def _save(state: Overlay, lot: str, old: DebtsEntry, due_ms: int, found: list[Debt]) -> None:
+    debts = tuple([it for it in found if it.count])
+    if len(debts) > DEBTS_MAX:
+        raise _unverified()
+    if debts != old.debts:
+        DEBTS.put(state, lot, entry=DebtsEntry(old.since_ms, due_ms, debts) if debts else None)
+        parties = {it for each in debts for it in (each.debtor, *parts_of(each.location)[:2])}
+        for member in sorted(filter(None, parties)):
+            DEBT_PARTY.put(state, member, lot, entry=NumberEntry(0))
 
 
 def _is_out(location: str) -> bool:

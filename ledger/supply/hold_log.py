@@ -54,6 +54,18 @@ class HoldLog:
                 held = line.limit
         return cut
 
+    def cuts_off(self, *reports: HoldLine) -> bool:
+        """Returns True if the limit of a provisional hold would take anything off `reports`."""
+        causes = {it.caused_by for it in reports}
+        lines = [it for it in self._lines if it.caused_by not in causes]
+        lines = [it for it in lines if it.caused_by is None or it.limit is not None]
+        more = sorted([*lines, *reports], key=lambda it: it.at_ms)
+        cuts = [
+            _total(it for it in each if it.limit is None or it.caused_by is None) - _total(each)
+            for each in (lines, more)
+        ]
+        return cuts[0] < cuts[1]
+
     def ended_by(self, line: HoldLine) -> int:
         """Returns how much a write-off takes off the holds, including those that moved away."""
         lines = [replace(it, limit=None) for it in self._lines]
@@ -68,6 +80,11 @@ class HoldLog:
                     found.append((line, line.change - released))
                 released = max(released - line.change, 0)
         return found
+
+    def reports_after(self, at_ms: int) -> list[HoldLine]:
+        """Returns the holds that the custodian's own events placed after `at_ms`, latest first."""
+        holds = (it for it in self._lines[::-1] if it.change > 0 and it.at_ms > at_ms)
+        return [it for it in holds if it == HoldLine(it.at_ms, it.change)]
 
     def doubtful(self) -> list[HoldLine]:
         """Returns the provisional holds, if less would be on hold without them."""
@@ -96,8 +113,9 @@ class HoldLog:
         """Removes the provisional holds with `cause`, so that its report can take their place."""
         self._save([it for it in self._lines if it.caused_by != cause])
 
-    def held_at(self, at_ms: int) -> int:
-        return _total(it for it in self._lines if it.at_ms <= at_ms)
+    def held_at(self, at_ms: int, *more: HoldLine) -> int:
+        lines = sorted([*self._lines, *more], key=lambda it: it.at_ms)
+        return _total(it for it in lines if it.at_ms <= at_ms)
 
     def firm(self) -> int:
         """Returns the amount whose hold is not provisional."""

@@ -58,6 +58,7 @@ from ledger.supply.quality.cold_chain import measure
 from ledger.supply.quality.verdicts import (
     WriteOffs,
     apply_verdict,
+    defer_holds,
     hold_lots,
     hold_unmatched,
     leaving_quarantine,
@@ -216,6 +217,7 @@ def apply_event(context: EventContext) -> int | None:
         late.arrange()
         implied.imply(context)
         late.add_absent()
+        defer_holds(context)
         if effect in _REMOVING:
             apply_verdict(context)
         if not implied.is_repeat(context):

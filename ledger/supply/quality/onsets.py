@@ -2,7 +2,8 @@
 
 An event's time is only its sender's word. An event may therefore pass a later hold only if that
 hold follows the goods: any hold goes along with a shipment to a member, but only a recall reaches
-outside customers and the outputs of a transformation.
+outside customers and the outputs of a transformation. The exception is a member's own report about
+a quantity, which it could release anyway (`ledger.supply.quality.verdicts.defer_holds`).
 """
 
 from collections.abc import Iterable, Iterator
@@ -14,6 +15,7 @@ from ledger.schema.goods import SupplyCapture
 from ledger.schema.quality import EXCURSION, QUARANTINE, RECALL, SUSPECT_HOLD, SUSPICION
 from ledger.schema.supply_fields import Hold
 from ledger.state import Overlay
+from ledger.supply.cards import balance_at, card_of
 from ledger.supply.custody import active_recalls, class_holds, origin_at
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.naming import is_class, wider_class
@@ -64,17 +66,21 @@ class Onsets:
         """Whether the event passes holds on packed items, which a container only counts."""
         self.recalled: dict[str, None] = {}
         """The packs and lots whose recalls the event has passed."""
+        self.deferred: dict[str, None] = {}
+        """The lots for which the event may pass the member's own unmatched reports."""
 
     def passes(self, name: str, hold: Hold) -> bool:
         """Returns whether the event may move the item or lot `name` in spite of `hold`."""
         self._scans += hold == "quarantined"
-        if not self._may_pass or hold == "expired" or self._scans > _QUARANTINED_MAX:
+        if hold == "expired" or self._scans > _QUARANTINED_MAX:
+            return False
+        if hold == "quarantined" and name in self.deferred:
+            return len(self._starts(name, hold)) == 1  # Any other quarantine still applies.
+        if not self._may_pass:
             return False
         if not (self._recalls_follow(name) if hold == "recalled" else self._keeps_holds):
             return False
-        state, member = self._request.state, self._request.member
-        names = (name, wider_class(name)) if is_class(name) else (name,)
-        starts = [at_ms for each in names for at_ms in held_since(state, member, each, hold)]
+        starts = self._starts(name, hold)
         if not starts or min(starts) <= self._at_ms:
             return False
         if hold == "recalled":
@@ -83,8 +89,21 @@ class Onsets:
 
     def passes_amounts(self, lots: Iterable[str]) -> bool:
         """Returns whether the event may move the unpacked amounts of `lots` that are on hold."""
-        logs = (HoldLog(self._request.state, it, self._request.member) for it in lots)
-        return self._keeps_holds and not any(it.held_at(self._at_ms) for it in logs)
+        return self._keeps_holds and all(map(self._left_enough, lots))
+
+    def _left_enough(self, lot: str) -> bool:
+        """Returns True if the saved stock card can have covered the holds of the event's time."""
+        state, member, at_ms = self._request.state, self._request.member, self._at_ms
+        if not (held := HoldLog(state, lot, member).held_at(at_ms)):
+            return True
+        card = card_of(state, member, lot)
+        then = balance_at(card, at_ms)
+        return at_ms > card.opening.at_ms and held <= then.stock - then.packed
+
+    def _starts(self, name: str, hold: Hold) -> list[int]:
+        state, member = self._request.state, self._request.member
+        names = (name, wider_class(name)) if is_class(name) else (name,)
+        return [at_ms for each in names for at_ms in held_since(state, member, each, hold)]
 
     def _recalls_follow(self, name: str) -> bool:
         state = self._request.state

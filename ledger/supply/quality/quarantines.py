@@ -27,6 +27,7 @@ from ledger.schema.stock import UNMATCHED
 from ledger.schema.supply_fields import Right
 from ledger.supply.cases import close_cases, open_case
 from ledger.supply.custody import custody_of, item_of, product_of
+from ledger.supply.debts import pledge
 from ledger.supply.holdings import has_goods, hold_amount
 from ledger.supply.naming import is_class
 from ledger.supply.quality.classes import change_holds
@@ -118,6 +119,7 @@ def lift(request: Request, action: QuarantineLift) -> None:
 def _remove(request: Request, subject: str, organization: str) -> None:
     QUARANTINE.put(request.state, subject, organization_owner(organization), entry=None)
     UNMATCHED.put(request.state, subject, organization, entry=None)
+    pledge(request, subject, organization, 0)
     if not _placed(request, subject):
         close_cases(request.state, "quarantine", subject)
 

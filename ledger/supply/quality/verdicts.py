@@ -26,8 +26,9 @@ from ledger.schema.quality import QUARANTINE
 from ledger.schema.stock import DRAWS_MAX, HOLD_LINES_MAX, UNMATCHED, HoldLine, HoldLogEntry
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
-from ledger.supply.cards import balance_at, past_stock
+from ledger.supply.cards import balance_at, credit, past_stock
 from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
+from ledger.supply.debts import pledge
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import is_export
 from ledger.supply.hold_log import HoldLog
@@ -39,6 +40,7 @@ from ledger.supply.holdings import (
     in_transit,
     loose_at,
     parts_of,
+    save_held,
     trim_holds,
     within_reach,
 )
@@ -92,6 +94,51 @@ def _await_goods(context: EventContext, quantity: ClassQuantity) -> None:
     UNMATCHED.put(state, name, context.organization, entry=entry)
 
 
+def defer_holds(context: EventContext) -> None:
+    """Lets a late event take goods that were free at its time, although the member's own holds need
+    them now, because they may have come back since. Those holds become unmatched reports, which
+    quarantine all of its stock of the lot, and it shows as unbacked until they are matched."""
+    action, effect = context.action, context.rule.effect
+    is_dispensing = context.rule.status == "dispensed"
+    may_return = effect == "pack" or is_dispensing or (is_export(action) and not context.ships_held)
+    if not (may_return and action.may_wait) or context.now_ms > context.at_ms + LATE_MS:
+        return
+    if action.vouched or action.despite_hold:
+        return
+    inside = (it for item in context.named() for it in context.container(item).contents)
+    lots = dict.fromkeys(it.item_class for it in inside if it.amount) if is_dispensing else {}
+    taken = action.quantities if action.parent is None or effect == "pack" else ()
+    for lot, quantity in (lots | {it.item_class: it for it in taken}).items():
+        _defer(context, lot, quantity)
+
+
+def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> None:
+    state, member, request = context.state, context.organization, context.request
+    log, known = HoldLog(state, lot, member), UNMATCHED.get(state, lot, member)
+    if known is None and (not log.held() or QUARANTINE.get(state, lot, request.author)):
+        return
+    card, lines = context.card(member, lot), [*(known.lines if known else ())]
+    held = log.held_at(context.at_ms, *lines)
+    wanted = millionths(quantity.amount) if quantity else 0
+    if held and credit(state, member, lot, card, context.at_ms) < held + wanted:
+        return
+    for line in lines:
+        log.drop(line.caused_by)  # The quarantine covers the goods that have brought these back.
+    staying = max(-context.lack(quantity), 0) if quantity else log.held()
+    for line in log.reports_after(card.opening.at_ms):
+        if log.held() > staying and len(lines) < HOLD_LINES_MAX:
+            log.reduce(line, line.change)
+            lines.append(replace(line, caused_by=context.number))
+    if not lines:
+        return
+    save_held(state, lot, member, log)
+    UNMATCHED.put(state, lot, member, entry=HoldLogEntry(tuple(lines)))
+    if known is None:
+        impose(request, lot, "custodian", "non_conformant", None)
+    pledge(request, lot, member, min(sum([it.change for it in lines]), LOT_MILLIONTHS_MAX))
+    context.onsets.deferred[lot] = None
+
+
 def match_reports(context: EventContext) -> None:
     """Narrows the organization's quarantines to the reported quantities, if the event shows that
     those were unpacked and in stock. Ends the provisional holds that are no longer needed."""
@@ -103,10 +150,9 @@ def match_reports(context: EventContext) -> None:
         # A hold on a surplus would vanish with it, and leave the real goods free.
         if not is_class(lot) or lot in context.unmatched or context.card(member, lot).unverified:
             continue
-        if needed := HoldLog(context.state, lot, member).uncovered(context.at_ms):
-            trim_holds(context.state, lot, member, needed)
         known = UNMATCHED.get(context.state, lot, member)
-        if known and can_hold(context, lot, *known.lines):
+        log = HoldLog(context.state, lot, member)
+        if known and can_hold(context, lot, *known.lines) and not log.cuts_off(*known.lines):
             withdraw(context.request, lot)
             if not has_quarantined(context.state, member, lot):
                 trim_holds(context.state, lot, member, {it.caused_by or 0: 0 for it in known.lines})
@@ -114,6 +160,10 @@ def match_reports(context: EventContext) -> None:
                 HoldLog(context.state, lot, member).drop(line.caused_by)
                 _hold_as_of(context, context.goods(lot, line.change), line.at_ms)
                 context.review(member, lot, line.at_ms)  # Draws can go back now.
+        elif known:
+            continue  # The reports may mean the goods that have left.
+        if needed := HoldLog(context.state, lot, member).uncovered(0 if known else context.at_ms):
+            trim_holds(context.state, lot, member, needed)
 
 
 def can_hold(context: EventContext, lot: str, *reports: HoldLine) -> bool:

@@ -16,10 +16,18 @@ from ledger.schema.goods import (
     RegisterAssign,
     SupplyCapture,
 )
-from ledger.schema.stock import CARD, DELIVERY_LINES_MAX, DOSE_LINES_MAX, DRAWS_MAX, ROUTE_LINES_MAX
+from ledger.schema.stock import (
+    CARD,
+    DEBTS,
+    DELIVERY_LINES_MAX,
+    DOSE_LINES_MAX,
+    DRAWS_MAX,
+    ROUTE_LINES_MAX,
+)
 from ledger.state import decoded
 from ledger.supply import cards, packed_amounts, timeline
 from ledger.supply.amounts import millionths
+from ledger.supply.custody import has_quarantined
 from ledger.supply.events import delivering, draws, fillings, recounting, sources
 from ledger.supply.holdings import Moves
 from ledger.supply.quality.conditions import DISPOSITIONS
@@ -727,23 +735,71 @@ def test_no_order_frees_damaged_goods(chain: SupplyHarness, seed: int) -> None:
             assert usable(chain, member) <= real.total(who) - real.damaged[who], lines
 
 
+TRIPS = [
+    "H shipping 10 outside, H receiving 10 returned intake",
+    "H dispensing 10, H receiving 10 returned",
+    "H packing case 10, H unpacking case",
+]
+
+
 @pytest.mark.parametrize(
-    "trip",
+    "text",
     [
-        "H shipping 10 outside, H receiving 10 returned intake",
-        "H dispensing 10, H receiving 10 returned",
-        "H packing case 10, H unpacking case",
+        *(f"{trip}, H inspecting {count} damaged" for trip in TRIPS for count in (3, 10)),
+        f"H shipping 5 outside, {TRIPS[0].replace('10', '5', 1)}, H inspecting 10 damaged",
+        "H packing case 10, H dispensing case, H receiving 8 returned, H inspecting 8 damaged",
+        "H inspecting 3 damaged, H dispensing 5, H receiving 5 returned, H dispensing 7",
     ],
 )
-def test_a_late_use_of_held_stock_needs_a_release(chain: SupplyHarness, trip: str) -> None:
-    text = f"{trip}, H holding 3, H inspecting 3 conformant, H holding 3"
-    (who, late), back, hold, release, new_hold = begin(chain, text)
+def test_goods_that_came_back_are_held_in_every_order(chain: SupplyHarness, text: str) -> None:
+    lines, real, start = text.split(", "), Bags(), dict(chain.state.scan(b""))
+    if "dispensing case" in text:  # The model does not take returns out of cases.
+        real.bags["H"] = real.damaged["H"] = 8
+    else:
+        assert all(map(real.happen, lines))
+    for order in permutations(range(len(lines))):
+        chain.state = DictState(dict(start))
+        assert not faults(chain, lines, list(order), real), order
+
+
+@pytest.mark.parametrize("trip", TRIPS)
+@pytest.mark.parametrize("held", [10, 11])
+def test_a_backdated_use_of_held_goods_is_unbacked(
+    chain: SupplyHarness, trip: str, held: int
+) -> None:
+    use, back = trip.split(", ")
+    late, hold, back_later, dose = begin(chain, f"{use}, H holding {held}, {back}, H dispensing 1")
+    assert chain.capture(*hold) == chain.capture(*late) == OK
+    for _ in range(2):  # Goods that come back after the report cannot have been its subject.
+        assert debtors(chain) == debtors(chain, "regulator") == ["hospital"]
+        assert (usable(chain, "hospital"), chain.capture(*dose).ok) == (0, False)
+        chain.capture(*back_later)
+    assert chain.submit("hospital-admin", quarantine_lift(lot(), "hospital")) == OK
+    assert (usable(chain, "hospital"), debtors(chain)) == (10, [])
+
+
+@pytest.mark.parametrize("trip", TRIPS)
+def test_a_withdrawn_late_use_restores_the_hold(chain: SupplyHarness, trip: str) -> None:
+    late, _, hold = begin(chain, f"{trip}, H holding 3")
+    assert chain.capture(*hold) == chain.capture(*late) == chain.declare(*late) == OK
+    assert (usable(chain, "hospital"), debtors(chain)) == (7, [])
+
+
+@pytest.mark.parametrize("trip", TRIPS)
+@pytest.mark.parametrize("cause", ["hospital", "manufacturer", "regulator", "final", "old"])
+def test_no_late_use_passes_other_holds(chain: SupplyHarness, trip: str, cause: str) -> None:
+    (who, late), _, hold = begin(chain, f"{trip}, H holding 3")
     assert chain.capture(*hold) == OK
-    result = chain.capture(who, late)
-    assert result.code == "supply.quarantined"
-    assert may_predate_hold(decoded(chain.state), who, {0: late}, result)  # It is not published.
-    assert all(chain.capture(*each).ok for each in (release, (who, late), back, new_hold))
-    assert usable(chain, who) == 7
+    if cause == "old":
+        chain.timestamp_ms += timeline.LATE_MS
+    elif cause != "final":
+        assert chain.submit(f"{cause}-admin", quarantine(lot())) == OK
+    result = chain.capture(who, late := replace(late, may_wait=cause != "final"))
+    if late.step == "packing" and cause in {"manufacturer", "regulator"}:
+        assert (result, usable(chain, who)) == (OK, 0)  # These holds cover containers too.
+    else:
+        assert result.code == "supply.quarantined"
+        assert may_predate_hold(decoded(chain.state), who, {0: late}, result) == late.may_wait
 
 
 @pytest.mark.parametrize(
@@ -812,7 +868,10 @@ def check_lies(
         assert sum(amounts.values()) == 10 * 10**6 + unverified
         free = sum(amounts[it] - held.get(it, 0) for it in amounts if b"destroyed" not in it)
         has_invented = has_invented or unverified > 0  # A hold can vanish with such goods.
-        assert has_invented or free <= 4 * 10**6
+        # A quarantine of the member's whole stock stands in for a hold that awaits its goods.
+        owed = [it for _, each in DEBTS.scan(chain.state) for it in each.debts if not it.location]
+        assert all(has_quarantined(decoded(chain.state), it.debtor, lot()) for it in owed)
+        assert has_invented or free <= 4 * 10**6 + sum(it.count for it in owed)
 
 
 def test_a_late_write_off_ends_no_more_holds_than_it_takes_goods(chain: SupplyHarness) -> None:
