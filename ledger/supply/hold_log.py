@@ -55,16 +55,16 @@ class HoldLog:
         return cut
 
     def cuts_off(self, *reports: HoldLine) -> bool:
-        """Returns True if the limit of a provisional hold would take anything off `reports`."""
+        """Returns True if a limit would take anything off `reports`. No goods that left then would
+        have that part of their hold."""
         causes = {it.caused_by for it in reports}
         lines = [it for it in self._lines if it.caused_by not in causes]
         lines = [it for it in lines if it.caused_by is None or it.limit is not None]
-        more = sorted([*lines, *reports], key=lambda it: it.at_ms)
-        cuts = [
-            _total(it for it in each if it.limit is None or it.caused_by is None) - _total(each)
-            for each in (lines, more)
-        ]
-        return cuts[0] < cuts[1]
+        before, after = (
+            _total(replace(it, limit=None) for it in each) - _total(each)
+            for each in (lines, sorted([*lines, *reports], key=lambda it: it.at_ms))
+        )
+        return before < after
 
     def ended_by(self, line: HoldLine) -> int:
         """Returns how much a write-off takes off the holds, including those that moved away."""

@@ -40,7 +40,21 @@ def note_delivery(context: EventContext, receiver: str, lot: str, line: Delivery
             cleared = _Deliveries(context, receiver, lot).clear_routes()
             # The same goods must not take both a logged hold and a provisional one.
             context.moves.held_last.update((lot, it) for it in cleared)
-        context.delivered.setdefault((receiver, lot), []).append(line)
+        lines = [line]
+        if line.kind == "marked" and (taken := _provisional(context, receiver, lot, line)):
+            # Goods that bring a provisional hold cannot stand for a shipping's hold as well.
+            lines = [
+                replace(line, count=line.count - taken),
+                replace(line, kind="used", count=taken),
+            ]
+        context.delivered.setdefault((receiver, lot), []).extend(lines)
+
+
+def _provisional(context: EventContext, receiver: str, lot: str, arrival: DeliveryLine) -> int:
+    """Returns how much of an `arrival` may be on hold already. Its routes must be cleared."""
+    routes = routes_to(context.state, lot, receiver)
+    meant = (it for it in routes if arrival.sender in {None, parts_of(it)[0]})
+    return max(min(arrival.count, sum(HoldLog(context.state, lot, it).held() for it in meant)), 0)
 
 
 def note_reversal(context: EventContext, receiver: str, lot: str, count: int) -> None:

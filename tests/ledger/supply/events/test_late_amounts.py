@@ -874,6 +874,26 @@ def check_lies(
         assert has_invented or free <= 4 * 10**6 + sum(it.count for it in owed)
 
 
+@pytest.mark.parametrize(
+    ("text", "order"),
+    [
+        ("H void_shipping 2 damaged P, H shipping 2 returned P, H shipping 8 returned P", "3201"),
+        (
+            (
+                "H shipping 4 returned P, H packing case 2, H holding 6, "
+                "H void_shipping 2 damaged P, H shipping 3 P"
+            ),
+            "24013",
+        ),
+    ],
+)
+def test_a_damaged_voiding_frees_no_held_goods(chain: SupplyHarness, text: str, order: str) -> None:
+    story = begin(chain, f"{text}, H holding 6")
+    assert all(chain.capture(*story[int(at)]).ok for at in order)
+    held = sum(millionths(it.held) for _, it in HOLDING.scan(chain.state) if it.held)
+    assert held >= 6 * 10**6 or has_quarantined(decoded(chain.state), "hospital", lot())
+
+
 def test_a_late_write_off_ends_no_more_holds_than_it_takes_goods(chain: SupplyHarness) -> None:
     story = begin(
         chain,
