@@ -92,9 +92,11 @@ class Onsets:
         return self._keeps_holds and all(map(self._left_enough, lots))
 
     def _left_enough(self, lot: str) -> bool:
-        """Returns True if the saved stock card can have covered the holds of the event's time."""
+        """Returns True if the saved stock card covers the holds of the event's time. Provisional
+        ones do not count, because they may end only once their goods have gone back."""
         state, member, at_ms = self._request.state, self._request.member, self._at_ms
-        if not (held := HoldLog(state, lot, member).held_at(at_ms)):
+        log = HoldLog(state, lot, member)
+        if not (held := min(log.held_at(at_ms), log.firm())):
             return True
         card = card_of(state, member, lot)
         then = balance_at(card, at_ms)

@@ -325,6 +325,13 @@ def faults(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags)
         ),
         (
             (
+                "H shipping 6 W, H inspecting 4 damaged, W receiving 5, W shipping 5 H, "
+                "H receiving 4, H administering 1"
+            ),
+            "510423",
+        ),
+        (
+            (
                 "H dispensing 6, H packing tote 4, H shipping tote P, P receiving tote, "
                 "P unpacking tote, P compounding 1, P shipping 3 H, H receiving 2, "
                 "H packing case 1, H packing pallet case"
@@ -1110,6 +1117,7 @@ def test_a_debt_alerts_a_new_manufacturer(chain: SupplyHarness, has_left: bool) 
         LOOSE + CASES + LOSSES,
         LOOSE + CASES + PALLETS,
         LOOSE + (CASES + ENDINGS) * 2,
+        LOOSE[6:10] * 2 + HOLDS + CASES[:3],
     ],
     ids=len,
 )
