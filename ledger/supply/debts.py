@@ -44,6 +44,11 @@ def pledge(request: Request, lot: str, member: str, count: int) -> None:
     _save(request.state, lot, old, old.due_ms, [*debts, Debt(member, _NO_PLACE, count)])
 
 
+def has_pledged(state: EntryReader, lot: str, member: str) -> bool:
+    debts = (DEBTS.get(state, lot) or DebtsEntry(0, 0, ())).debts
+    return any((it.debtor, it.location) == (member, _NO_PLACE) for it in debts)
+
+
 class Debts:
     """Updates the debts in one lot for moves that have been saved. `changes` has the amount that
     each location gained or lost in an event that happened at `at_ms`."""

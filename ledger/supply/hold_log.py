@@ -98,12 +98,17 @@ class HoldLog:
         rest = [replace(line, change=line.change - count)] if count < line.change else []
         self._save([*self._lines[:at], *rest, *self._lines[at + 1 :]])
 
+    def detachable(self) -> list[HoldLine]:
+        """Returns the provisional holds that can leave with their goods, latest first."""
+        # A hold that a limit has cut off is what keeps the hold on the goods that left then.
+        last = takewhile(lambda it: it.limit is None and it.change >= 0, self._lines[::-1])
+        return [it for it in last if it.caused_by is not None]
+
     def detach(self, count: int) -> list[HoldLine]:
         """Removes and returns provisional holds on up to `count`, which leave with their goods."""
         parts = []
-        # A hold that a limit has cut off is what keeps the hold on the goods that left then.
-        for line in takewhile(lambda it: it.limit is None and it.change >= 0, self._lines[::-1]):
-            if line.caused_by is not None and (part := min(count, line.change)) > 0:
+        for line in self.detachable():
+            if (part := min(count, line.change)) > 0:
                 self.reduce(line, part)
                 parts.append(replace(line, change=part))
                 count -= part

@@ -213,6 +213,7 @@ def apply_event(context: EventContext) -> int | None:
         draws.yield_to_unpacking(context)
         draws.yield_to_voiding(context)
         receiving.reopen_substitutes(context)
+        refills.empty_returned(context)
         late = Late(context)
         late.arrange()
         implied.imply(context)

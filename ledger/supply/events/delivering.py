@@ -33,13 +33,19 @@ from ledger.supply.holdings import (
 from ledger.supply.tallies import Tally
 
 
+def begin_delivery(context: EventContext, receiver: str, lot: str) -> None:
+    """Takes the logged holds off the goods on their way to `receiver`, until `pass_on_holds`."""
+    if (receiver, lot) not in context.delivered:
+        cleared = _Deliveries(context, receiver, lot).clear_routes()
+        # The same goods must not take both a logged hold and a provisional one.
+        context.moves.held_last.update((lot, it) for it in cleared)
+        context.delivered[receiver, lot] = []
+
+
 def note_delivery(context: EventContext, receiver: str, lot: str, line: DeliveryLine) -> None:
     """Notes a line before its goods move. One with a negative count takes an arrival back."""
     if line.count:
-        if (receiver, lot) not in context.delivered:
-            cleared = _Deliveries(context, receiver, lot).clear_routes()
-            # The same goods must not take both a logged hold and a provisional one.
-            context.moves.held_last.update((lot, it) for it in cleared)
+        begin_delivery(context, receiver, lot)
         lines = [line]
         if line.kind == "marked" and (taken := _provisional(context, receiver, lot, line)):
             # Goods that bring a provisional hold cannot stand for a shipping's hold as well.
@@ -47,7 +53,7 @@ def note_delivery(context: EventContext, receiver: str, lot: str, line: Delivery
                 replace(line, count=line.count - taken),
                 replace(line, kind="used", count=taken),
             ]
-        context.delivered.setdefault((receiver, lot), []).extend(lines)
+        context.delivered[receiver, lot] += lines
 
 
 def _provisional(context: EventContext, receiver: str, lot: str, arrival: DeliveryLine) -> int:
@@ -111,7 +117,7 @@ class _Deliveries:
         return False
 
     def extend(self, lines: list[DeliveryLine]) -> None:
-        """Adds `lines`, of which there are none after `unship`, and corrects the holds."""
+        """Adds `lines`, of which there may be none, and corrects the holds."""
         for line in lines:
             self._add(line)
         self._lines.sort(key=lambda it: (it.at_ms, it.kind != "shipped", it.kind, it.sender or ""))

@@ -647,9 +647,10 @@ class EventContext:
         members = (key.removeprefix(ORGANIZATION.prefix).decode() for key in keys)
         return short <= sum([max(self.sent_before(lot, it), 0) for it in members])
 
-    def sent_before(self, lot: str, receiver: str) -> int:
-        """Returns the unpacked amount shipped to `receiver` before the event, less any voided."""
-        log = ROUTE_LOG.get(self.state, in_transit(self.organization, receiver), lot)
+    def sent_before(self, lot: str, receiver: str, sender: str = "") -> int:
+        """Returns the unpacked amount that `sender`, or else the member, shipped to `receiver`
+        before the event, less any voided."""
+        log = ROUTE_LOG.get(self.state, in_transit(sender or self.organization, receiver), lot)
         return sum([it.sent for it in (log.lines if log else ()) if it.at_ms < self.at_ms])
 
     def _note_named_doses(self) -> None:

@@ -33,7 +33,7 @@ from ledger.supply.cards import underway, with_confirmation, without_draw
 from ledger.supply.custody import has_quarantined
 from ledger.supply.debts import Debts
 from ledger.supply.delivery_log import voidable
-from ledger.supply.events.delivering import note_delivery, pass_on_holds
+from ledger.supply.events.delivering import begin_delivery, note_delivery, pass_on_holds
 from ledger.supply.events.event_context import FUTURE_MS, EventContext, is_unsellable
 from ledger.supply.events.observing import Observer, observe_amounts
 from ledger.supply.events.relocating import alert_corrected
@@ -197,9 +197,11 @@ class Arrivals:
         `complete_voidings` finds that shipping."""
         context, found = self._context, self._draw(receiver, lot, wanted, sender)
         _note_arrival(context, sender, receiver, lot, found)
-        if found == wanted or sender != context.organization:
+        if found == wanted:
             return found
-        missing, takers = wanted - found, _later_takers(context, receiver, lot)
+        if sender != context.organization:
+            return wanted if self._refuse(sender, lot, wanted, wanted - found) else found
+        missing, takers = wanted - found, _later_takers(context, sender, receiver, lot)
         until_ms = takers[-1].at_ms if takers else context.at_ms
         voiding = Voiding(context.at_ms, missing, sender, receiver, until_ms)
         is_taken = missing <= sum([it.count for it in takers])
@@ -244,13 +246,41 @@ class Arrivals:
         shipped_ms = min(it.shipped_ms or 0 for it in card.lines if it.at_ms in later)
         context.note(member, lot, CardLine(at_ms, wanted, shipped_ms=shipped_ms))
         _note_arrival(context, self._shipper, member, lot, wanted)
-        for later_ms, count in reversed(later.items()):
+        self._give_up(lot, later, wanted)
+        return True
+
+    def _refuse(self, sender: str, lot: str, wanted: int, missing: int) -> bool:
+        """Like `_precede`, for the `missing` part of a receiver's voiding of `wanted`. That is
+        needed only if the sender's next shipping depends on the voiding."""
+        context, member = self._context, self._context.organization
+        later = underway(context.card(member, lot), context.action.event_time_ms)
+        is_needed = not context.action.items and free_at(context.state, lot, sender) < missing
+        takers = _later_takers(context, sender, member, lot)
+        if (
+            not (is_needed and context.action.may_wait)
+            or min(sum(later.values()), sum(it.count for it in takers)) < missing
+            or context.sent_before(lot, member, sender) < wanted
+        ):
+            return False
+        goods = context.goods(lot, missing)
+        _note_arrival(context, sender, member, lot, missing)
+        context.note(member, lot, CardLine(context.action.event_time_ms, missing))
+        self._give_up(lot, later, missing)
+        context.moves.move_loose(goods, member, sender)
+        context.moves.report(goods, sender, context.at_ms, 1)
+        log_route(context, sender, member, goods, -1)
+        context.settle()
+        return True
+
+    def _give_up(self, lot: str, receipts: dict[int, int], wanted: int) -> None:
+        """Has the latest of the member's `receipts` await `wanted` in all."""
+        context, member = self._context, self._context.organization
+        for later_ms, count in reversed(receipts.items()):
             part = min(count, wanted)
             context.note(member, lot, CardLine(later_ms, -part, awaited=part))
             wanted -= part
         ask_for_count(context.state, member, lot, 0)  # The alert lasts while goods are awaited.
         self._confirms = True
-        return True
 
     def _receive(
         self,
@@ -423,7 +453,7 @@ class Arrivals:
             context.moves.carry(arrival.carried, way, custodian)
             context.moves.move_loose(arrival.loose, way, custodian)
             if custodian != context.organization:
-                context.moves.hold(arrival.loose, custodian, context.at_ms)
+                context.moves.report(arrival.loose, custodian, context.at_ms, 1)
             for name in (*arrival.carried.classes(), *arrival.loose.classes()):
                 _pass_on_expiry(context, name, shipment.sender, custodian)
             for lot in arrival.loose.amounts if custodian == context.organization else ():
@@ -539,21 +569,26 @@ def complete_receipts(context: EventContext, member: str, lot: str) -> None:
         if line.shipped_ms is None:
             complete_return(context, member, lot, line)
             continue
-        for number, shipped_ms, count in deliveries(context, member, lot):
-            if shipped_ms <= line.at_ms and (part := min(count, left)):
+        for number, shipped_ms, count in _open_amounts(context, member, lot):
+            part = min(count, left) if shipped_ms <= line.at_ms else 0
+            if part and _has_logged_holds_only(context, lot, number):
+                begin_delivery(context, member, lot)  # The receipt is in the log already.
                 _deliver(context, lot, number, part, CardLine(line.at_ms, awaited=-part))
+                pass_on_holds(context)
                 left -= part
 
 
-def _later_takers(context: EventContext, receiver: str, lot: str) -> list[DeliveryLine]:
-    """Returns the receipts and voidings after the event that may have taken goods from the member's
-    shipments to `receiver`."""
+def _later_takers(
+    context: EventContext, sender: str, receiver: str, lot: str
+) -> list[DeliveryLine]:
+    """Returns the receipts and voidings after the event that may have taken goods from the
+    shipments of `sender` to `receiver`."""
     log = DELIVERY_LOG.get(context.state, receiver, lot)
     return [
         it
         for it in (log.lines if log else ())
         if it.kind in {"received", "voided", "marked"} and it.at_ms > context.at_ms
-        if it.sender in {None, context.organization}
+        if it.sender in {None, sender}
     ]
 
 
@@ -602,13 +637,19 @@ def _substitutes(context: EventContext, lot: str, voiding: Voiding) -> dict[int,
     for number, shipped_ms, count in _open_amounts(context, receiver, lot) if left else ():
         if shipped_ms > last_ms or len(found) == room or not (part := min(count, left)):
             continue
-        other = read_shipment(state, number).sender
-        # Only the holds in the delivery log would reach the receiver.
-        is_held = HoldLog(state, lot, in_transit(other, receiver)).provisional()
-        if other != voiding.sender and not (is_held or has_quarantined(state, other, lot)):
+        is_own = read_shipment(state, number).sender == voiding.sender
+        if not is_own and _has_logged_holds_only(context, lot, number):
             found[number] = part
             left -= part
     return found
+
+
+def _has_logged_holds_only(context: EventContext, lot: str, number: int) -> bool:
+    """Returns True if the delivery log has all the holds that shipment `number` can bring. Only
+    those reach the receiver in a correction."""
+    state, shipment = context.state, read_shipment(context.state, number)
+    log = HoldLog(state, lot, in_transit(shipment.sender, shipment.receiver))
+    return not (log.provisional() or has_quarantined(state, shipment.sender, lot))
 
 
 def _complete(context: EventContext, lot: str, old: Voiding, number: int, count: int) -> Voiding:

@@ -7,19 +7,21 @@ between. Any of these three events can arrive last, and change what the others m
 from msgspec.structs import replace
 
 from ledger.schema.goods import EMPTIED, ITEM, SETTLED, EmptiedEntry, SettledEntry
-from ledger.schema.stock import DRAWS_MAX, Draw, Filling
-from ledger.supply.cards import lowest_ward
+from ledger.schema.stock import DRAWS_MAX, CardLine, Draw, Filling
+from ledger.supply.amounts import millionths
+from ledger.supply.cards import balance_at, lowest_ward
 from ledger.supply.events import fillings
 from ledger.supply.events.draws import is_changeable
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.handovers import add_contents
 from ledger.supply.events.late import Late
 from ledger.supply.events.picking import custody
+from ledger.supply.events.recounting import containers_of
 from ledger.supply.events.relocating import ITEM_COST, Place, overtaken, relocate
 from ledger.supply.events.restocking import open_dispensed
 from ledger.supply.events.settling import settle_item
 from ledger.supply.events.steps import RETURNED
-from ledger.supply.holdings import ended, free_at
+from ledger.supply.holdings import ended, free_at, routes_to
 from ledger.supply.packed_amounts import update_index
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Move
@@ -63,13 +65,59 @@ def _note_emptied(context: EventContext, case: str) -> None:
             context.settle()
 
 
+def empty_returned(context: EventContext) -> None:
+    """Takes what a ward's return lacks out of cases that came back later, as it would in order.
+    That is done only once its wait has ended, because a dispensing may supply it instead."""
+    action, member, at_ms = context.action, context.organization, context.at_ms
+    is_return = context.rule.effect == "receive" and action.disposition == RETURNED
+    if not is_return or action.may_wait or action.vouched or action.parent:
+        return
+    ward = ended(member, "dispensed")
+    for quantity in action.quantities:
+        lot, wanted = quantity.item_class, millionths(quantity.amount)
+        drawn = balance_at(context.card(member, lot), at_ms).drawn
+        is_local = action.shipper == member or not routes_to(context.state, lot, member)
+        short = wanted + drawn - context.moves.after(context.state, lot, ward)[0]
+        for case in containers_of(context, lot) if is_local and short > 0 else ():
+            if short > 0 and custody(context, case).outer.dated_ms > at_ms:
+                short -= _leave_on_ward(context, case, lot)
+
+
+def _leave_on_ward(context: EventContext, case: str, lot: str) -> int:
+    """Books that a case which was on a ward at the event's time came back without its amount of a
+    lot, provided that the member still has that. Returns the amount."""
+    member, found = context.organization, custody(context, case)
+    ending, _ = context.timeline.locate(case, context.at_ms)
+    if ending is None or (ending.member, ending.status) != (member, "dispensed"):
+        return 0
+    moves = context.timeline.moves_since(case, context.at_ms)
+    back_ms = min((it.at_ms for it in moves if it.is_return), default=0)
+    place = found.custodian, found.shipment, found.status, found.holds
+    count = fillings.level_at(context, case, lot, context.at_ms)
+    later = (it for it in fillings.fillings_of(context, case, lot) if it.at_ms > context.at_ms)
+    is_listed = any((it.wanted or 0) < 0 for it in later)
+    if is_listed or not (back_ms and count) or place != (member, None, "active", 0):
+        return 0
+    if not any(it.dispensed < 0 for it in context.card(member, lot).lines if it.at_ms == back_ms):
+        # The dispensing arrived after the return, so neither of them moved any goods.
+        context.note(member, lot, CardLine(ending.at_ms, dispensed=count))
+        context.note(member, lot, CardLine(back_ms, dispensed=-count))
+    fillings.change(context, case, lot, Filling(back_ms, member, -count))
+    context.moves.move_loose(context.goods(lot, count), member, ended(member, "dispensed"))
+    context.settle(back_ms, is_correction=True)
+    return count
+
+
 def refill_emptied(context: EventContext, member: str, lot: str, since_ms: int) -> None:
     """Refills the cases that came back from a ward at or after `since_ms`, if the wards turn out to
     have had enough other goods for the returns that were taken from them."""
     state, ward = context.state, ended(member, "dispensed")
     for each in context.card(member, lot).emptied if member == context.organization else ():
         case = each.container
-        if case is None or each.at_ms < since_ms or not is_changeable(context, case):
+        if case is None or each.at_ms < since_ms:
+            continue
+        # A hold does not matter, because it covers whatever goes into the case.
+        if custody(context, case).status != "active" and not is_changeable(context, case):
             continue
         ending, _ = context.timeline.locate(case, each.at_ms - 1)
         back, _ = context.timeline.locate(case, each.at_ms)

@@ -100,7 +100,7 @@ class Restock:
             return max(min(wanted, loose), 0)
         card, at_ms = context.card(member, lot), context.action.event_time_ms
         wanted = min(wanted, there - balance_at(card, at_ms).drawn)
-        open_dispensed(context, lot, wanted)
+        open_dispensed(context, lot, wanted, only_plain=self.may_await_dispensing)
         return max(min(wanted, context.moves.after(context.state, lot, source)[1]), 0)
 
     def close(self) -> None:
@@ -130,15 +130,20 @@ def complete_return(context: EventContext, member: str, lot: str, line: CardLine
         context.settle(line.at_ms, is_correction=True)
 
 
-def open_dispensed(context: EventContext, lot: str, wanted: int, spared: str = "") -> None:
+def open_dispensed(
+    context: EventContext, lot: str, wanted: int, spared: str = "", *, only_plain: bool = False
+) -> None:
     """Opens containers that the member has dispensed, other than `spared`, until `wanted`
-    millionths of a lot are unpacked on its wards."""
+    millionths of a lot are unpacked on its wards. `only_plain` spares those that have items or are
+    inside others, because a late dispensing could not undo their opening."""
     member, opened = context.organization, list[str]()
     source = ended(member, "dispensed")
     _, loose = context.moves.after(context.state, lot, source)
     for item, count in containers_at(context.state, lot, source) if loose < wanted else ():
         found = custody_of(context.state, item)
         is_free = found is not None and found.status == "dispensed" and not found.holds
+        if found and only_plain and (found.containers or context.container(item).children):
+            continue
         if found and is_free and spared not in (item, *found.containers):
             opened += (*reversed(found.containers), item)
             if (loose := loose + count) >= wanted:

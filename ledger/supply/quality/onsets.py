@@ -13,6 +13,7 @@ from chain.types import MINUTE_MS
 from ledger.request import Request
 from ledger.schema.goods import SupplyCapture
 from ledger.schema.quality import EXCURSION, QUARANTINE, RECALL, SUSPECT_HOLD, SUSPICION
+from ledger.schema.stock import UNMATCHED
 from ledger.schema.supply_fields import Hold
 from ledger.state import Overlay
 from ledger.supply.cards import balance_at, card_of
@@ -61,6 +62,7 @@ class Onsets:
         age_ms = request.block.timestamp_ms - self._at_ms
         self._may_pass = effect in {"ship", "transform"} and age_ms <= LATE_MS
         self._keeps_holds = self._may_pass and not self._transforms and action.receiver is not None
+        self._items_may_wait = action.may_wait and bool(action.items or action.parent)
         self._scans = 0
         self.passes_contents = self._keeps_holds and age_ms > _DEPARTURE_MS
         """Whether the event passes holds on packed items, which a container only counts."""
@@ -76,7 +78,7 @@ class Onsets:
             return False
         if hold == "quarantined" and name in self.deferred:
             return len(self._starts(name, hold)) == 1  # Any other quarantine still applies.
-        if not self._may_pass:
+        if not self._may_pass or (hold == "quarantined" and self._must_wait(name)):
             return False
         if not (self._recalls_follow(name) if hold == "recalled" else self._keeps_holds):
             return False
@@ -96,11 +98,18 @@ class Onsets:
         ones do not count, because they may end only once their goods have gone back."""
         state, member, at_ms = self._request.state, self._request.member, self._at_ms
         log = HoldLog(state, lot, member)
-        if not (held := min(log.held_at(at_ms), log.firm())):
+        staying = log.held() - sum(it.change for it in log.detachable())
+        if not (held := min(log.held_at(at_ms), staying)):
             return True
         card = card_of(state, member, lot)
         then = balance_at(card, at_ms)
         return at_ms > card.opening.at_ms and held <= then.stock - then.packed
+
+    def _must_wait(self, name: str) -> bool:
+        """Returns True if the event's items would get a lasting hold from a quarantine that a
+        missing event may yet end."""
+        state, member = self._request.state, self._request.member
+        return self._items_may_wait and UNMATCHED.get(state, name, member) is not None
 
     def _starts(self, name: str, hold: Hold) -> list[int]:
         state, member = self._request.state, self._request.member

@@ -28,7 +28,7 @@ from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.cards import balance_at, credit, past_stock
 from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
-from ledger.supply.debts import pledge
+from ledger.supply.debts import has_pledged, pledge
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import is_export
 from ledger.supply.hold_log import HoldLog
@@ -151,8 +151,7 @@ def match_reports(context: EventContext) -> None:
         if not is_class(lot) or lot in context.unmatched or context.card(member, lot).unverified:
             continue
         known = UNMATCHED.get(context.state, lot, member)
-        log = HoldLog(context.state, lot, member)
-        if known and can_hold(context, lot, *known.lines) and not log.cuts_off(*known.lines):
+        if known and _are_matched(context, lot, known.lines):
             withdraw(context.request, lot)
             if not has_quarantined(context.state, member, lot):
                 trim_holds(context.state, lot, member, {it.caused_by or 0: 0 for it in known.lines})
@@ -164,6 +163,14 @@ def match_reports(context: EventContext) -> None:
             continue  # The reports may mean the goods that have left.
         if needed := HoldLog(context.state, lot, member).uncovered(0 if known else context.at_ms):
             trim_holds(context.state, lot, member, needed)
+
+
+def _are_matched(context: EventContext, lot: str, reports: tuple[HoldLine, ...]) -> bool:
+    state, member = context.state, context.organization
+    log = HoldLog(state, lot, member)
+    # Holds that were deferred had goods of their own, apart from any provisional ones.
+    is_short = has_pledged(state, lot, member) and log.held(*reports) > loose_at(state, lot, member)
+    return can_hold(context, lot, *reports) and not (is_short or log.cuts_off(*reports))
 
 
 def can_hold(context: EventContext, lot: str, *reports: HoldLine) -> bool:
@@ -193,6 +200,14 @@ def _hold_as_of(context: EventContext, amounts: Tally, at_ms: int) -> None:
             hold_written_off(context.state, lot, member, gone, at_ms, lost_too=lost_too)
     context.moves.report(amounts, member, at_ms, 1)
     context.settle()
+
+
+def _release(context: EventContext, amounts: Tally) -> None:
+    member = context.organization
+    context.moves.report(amounts, member, context.at_ms, -1)
+    for lot in amounts.amounts:
+        if context.card(member, lot).draws:  # The hold may have kept one from going back.
+            context.review(member, lot, 0)
 
 
 def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
@@ -393,7 +408,7 @@ def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: boo
         if each.item_class not in context.unmatched and (lots is None or each.item_class in lots):
             amounts.add_amount(each.item_class, each.amount)
     if not holds:
-        context.moves.report(amounts, location, context.at_ms, -1)
+        _release(context, amounts)
     elif lots or effect == "ship" or context.now_ms > context.at_ms + LATE_MS:
         for lot, count in amounts.amounts.items():
             since_ms, cause = lots[lot] if lots else (context.at_ms, None)

@@ -41,6 +41,14 @@ RIVALS = (
     *("receiving 2 from {to} unnamed", "receiving 4 from H unnamed") * 3,
 )
 """Two members deliver to a third, whose receipts do not name them, and void some deliveries."""
+REFUSALS = ("void_shipping {n} from {to}", "inspecting {n} conformant")
+"""A receiver voids a delivery, whose sender must then release it."""
+WARDS = (
+    *("dispensing {n}", "dispensing case", "dispensing pallet", "packing pallet case"),
+    *("receiving {n} returned ward", "receiving case returned ward"),
+    *("receiving pallet returned ward", "packing case {n}"),
+)
+"""If a ward returns bags out of its only case, it keeps the rest, and the case comes back empty."""
 SIGHTINGS = ("storing {n}", "inspecting {n}", "storing {case}", "inspecting {case}")
 HOLDS = ("inspecting {n} damaged", "inspecting {n} conformant")
 ENDINGS = (
@@ -62,6 +70,8 @@ class Bags:
         self._sent = Counter[tuple[str, str, str]]()
         """What is surely underway, by sender, receiver, and container or kind of shipping."""
         self._counted: set[str] = set()
+        self._used: set[str] = set()
+        """The containers that have come back from a ward, which cannot be packed into others."""
 
     def total(self, place: str) -> int:
         inside = [it for it, around in self.places.items() if around == place]
@@ -72,6 +82,12 @@ class Bags:
         for case in [it for it, place in self.places.items() if place == ward]:
             self.bags[ward] += self.bags.pop(case, 0)
             self.places[case] = "used"
+
+    def _empty_on(self, ward: str, count: int) -> None:
+        """Empties a ward's only container if a return of `count` needs its bags."""
+        full = [it for it, place in self.places.items() if place == ward and self.total(it)]
+        if len(full) == 1 and self.bags[ward] < count <= self.total(ward) and self.bags[full[0]]:
+            self.bags[ward] += self.bags.pop(full[0])
 
     def _count(self, who: str, count: int, lost: int) -> bool:
         if count != self.total(who) - lost or self.bags[who] < lost:
@@ -98,12 +114,26 @@ class Bags:
         kind = next((it for it in words if it in {*CONTAINERS, "returned"}), "")
         route = (words[-1], who, kind) if "from" in words else (who, words[-1], kind)
         is_void = step == "void_shipping"
-        if is_void and who in self._counted:
+        if is_void and route[0] in self._counted:
             return False  # Voided goods never left, so that count would have included them.
         if (is_void or "from" in words) and self._sent[route] < (count or 1):
             return False
-        if not self._move(who, step, words, count):
+        if words[-1] == "ward" and count:
+            self._empty_on(f"{who} ward", count)
+        is_used = step == "packing" and words[-1] in self._used
+        if is_used or not self._move(who, step, words, count):
             return False
+        self._note(step, words, route, count)
+        return True
+
+    def _note(self, step: str, words: list[str], route: tuple[str, str, str], count: int) -> None:
+        """Keeps track of what an event means for those that may follow it."""
+        who, kind = route[1] if "from" in words else route[0], route[2]
+        is_void = step == "void_shipping"
+        if words[-1] == "ward" and kind in CONTAINERS:
+            self._used |= {kind, *(it for it, place in self.places.items() if place == kind)}
+        if is_void and "from" in words:
+            self.damaged[route[0]] += count
         if step == "destroying":
             self.damaged -= Counter({who: count})
         elif is_void or "from" in words:
@@ -112,7 +142,6 @@ class Bags:
             self._sent[route] += count or 1
         elif step == "receiving":  # The goods may be from any sender.
             self._sent -= Counter({it: count or 1 for it in self._sent if it[1] == who})
-        return True
 
     def _move(self, who: str, step: str, words: list[str], count: int) -> bool:
         named = [it for it in words if it in CONTAINERS]
@@ -135,7 +164,7 @@ class Bags:
             return False
         if who == "W" and step in {"dispensing", "administering", "compounding", "retail_selling"}:
             return False
-        is_away = words[-1] in {"outside", "intake"} or (named and "returned" in words)
+        is_away = words[-1] in {"outside", "intake"} or (named and words[-1] == "returned")
         away = f"{who} outside" if is_away else ""
         ward, is_local = f"{who} ward", words[-1] in {"returned", "ward"}
         source, target = {
@@ -143,7 +172,7 @@ class Bags:
             "receiving": (away or (ward if is_local else f">{who}"), who),
             "dispensing": (who, ward),
             "administering": (ward if self.bags[ward] else who, "used"),
-            "void_shipping": (f">{words[-1]}", who),
+            "void_shipping": (f">{who}", words[-1]) if "from" in words else (f">{words[-1]}", who),
             "retail_selling": (who, "used"),
             "compounding": (who, "used"),
             "destroying": (who, "used"),

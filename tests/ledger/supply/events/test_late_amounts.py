@@ -1,5 +1,6 @@
 """Quantities add up in any order of arrival, and backdating creates no usable goods (ADR 0077)."""
 
+from collections import Counter
 from itertools import permutations
 from pathlib import Path
 from random import Random
@@ -82,6 +83,8 @@ def begin(chain: SupplyHarness, text: str, *, serialized: bool = False) -> Story
             "vouched": "intake" in words,
             "may_wait": True,
         }
+        if step == "void_shipping" and "from" in words:
+            fields["receiver"] = MEMBERS[who]
         if "ward" in words:
             fields["shipper"] = MEMBERS[who]
         if step == "stock_taking":
@@ -116,10 +119,17 @@ def correctors(chain: SupplyHarness, who: str) -> list[str]:
     return [it for each in found if each.kind == "shipment.corrected" for it in each.details]
 
 
-def faults(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags) -> list[str]:
-    """Captures events in `order`, with a gateway's retries. Returns how the ledger is wrong."""
+def faults(
+    chain: SupplyHarness, lines: list[str], order: list[int], real: Bags, *, waits_end: bool = False
+) -> list[str]:
+    """Captures events in `order`, with a gateway's retries. Returns how the ledger is wrong. If
+    `waits_end`, the events that are left are sent once more, as final."""
     story, waiting = begin(chain, ", ".join(lines)), dict[int, str]()
-    for arrival in order:
+    for turn, arrival in enumerate([*order, *(sorted(order) if waits_end else ())]):
+        if turn >= len(order):
+            if arrival not in waiting:
+                continue
+            story[arrival] = story[arrival][0], replace(story[arrival][1], may_wait=False)
         queue = [arrival]
         while queue:
             at = queue.pop(0)
@@ -756,6 +766,7 @@ TRIPS = [
         f"H shipping 5 outside, {TRIPS[0].replace('10', '5', 1)}, H inspecting 10 damaged",
         "H packing case 10, H dispensing case, H receiving 8 returned, H inspecting 8 damaged",
         "H inspecting 3 damaged, H dispensing 5, H receiving 5 returned, H dispensing 7",
+        f"{TRIPS[2]}, H inspecting 3 damaged, H shipping case P",
     ],
 )
 def test_goods_that_came_back_are_held_in_every_order(chain: SupplyHarness, text: str) -> None:
@@ -783,6 +794,12 @@ def test_a_backdated_use_of_held_goods_is_unbacked(
         chain.capture(*back_later)
     assert chain.submit("hospital-admin", quarantine_lift(lot(), "hospital")) == OK
     assert (usable(chain, "hospital"), debtors(chain)) == (10, [])
+
+
+def test_a_deferred_hold_does_not_share_its_goods(chain: SupplyHarness) -> None:
+    use, shipping, hold = begin(chain, "H dispensing 6, H shipping 6 W, H holding 6")
+    assert chain.capture(*hold) == chain.capture(*shipping) == chain.declare(*shipping) == OK
+    assert (chain.capture(*use), debtors(chain)) == (OK, ["hospital"])
 
 
 @pytest.mark.parametrize("trip", TRIPS)
@@ -1264,6 +1281,49 @@ def test_a_case_is_full_if_other_goods_supplied_an_earlier_return(
         assert not faults(chain, lines, [0, 1, *order], real), order
 
 
+PALLET = "H packing case 6, H packing pallet case, H dispensing pallet"
+
+
+@pytest.mark.parametrize(
+    ("text", "left"),
+    [
+        ("H packing case 6, H dispensing case, H receiving 3 {back}, H receiving case {back}", 7),
+        (f"{PALLET}, H receiving 3 {{back}}, H receiving pallet {{back}}", 7),
+        (f"{PALLET}, H dispensing 4, H receiving 3 {{back}}, H receiving pallet {{back}}", 9),
+        (
+            (
+                "H packing case 2, H packing tote case 4, H dispensing tote, H dispensing 4, "
+                "H receiving 3 {back}, H receiving tote {back}"
+            ),
+            9,
+        ),
+    ],
+)
+def test_a_wards_returns_add_up_once_their_waits_end(
+    chain: SupplyHarness, text: str, left: int
+) -> None:
+    lines, real = text.format(back="returned ward").split(", "), Bags()
+    start, first, real.bags["H"] = dict(chain.state.scan(b"")), len(lines) - 4, left
+    for order in permutations(range(first, len(lines))):
+        chain.state = DictState(dict(start))
+        assert not faults(chain, lines, [*range(first), *order], real, waits_end=True), order
+
+
+def test_a_held_case_is_full_if_other_goods_supplied_an_earlier_return(
+    chain: SupplyHarness,
+) -> None:
+    text = "H packing case 6, H dispensing case, H dispensing 4, H receiving 3 returned ward"
+    story = begin(chain, f"{text}, H receiving case returned ward, H inspecting case damaged")
+    assert all(chain.capture(*story[int(at)]).ok for at in "013452")
+    assert (
+        Moves().after(decoded(chain.state), lot(), "hospital")[0],
+        usable(chain, "hospital"),
+    ) == (
+        9 * 10**6,
+        3,
+    )
+
+
 def test_use_follows_an_unpacking_that_is_not_marked_as_late(chain: SupplyHarness) -> None:
     text = "H packing case 4, H dispensing case, H unpacking case, H receiving case ward returned"
     *story, (who, unpacking), back = begin(chain, text)
@@ -1366,6 +1426,31 @@ def test_a_receipt_can_have_meant_another_senders_goods(chain: SupplyHarness, te
     for order in permutations(range(max(len(lines) - 5, 2), len(lines))):
         chain.state, first = DictState(dict(start)), range(min(order))
         assert not faults(chain, lines, [*first, *order], real), order
+
+
+REFUSED = "H shipping 10 P, P void_shipping 10 from H"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "H inspecting 10 conformant, H shipping 10 P, P receiving 10",
+        "H inspecting 10 conformant, H packing case 4, H shipping case 6 P, P receiving case 6",
+        "H shipping 10 returned P, P receiving 10, P inspecting 10 conformant",
+    ],
+)
+def test_a_refused_delivery_can_be_sent_again(chain: SupplyHarness, text: str) -> None:
+    lines, start, real = f"{REFUSED}, {text}".split(", "), dict(chain.state.scan(b"")), Bags()
+    real.bags = Counter(P=10)  # The model does not ship a case with a quantity.
+    for order in permutations(range(1, len(lines))):
+        chain.state = DictState(dict(start))
+        assert not faults(chain, lines, [0, *order], real), order
+
+
+def test_a_false_refusal_costs_only_its_receiver(chain: SupplyHarness) -> None:
+    shipping, voiding, *rest = begin(chain, f"{REFUSED}, P receiving 10, P shipping 10 W")
+    assert all(chain.capture(*each).ok for each in (shipping, *rest, voiding))
+    assert (usable(chain, "hospital"), uncertain(chain), debtors(chain)) == (0, "P", ["pharmacy"])
 
 
 @pytest.mark.parametrize("source", ["", " from W"])
