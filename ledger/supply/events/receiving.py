@@ -258,6 +258,7 @@ class Arrivals:
         takers = _later_takers(context, sender, member, lot)
         if (
             not (is_needed and context.action.may_wait)
+            or any(it.kind != "received" for it in takers)  # A later voiding may have the goods.
             or min(sum(later.values()), sum(it.count for it in takers)) < missing
             or context.sent_before(lot, member, sender) < wanted
         ):
