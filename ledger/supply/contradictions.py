@@ -12,7 +12,7 @@ from chain.errors import Rejected
 from ledger.schema.goods import ContradictionEntry, EventEntry
 from ledger.state import EntryReader
 from ledger.supply.events.event_context import FUTURE_MS
-from ledger.supply.timeline import HANDED_OVER, Move, Timeline, time_of
+from ledger.supply.timeline import USED_UP, Move, Timeline, time_of
 
 _LOOK_BACK: Final = 4_096
 
@@ -41,10 +41,16 @@ def members_at_odds(
     return tuple(sorted(named, key=lambda it: it != member))
 
 
-def is_doubtful(timeline: Timeline, entry: ContradictionEntry, event: EventEntry) -> bool:
-    """Returns True if an item's history has a gap since `event`, or if a late receipt of its
-    container would open one. Such receipts are too common to search their contents."""
+def is_doubtful(
+    timeline: Timeline, entry: ContradictionEntry, event: EventEntry, *, is_active: bool
+) -> bool:
+    """Returns True if an item's history has a gap since `event`, or if an event that is too common
+    to check would open one: a late receipt of its container, or a use of an item that `is_active`
+    although its history has used it up."""
     try:
+        end, _ = timeline.locate(entry.item, event.recorded_ms)
+        if is_active and end is not None and end.status in USED_UP:
+            return True
         for move in timeline.after(entry.item, time_of(event) - 1):
             last, around = timeline.locate(entry.item, move.at_ms - 1)
             if around and last is not None and last.holder != move.member:
@@ -67,7 +73,7 @@ def is_taken_from(state: EntryReader, item: str, member: str) -> bool:
 
 def _gaps(timeline: Timeline, item: str, from_ms: int, until: int) -> Iterator[tuple[Move, Move]]:
     """Yields each impossible move of `item` since `from_ms`, after the move that it cannot follow.
-    For the events after number `until`, the ledger has already checked that the item was usable."""
+    After event number `until`, the ledger has already checked that no used item was resold."""
     repeated: dict[Move, Move] = {}
     moves = _moves_from(timeline, item, from_ms)
     is_used = bool(moves and timeline.uses(item, moves[-1].at_ms - 1))
@@ -86,8 +92,8 @@ def _gaps(timeline: Timeline, item: str, from_ms: int, until: int) -> Iterator[t
         is_allowed = _is_allowed(timeline, item, last, move)
         is_passed_on = move.effect == "ship" or move.container not in (None, *around[:1])
         is_resold = is_used and is_passed_on and timeline.uses(item, move.at_ms - 1)
-        is_spent = is_resold or last.rules_out(move)
-        is_impossible = not is_allowed or (is_spent and move.number <= until)
+        is_spent = last.rules_out(move) or (is_resold and move.number <= until)
+        is_impossible = is_spent or not is_allowed
         if is_impossible and not _was_outside(timeline, item, last, move):
             yield last, move
 
@@ -98,7 +104,7 @@ def _before_scans(timeline: Timeline, item: str, move: Move) -> Move:
     last: Move | None = move
     while last is not None and last.is_rescan and not (last.is_return or last.is_filling):
         last, _ = timeline.locate(item, last.at_ms - 1)
-    return last if last is not None and last.status in HANDED_OVER else move
+    return last if last is not None and last.status in USED_UP else move
 
 
 def _moves_from(timeline: Timeline, item: str, from_ms: int) -> list[Move]:

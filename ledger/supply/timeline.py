@@ -31,7 +31,12 @@ READS_MAX: Final = 32_768
 """How many history entries one event may read to be judged, and again to settle its items."""
 HANDED_OVER: Final[tuple[Status, ...]] = ("exported", "dispensed", "administered", "consumed")
 """The statuses of goods whose recipients or products a recall has to find."""
-_FURTHER_USES: Final = (("dispensed", "administered"), ("consumed", "consumed"))
+USED_UP: Final[tuple[Status, ...]] = (*HANDED_OVER, "destroyed")
+_FURTHER_USES: Final = (
+    ("dispensed", "administered"),
+    ("consumed", "consumed"),
+    ("destroyed", "destroyed"),
+)
 _STEPS_PER_READ: Final = 4
 """Going through this many moves again, to follow an item, counts as reading one entry."""
 _CHAIN_MAX: Final = 32
@@ -75,10 +80,11 @@ class Move(NamedTuple):
         return move.member == self.holder or (move.effect == "void" and move.member == self.member)
 
     def rules_out(self, move: "Move") -> bool:
-        """Returns True if this move sold or used the item, so that `move` cannot be its next."""
-        is_back = self.allows(move) and (move.is_return or move.is_filling or move.is_rescan)
+        """Returns True if this move used the item up, so that `move` cannot be its next."""
+        is_refill = move.is_filling and self.status != "destroyed"
+        is_back = self.allows(move) and (move.is_return or is_refill or move.is_rescan)
         goes_on = (self.status, move.status) in _FURTHER_USES
-        return self.status in HANDED_OVER and not (is_back or goes_on)
+        return self.status in USED_UP and not (is_back or goes_on)
 
     def stays_in(self, container: str) -> bool:
         """Returns True if the event may have left the item in `container`."""

@@ -91,7 +91,8 @@ class Late:
         if not action.vouched:
             settle_missing(self._context)
         self._find_unsettled()
-        if self._parent is not None or self._hands_over or self._effect in {"ship", "void"}:
+        uses_up = self._hands_over or self._context.rule.status == "destroyed"
+        if self._parent is not None or uses_up or self._effect in {"ship", "void"}:
             self._review_moved(list(self._context.named() if self._is_emptying else items))
         if self._parent is not None and self._is_late(self._parent):
             self._arrange_parent(self._parent)

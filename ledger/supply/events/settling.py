@@ -144,7 +144,9 @@ def note_contradictions(context: EventContext) -> None:
         return
     context.timeline.reads = 0  # The event needs no more reads of its own.
     for item, is_trip in items.items():
-        if is_doubtful(context.timeline, entry := ContradictionEntry(number, item, is_trip), event):
+        entry = ContradictionEntry(number, item, is_trip)
+        is_active = custody(context, item).status == "active"
+        if is_doubtful(context.timeline, entry, event, is_active=is_active):
             CONTRADICTION.put(state, event.recorded_ms, number, item, entry=entry)
 
 

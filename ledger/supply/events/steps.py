@@ -205,6 +205,11 @@ def is_export(event: SupplyCapture | EventEntry) -> bool:
     return event.receiver is None and not event.vouched and rule_of(event).effect == "ship"
 
 
+def is_ending(event: SupplyCapture | EventEntry) -> bool:
+    """Returns True if an event gives its goods a final status, such as `dispensed`."""
+    return rule_of(event).status != "active" or is_export(event)
+
+
 def is_count(event: SupplyCapture) -> bool:
     """Returns True if an event states a member's whole stock of some lots. With the action
     `DELETE`, it states that none is left."""

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from chain.types import DAY_MS
-from ledger.schema.goods import EVENT, EVENT_NUMBER, RECENT_EVENTS_MAX, REMARK, EventEntry
+from ledger.schema.goods import EVENT, EVENT_NUMBER, ITEM, RECENT_EVENTS_MAX, REMARK, EventEntry
 from ledger.supply.dispensings import remove_dispensing
 from ledger.supply.events.attaching import attach, detach_devices
 from ledger.supply.events.commissioning import uncommission
@@ -33,10 +33,11 @@ from ledger.supply.events.receiving import return_all
 from ledger.supply.events.restocking import return_by_lot, reverse_restock
 from ledger.supply.events.settling import unsettle
 from ledger.supply.events.shipping import reverse_shipment
-from ledger.supply.events.steps import is_count
+from ledger.supply.events.steps import is_count, is_ending
 from ledger.supply.events.transforming import reverse_recording, reverse_transformation
 from ledger.supply.histories import latest
 from ledger.supply.hold_log import HoldLog
+from ledger.supply.timeline import is_effective
 
 UNDO_MS: Final = 30 * DAY_MS
 """How long an event can be reversed, in block time."""
@@ -79,6 +80,7 @@ def undo(context: EventContext) -> int | None:
 def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
     """Reverses the binding event `number`, and the unpacking that it implied."""
     unsettle(context, number)
+    _check_unused(context, number)
     context.guard = guard = _Guard(context, number).check
     picked = load_steps(context, number)
     return_by_lot(context)
@@ -108,6 +110,24 @@ def _check(context: EventContext, entry: EventEntry) -> None:
         raise Rejected("supply.declaration_differs", "event")
     if context.now_ms > entry.recorded_ms + UNDO_MS:
         raise Rejected("supply.undo_too_late", "event")
+
+
+def _check_unused(context: EventContext, number: int) -> None:
+    """Rejects the reversal of event `number` if a late event has used up one of its items since.
+    The late event left the item in stock because of its other events, even mere repeats, so the
+    item could be used a second time without them."""
+    state = context.state
+    for item in context.named() if context.rule.effect not in {"observe", "use"} else ():
+        entry = ITEM.get(state, item)
+        numbers = latest(state, item, entry.history, EVENTS_SEARCHED_MAX) if entry else ()
+        since = [it for it in numbers if it > number]
+        if len(since) == EVENTS_SEARCHED_MAX:
+            raise Rejected("supply.not_undoable", "event")
+        for each in since:
+            remark = REMARK.get(state, each, item)
+            late = EVENT.get(state, each) if remark and remark.kind == "passed" else None
+            if late and is_effective(late) and is_ending(late):
+                raise Rejected("supply.not_undoable", "event")
 
 
 class _Guard:

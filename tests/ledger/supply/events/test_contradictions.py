@@ -10,13 +10,14 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from ledger.schema.goods import SupplyCapture
 from ledger.state import decoded
 from ledger.supply.contradictions import is_taken_from
 from ledger.supply.queries.alerts import CORRECTED_MS, alerts
 from ledger.supply.timeline import Timeline
 from tests.ledger.supply.events.totes import ITEMS, MEMBERS, PACKS, World, event_of
 from tests.ledger.supply.harness import SupplyHarness, pack
-from tests.support.campaign import rounds
+from tests.support.campaign import rounds, seed
 
 Row = tuple[int, str]
 WARNINGS = {"shipment.unbacked", "shipment.corrected", "suspect"}
@@ -269,8 +270,8 @@ def with_lies(random: Random, lines: list[str], liar: str) -> list[Row]:
 
 def test_no_lie_takes_a_received_pack_unnoticed() -> None:
     checked = 0
-    for seed in range(rounds(100)):
-        random, ledger = Random(seed), Ledger()
+    for number in range(rounds(100)):
+        random, ledger = Random(number + 1_000_000 * (seed() - 1)), Ledger()
         lines = World(random, 9).lines
         liar = random.choice(lines)[0]
         rows = with_lies(random, lines, liar)
@@ -285,3 +286,126 @@ def test_no_lie_takes_a_received_pack_unnoticed() -> None:
             checked += 1
             assert ledger.custody(pack(name)).custodian == member or ledger.warnings(member), rows
     assert checked
+
+
+def insider_story(random: Random) -> list[Row]:
+    """Returns a hospital's forged events, with repeats, and reversals that name an event's time."""
+    rows = parse(random.choice(["5 H packing K a", "5 H packing K a b", "5 H packing P b"]))
+    for at in random.sample(range(10, 60), random.randint(3, 9)):
+        item, tote = random.choice("aaabK"), random.choice("KKKP")
+        named = random.choice([item, tote, tote, f"{tote} {item}"])
+        forgeries = [
+            *(f"packing {tote} {item}", f"dispensing {named}") * 3,
+            *(f"unpacking {tote} {item}", f"unpacking {tote}", f"storing {item}"),
+            *(f"shipping {named} outside", f"destroying {named}"),
+            *(f"receiving {named}", f"receiving {named} returned"),
+            *(f"shipping {named} W", f"void_shipping {named} W"),
+        ]
+        earlier_at, earlier = random.choice([it for it in rows if it[1] != "H reversal"])
+        options = [(at, f"H {random.choice(forgeries)}"), (at, earlier)]
+        rows += random.choices([*options, (earlier_at, "H reversal")], (2, 1, 1))
+    return rows
+
+
+def is_handover(line: str) -> bool:
+    return "dispensing" in line or "outside" in line
+
+
+def goods_of(events: dict[int, str], until: int) -> set[str]:
+    """Returns what the event at a time concerns, if one believes the `events` before it."""
+    totes, gone = dict[str, str](), set[str]()
+
+    def within(item: str) -> set[str]:
+        return {item}.union(*(within(it) for it, tote in totes.items() if tote == item))
+
+    for at, line in sorted(events.items()):
+        _, step, *words = line.split()
+        first, *rest = named = [it for it in words if it in ITEMS]
+        if at == until:
+            return set().union(*map(within, named))
+        if step == "storing" or (step == "receiving" and "returned" not in words):
+            continue
+        inside = [it for it, tote in totes.items() if tote == first]
+        taken = [first, *(rest or inside if step == "unpacking" else set(rest) - within(first))]
+        if step == "packing" and first in gone:  # It came back empty.
+            taken += inside
+        gone = gone | within(first) if is_handover(line) else gone - within(first)
+        while taken:  # A case from which something is taken leaves its pallet.
+            taken = [totes.pop(it) for it in taken if it in totes]
+        if step == "packing":
+            totes |= {it: first for it in rest if first not in within(it)}
+    raise AssertionError(until)
+
+
+class Insider(Ledger):
+    """Plays a hospital's events, and then tries to dispense its packs."""
+
+    def __init__(self, rows: list[Row]) -> None:
+        super().__init__()
+        assert self.play(parse("0 M shipping a b H, 1 H receiving a b")) == []
+        self._accepted: dict[int, SupplyCapture] = {}
+        self._lines, self._standing = dict[int, str](), dict[int, str]()
+        self._known_then: dict[int, dict[int, str]] = {}
+        for at, line in (*rows, (98, "H dispensing a"), (99, "H dispensing b")):
+            if line != "H reversal":
+                self._send(at, line)
+            elif at in self._standing and self.declare("hospital", self._accepted[at]).ok:
+                self._withdraw(at)
+
+    def _send(self, at: int, line: str) -> None:
+        event = event_of(self, line, self.start_ms + at)
+        if any(self.capture("hospital", replace(event, may_wait=it)).ok for it in (True, False)):
+            self._accepted[at], self._known_then[at] = event, dict(self._standing)
+            self._lines[at] = self._standing[at] = line
+
+    def _withdraw(self, at: int) -> None:
+        step = self._standing.pop(at).split()[1]
+        for it in self._standing.keys() - self._known_then[at].keys():
+            is_repeat = it > at and step == self._lines[it].split()[1]
+            if is_repeat and step in {"packing", "destroying"}:
+                del self._standing[it]
+
+    def _packs_of(self, at: int) -> set[str]:
+        # A reversal does not change what an event was accepted for.
+        goods, arrivals = goods_of(self._known_then[at] | self._standing, at), list(self._lines)
+        for earlier in set(arrivals[: arrivals.index(at)]) - self._standing.keys():
+            _, step, *words = self._lines[earlier].split()
+            if step != "packing" or words[0] not in goods:  # A withdrawn pick can stay unpacked.
+                goods -= set(words) - set(self._lines[at].split())
+        return goods & set(PACKS)
+
+    def unnoticed_copies(self) -> set[str]:
+        """Returns the packs that two standing events have used up with no return in between, unless
+        they are alerted or held."""
+        used, copies = set[str](), set[str]()
+        for at, line in sorted(self._standing.items()):
+            if "returned" in line:
+                used.clear()
+            elif is_handover(line) or "destroying" in line:
+                copies |= used & self._packs_of(at) if is_handover(line) else set()
+                used |= self._packs_of(at)
+        is_alerted = self.warnings("manufacturer") or self.warnings("regulator")
+        return {it for it in copies if not (is_alerted or self.custody(pack(it)).holds)}
+
+
+@pytest.mark.parametrize(
+    "story",
+    [
+        "12 H packing K a, 11 H dispensing K, 10 H reversal",
+        "12 H packing K a, 11 H dispensing K a, 10 H reversal",
+        "12 H packing K a, 11 H shipping K outside, 12 H reversal",
+        "12 H receiving K returned, 11 H shipping K outside, 12 H reversal",
+        "12 H packing P a, 11 H destroying K",
+        "12 H packing K b, 13 H unpacking K, 11 H destroying K",
+        "10 H reversal, 12 H shipping K outside, 13 H packing K a, 13 H reversal, 11 H packing K a",
+    ],
+)
+def test_an_insider_cannot_use_a_pack_twice_unnoticed(story: str) -> None:
+    assert not Insider(parse(f"10 H packing K a, {story}")).unnoticed_copies()
+
+
+def test_no_generated_insider_uses_a_pack_twice_unnoticed() -> None:
+    random = Random(seed())
+    for _ in range(rounds(100)):
+        rows = insider_story(random)
+        assert not Insider(rows).unnoticed_copies(), rows
