@@ -142,7 +142,7 @@ def extension_of(gateway: Gateway) -> Extension:
         app[API].apps = gateway.connections
         app[API].serial_key = gateway.supply.products.key
         app[API].recorded_goods[gateway.chain.member] = partial(
-            recall_alert, gateway.record_index, gateway.supply.products.key
+            recall_alert, gateway.record_index, gateway.chain.member, gateway.supply.products.key
         )
         app[API].waiting_dispensings = gateway.supply.waiting_dispensings
         app[API].is_capturing = gateway.supply.is_capturing

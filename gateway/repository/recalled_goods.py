@@ -23,6 +23,7 @@ from ledger.supply.naming import (
     packaging_levels,
     product_name,
 )
+from ledger.supply.queries.given import RecordedPackings
 from ledger.supply.queries.inventory import lots_of
 from ledger.supply.queries.recalled import covered, kit_lots, unmarked_lots
 
@@ -33,9 +34,10 @@ Cautions = tuple[RecordCaution, ...]
 class _Part:
     """What is recalled of one product. `bare_lots` and `item_lots` have `bare` lot numbers, and
     `item_lots` has `""` if the lot of an item is unknown. `bare_lots` also has the lots of kits
-    that may contain recalled goods."""
+    that may contain recalled goods, and `is_any_lot` is true if the lot of one is unknown."""
 
     is_whole: bool = False
+    is_any_lot: bool = False
     lots: set[str] = field(default_factory=set)
     bare_lots: set[str] = field(default_factory=set)
     items: set[str] = field(default_factory=set)
@@ -44,10 +46,10 @@ class _Part:
 
 class RecalledGoods:
     """The goods that one recall covers. `key_of` returns the key that hides a GTIN's serial
-    numbers, if this organization has it. All methods are blocking."""
+    numbers, if the organization `member` has it. All methods are blocking."""
 
     def __init__(
-        self, state: DecodedState, recall: bytes, key_of: Callable[[str], bytes | None]
+        self, state: DecodedState, recall: bytes, member: str, key_of: Callable[[str], bytes | None]
     ) -> None:
         self._state = state
         self._key_of = cache(key_of)
@@ -68,16 +70,17 @@ class RecalledGoods:
                 part.item_lots.add(bare(self._lot_of(name)))
         for part in self._parts.values():
             part.bare_lots.update(map(bare, part.lots))
-        for name in sorted(kit_lots(state, recall, unmarked)):
+        for name in sorted(kit_lots(state, recall, unmarked, RecordedPackings(state, member))):
             if (gtin := gtin_of(name)) is not None:
                 self._parts[gtin].bare_lots.add(bare(_lot_number(name)))
+                self._parts[gtin].is_any_lot |= is_product(name)
 
     def terms(self) -> Iterator[tuple[str, str]]:
         """Yields the (search parameter, code) pairs that find all records that may be affected."""
         yield WITHOUT_GTIN, "true"
         for gtin, part in self._parts.items():
             yield from ((LOT_READING, each) for each in part.bare_lots | part.item_lots)
-            name = "gtin" if part.is_whole or part.items else WITHOUT_LOT
+            name = "gtin" if part.is_whole or part.is_any_lot or part.items else WITHOUT_LOT
             for each in packaging_levels(product_name(gtin)):
                 yield name, each.removeprefix("01/")
 
@@ -96,7 +99,8 @@ class RecalledGoods:
         lot = fold_code(lot) or self._lot_of(item)
         if (stated and part.is_whole) or lot in part.lots or fold_code(item) in part.items:
             return ()
-        if (stated and part.bare_lots and not lot) or readings(lot) & part.bare_lots:
+        may_match = part.is_any_lot or (part.bare_lots and not lot)
+        if (stated and may_match) or readings(lot) & part.bare_lots:
             return ("lot_unknown",)
         is_in_lot = readings(lot) & part.item_lots
         may_be_in_lot = stated and (not lot or "" in part.item_lots)

@@ -82,6 +82,7 @@ async def affected_patients(
 
 def recall_alert(
     index: RecordIndex,
+    member: str,
     key_of: Callable[[str], bytes | None],
     state: StateReader,
     recall: bytes,
@@ -90,7 +91,7 @@ def recall_alert(
     """Returns an alert if a patient's record that was written since `since_ms` may name a recall's
     goods. It identifies nobody, so no read is logged. Blocking."""
     try:
-        matches = _matches(index, RecalledGoods(decoded(state), recall, key_of))
+        matches = _matches(index, RecalledGoods(decoded(state), recall, member, key_of))
     except DatabaseProblem:  # The ledger's own alerts must still be listed.
         return "recall.unclear"
     for match in matches:
@@ -107,7 +108,8 @@ def _people(
     store = context.store
     by_ids: defaultdict[tuple[bytes, ...], list[_Match]] = defaultdict(list)
     with store.chain.snapshot() as state:
-        for match in _matches(store.record_index, RecalledGoods(state, recall, key_of)):
+        recalled = RecalledGoods(state, recall, store.chain.member, key_of)
+        for match in _matches(store.record_index, recalled):
             if queries.organization_of_owner(state, owner := owner_of(match.record)) is None:
                 by_ids[person_of(state, owner).merged(owner)].append(match)
     # A page token must not reveal a patient whose records the caller may not read.

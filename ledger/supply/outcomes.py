@@ -21,7 +21,7 @@ from chain.errors import Rejected
 from ledger.schema.goods import OUTCOME, OutcomeEntry
 from ledger.state import EntryReader, Overlay
 from ledger.supply.histories import next_event
-from ledger.supply.naming import gtin_of, is_class, is_product, product_name
+from ledger.supply.naming import SOME_PACKS, gtin_of, is_class, is_product, product_name
 
 LINKS_MAX: Final = 256
 """The maximum number of links between lots that one call of `link` changes. More cause a
@@ -55,8 +55,8 @@ def _head_of(state: EntryReader, lot: str) -> OutcomeEntry:
 
 
 def last_linked(state: EntryReader, lot: str) -> int:
-    """Returns the number of the latest event that gave `lot` a new ingredient, or 0."""
-    return _head_of(state, lot).linked
+    """Returns the number of the latest event that gave `lot` new ingredients or contents, or 0."""
+    return _head_of(state, lot.removesuffix(SOME_PACKS)).linked
 
 
 def next_outcome(state: EntryReader, source: str, after: str = _END) -> tuple[str, bool] | None:

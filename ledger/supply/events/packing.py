@@ -89,21 +89,22 @@ def link_packaging(context: EventContext, change: int, *, is_new: bool = False) 
     """
     state, member = context.state, context.organization
     parent = context.known(parent_of(context))
-    outer = parent.lot
-    if not outer:
+    outer, kits = parent.lot, _kits_around(context) if change > 0 else []
+    if not (outer or kits):
         return
     named = [each.item_class for each in context.action.quantities]
     lots = dict.fromkeys(each for each in named if each not in context.unmatched)
     for item in names_in(context.action.items):
         lots.update(dict.fromkeys(classes_in(state, item, context.known(item))))
-    others = [each for each in lots if gtin_of(each) != gtin_of(outer)]
-    levels = packaging_levels(outer)  # A recall covers these anyway.
-    for each in others:
-        if each not in levels:
-            link(state, [packed_lot(each)], [outer], change)
+    context.check_lots(len(lots) * len(kits))
+    for kit in filter(None, (outer, *kits)):
+        levels = packaging_levels(kit)  # A recall covers these anyway.
+        for each in (it for it in lots if gtin_of(it) != gtin_of(kit) and it not in levels):
+            link(state, [packed_lot(each)], [kit], change)
     is_own = manufacturer_of_class(state, outer) == member
-    if context.action.kind == "association" or not (is_own or context.action.vouched):
+    if not outer or context.action.kind == "association" or not (is_own or context.action.vouched):
         return
+    others = [each for each in lots if gtin_of(each) != gtin_of(outer)]
     if is_own:
         inside = [each for each in others if manufacturer_of_class(state, each) == member]
     else:
@@ -117,6 +118,17 @@ def link_packaging(context: EventContext, change: int, *, is_new: bool = False) 
         counts = change < 0 or (is_new and bool(others) and parent.vouch == Vouch(member, None))
     if counts:
         LOT.put(state, outer, entry=replace(lot, packaging=max(lot.packaging + change, 0)))
+
+
+def _kits_around(context: EventContext) -> list[str]:
+    """Returns the lots of the containers that the parent of a late packing has been in since. Their
+    own packings arrived too early to link these contents."""
+    if (parent := context.borrowed) is None:
+        return []
+    _, around = context.timeline.locate(parent, context.at_ms)
+    later = (it.container for it in context.timeline.moves_since(parent, context.at_ms))
+    lots = (context.known(it).lot for it in (*around, *later) if it)
+    return list(dict.fromkeys(filter(None, lots)))
 
 
 def parent_of(context: EventContext) -> str:

@@ -34,9 +34,18 @@ from ledger.supply.dispensings import indexes_of
 from ledger.supply.events.event_context import FUTURE_MS
 from ledger.supply.events.steps import is_packing
 from ledger.supply.histories import latest
-from ledger.supply.naming import ANY_GOODS, gtin_of, is_lot, is_product, is_under, wider_class
-from ledger.supply.outcomes import MADE, last_linked, outcomes_of, recorded_inputs
+from ledger.supply.naming import (
+    ANY_GOODS,
+    SOME_PACKS,
+    gtin_of,
+    is_lot,
+    is_product,
+    is_under,
+    wider_class,
+)
+from ledger.supply.outcomes import MADE, last_linked, outcomes_of, packed_lot, recorded_inputs
 from ledger.supply.quality.roles import manufacturer_of_class
+from ledger.supply.queries.inventory import lots_of
 from ledger.supply.queries.items import event, is_replaced
 from ledger.supply.timeline import LOOK_BACK_MAX, Timeline, is_effective, time_of
 
@@ -144,6 +153,17 @@ class RecordedPackings:
         in a container or in something made from it, by event number."""
         return self._rows(index, product)
 
+    def kits(self, products: Iterable[str]) -> set[str]:
+        """Returns the lots that may have had goods of `products` packed or mixed into them, whoever
+        got those. A product stands for a kit whose lot is unknown."""
+        starts = (_Step(self._product, it) for it in products)
+        steps = reachable(starts, lambda it: it.follow(it.subject), set())
+        return {
+            it.subject
+            for it in steps
+            if it.follow == self._kit or (it.follow == self._lot and is_lot(it.subject))
+        }
+
     def _find_rows(self, index: Index, product: str) -> dict[int, DispensingEntry]:
         self._routes.explore(start := _Step(self._product, product))
         if not self._routes.after(start):
@@ -245,6 +265,13 @@ class RecordedPackings:
             yield from self._uses(outer)
         if is_product(name):
             yield _Step(self._product, name)
+        elif gtin_of(name):
+            lot = name if is_lot(name) else lot_of_pack(self._state, name)
+            yield _Step(self._kit, lot or wider_class(name))
+
+    def _kit(self, name: str) -> Iterator[_Step]:
+        """Follows a kit's lot, or its product if that is unknown, to its uses by lot."""
+        return (_Step(self._lot, it + SOME_PACKS) for it in lots_of(self._state, [name]))
 
     def _lot(self, name: str) -> Iterator[_Step]:
         yield from (_Step(self._lot, it) for it in possible_outcomes(self._state, name))
@@ -335,9 +362,16 @@ class RecordedPackings:
 
 def possible_outcomes(state: StateReader, name: str) -> list[str]:
     """Returns the names under which events may be indexed that gave out something containing the
-    lot or product `name`: its product and the lots made from it."""
-    wider = [wider_class(name)] if is_lot(name) else []
-    return [*outcomes_of(decoded(state), name), *wider]
+    lot or product `name`: its product, the lots made from it, and the kits that it went into."""
+    view, lot = decoded(state), name.removesuffix(SOME_PACKS)
+    wider = [wider_class(lot) + name.removeprefix(lot)] if is_lot(lot) else []
+    kits = (it + SOME_PACKS for it in outcomes_of(view, packed_lot(lot)))
+    return [*outcomes_of(view, name), *wider, *kits]
+
+
+def lot_of_pack(state: StateReader, pack: str) -> str | None:
+    entry = ITEM.get(decoded(state), pack)
+    return None if entry is None or entry.status == "undone" else entry.lot
 
 
 def reachable(
@@ -430,9 +464,12 @@ def index_rows(
     state: StateReader, index: Index, name: str, member: str, after: int = 0
 ) -> Iterator[Row]:
     """Yields (event number, quantity) for a member's entries under `name`, after event `after`."""
-    prefix = index.prefix_for(name, member)
-    for key, raw in state.scan(prefix, index.key(name, member, after)):
-        yield int.from_bytes(key[len(prefix) :], "big"), index.decode(raw)
+    lot = name.removesuffix(SOME_PACKS)
+    prefix = index.prefix_for(lot, member)
+    for key, raw in state.scan(prefix, index.key(lot, member, after)):
+        entry = index.decode(raw)
+        if lot == name or entry.amount is not None:
+            yield int.from_bytes(key[len(prefix) :], "big"), entry
 
 
 def handovers_of(

@@ -50,6 +50,7 @@ from ledger.supply.queries.given import (
     Row,
     handovers_of,
     index_rows,
+    lot_of_pack,
     possible_outcomes,
     reachable,
 )
@@ -174,15 +175,10 @@ def covered_lots(
         name, seen = each.item_class, after if at == position else ""
         if each.source is None and is_product(name):
             yield from ((at, lot) for lot in lots_of(state, (name,), seen))
-        elif is_pack(name) and _lot_of_pack(state, name) in first:
+        elif is_pack(name) and lot_of_pack(state, name) in first:
             continue
         elif name > seen and first[name] == at and wider_class(name) not in whole:
             yield at, name
-
-
-def _lot_of_pack(state: StateReader, pack: str) -> str | None:
-    entry = ITEM.get(decoded(state), pack)
-    return None if entry is None or entry.status == "undone" else entry.lot
 
 
 def searched_lots(
@@ -199,30 +195,34 @@ def searched_lots(
     names = {each.item_class for _, each in covered(state, recall)}
     products = {wider_class(name) for name in names if is_class(name)}
     vague = {level for product in products for level in packaging_levels(product)}
-    of_packs = {(wider_class(it), _lot_of_pack(state, it)) for it in names if is_pack(it)}
+    of_packs = {(wider_class(it), lot_of_pack(state, it)) for it in names if is_pack(it)}
     for product, lot in of_packs:
         lots = lots_of(state, (product,)) if lot is None else (product, lot)
         if product not in names:
-            vague.update(it + SOME_PACKS for it in lots if it not in names and it not in vague)
+            vague.update(it + SOME_PACKS for it in lots)
     entry = RECALL.get(decoded(state), recall)
     unmarked = unmarked_lots(state, recall)
     kits = kit_lots(state, recall, unmarked)
-    by_lot = {it for kit in kits for it in (kit, wider_class(kit))}
-    vague.update(it + SOME_PACKS for it in by_lot - names - vague)
+    vague.update(it + SOME_PACKS for kit in kits for it in (kit, wider_class(kit)))
     if entry is not None and entry.outcomes:
         vague = set(reachable(vague | unmarked, partial(possible_outcomes, state), set(names)))
     seen = after if position == UNCERTAIN else ""
-    for name in sorted({ANY_GOODS, *vague} - names):
+    repeats = {it + SOME_PACKS for it in names | vague}
+    for name in sorted({ANY_GOODS, *vague} - names - repeats):
         if name > seen:
             yield UNCERTAIN, name, name in unmarked
 
 
-def kit_lots(state: StateReader, recall: bytes, unmarked: set[str]) -> set[str]:
+def kit_lots(
+    state: StateReader, recall: bytes, unmarked: set[str], packings: RecordedPackings | None = None
+) -> set[str]:
     """Returns the other lots in which a kit, case or assembly has contained a recall's goods.
-    `unmarked` are its `unmarked_lots`."""
+    `unmarked` are its `unmarked_lots`. It also follows the recorded `packings`, if given."""
     view, names = decoded(state), {lot for _, lot in covered_lots(state, recall)} | unmarked
-    lots = {(_lot_of_pack(state, it) if is_pack(it) else None) or it for it in names}
-    return set(reachable(lots, lambda it: outcomes_of(view, packed_lot(it)), set())) - lots
+    lots = {(lot_of_pack(state, it) if is_pack(it) else None) or it for it in names}
+    recorded = packings.kits({ANY_GOODS, *map(wider_class, lots)}) if packings else set()
+    found = reachable(lots | recorded, lambda it: outcomes_of(view, packed_lot(it)), set())
+    return set(found) - lots
 
 
 def unmarked_lots(state: StateReader, recall: bytes) -> set[str]:
@@ -271,14 +271,13 @@ def indexed(
     lot = name.removesuffix(SOME_PACKS)
     stored: Iterable[Row] = ()
     if is_pack(name):
-        own_lot = _lot_of_pack(state, name)
+        own_lot = lot_of_pack(state, name)
         derived = {
             number: DispensingEntry(1, None, added)
             for number, added in handovers_of(state, index, name, member, own_lot)
         }
     else:
-        rows = index_rows(state, index, lot, member, after)
-        stored = (it for it in rows if lot == name or it[1].amount is not None)
+        stored = index_rows(state, index, name, member, after)
         derived = packings.rows(index, lot) if packings and lot == wider_class(lot) else {}
     # An event that has both kinds of row is yielded once.
     for number, entry in merge(stored, sorted(derived.items()), key=itemgetter(0)):
@@ -309,7 +308,7 @@ def listed(
 
 def _dispensers(state: StateReader, name: str) -> Iterator[str]:
     """Yields the members that may have dispensed the goods `name`, skipping over their events."""
-    lot = _lot_of_pack(state, name) if is_pack(name) else None
+    lot = lot_of_pack(state, name) if is_pack(name) else None
     for each in filter(None, (name.removesuffix(SOME_PACKS), lot)):
         prefix, after = DISPENSING.prefix_for(each), b""
         while row := next(iter(state.scan(prefix, after)), None):
@@ -385,7 +384,7 @@ def quantity_of(state: StateReader, lots: Iterable[str]) -> tuple[Amount, ...]:
     packaging."""
     sums: dict[str, int] = {}
     for name in lots:
-        if is_pack(name) and _lot_of_pack(state, name):
+        if is_pack(name) and lot_of_pack(state, name):
             _add(sums, 1, None)
         lot = LOT.get(decoded(state), name)
         if lot is not None and not lot.is_packaging:

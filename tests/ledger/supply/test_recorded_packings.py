@@ -8,10 +8,20 @@ import pytest
 from msgspec.structs import replace
 
 from chain.types import HOUR_MS, MINUTE_MS
+from ledger.schema.goods import SupplyCapture
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.recalled import dispensings
 from testnet.goods.names import gtin
-from tests.ledger.supply.harness import RIVALS, TAG, SupplyHarness, groups, lot, pack, quantities
+from tests.ledger.supply.harness import (
+    COLD,
+    RIVALS,
+    TAG,
+    SupplyHarness,
+    groups,
+    lot,
+    pack,
+    quantities,
+)
 from tests.ledger.supply.quality_harness import acknowledgment, recall, sold_to
 
 MAKER, MEMBER = "manufacturer", "hospital"
@@ -280,3 +290,69 @@ def test_a_query_out_of_steps_lists_more_patients(
         with monkeypatch.context() as patch:
             patch.setattr("ledger.supply.queries.given.STEPS_MAX", 0)
             assert (exact, listed(chain)[0]) == counts
+
+
+KIT_PACKINGS = {
+    "accepted": "kit part",
+    "rejected": "kit part?",
+    "late": "kit part<",
+    "in a pouch": "pouch part, kit pouch",
+    "late in a pouch": "kit pouch, pouch part<",
+    "rejected in a pouch": "pouch part?, kit pouch",
+    "in a rejected pouch": "pouch part, kit pouch?",
+    "rejected in a rejected pouch": "pouch part?, kit pouch?",
+    "in a tray": "tray part, kit tray",
+    "late in a tray": "kit tray, tray part<",
+    "rejected in a tray": "tray part?, kit tray",
+    "in a rejected tray": "tray part, kit tray?",
+}
+"""Containers with their contents. `?` marks a recording, and `<` what happened before the rest."""
+
+
+@pytest.mark.parametrize("is_by_lot", [False, True])
+@pytest.mark.parametrize("packer", [MAKER, "wholesaler", MEMBER])
+@pytest.mark.parametrize("name", KIT_PACKINGS)
+def test_a_kit_lists_its_patient_however_it_was_packed(
+    name: str, packer: str, is_by_lot: bool
+) -> None:
+    chain, part, spare = SupplyHarness(), pack("part", RIVALS), pack("spare", COLD)
+    names = {"kit": pack("kit"), "pouch": CART, "tray": pack("tray", COLD), "part": part}
+    kits = [names["kit"], pack("other"), pack("unrelated")]
+    assert chain.commission("rival", part).ok
+    sold_to(chain, MAKER, part, manufacturer="rival")
+    assert chain.commission(MAKER, *kits[:2], names["tray"], spare, lot="K").ok
+    assert chain.commission(MAKER, kits[2], lot="U").ok
+    if packer != MAKER:
+        sold_to(chain, packer, *kits, names["tray"], part, spare)
+    assert chain.pack(packer, CART, spare).ok
+    early_ms, packings = chain.timestamp_ms, list[SupplyCapture]()
+    for at_ms, text in enumerate(KIT_PACKINGS[name].split(", "), early_ms + 1):
+        parent, child = (names[it] for it in text.rstrip("?<").split())
+        fields = {"binding": "?" not in text, "event_time_ms": early_ms if "<" in text else at_ms}
+        packings += [chain.event("aggregation", "ADD", "packing", [child], parent=parent, **fields)]
+    chain.timestamp_ms += MINUTE_MS
+    is_late = "<" in KIT_PACKINGS[name]
+    assert all(chain.capture(packer, it).ok for it in packings[: len(packings) - is_late])
+    if packer != MEMBER:
+        sold_to(chain, MEMBER, *kits, manufacturer=packer)
+    given = {"quantities": quantities((lot("K"), 1, 0, ""))} if is_by_lot else {}
+    assert chain.dispense(MEMBER, *kits[: not is_by_lot], **given).ok
+    assert chain.dispense(MEMBER, kits[1]).ok
+    assert chain.dispense(MEMBER, quantities=quantities((lot("U"), 1, 0, ""))).ok
+    assert chain.submit("rival-admin", recall(lot("L1", RIVALS))).ok
+    if is_late:
+        assert chain.submit(f"{MEMBER}-admin", acknowledgment()).ok
+        assert chain.capture(packer, packings[-1]).ok
+    assert len({it.number for it in dispensings(chain.state, RECALL.recall, MEMBER, 9)[0]}) == 1
+    found = alerts(chain.state, MEMBER, chain.timestamp_ms, 99).alerts
+    assert "recall.dispensed" in [it.kind for it in found]
+
+
+@pytest.mark.parametrize("packer", [MAKER, "wholesaler"])
+def test_an_unknown_kit_may_be_of_any_lot(chain: SupplyHarness, packer: str) -> None:
+    assert chain.commission(MAKER, pack("other")).ok
+    assert chain.pack(packer, pack("kit"), STRAY, binding=False).ok
+    for name in ("L1", "unknown"):
+        given = quantities((lot(name), 1, 0, ""))
+        assert chain.dispense(MEMBER, quantities=given, binding=False).ok
+    assert listed(chain)[0] == 2 * (packer == MAKER)

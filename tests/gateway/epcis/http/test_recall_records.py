@@ -444,10 +444,13 @@ async def test_the_gtin_of_a_parent_or_ingredient_does_not_rule_out_a_lot(market
 
 
 @pytest.mark.parametrize("packer", ["manufacturer", B])
-@pytest.mark.parametrize("kind", ["AggregationEvent", "AssociationEvent"])
+@pytest.mark.parametrize(
+    ("kind", "is_rejected"),
+    [("AggregationEvent", False), ("AssociationEvent", False), ("AggregationEvent", True)],
+)
 @pytest.mark.parametrize("scope", [LOT, f"01/{PRODUCT}", PACK])
 async def test_finds_a_kit_that_is_named_instead_of_its_contents(
-    market: Market, kind: str, scope: str, packer: str
+    market: Market, kind: str, is_rejected: bool, scope: str, packer: str
 ) -> None:
     kits = [names.pack(OTHER, f"S{number}") for number in range(4)]
     await market.register(PRODUCT)
@@ -460,6 +463,11 @@ async def test_finds_a_kit_that_is_named_instead_of_its_contents(
     packing = events.packing(packer, kits[0], [PACK], AT_MS + (3 if packer == B else 1))
     packings = {packer: [packing | {"type": kind}]}
     goods = [*kits, PACK] if packer == B else kits
+    if is_rejected:
+        packing["childEPCs"].append(names.link(names.pack(PRODUCT, "UNKNOWN")))
+        reply = await (market.b if packer == B else market.a).post("/events", document(packing))
+        assert reply.status == 422, reply.body
+        packings.clear()
     shipping = events.shipping("manufacturer", goods, B, AT_MS + 2)
     await market.a.captured(*packings.get("manufacturer", ()), shipping)
     await market.b.captured(events.receiving(B, goods, AT_MS + 3), *packings.get(B, ()))
@@ -479,3 +487,15 @@ async def test_finds_a_kit_that_is_named_instead_of_its_contents(
     found, _ = await listed(market, recall)
     cautions = {family: record["cautions"] for family, (record,) in found.items()}
     assert cautions == {"Lot": [NO_LOT], "Serial": [NO_LOT]}
+
+
+async def test_a_kit_without_a_known_lot_may_be_in_any_record(market: Market) -> None:
+    await market.register(PRODUCT)
+    await market.register(OTHER)
+    await market.a.captured(commissioning())
+    packing = events.packing("manufacturer", names.pack(OTHER, "S0"), [PACK], AT_MS + 1)
+    assert (await market.a.post("/events", document(packing))).status == 422
+    await write(market, "Lot", shot("K1", OTHER))
+    await write(market, "Unaffected", shot("K1", names.gtin(20_998)))
+    found, _ = await listed(market, await market.recall(LOT))
+    assert {it: record["cautions"] for it, (record,) in found.items()} == {"Lot": [NO_LOT]}
