@@ -58,7 +58,7 @@ from ledger.supply.custody import (
 )
 from ledger.supply.debts import Debts
 from ledger.supply.events.metering import reject_excess
-from ledger.supply.events.steps import RETURNED, Rule, is_count, is_export
+from ledger.supply.events.steps import RETURNED, Rule, is_count, is_export, keeps_packed
 from ledger.supply.histories import append_event
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import Moves, ended, in_transit, note_doses, parts_of
@@ -119,6 +119,7 @@ class EventContext:
         "shipment",
         "skipped",
         "state",
+        "subjects",
         "timeline",
         "timeline_before",
         "unmatched",
@@ -168,6 +169,9 @@ class EventContext:
         self.watched: dict[str, bool] = {}
         self.unsettled: dict[str, None] = {}
         self._named = dict.fromkeys([*self.named(), *names_in(action.outputs)])
+        whole = action.parent if rule.effect not in PACKING else None
+        self.subjects = dict.fromkeys(names_in(action.items) if whole is None else [whole])
+        """The items that the event acts on, apart from a container that it fills or empties."""
         self.moves = Moves()
         self.excursion = False
         """Whether the event has revealed a temperature excursion."""
@@ -213,6 +217,12 @@ class EventContext:
         if self.action.parent is not None:
             yield self.action.parent
         yield from names_in(self.action.items)
+
+    def keepers(self, containers: Iterable[str]) -> list[str]:
+        """Returns those of the `containers` around a listed item that the event acts on too. If
+        there are any, the item stays packed. `Timeline.listings` tells that for stored events."""
+        may_stay = keeps_packed(self.rule.effect, self.rule.status)
+        return [it for it in containers if may_stay and it in self.subjects]
 
     def is_named(self, item: str) -> bool:
         return item in self._named

@@ -47,7 +47,7 @@ from ledger.supply.events.recounting import lots_in
 from ledger.supply.events.restocking import return_by_lot
 from ledger.supply.events.shipping import read_shipment
 from ledger.supply.events.sources import Source, Sources
-from ledger.supply.events.steps import IN_STOCK, RETURNED, is_export, keeps_packed
+from ledger.supply.events.steps import IN_STOCK, RETURNED, is_export
 from ledger.supply.holdings import holdings_of, location_of
 from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import containers_at, incoming, update_index
@@ -116,7 +116,7 @@ def is_repeat(context: EventContext) -> bool:
         or context.rule.effect == "transform"
     ):
         return False
-    names = _subjects(context)
+    names = list(context.subjects)
     if action.parent is None or context.rule.effect in PACKING:
         names += [each.item_class for each in action.quantities]
     return all(each in context.skipped for each in names)
@@ -157,14 +157,6 @@ def _may_imply(context: EventContext) -> bool:
     return effect != "detach"
 
 
-def _subjects(context: EventContext) -> list[str]:
-    """Returns the items that an event acts on, apart from a container that it fills or empties."""
-    parent = context.action.parent
-    if parent is None or context.rule.effect in PACKING:
-        return list(names_in(context.action.items))
-    return [parent]
-
-
 class _Steps:
     """Finds and performs the unreported unpacking and receiving that one event's items need."""
 
@@ -177,8 +169,7 @@ class _Steps:
         """The items whose arrival is implied. The flag is true for a return to the sender."""
 
     def perform(self) -> None:
-        context, effect = self._context, self._effect
-        subjects = dict.fromkeys(_subjects(context))
+        context, effect, subjects = self._context, self._effect, self._context.subjects
         for item in context.passed:
             self._date_arrival(custody(context, item))
         found = self._unusual(each for each in subjects if each not in context.skipped)
@@ -188,7 +179,7 @@ class _Steps:
         for each in found:
             if each.item == parent:
                 continue  # The rule needs the parent, and rejects it if it is also a child.
-            is_inside = self._moves_with(each, subjects)
+            is_inside = bool(context.keepers(each.containers))
             if is_inside or self._repeats(each):
                 context.skipped[each.item] = None
                 self._date_arrival(each)
@@ -341,12 +332,6 @@ class _Steps:
         """Returns True if the event being executed is dated before the latest event in the history
         of the item `found` or, if that item is packed, of its outermost container."""
         return self._context.at_ms < found.outer.dated_ms
-
-    def _moves_with(self, found: Custody, subjects: dict[str, None]) -> bool:
-        """Returns True if the item `found` stays packed, because the event also lists a container
-        around it in `subjects`."""
-        may_stay = keeps_packed(self._effect, self._context.rule.status)
-        return may_stay and any(each in subjects for each in found.containers)
 
     def _plan(self, found: Custody) -> None:
         """Works out whether the item `found` must be unpacked or received before the event can

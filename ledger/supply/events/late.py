@@ -46,7 +46,7 @@ from ledger.supply.events.relocating import (
     relocate,
 )
 from ledger.supply.events.settling import course_of, settle_missing
-from ledger.supply.events.steps import RETURNED, is_export, keeps_packed
+from ledger.supply.events.steps import RETURNED, is_export
 from ledger.supply.naming import ANY_GOODS, names_in
 from ledger.supply.products import check_prefix
 from ledger.supply.quality.holds import lift_hold, place_hold
@@ -86,8 +86,7 @@ class Late:
         is_intake = action.vouched and self._effect != "receive"
         if is_intake and not all(map(self._has, filter(self._is_late, self._context.named()))):
             return  # An outsider's file never corrects another member's goods.
-        is_whole = action.parent is not None and self._parent is None
-        items = dict.fromkeys([action.parent or ""] if is_whole else names_in(action.items))
+        items = self._context.subjects
         if not action.vouched:
             settle_missing(self._context)
         self._find_unsettled()
@@ -98,7 +97,7 @@ class Late:
             self._arrange_parent(self._parent)
         for item in items:
             if self._is_late(item) or self._voids_guess(item):
-                self._arrange_item(item, items)
+                self._arrange_item(item)
 
     def _arrange_sighting(self) -> None:
         """Adds a late observation to the histories of the items that the member had then. A report
@@ -121,13 +120,16 @@ class Late:
             if entry.status != "undone" and max(entry.dated_ms, inside.ahead_ms) > at_ms:
                 context.passed_goods.add(goods_at(context, item, at_ms, outside=item))
 
-    def _arrange_item(self, item: str, listed: dict[str, None]) -> None:
+    def _arrange_item(self, item: str) -> None:
         later, carried = self._later(item), self._timeline.carried(item, self._context.at_ms)
-        later = sorted(later + carried) if carried and self._has_left(item, listed) else later
+        _, around = self._timeline.locate(item, self._context.at_ms)
+        keepers = self._context.keepers(around)
+        has_left = not keepers and self._takes_out(item, around)
+        later = sorted(later + carried) if has_left else later
         if item == self._parent or not self._had(item):
             self._check_order(item)
             self._note_receipt(item)
-        elif self._is_inside(item, listed, later):
+        elif keepers and self._is_listing_safe(item, keepers, later):
             self._keep_inside(item)
         elif self._effect in _RECEIPTS and self._timeline.has_arrived_packed(
             item, self._member, self._context.at_ms
@@ -139,9 +141,9 @@ class Late:
         elif later:
             self._pass_over(item)
             self._note_receipt(item)
-            if self._has_left(item, listed):
+            if has_left:
                 self._open_cases(item)
-        elif self._has_left(item, listed):
+        elif has_left:
             self._take_back(item)
             self._open_cases(item)
         elif self._effect == "pack" and self._context.borrowed:
@@ -449,23 +451,17 @@ class Late:
         context.write(parent, context.known(parent))
         self._remark(parent, RemarkEntry("emptied"))
 
-    def _is_inside(self, item: str, listed: dict[str, None], later: list[Move]) -> bool:
-        """Returns True if `item`, with its `later` moves, stayed in a `listed` container."""
-        context = self._context
-        around = [it for it in self._timeline.locate(item, context.at_ms)[1] if it in listed]
-        if not (around and keeps_packed(self._effect, context.rule.status)):
-            return False
+    def _is_listing_safe(self, item: str, around: list[str], later: list[Move]) -> bool:
+        """Returns True if leaving `item` in the listed containers `around` it cannot hide a second
+        use among its `later` moves."""
         if not (self._hands_over or self._effect == "finish") or self._leads_to(item, later):
             return True
         # The item may have been used twice. An alert reports that only if this event is a handover
         # that agrees with the later events of the containers.
         return self._hands_over and all(self._leads_to(it, self._later(it)) for it in around)
 
-    def _has_left(self, item: str, listed: dict[str, None]) -> bool:
-        """Returns True if the event means that `item` did not travel on with its container."""
-        containers = self._timeline.locate(item, self._context.at_ms)[1]
-        if any(each in listed for each in containers) and self._effect != "unpack":
-            return False
+    def _takes_out(self, item: str, containers: list[str]) -> bool:
+        """Returns True if the event means that `item` did not travel on with its `containers`."""
         # Scanning the contents on arrival, or listing them again, opens nothing.
         is_repeat = self._effect == "pack" and containers[:1] == [self._parent]
         if self._effect in _RECEIPTS:
