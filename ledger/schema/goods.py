@@ -553,6 +553,8 @@ class RemarkEntry(Record, frozen=True):
     """Why an event in an item's history did not simply move the item.
 
     - `made`: the event is a transformation, and the item is an output instead of an input
+    - `arrived`: the event only observed it in stock, which implied its receipt
+    - `stocked`: like `arrived`, but the ledger learned that too late for the event to move it
     - `unnamed`: the event only implied a step for it, such as opening it
     - `retracted`: a late event has shown that such a step did not happen
     - `repeated`: the event said what the ledger already knew, or named it together with a
@@ -565,7 +567,17 @@ class RemarkEntry(Record, frozen=True):
     """
 
     kind: Literal[
-        "made", "unnamed", "retracted", "repeated", "passed", "borrowed", "emptied", "held", "taken"
+        "made",
+        "arrived",
+        "stocked",
+        "unnamed",
+        "retracted",
+        "repeated",
+        "passed",
+        "borrowed",
+        "emptied",
+        "held",
+        "taken",
     ]
     custodian: MemberId | None = None
     packed: Packed | None = None

@@ -71,6 +71,11 @@ class Move(NamedTuple):
         return self.effect in {"receive", "accept"}
 
     @property
+    def is_underway(self) -> bool:
+        """True if the event shipped the item to a member."""
+        return self.effect == "ship" and self.status == "active"
+
+    @property
     def is_filling(self) -> bool:
         """True if the event packed goods into the item."""
         return self.effect == "pack" and self.container is None
@@ -563,6 +568,8 @@ class Timeline:
         rule = rule_of(event)
         if kind == "made":
             rule = rule._replace(effect="commission", status="active")
+        elif kind in ("arrived", "stocked") or (kind == "unnamed" and event.step in IN_STOCK):
+            rule = rule._replace(effect="accept")
         effect, is_guess = rule.effect, kind == "unnamed"
         if not is_effective(event) or effect in ("observe", "detach") or kind == "retracted":
             return None
@@ -590,5 +597,5 @@ class Timeline:
             is_intake=event.vouched,
             is_guess=is_guess,
             is_rescan=is_scan and kind == "repeated",
-            is_applied=kind in (None, "made", "unnamed", "taken"),
+            is_applied=kind in (None, "made", "arrived", "unnamed", "taken"),
         )

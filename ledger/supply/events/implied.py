@@ -392,6 +392,10 @@ class _Steps:
             for item, is_return in self._arriving.items():
                 if is_return == returning:
                     arrivals.take(item)
+                    if self._effect == "observe" and context.is_named(item):
+                        REMARK.put(
+                            context.state, context.number, item, entry=RemarkEntry("arrived")
+                        )
             arrivals.close()
             lots = {} if returning else quarantined_sources(context)
             context.settle()

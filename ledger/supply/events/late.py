@@ -45,8 +45,8 @@ from ledger.supply.events.relocating import (
     quarantine_left,
     relocate,
 )
-from ledger.supply.events.settling import course_of, settle_missing
-from ledger.supply.events.steps import RETURNED, is_export
+from ledger.supply.events.settling import course_of, note_arrival, settle_missing
+from ledger.supply.events.steps import IN_STOCK, RETURNED, is_export
 from ledger.supply.naming import ANY_GOODS, names_in
 from ledger.supply.products import check_prefix
 from ledger.supply.quality.holds import lift_hold, place_hold
@@ -107,6 +107,14 @@ class Late:
             for item in filter(self._is_late, dict.fromkeys(context.named())):
                 if self._had(item):
                     self._pass_over(item)
+                self._note_arrival(item)
+
+    def _note_arrival(self, item: str) -> None:
+        """Lets a late observation of an incoming item in stock count as its receipt."""
+        context = self._context
+        is_stored = context.action.step in IN_STOCK
+        if is_stored and note_arrival(context, item, context.number, self._member, context.at_ms):
+            self._touch_scanned(item, NESTED_LEVELS_MAX)
 
     def add_absent(self) -> None:
         """Has recalls list what the event sold or used inside containers, if later events have
@@ -148,8 +156,8 @@ class Late:
             self._open_cases(item)
         elif self._effect == "pack" and self._context.borrowed:
             self._pass_over(item)  # The repeat must not imply the arrival of a later shipment.
-        elif self._is_return and self._context.action.may_wait:
-            self._check_return(item)
+        elif self._is_return:
+            self._arrange_return(item)
 
     def _keep_inside(self, item: str) -> None:
         """Notes that the event only lists an item among the contents of a container."""
@@ -172,14 +180,19 @@ class Late:
                 if case != self._parent and seen_ms <= context.at_ms:
                     context.write(case, entry)
 
-    def _check_return(self, item: str) -> None:
-        """Lets a return wait if it would bring an item back from its container's later trip."""
-        last, _ = self._timeline.locate(item, self._context.at_ms)
+    def _arrange_return(self, item: str) -> None:
+        """Has an item taken out of a container that came back after it. Otherwise, lets the return
+        wait if it would bring the item back from its container's later trip."""
+        last, around = self._timeline.locate(item, self._context.at_ms)
         found = custody(self._context, item)
         if last is None:
             return
         is_sent_on = found.shipment is not None and found.custodian == self._member != last.member
-        if is_sent_on or last.status != found.status != "active":
+        is_too_soon = is_sent_on or last.status != found.status != "active"
+        if last.status != "active" and any(map(self._is_returned, around)):
+            self.check_unseen(item)
+            self._pass_over(item)
+        elif is_too_soon and self._context.action.may_wait:
             raise overtaken()
 
     def _review_moved(self, items: list[str]) -> None:
@@ -196,8 +209,12 @@ class Late:
                 continue  # `_touch_contents` finds what a shipping has to settle.
             if not (is_foreign or entry.packed) and entry.custodian != self._member:
                 context.unsettled[item] = None  # A second scan may have closed its next shipment.
-            elif context.rule.status == "dispensed":
-                context.unsettled[item] = None  # Its return may have been from the ward.
+            elif context.rule.status == "dispensed" or self._is_returned(item):
+                context.unsettled[item] = None  # Its return may have been from the ward or buyer.
+
+    def _is_returned(self, item: str) -> bool:
+        """Returns True if an item's next move after the event is a return."""
+        return any(it.is_return for it in self._timeline.after(item, self._context.at_ms)[:1])
 
     def _joins_parent(self, item: str) -> bool:
         """Returns True if a later event names both `item` and the container that is being filled,
@@ -344,6 +361,8 @@ class Late:
             remark = REMARK.get(context.state, number, item)
             if remark is not None and remark.kind == "passed":
                 self._add_to_history(item, -1)
+                if self._is_return:  # The item may have stayed in a sold or used container.
+                    context.unsettled[item] = None
             elif remark is not None and remark.kind == "taken":
                 self._taken[item] = remark
                 context.unsettled[item] = None
@@ -493,7 +512,7 @@ class Late:
             if is_export(self._context.action):
                 # A receipt that changed nothing may belong to an intake that waits for this sale.
                 receipts = [it for it in receipts if not it.is_rescan]
-            if last is not None and len(receipts) <= (last.effect == "ship"):
+            if last is not None and len(receipts) <= last.is_underway:
                 return []
         return later
 
@@ -640,7 +659,7 @@ class Late:
         context = self._context
         if context.action.may_wait and self._would_override(item):
             raise overtaken()
-        if context.borrowed and custody(context, item).custodian != self._member:
+        if context.borrowed and not self._is_at_hand(item):
             # Having had a container gives no right to what others have packed into it since.
             raise Rejected("supply.not_custodian", "items")
         if (
@@ -655,6 +674,15 @@ class Late:
             is_elsewhere = each.effect in _RECEIPTS or each.member == context.action.receiver
             if is_elsewhere and each.member != self._member:
                 raise overtaken()
+
+    def _is_at_hand(self, item: str) -> bool:
+        """Returns True if the member has the item, or it is unpacked and has been on its way there
+        since before the event."""
+        found = custody(self._context, item)
+        if found.custodian == self._member or found.containers or not self._has(item):
+            return found.custodian == self._member
+        last, _ = self._timeline.locate(item, self._context.at_ms)
+        return last is not None and last.number == found.shipment
 
     def _would_override(self, item: str) -> bool:
         """Returns True if applying the event now would undo a later event of the item."""

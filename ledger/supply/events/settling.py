@@ -42,7 +42,7 @@ from ledger.supply.events.relocating import (
     relocate,
 )
 from ledger.supply.events.shipping import TRANSIT_MS, new_shipment, write_shipment
-from ledger.supply.events.steps import RETURNED, rule_of
+from ledger.supply.events.steps import IN_STOCK, RETURNED, rule_of
 from ledger.supply.histories import latest
 from ledger.supply.naming import names_in
 from ledger.supply.tallies import Tally
@@ -76,6 +76,7 @@ def course_of(context: EventContext, item: str) -> Course | None:
         until_ms = move.at_ms
         before = _arrival(context, before, containers, move.at_ms)
         is_at_hand = had and before is not None and before.effect != "ship"
+        is_at_hand = is_at_hand and not (move.is_return and before and before.status != "active")
         may_stay = move.is_receipt or move.is_filling or move.is_rescan
         if not (containers and is_at_hand and may_stay):
             end = move
@@ -208,9 +209,13 @@ def _retract_picks(context: EventContext, item: str) -> None:
         }:
             continue
         implied, remark = IMPLIED.get(state, number, item), REMARK.get(state, number, item)
-        if remark and remark.kind != "passed":
-            continue
         at_ms = time_of(event)
+        if remark == RemarkEntry("repeated") and event.disposition == RETURNED:
+            _restore_return(context, item, number, at_ms)
+        if event.step in IN_STOCK and remark in (None, RemarkEntry("passed")):
+            note_arrival(context, item, number, event.organization, at_ms)
+        if remark and remark.kind not in {"passed", "arrived", "stocked"}:
+            continue
         is_receipt = effect in {"receive", "accept"} and event.before is None
         is_pick = effect == "observe" and (remark or (implied and implied.packed))
         if (is_receipt or is_pick) and context.now_ms <= event.recorded_ms + LATE_MS:
@@ -224,6 +229,28 @@ def _retract_picks(context: EventContext, item: str) -> None:
                 REMARK.put(state, number, item, entry=RemarkEntry("repeated"))
                 context.timeline.forget(item)
                 add_contents(context, around[0], at_ms, [item], Tally())
+
+
+def note_arrival(context: EventContext, item: str, number: int, member: str, at_ms: int) -> bool:
+    """Lets an observation in a member's stock count as the item's receipt, if the item was on its
+    way there by itself. Returns True if it was."""
+    last, around = context.timeline.locate(item, at_ms - 1)
+    if around or not (last and last.is_underway and last.holder == member):
+        return False
+    REMARK.put(context.state, number, item, entry=RemarkEntry("stocked"))
+    context.timeline.forget(item)
+    return True
+
+
+def _restore_return(context: EventContext, item: str, number: int, at_ms: int) -> None:
+    """Notes that a return was no second scan, if the item turns out to have been in a container
+    that had been sold or dispensed."""
+    moves = [it for it in context.timeline.after(item, at_ms - 1) if it.number == number]
+    last, around = context.timeline.locate(item, at_ms - 1)
+    is_gone = around and last and last.status in {"exported", "dispensed"}
+    if last and is_gone and any(it.is_return and last.allows(it) for it in moves):
+        REMARK.put(context.state, number, item, entry=RemarkEntry("passed"))
+        context.timeline.forget(item)
 
 
 def _retract_moves(context: EventContext, item: str) -> None:

@@ -147,7 +147,7 @@ class _Guard:
             if number == self._number:
                 return
             remark = REMARK.get(self._context.state, number, item)
-            is_moot = remark is not None and remark.kind in {"repeated", "passed"}
+            is_moot = remark is not None and remark.kind in {"repeated", "passed", "stocked"}
             if not (is_moot or number == self._context.number or self._is_reversed(number)):
                 break
         raise Rejected("supply.not_undoable")

@@ -387,6 +387,15 @@ def test_generated_histories_in_any_order(listing: float, seed: int, length: int
     check(world.lines, random.sample(range(len(world.lines)), len(world.lines)), world.given)
 
 
+@pytest.mark.parametrize("quirk", ["stored", "split"])
+@budget(8)
+@given(seed=st.integers(0, 2**32), listing=st.sampled_from((0, 0.5, 1)))
+def test_generated_histories_with_quirks(quirk: str, seed: int, listing: float) -> None:
+    random = Random(seed)
+    world = World(random, 12, listing, (quirk, "slow"))
+    check(world.lines, random.sample(range(len(world.lines)), len(world.lines)), world.given)
+
+
 HISTORIES = {
     "a listed pack's receipt seems to end its second trip": """
         0 M packing K a, 5 M packing K b, 1 M shipping K H, 2 H receiving K b, 6 H shipping K b M,
@@ -669,6 +678,39 @@ HISTORIES = {
     "a case is opened after its pallet's shipping was voided": """
         0 M packing K a b, 1 M packing P K, 3 M shipping P W, 4 M void_shipping P W,
         2 M shipping a H, 5 M shipping P W""",
+    "a pack's return overtakes its packing and its tote's sale": """
+        1 M packing K a, 2 M shipping K outside, 0 M receiving a returned""",
+    "a pack's return overtakes its packing and its tote's dispensing": """
+        0 M packing K b, 1 M shipping K a H, 2 H receiving K a, 5 H packing K a, 4 H dispensing K,
+        3 H receiving a returned""",
+    "a returned pack is repacked before its tote's sale arrives": """
+        0 M packing K a, 3 M shipping K outside, 2 M receiving a returned, 1 M packing P a""",
+    "a tote's return overtakes that of its pack": """
+        0 M packing K a, 1 M shipping K outside, 3 M receiving a returned,
+        2 M receiving K returned""",
+    "a refill overtakes a return that lists a pack": """
+        0 M packing K a, 2 M shipping K a outside, 3 M receiving K a returned, 1 M packing K b""",
+    "an observation overtakes a voiding and a detour": """
+        0 M shipping a W, 2 M void_shipping a W, 3 M shipping a H, 4 H shipping a W,
+        1 W storing a""",
+    "an observation seems to deliver a voided tote": """
+        0 M packing K a, 1 M shipping K W, 5 M void_shipping K W, 3 M unpacking K a,
+        4 M shipping a W, 2 W storing a""",
+    "a pack is only stored after its round trip": """
+        1 M shipping a W, 2 W shipping a M, 0 M storing a""",
+    "an observation seems to end a pack's second trip": """
+        2 M shipping a W, 1 W storing a, 3 W shipping a M, 4 M receiving a, 0 M shipping a W""",
+    "an observation overtakes a voided return": """
+        1 M shipping a H, 2 H storing a, 3 H shipping a M, 4 H void_shipping a M, 5 H shipping a M,
+        0 M storing a""",
+    "a customer's return overtakes an observation": """
+        0 M shipping b H, 2 H storing b, 3 H packing P b, 4 H shipping P outside,
+        1 H receiving b returned""",
+    "a pack's observation overtakes that of its tote": """
+        0 M packing K a, 1 M shipping K W, 3 W storing K, 2 W storing a""",
+    "a listed pack's receipt overtakes its unreceived return": """
+        0 M packing K b, 1 M shipping a H, 4 H shipping a M, 5 M packing K a, 2 M shipping K H,
+        3 H receiving K a""",
 }
 """Each line starts with its place in the order of arrival."""
 

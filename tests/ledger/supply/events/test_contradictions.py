@@ -151,6 +151,14 @@ def test_a_postdated_shipping_excuses_no_emptying() -> None:
     assert "shipment.unbacked" in ledger.warnings("wholesaler")
 
 
+@pytest.mark.parametrize("scan", ["storing a", "receiving a"])
+def test_a_backdated_voiding_takes_no_delivered_pack(scan: str) -> None:
+    ledger = Ledger()
+    assert ledger.play(parse(f"0 M shipping a W, 2 W {scan}, 1 M void_shipping a W")) == []
+    assert ledger.custody(pack("a")).custodian == "wholesaler"
+    assert "shipment.unbacked" in ledger.warnings("wholesaler")
+
+
 def test_a_postdated_shipping_cannot_be_voided_after_its_receipt() -> None:
     ledger, voiding = Ledger(), "10 M void_shipping K H"
     story = f"0 M packing K a b, 9 M shipping K H, 2 H receiving a b, 3 H packing K a b, {voiding}"
@@ -395,6 +403,7 @@ class Insider(Ledger):
         "12 H packing K a, 11 H dispensing K a, 10 H reversal",
         "12 H packing K a, 11 H shipping K outside, 12 H reversal",
         "12 H receiving K returned, 11 H shipping K outside, 12 H reversal",
+        "12 H receiving a returned, 11 H shipping K outside, 12 H reversal",
         "12 H packing P a, 11 H destroying K",
         "12 H packing K b, 13 H unpacking K, 11 H destroying K",
         "10 H reversal, 12 H shipping K outside, 13 H packing K a, 13 H reversal, 11 H packing K a",

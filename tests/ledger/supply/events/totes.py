@@ -1,6 +1,7 @@
 """A model of three packs and three totes that go back and forth among three members, so that most
 events concern the same goods. An event is a line such as "M shipping K H"."""
 
+from collections.abc import Collection
 from random import Random
 from typing import Any
 
@@ -14,12 +15,21 @@ ITEMS = {**{it: pack(it) for it in PACKS}, **{it: f"urn:{it}" for it in TOTES + 
 
 class World:
     """Moves goods at random, and reports every step in `lines`. `listing` is the share of a
-    tote's contents that events list beside it."""
+    tote's contents that events list beside it. `quirks` are further things that may happen:
 
-    def __init__(self, random: Random, length: int, listing: float = 0) -> None:
+    - `stored`: a receiver only stores a delivery, without reporting its receipt
+    - `split`: a pack comes back without the tote in which it was sold or dispensed
+    - `slow`: a delivery is still on its way while other goods move
+    """
+
+    def __init__(
+        self, random: Random, length: int, listing: float = 0, quirks: Collection[str] = ()
+    ) -> None:
         self.lines: list[str] = []
         self._random = random
         self._listing = listing
+        self._quirks = quirks
+        self._underway: dict[str, tuple[str, str]] = {}
         self._holder = dict.fromkeys(PACKS, "M")
         self._tote: dict[str, str] = {}
         self._filler: dict[str, str] = {}
@@ -37,19 +47,21 @@ class World:
             item = random.choice("aabcKKLP")
             if len(self.lines) >= length:
                 break
-            if item in self._seller:
-                spare = [it for it in PACKS if self._holder.get(it) == self._seller[item]]
-                spare = [it for it in spare if it not in self._used | self._retired]
-                if spare and item in TOTES and random.random() < 0.5:
-                    self._pack(spare[0], item)
-                else:
-                    self._take_return(item)
-            elif item in self._holder and not set(PACKS).isdisjoint(self._within(item)):
+            if item in self._underway:
+                self._receive(item, *self._underway.pop(item))
+            elif item in PACKS and self._tote.get(item) in self._seller and self._has("split"):
+                self._return_alone(item)
+            elif item in self._seller:
+                self._come_back(item)
+            elif self._holder.get(item) and not set(PACKS).isdisjoint(self._within(item)):
                 (step,) = random.choices(steps, (8, 4, 2, 5, 2, 0.3, 2, 2))
                 if item in self._used:  # Used goods cannot be shipped or packed.
                     step = random.choice([self._dispense, self._empty])
                 if item not in self._retired:
                     step(item)
+
+    def _has(self, quirk: str) -> bool:
+        return quirk in self._quirks and self._random.random() < 0.5
 
     def _children(self, tote: str) -> list[str]:
         return [item for item, around in self._tote.items() if around == tote]
@@ -76,7 +88,17 @@ class World:
         receiver = self._random.choice([it for it in MEMBERS if it != self._holder[item]])
         mark = " returned" if self._random.random() < 0.2 else ""
         self._report(item, "shipping", f"{mark} {receiver}".strip())
+        if self._has("slow"):
+            self._holder.update(dict.fromkeys(self._within(item), ""))
+            self._underway[item] = receiver, mark
+        else:
+            self._receive(item, receiver, mark)
+
+    def _receive(self, item: str, receiver: str, mark: str) -> None:
         self._holder.update(dict.fromkeys(self._within(item), receiver))
+        if self._has("stored"):
+            self.lines.append(f"{receiver} storing {item}")
+            return
         scanned = self._children(item) if self._random.random() < 0.3 else []
         named = " ".join(map(self._listed, scanned or [item]))
         self.lines.append(f"{receiver} receiving {named}{mark}")
@@ -134,6 +156,20 @@ class World:
         self._seller[item] = self._holder[item]
         for each in self._within(item):
             del self._holder[each]
+
+    def _come_back(self, item: str) -> None:
+        spare = [it for it in PACKS if self._holder.get(it) == self._seller[item]]
+        spare = [it for it in spare if it not in self._used | self._retired]
+        if spare and item in TOTES and self._random.random() < 0.5:
+            self._pack(spare[0], item)
+        else:
+            self._take_return(item)
+
+    def _return_alone(self, item: str) -> None:
+        self._seller[item] = self._seller[tote := self._tote.pop(item)]
+        self._on_ward -= {item}
+        self._on_ward |= {item} if tote in self._on_ward | self._used else set()
+        self._take_return(item)
 
     def _take_return(self, item: str) -> None:
         self._holder.update(dict.fromkeys(self._within(item), self._seller.pop(item)))
