@@ -37,7 +37,7 @@ from ledger.supply.events.steps import is_count, is_ending
 from ledger.supply.events.transforming import reverse_recording, reverse_transformation
 from ledger.supply.histories import latest
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.timeline import is_effective
+from ledger.supply.timeline import is_effective, time_of
 
 UNDO_MS: Final = 30 * DAY_MS
 """How long an event can be reversed, in block time."""
@@ -125,8 +125,12 @@ def _check_unused(context: EventContext, number: int) -> None:
             raise Rejected("supply.not_undoable", "event")
         for each in since:
             remark = REMARK.get(state, each, item)
-            late = EVENT.get(state, each) if remark and remark.kind == "passed" else None
-            if late and is_effective(late) and is_ending(late):
+            late = EVENT.get(state, each) if remark and remark.packed is None else None
+            if not (remark and late and is_effective(late) and is_ending(late)):
+                continue
+            # A repeat is reversed with its event, unless it is dated earlier.
+            is_earlier = remark.kind == "repeated" and time_of(late) < context.at_ms
+            if is_earlier or remark.kind == "passed":
                 raise Rejected("supply.not_undoable", "event")
 
 
