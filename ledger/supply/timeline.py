@@ -65,6 +65,8 @@ class Move(NamedTuple):
     """True for a receipt or filling that changed nothing, so the item may have stayed packed."""
     is_applied: bool
     """False if the event only joined the item's history, and left the item where it was."""
+    is_opened: bool
+    """True for a late unpacking that left the item where it was, but did take its contents out."""
 
     @property
     def is_receipt(self) -> bool:
@@ -129,7 +131,8 @@ def _without_paperwork(moves: list[Move]) -> list[Move]:
     for move in moves[1:]:
         last = kept[-1]
         is_booking = (move.is_receipt or move.effect == "void") and not move.is_return
-        is_booking = is_booking or (move.effect == "unpack" and not move.is_applied)
+        is_idle = not (move.is_applied or move.is_opened)
+        is_booking = is_booking or (move.effect == "unpack" and is_idle)
         # An intake's first events are dated before the sale, and its receipt is an ordinary event.
         is_back = last.status == "exported" and (
             move.is_intake or any(it.is_intake and it.number > last.number for it in moves)
@@ -598,4 +601,5 @@ class Timeline:
             is_guess=is_guess,
             is_rescan=is_scan and kind == "repeated",
             is_applied=kind in (None, "made", "arrived", "unnamed", "taken"),
+            is_opened=effect == "unpack" and kind in ("borrowed", "emptied"),
         )

@@ -405,6 +405,7 @@ class Insider(Ledger):
         "12 H receiving K returned, 11 H shipping K outside, 12 H reversal",
         "12 H receiving a returned, 11 H shipping K outside, 12 H reversal",
         "12 H packing P a, 11 H destroying K",
+        "9 H packing K b, 13 H receiving K, 12 H unpacking K, 11 H dispensing K b",
         "12 H destroying K, 11 H destroying K, 12 H reversal",
         "12 H packing K b, 13 H unpacking K, 11 H destroying K",
         "10 H reversal, 12 H shipping K outside, 13 H packing K a, 13 H reversal, 11 H packing K a",
