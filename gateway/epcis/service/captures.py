@@ -58,6 +58,7 @@ from gateway.epcis.service.waiting import (
     Queued,
     WaitingEvents,
     declared_in,
+    may_be_awaited,
 )
 from gateway.epcis.service.watches import Subject
 from ledger import queries
@@ -344,14 +345,22 @@ class Captures:
     def _is_overdue(self, batch: Batch) -> bool:
         return self._waited_ms(batch) >= self.grace_ms
 
-    def _divide(self, batch: Batch) -> bool:
+    async def _divide(self, batch: Batch) -> bool:
         """Lets an atomic `batch` be captured up to the event that waits, if it may have been in a
         deadlock for half the grace period. The other half is for the events that it held back.
         Returns whether the batch has changed."""
         if batch.is_divided or 2 * self._waited_ms(batch) < self.grace_ms:
             return False
         batch.is_past_half = True
-        if not self.waiting.may_be_awaited(batch):
+        if len(batch.events) == 1:
+            return False
+        waits = self.waiting.waits()
+
+        def look() -> bool:
+            with self._chain.snapshot() as state:
+                return may_be_awaited(state, batch, waits)
+
+        if not await self._chain.in_thread(look):
             return False
         batch.is_divided = True
         batch.events = [replace(each, stepwise=True) for each in batch.events]
@@ -362,7 +371,7 @@ class Captures:
         self._schedule(*await self.waiting.wake())
         may_have_changed = batch.is_woken or batch.is_unsure
         batch.is_woken = batch.is_unsure = False
-        if self._divide(batch) or self._is_overdue(batch):
+        if await self._divide(batch) or self._is_overdue(batch):
             return True
         if any(len(self.waiting.with_id(each.id)) > 1 for each in batch.declarations):
             return True  # The declared event may have arrived and started to wait.

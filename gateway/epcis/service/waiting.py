@@ -5,7 +5,8 @@ Everything here is in memory, and is rebuilt from the unfinished capture jobs at
 
 import asyncio
 from bisect import bisect_left, insort
-from collections.abc import Callable, Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import takewhile
 from operator import itemgetter
@@ -13,15 +14,20 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from client.epcis.events import Event
 from client.epcis.facts import hidden_name
 from client.epcis.identity import event_identity
-from client.epcis.keys import Kind
+from client.epcis.keys import Identifier, Kind
 from client.epcis.planning import BEHIND, PlannedEvent
 from client.models.supply import WaitingEvent
 from gateway.core.chain import Chain
 from gateway.epcis.service.jobs import Job, Wait
 from gateway.epcis.service.watches import Subject, Watches
+from ledger.state import EntryReader
+from ledger.supply.custody import custody_of
 from ledger.supply.events.steps import is_given, rule_of
+from ledger.supply.naming import is_class, wider_class
+from ledger.supply.quality.roles import classes_in
 from limits.budget import FairBudget
 
 WAITING_BYTES_MAX: Final = 256 << 20
@@ -97,20 +103,25 @@ class Batch:
         self.filled: set[str] = set()
         """The ledger's names for the containers that get new contents."""
         self._declaring: list[int] = []
+        self.goods: dict[int, list[str]] = {}
+        """The ledger's names for the items and lots of each event, by its position."""
+        self.doses: set[int] = set()
+        """The positions of the events that give goods to patients."""
         self.steps: dict[int, tuple[str, int]] = {}
         """The business step and the time of each event, by its position in the document."""
         for position, planned in enumerate(events):
             event = planned.parsed()
             outline = planned.outline(event)
             self.steps[planned.index] = outline.step, event.event_time_ms
+            names = _items_of(event, serial_key)
+            goods = [name for _, name in names] + _lots_of(event)
+            self.goods.setdefault(planned.index, []).extend(goods)
             if event.error_declaration is not None:
                 self._declaring.append(position)
                 continue
-            is_dose = is_given(outline) and not planned.is_intake
-            named = (event.parent, *event.epcs, *event.children, *event.inputs, *event.outputs)
-            for each in filter(None, named):
-                key = serial_key(each.gtin) if each.kind is Kind.SGTIN else None
-                name = each.text if key is None else hidden_name(each, key, "items")
+            if is_dose := is_given(outline) and not planned.is_intake:
+                self.doses.add(planned.index)
+            for each, name in names:
                 self.items.setdefault(name, event.event_time_ms)
                 if is_dose:
                     self.given.add(name)
@@ -119,7 +130,6 @@ class Batch:
                 if each is event.parent and rule_of(outline).effect == "pack":
                     self.filled.add(name)
         self.order = min(time_ms for _, time_ms in self.steps.values()), number
-        self.last_ms = max(time_ms for _, time_ms in self.steps.values())
         self.names = {*self.items, *(each.id for each in events)}
         size = sum(len(each.document) + len(each.file) for each in events) + _ITEM_BYTES * len(
             self.items
@@ -149,6 +159,10 @@ class Batch:
     def waits_at_ms(self) -> int:
         """The time of the event that makes this batch wait."""
         return self.steps[self.progress.waiting[self].index][1]
+
+    def sends(self, event: PlannedEvent) -> bool:
+        """Returns whether one of `events` ships goods to a member, or voids a shipping."""
+        return self.steps[event.index][0] in _SENDINGS and not (event.is_export or event.is_intake)
 
     def summary(self, grace_ms: int) -> WaitingEvent:
         """Describes the event that makes this batch wait."""
@@ -305,19 +319,8 @@ class WaitingEvents:
     def with_id(self, event_id: str) -> list[Batch]:
         return list(self._by_id.get(event_id, ()))
 
-    def may_be_awaited(self, batch: Batch) -> bool:
-        """Returns whether the waiting `batch` may itself hold back what it waits for. That takes an
-        earlier event that sends goods, since another member's document may wait for them, or
-        another batch here that covers the same period."""
-        index = batch.progress.waiting[batch].index
-        earlier = list(takewhile(lambda each: each.index != index, batch.events))
-        if not earlier or earlier[0].is_intake:
-            return False
-        if any(batch.steps[each.index][0] in _SENDINGS for each in earlier):
-            return True
-        first_ms, until_ms = batch.order[0], batch.waits_at_ms
-        others = (each for each in self._batches if each is not batch)
-        return any(it.order[0] <= until_ms and first_ms <= it.last_ms for it in others)
+    def waits(self) -> dict[Batch, Wait]:
+        return {each: each.progress.waiting[each] for each in self._batches}
 
     def blocked_item(self, batch: Batch) -> str | None:
         """Returns an item of `batch` for which an earlier event is waiting, if there is one."""
@@ -340,6 +343,87 @@ class WaitingEvents:
     def given(self) -> set[str]:
         """Returns the items that waiting events dispense or administer."""
         return {item for batch in self._batches for item in batch.given}
+
+
+def _items_of(
+    event: Event, serial_key: Callable[[str], bytes | None]
+) -> list[tuple[Identifier, str]]:
+    """Returns the items that `event` names, each with the ledger's name for it."""
+    named = (event.parent, *event.epcs, *event.children, *event.inputs, *event.outputs)
+    keys = [(it, serial_key(it.gtin) if it.kind is Kind.SGTIN else None) for it in named if it]
+    return [(it, it.text if key is None else hidden_name(it, key, "items")) for it, key in keys]
+
+
+def _lots_of(event: Event) -> list[str]:
+    transformed = (*event.input_quantities, *event.output_quantities)
+    return [it.epc_class.text for it in (*event.quantities, *event.child_quantities, *transformed)]
+
+
+def may_be_awaited(state: EntryReader, batch: Batch, waits: Mapping[Batch, Wait]) -> bool:
+    """Returns whether `batch` may itself hold back what it waits for. `waits` has all waiting
+    batches. One of the events that it holds back must name the awaited goods, or else send goods,
+    since another member's document may wait for those. Blocking."""
+    wait = waits[batch]
+    earlier = list(takewhile(lambda each: each.index != wait.index, batch.events))
+    if not earlier or earlier[0].is_intake:
+        return False
+    if any(map(batch.sends, earlier)):
+        return True
+    step, until_ms = batch.steps[wait.index]
+    awaited = set(_awaited(batch, wait))
+    around = {it for name in awaited for it in _wider(state, name)}
+    # A dose leaves less of its lot, which helps only a return.
+    needs_more = is_class(wait.goods) and step not in _ARRIVALS
+    for other in _held_back(state, batch, earlier, waits):
+        for each in other.events:
+            if other.steps[each.index][1] > until_ms or each.id in batch.names:
+                continue
+            if other.sends(each):
+                return True
+            names = () if needs_more and each.index in other.doses else other.goods[each.index]
+            if any(it in around or awaited & _wider(state, it) for it in names):
+                return True
+    return False
+
+
+def _held_back(
+    state: EntryReader, batch: Batch, earlier: list[PlannedEvent], waits: Mapping[Batch, Wait]
+) -> Iterator[Batch]:
+    """Yields the batches that queue behind `batch`, or that wait for the goods of its `earlier`
+    events, and in turn for the goods of those batches. Each begins before the event that waits."""
+    until_ms = batch.steps[waits[batch].index][1]
+    by_name, by_wider = defaultdict[str, list[Batch]](list), defaultdict[str, list[Batch]](list)
+    pending, seen = list[Batch](), {batch}
+    for other, wait in waits.items():
+        if other.order[0] > until_ms or other.steps[wait.index][1] < batch.order[0]:
+            continue
+        if wait.code == BEHIND and wait.goods in batch.items:
+            pending.append(other)
+        for name in _awaited(other, wait):
+            by_name[name].append(other)
+            for each in _wider(state, name):
+                by_wider[each].append(other)
+    names = [name for each in earlier for name in batch.goods[each.index]]
+    while pending or names:
+        if not pending:
+            pending += by_wider.pop(name := names.pop(), ())
+            pending += [it for each in _wider(state, name) for it in by_name.pop(each, ())]
+        elif (other := pending.pop()) not in seen:
+            seen.add(other)
+            yield other
+            names += [name for goods in other.goods.values() for name in goods]
+
+
+def _awaited(batch: Batch, wait: Wait) -> list[str]:
+    return [wait.goods] if wait.goods else batch.goods[wait.index]
+
+
+def _wider(state: EntryReader, name: str) -> set[str]:
+    """Returns `name`, the containers around it, and the lots and products that it is or contains.
+    Two names can be about the same goods only if one is wider than the other."""
+    found = custody_of(state, name)
+    lots = (name,) if found is None else classes_in(state, name, found.entry)
+    return {name, *lots, *map(wider_class, lots), *(found.containers if found else ())}
 
 
 def declared_in(batch: Batch, declaration: PlannedEvent) -> PlannedEvent | None:

@@ -55,9 +55,9 @@ class EpcisClient:
     async def delete(self, path: str, **request: Any) -> Reply:
         return await self.request("DELETE", path, **request)
 
-    async def capture(self, *events: Any, behaviour: str = "rollback") -> Any:
+    async def capture(self, *events: Any, behaviour: str = "rollback", **headers: str) -> Any:
         """Captures a document with `events` and returns the job once it has finished or waits."""
-        headers = {"GS1-Capture-Error-Behaviour": behaviour}
+        headers["GS1-Capture-Error-Behaviour"] = behaviour
         reply = await self.post("/capture", document(*events), headers=headers)
         assert reply.status == 202, reply.body
         return await self.finished(reply.headers["Location"])

@@ -18,29 +18,39 @@ LOT = names.lot(PRODUCT, "L1")
 PACKS = [names.pack(PRODUCT, f"S{number}") for number in range(5)]
 START_MS = AT_MS - 9_000_000
 MEMBERS = {"M": "manufacturer", "m": "manufacturer", "W": THIRD, "H": B, "h": B}
-"""A lowercase letter is a second system of the same member."""
+"""A lowercase letter is a second system of the same member. X is not a member."""
 GOODS = dict(zip("abcde", PACKS, strict=True)) | {"t": names.sscc(1)}
+FOR_WARD = {"Medlock-No-Patient": "true"}
 SWAP = "W gets a, W ships a H, H gets a, H gets b, H ships b W, W gets b"
 RING = "M ships c W, W gets c, W ships a H, H gets a, H ships b M, M gets b"
 
 
 def event(line: str, at_ms: int) -> dict[str, Any]:
     """Reads `W ships a H` or `H gets a`. A number is an amount, whose receipt may name a sender.
-    `M makes d` commissions a pack, and `M packs d` puts it into the tote `t`."""
+    `M makes d` commissions a pack, `M packs d` puts it into the tote `t`, and `H gives b` dispenses
+    one. `H returns b` takes it back from a ward."""
     who, verb, goods, *others = (MEMBERS.get(each, each) for each in line.split())
     packs = [GOODS[goods]] if goods in GOODS else []
     found = events.receiving(who, packs, at_ms)
-    if verb == "ships":
+    if others == ["X"]:
+        found = events.shipping(who, packs, who, at_ms)
+        found["destinationList"][0]["destination"] = "https://id.gs1.org/417/4012345000009"
+    elif verb == "ships":
         found = events.shipping(who, packs, others[0], at_ms)
     elif verb == "makes":
         found = events.commissioning(who, packs, "L1", "2031-06-30", at_ms)
     elif verb == "packs":
         found = events.packing(who, GOODS["t"], packs, at_ms)
+    elif verb == "returns":
+        found["disposition"] = "returned"
+    elif verb == "gives":
+        found = events.dispensing(who, packs, at_ms)
     elif others:
         source = f"https://id.gs1.org/417/{names.gln(others[0])}"
         found["sourceList"] = [{"type": "possessing_party", "source": source}]
     if not packs:
-        found["quantityList"] = [{"epcClass": names.link(LOT), "quantity": int(goods)}]
+        amount = {"epcClass": names.link(LOT), "quantity": int(goods)}
+        found["childQuantityList" if verb == "packs" else "quantityList"] = [amount]
     return found
 
 
@@ -65,7 +75,8 @@ async def send(market: Market, story: str, senders: str, behaviour: str = "rollb
     for who in senders:
         lines = enumerate(story.split(", "), 1)
         own = [event(it, START_MS + at * 900_000) for at, it in lines if it[0] == who]
-        await client(market, who).capture(*own, behaviour=behaviour)
+        headers = FOR_WARD if any(it["bizStep"] == "dispensing" for it in own) else {}
+        await client(market, who).capture(*own, behaviour=behaviour, **headers)
         await market.retried()
 
 
@@ -103,6 +114,8 @@ async def results(market: Market, senders: str) -> list[tuple[str, int]]:
             "M makes d, m makes e, M ships e W, m ships d H",
             "M makes d, m packs d, M ships t W",
             "M makes d, m makes e, M packs e, m ships t W, m ships d H",
+            "H ships b W, W ships b H, H ships b M",
+            "M makes d, m ships d W, W gets d, W ships a M, M gets a",
         )
         for order in permutations(sorted({it[0] for it in story.split(", ")}))
     ],
@@ -120,6 +133,23 @@ async def test_documents_that_wait_for_each_other_are_captured(
     sizes = [sum(it[0] == who for it in story.split(", ")) for who in senders]
     assert await results(market, senders) == [("done", each) for each in sizes]
     assert await published(market) == []
+
+
+@pytest.mark.parametrize("goods", ["c", "2"])
+async def test_documents_can_wait_for_each_other_through_a_container(
+    market: Market, goods: str
+) -> None:
+    await supply(market)
+    packing = event(f"M packs {goods}", START_MS + 3)
+    await market.a.captured(packing, event("M ships t H", START_MS + 4))
+    await market.b.capture(event("H gives t", START_MS + 5), **FOR_WARD)
+    await market.pass_time(10)
+    for who in "Hh":
+        await send(market, f"H gets b, h gives b, h returns t, H gives {goods}", who)
+        await market.pass_time(10)
+    assert await results(market, "Hh") == [("waiting", 0)] * 2
+    await market.pass_time(50_000)
+    assert await results(market, "Hh") == [("done", 2)] * 2
 
 
 async def test_resending_completes_a_document_whose_partner_came_too_late(market: Market) -> None:
@@ -163,6 +193,12 @@ async def test_divided_document_survives_a_restart(market: Market, tmp_path: Pat
         ("H ships b W, H ships b M", 1, []),
         ("H ships b W, H ships c W", 1, ["supply.not_custodian"]),
         ("H ships c W, H ships b W", 0, ["supply.not_custodian"]),
+        ("H ships b X, H gets a", 0, ["supply.not_receiver"]),
+        ("H gets b, h gets c, H gets a", 0, ["supply.not_receiver"]),
+        ("H gets b, h gets a, H gets a", 0, ["supply.not_receiver"] * 2),
+        ("H gets b, h gives b, H gets a", 0, ["supply.not_receiver"]),
+        ("H gets b, h gives b, h gives 3, H ships 9 W", 0, ["supply.not_enough"]),
+        ("H gets b, H gets a, h ships b W", 0, ["supply.not_receiver"]),
         ("H ships b W, H gets a, H gets c", 1, ["supply.not_receiver"]),
     ],
 )
@@ -170,10 +206,13 @@ async def test_wrong_document_is_divided_only_if_it_holds_back_a_shipping(
     market: Market, story: str, captured: int, attempts: list[str]
 ) -> None:
     await supply(market)
-    await send(market, story, "H")
+    senders = "".join(sorted({it[0] for it in story.split(", ")}))
+    for who in senders:
+        await send(market, story, who)
+        await market.pass_time(1)
     for _ in range(2):
         await market.pass_time(50_000)
-    assert await results(market, "H") == [("failed", captured)]
+    assert (await results(market, senders))[0] == ("failed", captured)
     assert await published(market) == attempts
 
 
