@@ -232,7 +232,7 @@ class XmlDocument:
         self._root = root = _Parser().parse(raw)
         if root.term not in ("EPCISDocument", "EPCISQueryDocument"):
             _refuse("xml.root", root.place, "expected an EPCISDocument or EPCISQueryDocument")
-        self._nodes = list(_events_in(root))
+        self._nodes = _without_sap_batches(list(_events_in(root)))
         if not self._nodes:
             _refuse("epcis.no_event", root.place, "expected an event in EPCISBody/EventList")
         if len(self._nodes) > events_max:
@@ -318,6 +318,8 @@ class XmlDocument:
                 name = f"{self._prefix(child.prefix, child.namespace, prefixes)}:{name}"
             elif standard and name == "quantity" and not child.text:
                 continue  # Version 1.2 marks an unknown quantity with xsi:nil.
+            elif standard and name == "disposition" and not (child.text or child.children):
+                continue  # SAP writes the element even if there is none.
             found.setdefault(name, []).append(self._value(child, prefixes, standard=standard))
         return {
             name: values if len(values) > 1 or (standard and name in _REPEATED) else values[0]
@@ -349,13 +351,40 @@ def _events_in(node: _Node) -> Iterator[_Node]:
             _refuse("xml.content", child.place, "an event must be inside EventList")
 
 
+def _sap_attributes(event: _Node, name: str) -> list[_Node]:
+    paths = (("SAPExtension", each, name) for each in ("ObjAttributes", "objAttributes"))
+    return [each for path in paths for each in event.below(*path) if each.text]
+
+
+def _without_sap_batches(events: list[_Node]) -> list[_Node]:
+    """Leaves out the events in which SAP announces a lot without creating goods, which EPCIS does
+    not allow. One stays, and is rejected, unless the lot's goods all state the same expiry date."""
+    batches: dict[int, tuple[str, str]] = {}
+    dates: dict[str, set[str]] = {}
+    for position, event in enumerate(events):
+        if not event.below("SAPExtension"):
+            continue
+        stated = (_sap_attributes(event, name) for name in _SAP_MASTER_DATA)
+        lot, date = (each[0].text if each else "" for each in stated)
+        if not lot or (event.term, event.text_of("action")) != ("ObjectEvent", "ADD"):
+            continue
+        amounts = {it.text_of("quantity") for it in event.below("quantityList", "quantityElement")}
+        has_items = any(each.children or each.text for each in event.below("epcList"))
+        if has_items or amounts - {"0"}:
+            dates.setdefault(lot, set()).add(date)
+        else:
+            batches[position] = lot, date
+    repeated = {at for at, (lot, date) in batches.items() if dates.get(lot) == {date}}
+    return [each for position, each in enumerate(events) if position not in repeated]
+
+
 def _copy_sap_master_data(event: _Node) -> None:
     """Adds the lot and expiry date that SAP states in its extension to the `ilmd` of an event that
     creates goods. Without them, a recall of the lot would miss those goods."""
-    if (event.term, event.text_of("action")) not in _CREATING:
+    if not event.below("SAPExtension") or (event.term, event.text_of("action")) not in _CREATING:
         return
     for own, name in _SAP_MASTER_DATA.items():
-        for each in [it for it in event.below("SAPExtension", "ObjAttributes", own) if it.text]:
+        for each in _sap_attributes(event, own):
             if not event.below("ilmd"):
                 event.children.append(replace(each, name="ilmd", text="", children=[]))
             fields = event.below("ilmd")[0].children

@@ -1,6 +1,7 @@
 """Tests that EPCIS XML gives the same events as JSON, and that hostile XML is refused cheaply."""
 
 import json
+import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -22,6 +23,10 @@ MDA = "urn:epcglobal:cbv:mda"
 SAP = (
     "<SAPExtension><ObjAttributes><LOTNO>{}</LOTNO><DATEX>{}</DATEX><DATMF>2023-01-02</DATMF>"
     "</ObjAttributes><ObjAttGroupList/></SAPExtension>"
+)
+NONE_OF_A = (
+    "<quantityList><quantityElement><epcClass>urn:epc:class:lgtin:9521141.001234.A</epcClass>"
+    "<quantity>0</quantity></quantityElement></quantityList>"
 )
 
 
@@ -123,22 +128,39 @@ def test_faults_inside_an_event(inside: str, code: str, place: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("action", "beside", "lot", "expiry"),
+    ("old", "new", "lot", "expiry"),
     [
-        ("ADD", "", "A", "2031-06-30"),
-        ("ADD", f'<ilmd><lotNumber xmlns="{MDA}">A</lotNumber></ilmd>', "A", "2031-06-30"),
-        ("OBSERVE", "", "", "None"),
+        ("", "", "A", "2031-06-30"),
+        ("ObjAttributes", "objAttributes", "A", "2031-06-30"),
+        ("<SAP", f'<ilmd><lotNumber xmlns="{MDA}">A</lotNumber></ilmd><SAP', "A", "2031-06-30"),
+        ("<SAP", "<disposition/><SAP", "A", "2031-06-30"),
+        ("ADD", "OBSERVE", "", "None"),
     ],
 )
 def test_keeps_a_vendors_extension_that_has_no_namespace(
-    action: str, beside: str, lot: str, expiry: str
+    old: str, new: str, lot: str, expiry: str
 ) -> None:
-    text = xml_document(beside + SAP.format("A", "2031-06-30")).replace("ADD", action)
+    text = xml_document(SAP.format("A", "2031-06-30")).replace(old, new)
     (event,) = parse_document(text.encode()).events
     (stored,) = parse_document(standalone(event)[1]).events
     assert (stored.lot_number, str(stored.item_expiration)) == (lot, expiry)
     assert b'"DATMF":"2023-01-02"' in standalone(event)[1]
     assert hashes(text.encode()) != hashes(text.replace("2023-01-02", "2023-01-03").encode())
+
+
+@pytest.mark.parametrize(
+    ("goods", "code"), [("", "epcis.no_identifiers"), (NONE_OF_A, "epcis.number")]
+)
+def test_skips_a_batch_event_of_sap_that_the_other_events_repeat(goods: str, code: str) -> None:
+    def document(batch: str, *others: str) -> bytes:
+        texts = [xml_document(each) for each in (goods + batch, *others)]
+        first, *rest = re.findall(r"(?s)<ObjectEvent>.*?</ObjectEvent>", "".join(texts))
+        return texts[0].replace(first, re.sub("<epc>.*</epc>", "", first) + "".join(rest)).encode()
+
+    batch = SAP.format("A", "2031-06-30")
+    assert hashes(document(batch, batch)) == hashes(xml_document(batch).encode())
+    for others in ((), ("",), (batch, SAP.format("A", "")), (SAP.format("B", "2031-06-30"),)):
+        assert code in dict(faults(document(batch, *others)))
 
 
 @pytest.mark.parametrize("prefix", ["own", "gs1", "cbvmda", "type", "urn", "ns1", "é"])
