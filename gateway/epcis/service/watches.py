@@ -7,7 +7,6 @@ the result, and the store remembers which keys its latest blocks wrote.
 import asyncio
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field
 from hashlib import sha256
 from typing import Final, Generic, NamedTuple, TypeVar
 
@@ -50,11 +49,11 @@ class _NotingState:
         return self._state.scan(prefix, after)
 
 
-@dataclass(slots=True, repr=False)
 class _Watch(Generic[T]):
-    fingerprint: bytes
-    waiters: set[T] = field(default_factory=set)
-    prefixes: set[bytes] = field(default_factory=set)
+    def __init__(self, fingerprint: bytes) -> None:
+        self.fingerprint = fingerprint
+        self.waiters: set[T] = set()
+        self.prefixes: set[bytes] = set()
 
 
 class Watches(Generic[T]):

@@ -8,7 +8,6 @@ causes are found through the member's own goods (docs/supply.md, "What alerts re
 
 from bisect import bisect
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from functools import cached_property, partial
 from heapq import merge
 from itertools import groupby, islice
@@ -168,15 +167,17 @@ Recorded: TypeAlias = Callable[[StateReader, bytes, int], SupplyAlertKind | None
 """A function that returns a recall's alert, if any, for medical records written since a time."""
 
 
-@dataclass(frozen=True)
 class View:
     """What supply chain alerts are computed from: the state, the member to alert and the current
     time."""
 
-    state: StateReader
-    member: str
-    at_ms: int
-    recorded: Recorded | None = None
+    def __init__(
+        self, state: StateReader, member: str, at_ms: int, recorded: Recorded | None = None
+    ) -> None:
+        self.state = state
+        self.member = member
+        self.at_ms = at_ms
+        self.recorded = recorded
 
     @cached_property
     def lots(self) -> set[str]:
