@@ -114,6 +114,7 @@ class Late:
         context = self._context
         is_stored = context.action.step in IN_STOCK
         if is_stored and note_arrival(context, item, context.number, self._member, context.at_ms):
+            context.watch(item)
             self._touch_scanned(item, NESTED_LEVELS_MAX)
 
     def add_absent(self) -> None:

@@ -6,6 +6,7 @@ were reversed too. The items keep any quality holds and time out of temperature 
 Both events stay in the history and link to each other.
 """
 
+from itertools import islice
 from typing import Final
 
 from msgspec.structs import replace
@@ -35,9 +36,9 @@ from ledger.supply.events.settling import unsettle
 from ledger.supply.events.shipping import reverse_shipment
 from ledger.supply.events.steps import is_count, is_ending
 from ledger.supply.events.transforming import reverse_recording, reverse_transformation
-from ledger.supply.histories import latest
+from ledger.supply.histories import NO_HISTORY, latest, numbers_between
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.timeline import is_effective, time_of
+from ledger.supply.timeline import LOOK_BACK_MAX, is_effective, time_of
 
 UNDO_MS: Final = 30 * DAY_MS
 """How long an event can be reversed, in block time."""
@@ -119,18 +120,18 @@ def _check_unused(context: EventContext, number: int) -> None:
     state = context.state
     for item in context.named() if context.rule.effect not in {"observe", "use"} else ():
         entry = ITEM.get(state, item)
-        numbers = latest(state, item, entry.history, EVENTS_SEARCHED_MAX) if entry else ()
-        since = [it for it in numbers if it > number]
-        if len(since) == EVENTS_SEARCHED_MAX:
-            raise Rejected("supply.not_undoable", "event")
-        for each in since:
+        history = entry.history if entry else NO_HISTORY
+        since = numbers_between(state, item, history, number + 1, context.number)
+        for each in islice(since, LOOK_BACK_MAX):  # The rest could not see the event.
             remark = REMARK.get(state, each, item)
             late = EVENT.get(state, each) if remark and remark.packed is None else None
             if not (remark and late and is_effective(late) and is_ending(late)):
                 continue
+            is_earlier = time_of(late) < context.at_ms
+            if is_earlier and late.organization != context.organization:
+                continue  # Only a member's own events can bring back what it has used up.
             # A repeat is reversed with its event, unless it is dated earlier.
-            is_earlier = remark.kind == "repeated" and time_of(late) < context.at_ms
-            if is_earlier or remark.kind == "passed":
+            if remark.kind == "passed" or (remark.kind == "repeated" and is_earlier):
                 raise Rejected("supply.not_undoable", "event")
 
 

@@ -14,7 +14,7 @@ from ledger.schema.goods import SupplyCapture
 from ledger.state import decoded
 from ledger.supply.contradictions import is_taken_from
 from ledger.supply.queries.alerts import CORRECTED_MS, alerts
-from ledger.supply.timeline import Timeline
+from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Timeline
 from tests.ledger.supply.events.totes import ITEMS, MEMBERS, PACKS, World, event_of
 from tests.ledger.supply.harness import SupplyHarness, pack
 from tests.support.campaign import rounds, seed
@@ -157,6 +157,37 @@ def test_a_backdated_voiding_takes_no_delivered_pack(scan: str) -> None:
     assert ledger.play(parse(f"0 M shipping a W, 2 W {scan}, 1 M void_shipping a W")) == []
     assert ledger.custody(pack("a")).custodian == "wholesaler"
     assert "shipment.unbacked" in ledger.warnings("wholesaler")
+
+
+@pytest.mark.parametrize("scan", ["storing a", "receiving a"])
+def test_a_scan_that_is_backdated_into_a_closed_trip_is_noticed(scan: str) -> None:
+    ledger = Ledger()
+    assert ledger.play(parse("1 M shipping a W, 3 M void_shipping a W, 4 M shipping a W")) == []
+    ledger.timestamp_ms += 2 * LATE_MS
+    assert ledger.play(parse(f"2 W {scan}")) == []
+    assert "shipment.unbacked" in ledger.warnings("manufacturer")
+
+
+def test_another_members_late_sale_blocks_no_reversal() -> None:
+    ledger = Ledger()
+    assert ledger.play(parse("4 M receiving a returned, 5 M shipping a W")) == []
+    mistake = event_of(ledger, "W receiving a", ledger.start_ms + 6)
+    assert ledger.capture("wholesaler", mistake).ok
+    assert ledger.play(parse("2 M shipping a outside")) == []
+    assert ledger.declare("wholesaler", mistake).ok
+
+
+@pytest.mark.parametrize("is_sold", [False, True])
+def test_observations_do_not_decide_whether_a_repeat_can_be_reversed(is_sold: bool) -> None:
+    ledger = Ledger()
+    repeat = event_of(ledger, "M receiving a returned", ledger.start_ms + 4)
+    assert ledger.capture("manufacturer", repeat).ok
+    for count in range(2 * LOOK_BACK_MAX):
+        assert ledger.observe("carrier", "transporting", pack("a")).ok
+        if is_sold and count == LOOK_BACK_MAX - 3:
+            assert ledger.play(parse("2 M shipping a outside")) == []
+            assert ledger.custody(pack("a")).status == "active"
+    assert ledger.declare("manufacturer", repeat).ok != is_sold
 
 
 def test_a_postdated_shipping_cannot_be_voided_after_its_receipt() -> None:
@@ -373,9 +404,12 @@ class Insider(Ledger):
             if is_repeat and step in {"packing", "destroying"}:
                 del self._standing[it]
 
-    def _packs_of(self, at: int) -> set[str]:
-        # A reversal does not change what an event was accepted for.
-        goods, arrivals = goods_of(self._known_then[at] | self._standing, at), list(self._lines)
+    def _packs_of(self, at: int, used_at: int = 99) -> set[str]:
+        # A reversal does not change what an event was accepted for, but a withdrawn packing is no
+        # evidence that a pack came back after its use at `used_at`.
+        known = self._known_then[at].items()
+        believed = {it: line for it, line in known if it < used_at or " packing" not in line}
+        goods, arrivals = goods_of(believed | self._standing, at), list(self._lines)
         for earlier in set(arrivals[: arrivals.index(at)]) - self._standing.keys():
             _, step, *words = self._lines[earlier].split()
             if step != "packing" or words[0] not in goods:  # A withdrawn pick can stay unpacked.
@@ -385,13 +419,14 @@ class Insider(Ledger):
     def unnoticed_copies(self) -> set[str]:
         """Returns the packs that two standing events have used up with no return in between, unless
         they are alerted or held."""
-        used, copies = set[str](), set[str]()
+        used, copies = dict[str, int](), set[str]()
         for at, line in sorted(self._standing.items()):
             if "returned" in line:
                 used.clear()
             elif is_handover(line) or "destroying" in line:
-                copies |= used & self._packs_of(at) if is_handover(line) else set()
-                used |= self._packs_of(at)
+                again = {it for it in used if it in self._packs_of(at, used[it])}
+                copies |= again if is_handover(line) else set()
+                used = dict.fromkeys(self._packs_of(at), at) | used
         is_alerted = self.warnings("manufacturer") or self.warnings("regulator")
         return {it for it in copies if not (is_alerted or self.custody(pack(it)).holds)}
 
@@ -409,6 +444,7 @@ class Insider(Ledger):
         "12 H destroying K, 11 H destroying K, 12 H reversal",
         "12 H packing K b, 13 H unpacking K, 11 H destroying K",
         "10 H reversal, 12 H shipping K outside, 13 H packing K a, 13 H reversal, 11 H packing K a",
+        "12 H packing K a, 11 H shipping a outside, 13 H shipping K outside, 12 H reversal",
     ],
 )
 def test_an_insider_cannot_use_a_pack_twice_unnoticed(story: str) -> None:
