@@ -24,7 +24,7 @@ from gateway.hl7v2.remapping import remap
 from gateway.http import app_keys
 from gateway.http.routes import ERROR_FORMATS, GATEWAY_ROUTES
 from gateway.records.sources import Remapped
-from gateway.repository.recalled_patients import recall_alert
+from gateway.repository.recalled_patients import recall_alerts
 from gateway.signin.oidc.provider import OidcSettings
 from node.api.server.dispatch import API
 from node.api.server.listener import open_port
@@ -142,7 +142,7 @@ def extension_of(gateway: Gateway) -> Extension:
         app[API].apps = gateway.connections
         app[API].serial_key = gateway.supply.products.key
         app[API].recorded_goods[gateway.chain.member] = partial(
-            recall_alert, gateway.record_index, gateway.chain.member, gateway.supply.products.key
+            recall_alerts, gateway.record_index, gateway.chain.member, gateway.supply.products.key
         )
         app[API].waiting_dispensings = gateway.supply.waiting_dispensings
         app[API].is_capturing = gateway.supply.is_capturing

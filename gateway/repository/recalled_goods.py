@@ -16,6 +16,7 @@ from gateway.fhir.search.text import fold_code
 from ledger.schema.goods import ITEM, PRODUCT
 from ledger.state import DecodedState
 from ledger.supply.naming import (
+    ANY_GOODS,
     gtin_of,
     is_lot,
     is_product,
@@ -23,7 +24,7 @@ from ledger.supply.naming import (
     packaging_levels,
     product_name,
 )
-from ledger.supply.queries.given import RecordedPackings
+from ledger.supply.queries.given import Kits, RecordedPackings
 from ledger.supply.queries.inventory import lots_of
 from ledger.supply.queries.recalled import covered, kit_lots, unmarked_lots
 
@@ -34,9 +35,11 @@ Cautions = tuple[RecordCaution, ...]
 class _Part:
     """What is recalled of one product. `bare_lots` and `item_lots` have `bare` lot numbers, and
     `item_lots` has `""` if the lot of an item is unknown. `bare_lots` also has the lots of kits
-    that may contain recalled goods, and `is_any_lot` is true if the lot of one is unknown."""
+    that may contain recalled goods, and `is_any_lot` is true if the lot of one is unknown. If the
+    product only `is_case` of a recalled one, its lots say nothing about other packaging levels."""
 
     is_whole: bool = False
+    is_case: bool = False
     is_any_lot: bool = False
     lots: set[str] = field(default_factory=set)
     bare_lots: set[str] = field(default_factory=set)
@@ -46,14 +49,17 @@ class _Part:
 
 class RecalledGoods:
     """The goods that one recall covers. `key_of` returns the key that hides a GTIN's serial
-    numbers, if the organization `member` has it. All methods are blocking."""
+    numbers, if this organization has it. All methods are blocking."""
 
-    def __init__(
-        self, state: DecodedState, recall: bytes, member: str, key_of: Callable[[str], bytes | None]
-    ) -> None:
+    def __init__(self, state: DecodedState, key_of: Callable[[str], bytes | None]) -> None:
         self._state = state
         self._key_of = cache(key_of)
         self._parts: defaultdict[str, _Part] = defaultdict(_Part)
+
+    def add_recall(self, recall: bytes, packings: RecordedPackings) -> set[Kits]:
+        """Adds a recall's goods, and returns the groups of kits that recorded `packings` may have
+        put them in. Other recalls can have the same groups, so those are left to `add_kits`."""
+        state = self._state
         marked = (each.item_class for _, each in covered(state, recall))
         unmarked = unmarked_lots(state, recall)
         for name in (*marked, *sorted(unmarked)):
@@ -70,10 +76,20 @@ class RecalledGoods:
                 part.item_lots.add(bare(self._lot_of(name)))
         for part in self._parts.values():
             part.bare_lots.update(map(bare, part.lots))
-        for name in sorted(kit_lots(state, recall, unmarked, RecordedPackings(state, member))):
+        products = list(map(product_name, self._parts))
+        lots = frozenset(kit_lots(state, recall, unmarked))
+        unlabeled = lots.intersection(it for each in products for it in packaging_levels(each))
+        self.add_kits(Kits(unlabeled, are_cases=True))
+        self.add_kits(Kits(lots - unlabeled, are_cases=False))
+        return {it for each in (ANY_GOODS, *products) for it in packings.kits(each) if it.lots}
+
+    def add_kits(self, kits: Kits) -> None:
+        for name in sorted(kits.lots):
             if (gtin := gtin_of(name)) is not None:
-                self._parts[gtin].bare_lots.add(bare(_lot_number(name)))
-                self._parts[gtin].is_any_lot |= is_product(name)
+                part = self._parts.setdefault(gtin, _Part(is_case=True))
+                part.is_case &= kits.are_cases
+                part.is_any_lot |= is_product(name)
+                part.bare_lots.add(bare(_lot_number(name)))
 
     def terms(self) -> Iterator[tuple[str, str]]:
         """Yields the (search parameter, code) pairs that find all records that may be affected."""
@@ -87,8 +103,10 @@ class RecalledGoods:
     def matches(self, goods: Goods) -> Iterator[Cautions]:
         """Yields what is uncertain for each recalled product that `goods` may belong to."""
         stated = goods[0]
-        for gtin in self._parts:
-            if stated and not is_same_trade_item(product_name(stated), product_name(gtin)):
+        for gtin, part in self._parts.items():
+            if stated not in {"", gtin} and (
+                part.is_case or not is_same_trade_item(product_name(stated), product_name(gtin))
+            ):
                 continue
             if (cautions := self._match(gtin, goods)) is not None:
                 yield cautions if stated else ("product_unknown", *cautions)

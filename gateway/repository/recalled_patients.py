@@ -28,7 +28,8 @@ from ledger.identity.links import person_of
 from ledger.ids import owner_of
 from ledger.schema.quality import ACKNOWLEDGMENT
 from ledger.state import StateReader, decoded
-from ledger.supply.queries.alerts import SupplyAlertKind
+from ledger.supply.queries.alerts import Recorded, SupplyAlertKind
+from ledger.supply.queries.given import Kits, RecordedPackings
 
 _NOT_GIVEN: Final = frozenset({"cancelled", "declined", "entered-in-error", "not-done"})
 
@@ -80,26 +81,34 @@ async def affected_patients(
     return await context.in_thread(build)
 
 
-def recall_alert(
-    index: RecordIndex,
-    member: str,
-    key_of: Callable[[str], bytes | None],
-    state: StateReader,
-    recall: bytes,
-    since_ms: int,
-) -> SupplyAlertKind | None:
-    """Returns an alert if a patient's record that was written since `since_ms` may name a recall's
-    goods. It identifies nobody, so no read is logged. Blocking."""
-    try:
-        matches = _matches(index, RecalledGoods(decoded(state), recall, member, key_of))
-    except DatabaseProblem:  # The ledger's own alerts must still be listed.
-        return "recall.unclear"
-    for match in matches:
-        entry = queries.record(state, match.record)
-        is_new = entry is not None and entry.timestamp_ms >= since_ms
-        if is_new and queries.organization_of_owner(state, owner_of(match.record)) is None:
-            return "recall.dispensed"
-    return None
+def recall_alerts(
+    index: RecordIndex, member: str, key_of: Callable[[str], bytes | None], state: StateReader
+) -> Recorded:
+    """Returns a function for one query, which returns an alert if a patient's record that was
+    written since a time may name a recall's goods. It identifies nobody, so no read is logged."""
+    view = decoded(state)
+    packings = RecordedPackings(view, member)
+
+    def newest_ms(goods: RecalledGoods) -> int:
+        records = (each.record for each in _matches(index, goods))
+        own = (it for it in records if queries.organization_of_owner(view, owner_of(it)) is None)
+        entries = filter(None, (queries.record(view, it) for it in own))
+        return max((it.timestamp_ms for it in entries), default=-1)
+
+    @cache  # Any member can record packings that concern every recall.
+    def newest_kit_ms(kits: Kits) -> int:
+        (goods := RecalledGoods(view, key_of)).add_kits(kits)
+        return newest_ms(goods)
+
+    def alert(recall: bytes, since_ms: int) -> SupplyAlertKind | None:
+        try:
+            groups = (goods := RecalledGoods(view, key_of)).add_recall(recall, packings)
+            times = [newest_ms(goods), *map(newest_kit_ms, groups)]
+        except DatabaseProblem:  # The ledger's own alerts must still be listed.
+            return "recall.unclear"
+        return "recall.dispensed" if max(times) >= since_ms else None
+
+    return alert
 
 
 def _people(
@@ -108,7 +117,9 @@ def _people(
     store = context.store
     by_ids: defaultdict[tuple[bytes, ...], list[_Match]] = defaultdict(list)
     with store.chain.snapshot() as state:
-        recalled = RecalledGoods(state, recall, store.chain.member, key_of)
+        recalled = RecalledGoods(state, key_of)
+        for kits in recalled.add_recall(recall, RecordedPackings(state, store.chain.member)):
+            recalled.add_kits(kits)
         for match in _matches(store.record_index, recalled):
             if queries.organization_of_owner(state, owner := owner_of(match.record)) is None:
                 by_ids[person_of(state, owner).merged(owner)].append(match)

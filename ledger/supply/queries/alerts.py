@@ -163,7 +163,7 @@ class AlertPage(NamedTuple):
     next: bytes | None
 
 
-Recorded: TypeAlias = Callable[[StateReader, bytes, int], SupplyAlertKind | None]
+Recorded: TypeAlias = Callable[[bytes, int], SupplyAlertKind | None]
 """A function that returns a recall's alert, if any, for medical records written since a time."""
 
 
@@ -286,7 +286,7 @@ def _of_recall(
             if any(listed(view.state, recall, index, lot, view.member, new)):
                 lots.setdefault(kind, {})[lot.removesuffix(SOME_PACKS)] = None
     since_ms = answer.acknowledged_ms if answer and answer.covered == entry.covered else 0
-    if view.recorded and (of_records := view.recorded(view.state, recall, since_ms)):
+    if view.recorded and (of_records := view.recorded(recall, since_ms)):
         lots[of_records] = lots.get(of_records) or dict.fromkeys(entry.scope)
     return tuple(
         SupplyAlert(kind, recall.hex(), entry.opened_ms, _details(found))

@@ -40,6 +40,7 @@ from ledger.supply.naming import (
     gtin_of,
     is_lot,
     is_product,
+    is_same_trade_item,
     is_under,
     wider_class,
 )
@@ -60,6 +61,14 @@ Index = Table[DispensingEntry, str, str, int]
 Row = tuple[int, DispensingEntry]
 _T = TypeVar("_T")
 _INDEXES: Final = (DISPENSING, EXPORT)
+
+
+class Kits(NamedTuple):
+    """The `lots` of some kits. A product stands for a kit whose lot is unknown. `are_cases` is true
+    if they are only other packaging levels of their contents."""
+
+    lots: frozenset[str]
+    are_cases: bool
 
 
 class _Packing(NamedTuple):
@@ -146,23 +155,31 @@ class RecordedPackings:
         self._unexplained = cache(self._find_unexplained)
         self._is_settled = cache(self._find_is_settled)
         self._rows = cache(self._find_rows)
-        self._routes, self._work = _Routes(), 0
+        self._kits = cache(self._find_kits)
+        self._following = cache(lambda step: set(step.follow(step.subject)))
+        self._routes, self._work, self._followed = _Routes(), 0, 0
 
     def rows(self, index: Index, product: str) -> dict[int, DispensingEntry]:
         """Returns the quantity of `product` that each of the member's events may have given out,
         in a container or in something made from it, by event number."""
         return self._rows(index, product)
 
-    def kits(self, products: Iterable[str]) -> set[str]:
-        """Returns the lots that may have had goods of `products` packed or mixed into them, whoever
-        got those. A product stands for a kit whose lot is unknown."""
-        starts = (_Step(self._product, it) for it in products)
-        steps = reachable(starts, lambda it: it.follow(it.subject), set())
-        return {
-            it.subject
-            for it in steps
-            if it.follow == self._kit or (it.follow == self._lot and is_lot(it.subject))
-        }
+    def kits(self, product: str) -> tuple[Kits, Kits]:
+        """Returns the cases and the other kits that may have had goods of `product` packed or mixed
+        into them, whoever got those."""
+        return self._kits(product)
+
+    def _find_kits(self, product: str) -> tuple[Kits, Kits]:
+        if self._followed >= STEPS_MAX and product and any(self._gaps(product)):
+            return self._kits("")
+        lots = set[str]()
+        for step in reachable([_Step(self._product, product)], self._following, set()):
+            self._followed += len(self._following(step))
+            if step.follow == self._kit or (step.follow == self._lot and is_lot(step.subject)):
+                lots.add(step.subject)
+        found = frozenset(in_kits(self._state, lots))
+        cases = frozenset(it for it in found if is_same_trade_item(it, product))
+        return Kits(cases, are_cases=True), Kits(found - cases, are_cases=False)
 
     def _find_rows(self, index: Index, product: str) -> dict[int, DispensingEntry]:
         self._routes.explore(start := _Step(self._product, product))
@@ -367,6 +384,11 @@ def possible_outcomes(state: StateReader, name: str) -> list[str]:
     wider = [wider_class(lot) + name.removeprefix(lot)] if is_lot(lot) else []
     kits = (it + SOME_PACKS for it in outcomes_of(view, packed_lot(lot)))
     return [*outcomes_of(view, name), *wider, *kits]
+
+
+def in_kits(state: StateReader, lots: Iterable[str]) -> Iterator[str]:
+    """Yields `lots`, and the lots of the kits and cases that accepted packings have put them in."""
+    return reachable(lots, lambda it: outcomes_of(decoded(state), packed_lot(it)), set())
 
 
 def lot_of_pack(state: StateReader, pack: str) -> str | None:

@@ -39,7 +39,7 @@ from ledger.supply.naming import (
     packaging_levels,
     wider_class,
 )
-from ledger.supply.outcomes import outcomes_of, packed_lot
+from ledger.supply.outcomes import outcomes_of
 from ledger.supply.quality.classes import recalls_on
 from ledger.supply.quality.recalls import links_of
 from ledger.supply.quality.roles import manufacturer_of_class
@@ -49,6 +49,7 @@ from ledger.supply.queries.given import (
     RecordedPackings,
     Row,
     handovers_of,
+    in_kits,
     index_rows,
     lot_of_pack,
     possible_outcomes,
@@ -213,16 +214,12 @@ def searched_lots(
             yield UNCERTAIN, name, name in unmarked
 
 
-def kit_lots(
-    state: StateReader, recall: bytes, unmarked: set[str], packings: RecordedPackings | None = None
-) -> set[str]:
+def kit_lots(state: StateReader, recall: bytes, unmarked: set[str]) -> set[str]:
     """Returns the other lots in which a kit, case or assembly has contained a recall's goods.
-    `unmarked` are its `unmarked_lots`. It also follows the recorded `packings`, if given."""
-    view, names = decoded(state), {lot for _, lot in covered_lots(state, recall)} | unmarked
+    `unmarked` are its `unmarked_lots`."""
+    names = {lot for _, lot in covered_lots(state, recall)} | unmarked
     lots = {(lot_of_pack(state, it) if is_pack(it) else None) or it for it in names}
-    recorded = packings.kits({ANY_GOODS, *map(wider_class, lots)}) if packings else set()
-    found = reachable(lots | recorded, lambda it: outcomes_of(view, packed_lot(it)), set())
-    return set(found) - lots
+    return set(in_kits(state, lots)) - lots
 
 
 def unmarked_lots(state: StateReader, recall: bytes) -> set[str]:

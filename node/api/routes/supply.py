@@ -492,7 +492,8 @@ async def list_supply_alerts(call: Call) -> SupplyAlerts:
         after, now_ms = bytes.fromhex(call.arguments["after"]), call.next_block_ms(state)
         of_stock = stock_alerts(recent_use(call, state, member, now_ms))
         is_own = member == call.authenticated.member  # Medical records are not common data.
-        recorded = call.api.recorded_goods.get(member) if is_own else None
+        records = call.api.recorded_goods.get(member) if is_own else None
+        recorded = records(state) if records else None
         page = open_alerts(
             state, member, now_ms, ALERTS_LISTED_MAX, after, of_stock, recorded=recorded
         )

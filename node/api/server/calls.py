@@ -17,6 +17,7 @@ from chain.codec import Record
 from chain.document import to_document
 from client.wallets.cosigning import Cosigning
 from client.wire import CONTENT_TYPE, TOKEN_PATH
+from ledger.state import StateReader
 from ledger.supply.queries.alerts import Recorded
 from ledger.supply.queries.daily_use import DailyUse
 from limits.budget import FairBudget
@@ -156,7 +157,7 @@ class ApiState:
     """Returns the items whose dispensing by a member waits in the gateway, if there is one."""
     is_capturing: Callable[[str], bool] = lambda _: False
     """Returns whether the gateway may have events of a member that it has not tried to commit."""
-    recorded_goods: dict[str, Recorded] = field(default_factory=dict)
+    recorded_goods: dict[str, Callable[[StateReader], Recorded]] = field(default_factory=dict)
     """Compares recalls with medical records, for the member whose gateway this node runs."""
     check_writable: Callable[[int | None], None] = lambda _: None
     """Raises `Busy` if the disk has no space for an upload of this size, or (None) a record."""

@@ -1,5 +1,6 @@
 """A recall finds the patients whose FHIR records or HL7 v2 messages name the goods."""
 
+import cProfile
 from base64 import b64encode
 from typing import Any
 
@@ -10,16 +11,20 @@ from client.crypto.category import Recipient
 from client.endpoints import SUPPLY_ALERTS
 from client.epcis.facts import hidden_serial
 from gateway.core.failures import FailurePosition
+from gateway.epcis.service.supply import EpcisSettings
 from gateway.hl7v2.message import parse
 from gateway.index.search.tables import CURSOR
+from gateway.repository.recalled_patients import recall_alerts
 from ledger.schema.quality import RecallAcknowledge
 from ledger.schema.record import RecordRetract
+from ledger.supply.queries.alerts import alerts
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import document
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, B, Market, commissioning
 from tests.gateway.hl7v2.feeds import ADT, merge, message, pid
 from tests.gateway.http.harness import patient, transaction
 from tests.gateway.http.helpers import erase
+from tests.ledger.supply.harness import COLD, GTIN, SupplyHarness
 
 LOT, SERIAL, OTHER = names.lot(PRODUCT, "L1"), PACK.rpartition("/")[2], names.gtin(20_999)
 CASE = f"1{PRODUCT[1:13]}{(int(PRODUCT[13]) - 3) % 10}"
@@ -487,6 +492,78 @@ async def test_finds_a_kit_that_is_named_instead_of_its_contents(
     found, _ = await listed(market, recall)
     cautions = {family: record["cautions"] for family, (record,) in found.items()}
     assert cautions == {"Lot": [NO_LOT], "Serial": [NO_LOT]}
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+async def test_a_waiting_packing_finds_the_kits_in_hl7_messages(market: Market) -> None:
+    harness, kit = market.harness, names.pack(OTHER, "S0")
+    await market.register(PRODUCT)
+    await market.register(OTHER)
+    await market.a.captured(events.commissioning("manufacturer", [kit], "K1", "2031-06-30", AT_MS))
+    packing = events.packing("manufacturer", kit, [PACK], AT_MS + 1)
+    assert (await market.a.post("/events", document(packing))).status == 202
+    people = {pid("1"): "K1", pid("2"): "K1", pid("3", "Bell^Bo"): "K1", pid("4", "Cole^Cy"): "K2"}
+    doses = ((it, f"RXA|0|1|20230201||03^^CVX{'|' * 10}{lot}") for it, lot in people.items())
+    for data in (*(message("VXU^V04", 1, *it) for it in doses), merge(2, pid("1"), "2")):
+        await harness.b.gateway.intake.accept(ADT, data, parse(data))
+    found, _ = await listed(market, recall := await market.recall(LOT))
+    assert {name: len(each) for name, each in found.items()} == {"Ames": 2, "Bell": 1}
+    reply = await market.b.get(harness.b.runner.url + SUPPLY_ALERTS.path)
+    assert [each["kind"] for each in reply.document["alerts"]] == ["recall.dispensed"]
+
+    dunn = await write(market, "Dunn", shot("K1"))
+    harness.a, harness.b = harness.b, harness.a  # `erase` acts for hospital A.
+    await erase(harness, dunn)
+    harness.a, harness.b = harness.b, harness.a
+    assert await listed(market, recall) == (found, 0)
+    await market.a.captured(commissioning())
+    await market.retried()
+    assert market.item(PACK).packed
+    assert await listed(market, recall) == (found, 0)
+
+
+@pytest.mark.parametrize(("lot", "status"), [(None, 422), ("L2", 422), ("", 201)])
+async def test_a_doubtful_case_does_not_list_the_packs_of_other_lots(
+    market: Market, lot: str | None, status: int
+) -> None:
+    case = names.pack(CASE, "C0")
+    await market.register(PRODUCT)
+    await market.register(CASE)
+    made = events.commissioning("manufacturer", [case], "L2", "2031-06-30", AT_MS)
+    if lot:
+        await market.a.captured(made)
+    elif lot is not None:
+        del made["ilmd"]
+        await market.a.captured(made, commissioning())
+    packing = events.packing("manufacturer", case, [PACK], AT_MS + 1)
+    assert (await market.a.post("/events", document(packing))).status == status
+    await write(market, "Case", shot("L2", CASE))
+    await write(market, "Pack", shot("L2", PRODUCT))
+    assert set((await listed(market, await market.recall(LOT)))[0]) == {"Case"}
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+async def test_alerts_follow_recorded_packings_once_for_all_recalls(
+    market: Market, monkeypatch: pytest.MonkeyPatch, is_nested: bool
+) -> None:
+    monkeypatch.setattr("ledger.supply.queries.given.STEPS_MAX", 200)
+    index, costs = market.harness.b.gateway.record_index, []
+    for size in (10, 40):
+        chain, products = SupplyHarness(), [names.gtin(20_000 + it) for it in range(size)]
+        for it in products:
+            assert chain.commission("wholesaler", names.pack(it, "own"), vouched=True).ok
+            chain.recall(it)
+        parts = [names.pack(it, "part") for it in products]
+        assert chain.pack("manufacturer", names.pack(COLD, "tray"), *parts, binding=False).ok
+        for name in map(str, range(size)):
+            kit, inside = names.pack(GTIN, name), names.pack(COLD, name) if is_nested else "urn:x"
+            assert chain.commission("manufacturer", kit, lot=name).ok
+            assert chain.pack("manufacturer", kit, inside, binding=False).ok
+        with cProfile.Profile() as profile:
+            recorded = recall_alerts(index, "hospital", lambda _: None, chain.state)
+            alerts(chain.state, "hospital", chain.timestamp_ms, 99, recorded=recorded)
+        costs.append(sum(each.callcount for each in profile.getstats()))
+    assert costs[1] < 4.5 * costs[0]
 
 
 async def test_a_kit_without_a_known_lot_may_be_in_any_record(market: Market) -> None:
