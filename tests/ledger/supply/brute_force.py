@@ -161,7 +161,9 @@ def _read(sheet: Sheet, who: str, event: SupplyCapture) -> None:  # noqa: C901, 
         case "object", _, step if step in GIVING:
             assert event.tag is not None
             lots = {lot for each in items for lot in sheet.lots_in(each)} | set(pot)
-            if not lots or any(each not in sheet.holder for each in items):
+            # A recorded container may have had other goods, because a packing can be late.
+            is_unsure = not event.binding and any(each not in sheet.lots for each in items)
+            if not lots or is_unsure or any(each not in sheet.holder for each in items):
                 lots.add("*")
             sheet.given.append(Given(who, event.tag, frozenset(lots)))
             if event.binding and event.disposition != "partially_dispensed":
@@ -224,7 +226,7 @@ def named(sheet: Sheet, scope: Iterable[str]) -> set[str]:
     """Expands the lots and products in `scope` to lots."""
     classes = set(scope)
     everything = set(sheet.lots.values()) | set(sheet.units)
-    return {lot for lot in everything if {lot, lot.partition("/10/")[0]} & classes}
+    return classes | {lot for lot in everything if lot.partition("/10/")[0] in classes}
 
 
 def covered(sheet: Sheet, scope: Iterable[str]) -> set[str]:
@@ -244,18 +246,25 @@ def answer(sheet: Sheet, lots: set[str]) -> Answer:
     for who, fate, lot, unit, amount in _quantities(sheet):
         if lot in lots and fate in {"there", "given"}:
             (held if fate == "there" else dispensed)[who, unit] += amount
-    # Goods without a lot, and empty containers, may have been of any recalled lot.
-    lots = lots | {"*"} | {lot.partition("/10/")[0] for lot in lots}
-    reached = [each for each in sheet.given if each.lots & lots]
+    possible = _possible(sheet, lots) | {"*"}  # An empty container may have had any goods.
+    reached = [each for each in sheet.given if each.lots & possible]
     times: Counter[str] = Counter()
     for each in reached:
-        times[each.who] += len(each.lots & lots)
+        # Unknown goods do not count again if the event gave recalled goods anyway.
+        times[each.who] += len(each.lots & (possible - {"*"} if each.lots & lots else possible))
     return Answer(
         {(each.who, each.tag) for each in reached},
         {key: amount for key, amount in held.items() if amount},
         {key: amount for key, amount in dispensed.items() if amount},
         times,
     )
+
+
+def _possible(sheet: Sheet, lots: set[str]) -> set[str]:
+    """Adds the goods without a lot, which may have been of these lots, and all made from them."""
+    more = {lot.partition("/10/")[0] for lot in lots}
+    more |= {lot for lot, sources in sheet.made_from.items() if sources & lots}
+    return lots if more <= lots else _possible(sheet, lots | more)
 
 
 def _quantities(sheet: Sheet) -> Iterator[tuple[str, str, str, str, Fraction]]:

@@ -133,6 +133,8 @@ class Recalls(RuleBasedStateMachine):
 
     @rule(data=st.data(), box=st.sampled_from(BOXES))
     def fill(self, data: st.DataObject, box: str) -> None:
+        if {box, self.sheet.outermost(box)} & set(self.sheet.ended):
+            return  # The replay does not know refills, which test_any_order covers.
         who, items, amount = self.goods(data)
         packed = self.chain.event(
             "aggregation", "ADD", "packing", items, quantities=amount, parent=box
@@ -279,9 +281,11 @@ class Recalls(RuleBasedStateMachine):
         """Tries a recall on a copy of the state, so that the goods stay free for later steps."""
         sheet, before = self.sheet, self.chain.state
         self.chain.state = DictState(dict(before.entries))
-        assert self.chain.submit("regulator-admin", recall(scope, name=scope)).ok
-        self.check(sheet, scope, brute_force.covered(sheet, [scope]))
-        self.chain.state = before
+        try:
+            assert self.chain.submit("regulator-admin", recall(scope, name=scope)).ok
+            self.check(sheet, scope, brute_force.covered(sheet, [scope]))
+        finally:  # Otherwise, `teardown` would fail too, and hide the cause.
+            self.chain.state = before
 
 
 def quantity(item_class: str, millionths: int) -> ClassQuantities:
