@@ -275,7 +275,7 @@ def post(
         forgotten_ms,
         voidings,
         tuple([each for each in card.emptied if each.at_ms > opening.at_ms]),
-        tuple([each for each in card.substituted if each.until_ms > opening.at_ms]),
+        card.substituted,
     )
     _check_range(card)
     if gain > 0 or departed_ms(card):

@@ -36,6 +36,14 @@ def unbacked(state: EntryReader, lot: str, location: str, at_ms: int | None = No
     return sum([it.count for it in entry.debts if it.location == location])
 
 
+def exposure_limit(state: EntryReader, lot: str, member: str) -> int:
+    """Returns how much of a lot can be used or exported for which `member` may have no backing."""
+    entry = LOT.get(state, lot)
+    whole = 0 if entry is None or entry.amount is None else millionths(entry.amount)
+    # A count can inflate the card, but not the lot.
+    return _OPEN_TRIPS_MAX * min(peak_stock(card_of(state, member, lot)), whole)
+
+
 def pledge(request: Request, lot: str, member: str, count: int) -> None:
     """Notes that `member` has to get `count` back for its own holds. That is a debt at no location,
     which raises the alert but blocks no goods, because the member's stock is quarantined anyway."""
@@ -67,29 +75,33 @@ class Debts:
         debts = (it for it in self._before.debts if it.location != _NO_PLACE)
         self._debts = Counter({(it.debtor, it.location): it.count for it in debts})
 
-    def settle(self, borrowers: list[str]) -> None:
+    def settle(self, borrowers: list[str], reclaimed: str | None = None) -> None:
         """Raises `Rejected` if the moves use unbacked goods, or if a member not in `borrowers`
-        passes on goods for which there is only its own word."""
+        passes on goods for which there is only its own word. `reclaimed` is a route that gets its
+        own goods back from a member."""
         for location, change in self._changes.items():
             if change < 0 and self._debts:
                 self._follow(location)
         members = dict.fromkeys(filter(None, (*borrowers, *map(_owner, self._changes))))
         # Those that gain come last, because only then is it known whether their gain is backed.
         for member in sorted(members, key=lambda it: self._changes.get(it, 0) > 0):
-            self._balance(member, may_borrow=member in borrowers)
+            self._balance(member, may_borrow=member in borrowers, must_give=bool(reclaimed))
         for debtor, location in self._debts:
             if _is_out(location) and self._changes.get(location, 0) > 0:
                 self._check_limit(debtor)
-        self._save()
-
-    def leave_outside(self, debtor: str, location: str) -> None:
-        """Books a member's debt at `location` on goods that it has passed on to no known place."""
-        self._debts[debtor, ended(debtor, "exported")] += self._debts.pop((debtor, location), 0)
-        self._save()
-
-    def _save(self) -> None:
+        if reclaimed:
+            self._leave_outside(reclaimed)
         debts = [*(Debt(*key, count) for key, count in self._debts.items()), *self._pledges]
         _save(self._state, self._lot, self._before, self._due_ms, debts)
+
+    def _leave_outside(self, route: str) -> None:
+        """Takes the new debts off goods that are back on their `route`. Those are as real as their
+        sender's, so the debtors must have passed on the unbacked ones, to no known place."""
+        before = Counter({(it.debtor, it.location): it.count for it in self._before.debts})
+        for (debtor, location), count in (self._debts - before).items():
+            if location == route and debtor != parts_of(route)[0]:
+                self._debts[debtor, route] -= count
+                self._debts[debtor, ended(debtor, "exported")] += count
 
     def relieved(self) -> list[str]:
         """Returns the members that have fewer unbacked goods after `settle`."""
@@ -110,7 +122,7 @@ class Debts:
                 self._debts[debtor, target] += part
                 excess -= part
 
-    def _balance(self, member: str, *, may_borrow: bool) -> None:
+    def _balance(self, member: str, *, may_borrow: bool, must_give: bool) -> None:
         """Makes a member's debt equal to what it has passed on without having got it."""
         card = card_of(self._state, member, self._lot)
         if not (self._debts or card.unverified or card.barred):
@@ -125,7 +137,7 @@ class Debts:
                 if (part := min(gain, short)) > 0 and _owner(way) != member:
                     self._debts[member, way] += part
                     short -= part
-            if short or card.barred or not may_borrow:
+            if short or (card.barred and not must_give) or not may_borrow:
                 raise _unverified()
             self._due_ms = max(self._due_ms, min(card.lines[-1].at_ms, self._now_ms))
         # A debtor pays with the unbacked goods that it gets, so that a circle of debts cancels out.
@@ -140,12 +152,8 @@ class Debts:
         """Rejects moves that put too much of a member's debt on wards or with outside customers."""
         out = self._total([key for key in self._debts if key[0] == debtor and _is_out(key[1])])
         before = [it for it in self._before.debts if it.debtor == debtor and _is_out(it.location)]
-        if out <= sum([it.count for it in before]):
-            return
-        entry = LOT.get(self._state, self._lot)
-        whole = 0 if entry is None or entry.amount is None else millionths(entry.amount)
-        # A count can inflate the card, but not the lot.
-        if out > _OPEN_TRIPS_MAX * min(peak_stock(card_of(self._state, debtor, self._lot)), whole):
+        has_grown = out > sum([it.count for it in before])
+        if has_grown and out > exposure_limit(self._state, self._lot, debtor):
             raise _unverified()
 
     def _total(self, keys: list[tuple[str, str]]) -> int:

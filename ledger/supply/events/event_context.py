@@ -564,10 +564,12 @@ class EventContext:
             return CardLine(at_ms, dispensed=count)
         return CardLine(at_ms, administered=loose if status == "administered" else 0)
 
-    def settle(self, at_ms: int | None = None, *, is_correction: bool = False) -> None:
+    def settle(
+        self, at_ms: int | None = None, *, is_correction: bool = False, reclaimed: str | None = None
+    ) -> None:
         """Saves the stock movements that the event has made so far. Raises `Rejected` if they take
         more from a location than it has, unless they are a correction of the ledger's own guesses.
-        `at_ms` dates them, instead of the event's time."""
+        `at_ms` dates them, instead of the event's time. For `reclaimed`, see `Debts.settle`."""
         for (lot, location), (count, loose) in self.moves.amounts().items():
             member, receiver, status = parts_of(location)
             if status == "active" and (is_correction or count > 0):
@@ -605,7 +607,7 @@ class EventContext:
             changes[lot][location] += count
         for lot, gains in changes.items():
             debts = Debts(self.state, lot, gains, self.at_ms, self.now_ms)
-            debts.settle(borrowers[lot])
+            debts.settle(borrowers[lot], reclaimed)
             for member in debts.relieved():
                 self.review(member, lot, self.now_ms)
         self._note_named_doses()
@@ -614,7 +616,7 @@ class EventContext:
 
     def _review_route(self, sender: str, receiver: str, lot: str) -> None:
         """Has cards checked if the goods that set out may have been used or voided already."""
-        if self.precedes(receiver, lot):
+        if self.precedes(receiver, lot) or self.card(receiver, lot).substituted:
             self.review(receiver, lot, self.at_ms)
         for voiding in (*self.card(sender, lot).voidings, *self.card(receiver, lot).voidings):
             self.review(voiding.sender, lot, self.at_ms)

@@ -8,10 +8,12 @@ from collections import Counter
 from collections.abc import Iterator
 from itertools import islice
 from operator import attrgetter
+from typing import Final
 
 from msgspec.structs import replace
 
 from chain.errors import Rejected
+from chain.types import DAY_MS
 from ledger.schema.goods import (
     EVENT,
     HELD_BY_EVENT,
@@ -31,7 +33,7 @@ from ledger.state import EntryReader
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.cards import underway, with_confirmation, without_draw
 from ledger.supply.custody import has_quarantined
-from ledger.supply.debts import Debts
+from ledger.supply.debts import exposure_limit
 from ledger.supply.delivery_log import voidable
 from ledger.supply.events.delivering import begin_delivery, note_delivery, pass_on_holds
 from ledger.supply.events.event_context import FUTURE_MS, EventContext, is_unsellable
@@ -45,6 +47,9 @@ from ledger.supply.holdings import ask_for_count, free_at, in_transit, loose_at,
 from ledger.supply.quality.holds import place_hold
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, time_of
+
+_SUBSTITUTED_MS: Final = 30 * DAY_MS
+"""How long a voiding can lose the goods that it got from another member's shipment."""
 
 
 def receive(context: EventContext) -> None:
@@ -613,10 +618,11 @@ def substitute_shipments(context: EventContext, sender: str, lot: str) -> bool:
         receiver, left = voiding.receiver, voiding
         for number, part in _substitutes(context, lot, voiding).items():
             left, card = _complete(context, lot, left, number, part), context.card(receiver, lot)
-            kept = (*card.substituted, replace(voiding, count=part, shipment=number))
+            new = replace(voiding, count=part, shipment=number)
+            kept = (*_substituted(context, receiver, lot), new)
             context.cards[receiver, lot] = replace(card, substituted=kept)
             for member in (receiver, read_shipment(context.state, number).sender):
-                alert_corrected(context, member, lot, is_loss=member == receiver, sender=sender)
+                alert_corrected(context, member, lot, is_loss=True, sender=sender)
     return context.card(sender, lot).voidings != before
 
 
@@ -633,9 +639,13 @@ def _substitutes(context: EventContext, lot: str, voiding: Voiding) -> dict[int,
     if not unnamed or (is_damaged and any(it.held for it in unnamed)):
         return found
     last_ms = max(it.at_ms for it in unnamed)
-    room = DRAWS_MAX - len(context.card(receiver, lot).substituted)
-    left = min(voiding.count, voidable(lines, voiding.sender, voiding.at_ms))
-    for number, shipped_ms, count in _open_amounts(context, receiver, lot) if left else ():
+    substituted = _substituted(context, receiver, lot)
+    room = DRAWS_MAX - len(substituted)
+    # A false receipt can turn each of these into goods that only the sender's debt stands for.
+    taken = sum([it.count for it in substituted if it.sender == voiding.sender])
+    allowed = exposure_limit(state, lot, voiding.sender) - taken
+    left = min(voiding.count, allowed, voidable(lines, voiding.sender, voiding.at_ms))
+    for number, shipped_ms, count in _open_amounts(context, receiver, lot) if left > 0 else ():
         if shipped_ms > last_ms or len(found) == room or not (part := min(count, left)):
             continue
         is_own = read_shipment(state, number).sender == voiding.sender
@@ -663,6 +673,12 @@ def _complete(context: EventContext, lot: str, old: Voiding, number: int, count:
     return left
 
 
+def _substituted(context: EventContext, receiver: str, lot: str) -> list[Voiding]:
+    """Returns the voidings that have other members' shipments, and can still lose them."""
+    found = context.card(receiver, lot).substituted
+    return [it for it in found if context.now_ms <= it.until_ms + _SUBSTITUTED_MS]
+
+
 def reopen_substitutes(context: EventContext) -> None:
     """Reopens the shipments that were closed for other members' voidings, as far as a receipt that
     has stopped waiting needs them. Those voidings then await their goods again."""
@@ -673,20 +689,33 @@ def reopen_substitutes(context: EventContext) -> None:
     )
     for quantity in action.quantities if is_receipt and not (is_local or action.may_wait) else ():
         lot, short = quantity.item_class, millionths(quantity.amount)
-        if not (substituted := context.card(member, lot).substituted):
+        if not (substituted := _substituted(context, member, lot)):
             continue
         routes = routes_to(context.state, lot, member)
         short -= sum([loose_at(context.state, lot, it) for it in routes])
         if implied := UNCONFIRMED.get(context.state, member, lot):
             short -= millionths(implied.amount)
         for voiding in substituted[::-1]:
-            if (part := min(short, voiding.count)) > 0:
+            other = read_shipment(context.state, voiding.shipment).sender
+            is_meant = action.shipper in {None, member, voiding.sender, other}
+            if is_meant and (part := min(short, voiding.count)) > 0:
                 _reopen(context, lot, voiding, part)
                 short -= part
 
 
+def return_substitutes(context: EventContext, receiver: str, lot: str) -> None:
+    """Reopens the shipments to `receiver` that voidings no longer need, because their senders' own
+    goods are on their way after all."""
+    for voiding in _substituted(context, receiver, lot):
+        own = _open_amounts(context, in_transit(voiding.sender, receiver), lot)
+        counts = (it for _, shipped_ms, it in own if shipped_ms <= voiding.until_ms)
+        if part := min(sum(counts), voiding.count):
+            _reopen(context, lot, voiding, part)
+
+
 def _reopen(context: EventContext, lot: str, old: Voiding, count: int) -> None:
-    card, way = context.card(old.receiver, lot), read_shipment(context.state, old.shipment)
+    """Reverses `_complete` for `count` of a substitute, and looks for the voider's own goods."""
+    card, shipment = context.card(old.receiver, lot), read_shipment(context.state, old.shipment)
     kept = [*card.substituted, replace(old, count=old.count - count)]
     kept.remove(old)
     kept = [it for it in kept if it.count]
@@ -694,16 +723,15 @@ def _reopen(context: EventContext, lot: str, old: Voiding, count: int) -> None:
     _replace_voiding(context, lot, None, replace(old, count=count, shipment=0))
     note_delivery(context, old.receiver, lot, DeliveryLine(old.at_ms, "voided", old.sender, -count))
     _unload(context, lot, old.shipment, -count, old.sender)
-    context.settle(old.until_ms, is_correction=True)
-    # The receiver's goods are real, so it is those that the voider has passed on that are unbacked.
-    debts = Debts(context.state, lot, {}, context.at_ms, context.now_ms)
-    debts.leave_outside(old.sender, in_transit(way.sender, way.receiver))
+    context.redate(old.sender, lot, -count, context.action.event_time_ms, old.until_ms)
+    complete_voidings(context, old.sender, lot)
+    context.settle(is_correction=True, reclaimed=in_transit(shipment.sender, shipment.receiver))
     pass_on_holds(context)
 
 
 def _replace_voiding(context: EventContext, lot: str, old: Voiding | None, new: Voiding) -> None:
     """Updates a voiding on both members' cards, so that both are alerted while it awaits goods."""
-    for member in (new.sender, new.receiver):
+    for member in dict.fromkeys((new.sender, new.receiver)):
         card = context.card(member, lot)
         kept = [it for it in (*card.voidings, new) if it.count]
         if old in kept:

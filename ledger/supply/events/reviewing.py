@@ -32,6 +32,7 @@ from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.receiving import (
     complete_receipts,
     complete_voidings,
+    return_substitutes,
     substitute_shipments,
 )
 from ledger.supply.events.recounting import (
@@ -70,6 +71,7 @@ def _review_cards(context: EventContext) -> None:
             if complete(context, member, lot):
                 context.settle(is_correction=True)
                 pass_on_holds(context)
+        return_substitutes(context, member, lot)
         complete_receipts(context, member, lot)
         refill_emptied(context, member, lot, since_ms)
         recount(context, member, lot, since_ms)

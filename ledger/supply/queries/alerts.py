@@ -44,7 +44,16 @@ from ledger.schema.quality import (
     CaseKind,
     RecallEntry,
 )
-from ledger.schema.stock import CORRECTED, COUNTED, DEBT_PARTY, DEBTS, RECOUNT, CardEntry, Draw
+from ledger.schema.stock import (
+    CORRECTED,
+    COUNTED,
+    DEBT_PARTY,
+    DEBTS,
+    RECOUNT,
+    CardEntry,
+    Debt,
+    Draw,
+)
 from ledger.schema.table import time_bytes
 from ledger.state import Overlay, StateReader, decoded
 from ledger.supply.cards import (
@@ -130,7 +139,8 @@ SupplyAlertKind = Literal[
 - `shipment.unbacked`: the members in the details shipped more of a lot than they got. They, the
   members that have or expect those goods, the manufacturer and regulators see the alert. If the
   details end with an item, the member shipped or used it, and no events lead to its next use.
-  With two members, their reports of that item contradict each other.
+  With two members, their reports of that item contradict each other. A receiver is listed with a
+  sender if its receipt contradicts that sender's voiding.
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
 - `quarantine`: without details, the ledger had to guess how much of the lot to hold
@@ -329,13 +339,21 @@ def _debts(view: View, after: bytes) -> Found:
         lot = key[len(DEBTS.prefix) :].decode("ascii")
         maker = manufacturer_of_class(decoded(view.state), lot)
         debtors = {
-            each.debtor: None
+            name: None
             for each in entry.debts
             if view.member in {maker, each.debtor, *parts_of(each.location)[:2]}
             or _is_regulator(view)
+            for name in _at_odds(view, lot, each)
         }
         alert = SupplyAlert("shipment.unbacked", lot, entry.since_ms, _details(debtors))
         yield key, (alert,) if debtors else ()
+
+
+def _at_odds(view: View, lot: str, debt: Debt) -> list[str]:
+    """Returns a debtor, and the receivers whose receipts contradict its voidings."""
+    is_outside = parts_of(debt.location)[2] == "exported"
+    voidings = card_of(decoded(view.state), debt.debtor, lot).voidings if is_outside else ()
+    return [debt.debtor, *(it.receiver for it in voidings if it.sender == debt.debtor)]
 
 
 def _debt_keys(view: View) -> Iterator[bytes]:

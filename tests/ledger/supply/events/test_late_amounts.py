@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from chain.block import OK
+from chain.types import DAY_MS
 from ledger.schema.goods import (
     HOLDING,
     ProductRegister,
@@ -35,7 +36,7 @@ from ledger.supply.quality.conditions import DISPOSITIONS
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.daily_use import Recent
-from ledger.supply.queries.evidence import may_predate_hold
+from ledger.supply.queries.evidence import attempts_of, may_predate_hold
 from node.api.routes.stock_list import stock_list
 from tests.ledger.governance_harness import leave
 from tests.ledger.harness import DictState, digest
@@ -1469,6 +1470,10 @@ def test_a_false_refusal_costs_only_its_receiver(chain: SupplyHarness) -> None:
     assert (usable(chain, "hospital"), uncertain(chain), debtors(chain)) == (0, "P", ["pharmacy"])
 
 
+AT_ODDS = ["hospital", "pharmacy"]
+"""Either the voiding or the second receipt is false."""
+
+
 @pytest.mark.parametrize("source", ["", " from W"])
 @pytest.mark.parametrize(
     ("excuse", "exposed"),
@@ -1476,9 +1481,9 @@ def test_a_false_refusal_costs_only_its_receiver(chain: SupplyHarness) -> None:
         ("H storing 5", []),
         ("H dispensing 5", []),
         ("H packing case 5", []),
-        ("H shipping 5 M", ["hospital"]),
-        ("H shipping 5 outside", ["hospital"]),
-        ("H stock_taking 5, H shipping 5 M", ["hospital"]),
+        ("H shipping 5 M", AT_ODDS),
+        ("H shipping 5 outside", AT_ODDS),
+        ("H stock_taking 5, H shipping 5 M", AT_ODDS),
     ],
 )
 def test_a_false_voiding_ends_when_the_other_delivery_arrives(
@@ -1497,6 +1502,82 @@ def test_a_false_voiding_ends_when_the_other_delivery_arrives(
     assert (usable(chain, "hospital"), uncertain(chain)[-1:], debtors(chain)) == (0, "P", exposed)
     more = quantities((lot(), 1, 0, ""))
     assert chain.receive(who, quantities=more).code == "supply.not_in_transit"
+
+
+def swap(chain: SupplyHarness, text: str) -> Story:
+    """Has a late voiding take the wholesaler's shipment. Returns the events in `text`, as final."""
+    voiding = "H shipping 4 P, H void_shipping 4 P, W shipping 4 P, P receiving 4"
+    story = begin(chain, f"H shipping 4 W, W receiving 4, {voiding}, {text}")
+    assert all(chain.capture(*story[int(at)]).ok for at in "012453")
+    return [(who, replace(it, may_wait=False)) for who, it in story[6:]]
+
+
+def test_a_dose_from_a_held_case_does_not_protect_a_false_voiding(chain: SupplyHarness) -> None:
+    text = "H packing case 1, H shipping 5 M, H dispensing 1, P receiving 4"
+    packing, sale, (who, dose), receipt = swap(chain, text)
+    assert chain.capture(*packing) == chain.submit("hospital-admin", quarantine(ITEMS["case"]))
+    assert chain.capture(*sale) == chain.capture(who, replace(dose, despite_hold=True)) == OK
+    assert (chain.capture(*receipt), usable(chain, "pharmacy")) == (OK, 8)
+
+
+@pytest.mark.parametrize(("days", "is_received"), [(29, True), (31, False)])
+def test_a_busy_receiver_can_end_a_false_voiding(
+    chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch, days: int, is_received: bool
+) -> None:
+    monkeypatch.setattr(cards, "CARD_LINES_MAX", 2)
+    *doses, receipt = swap(chain, "P dispensing 1, " * 3 + "P receiving 4")
+    assert all(chain.capture(*each).ok for each in doses)
+    chain.timestamp_ms += days * DAY_MS
+    assert chain.capture(*receipt).ok == is_received
+
+
+def test_a_receipt_from_a_third_sender_undoes_no_voiding(chain: SupplyHarness) -> None:
+    (receipt,) = swap(chain, "P receiving 4 from M")
+    assert (chain.capture(*receipt).code, usable(chain, "hospital")) == ("supply.not_in_transit", 6)
+
+
+def test_a_sender_whose_shipment_a_voiding_took_is_not_blamed(chain: SupplyHarness) -> None:
+    voiding, (who, sale) = swap(chain, "W void_shipping 4 P, W shipping 4 M")
+    assert not chain.capture(*voiding).ok
+    found = attempts_of(decoded(chain.state), who, {0: sale}, chain.capture(who, sale))
+    assert [it.kind for it in found] == ["rejected.disputed"]
+
+
+@pytest.mark.parametrize("is_resent", [False, True])
+def test_a_voiding_gives_a_shipment_back_once_it_has_its_own(
+    chain: SupplyHarness, is_resent: bool
+) -> None:
+    text = "H shipping 5 P, H void_shipping 5 P, H shipping 5 P, W shipping 5 P, P receiving 5"
+    *story, last = begin(chain, f"{SUPPLIED}, {text}, H dispensing 5, W void_shipping 5 P")
+    assert all(chain.capture(*story[int(at)]).ok for at in "012563")
+    if is_resent:
+        assert chain.capture(*story[4]) == OK
+    else:
+        assert chain.capture(*story[7]) == chain.declare(*story[6]) == OK
+    assert [it.sender for _, it in items.shipments_to(chain.state, "pharmacy", 9)] == ["wholesaler"]
+    assert (chain.capture(*last), usable(chain, "wholesaler"), debtors(chain)) == (OK, 5, [])
+
+
+def test_undoing_a_voiding_backs_no_other_goods(chain: SupplyHarness) -> None:
+    text = (
+        "H shipping 1 W, W receiving 1, H shipping 1 P, W shipping 1 P, P receiving 1, "
+        "H void_shipping 1 P, H shipping 9 W, H shipping 9 M, W receiving 9, W shipping 9 P, "
+        "P receiving 10"
+    )
+    story = begin(chain, text)
+    for who, event in (story[int(at, 16)] for at in "0123457689a"):
+        assert chain.capture(who, event).ok or chain.capture(who, replace(event, may_wait=False)).ok
+    assert usable(chain, "pharmacy") == 2
+
+
+def test_members_cannot_create_goods_by_swapping_shipments(chain: SupplyHarness) -> None:
+    """Each voiding lets the pharmacy report one more receipt of goods that do not exist."""
+    turn = "H shipping 10 P, P receiving 10, P shipping 10 W, W receiving 10, W shipping 10 P"
+    story = begin(chain, ", ".join([f"{turn}, H void_shipping 10 P"] * 3))
+    for who, event in story[4::6]:
+        backdated = replace(event, event_time_ms=event.event_time_ms - 3)
+        story[story.index((who, event))] = who, backdated
+    assert [chain.capture(*each).ok for each in story] == [True] * 17 + [False]
 
 
 def test_the_goods_of_a_damaged_voiding_are_held(chain: SupplyHarness) -> None:
