@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.schema.goods import (
+    EVENT,
     HELD_BY_CUSTODIAN,
     HELD_BY_EVENT,
     HELD_BY_WRITE_OFF,
@@ -23,7 +24,14 @@ from ledger.schema.goods import (
     Content,
 )
 from ledger.schema.quality import QUARANTINE
-from ledger.schema.stock import DRAWS_MAX, HOLD_LINES_MAX, UNMATCHED, HoldLine, HoldLogEntry
+from ledger.schema.stock import (
+    DRAWS_MAX,
+    HOLD_LINES_MAX,
+    UNMATCHED,
+    CardEntry,
+    HoldLine,
+    HoldLogEntry,
+)
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.cards import balance_at, credit, past_stock
@@ -97,7 +105,7 @@ def _await_goods(context: EventContext, quantity: ClassQuantity) -> None:
 def defer_holds(context: EventContext) -> None:
     """Lets a late event take goods that were free at its time, although the member's own holds need
     them now, because they may have come back since. Those holds become unmatched reports, which
-    quarantine all of its stock of the lot, and it shows as unbacked until they are matched."""
+    quarantine all of its stock of the lot. It shows as unbacked unless that stock covers them."""
     action, effect = context.action, context.rule.effect
     is_dispensing = context.rule.status == "dispensed"
     may_return = effect == "pack" or is_dispensing or (is_export(action) and not context.ships_held)
@@ -118,6 +126,8 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
     if known is None and (not log.held() or QUARANTINE.get(state, lot, request.author)):
         return
     card, lines = context.card(member, lot), [*(known.lines if known else ())]
+    if not all(_had_unpacked(card, it) for it in lines if it.at_ms <= context.at_ms):
+        return  # That report had already quarantined the whole stock.
     held = log.held_at(context.at_ms, *lines)
     wanted = millionths(quantity.amount) if quantity else 0
     if held and credit(state, member, lot, card, context.at_ms) < held + wanted:
@@ -160,6 +170,8 @@ def match_reports(context: EventContext) -> None:
                 _hold_as_of(context, context.goods(lot, line.change), line.at_ms)
                 context.review(member, lot, line.at_ms)  # Draws can go back now.
         elif known:
+            if has_pledged(context.state, lot, member) and _are_covered(context, lot, known.lines):
+                pledge(context.request, lot, member, 0)
             continue  # The reports may mean the goods that have left.
         if needed := HoldLog(context.state, lot, member).uncovered(0 if known else context.at_ms):
             trim_holds(context.state, lot, member, needed)
@@ -169,19 +181,37 @@ def _are_matched(context: EventContext, lot: str, reports: tuple[HoldLine, ...])
     state, member = context.state, context.organization
     log = HoldLog(state, lot, member)
     # Holds that were deferred had goods of their own, apart from any provisional ones.
-    is_short = has_pledged(state, lot, member) and log.held(*reports) > loose_at(state, lot, member)
+    causes = (EVENT.get(state, it.caused_by or 0) for it in reports)
+    is_deferred = has_pledged(state, lot, member) or any(it and not it.holds_stock for it in causes)
+    is_short = is_deferred and log.held(*reports) > loose_at(state, lot, member)
     return can_hold(context, lot, *reports) and not (is_short or log.cuts_off(*reports))
+
+
+def _are_covered(context: EventContext, lot: str, reports: tuple[HoldLine, ...]) -> bool:
+    """Returns True if the organization has had enough stock for its holds ever since `reports`,
+    which may have meant packed goods."""
+    state, member = context.state, context.organization
+    card, log = context.card(member, lot), HoldLog(state, lot, member)
+    since_ms = min(it.at_ms for it in reports)
+    times = {it.at_ms for it in (*reports, *card.lines) if it.at_ms >= since_ms}
+    assert state.meter is not None, "only events match reports"
+    state.meter.spend(len(times))
+    if since_ms <= card.opening.at_ms or log.cuts_off(*reports):
+        return False
+    return all(log.held_at(it, *reports) <= balance_at(card, it).stock for it in times)
+
+
+def _had_unpacked(card: CardEntry, report: HoldLine) -> bool:
+    then = balance_at(card, report.at_ms)
+    return report.at_ms > card.opening.at_ms and report.change <= then.stock - then.packed
 
 
 def can_hold(context: EventContext, lot: str, *reports: HoldLine) -> bool:
     """Returns True if the organization had the unpacked goods of late `reports` at their times, and
     still has those that it has not released or written off since."""
     state, member = context.state, context.organization
-    card = context.card(member, lot)
-    for each in reports:
-        then = balance_at(card, each.at_ms)
-        if each.at_ms <= card.opening.at_ms or then.stock - then.packed < each.change:
-            return False
+    if not all(_had_unpacked(context.card(member, lot), it) for it in reports):
+        return False
     log = HoldLog(state, lot, member)
     # A provisional hold may be on the very goods that the reports mean.
     ignored = [replace(it, change=0) for it, _ in log.provisional()]

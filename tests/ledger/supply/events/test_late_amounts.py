@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from chain.block import OK
 from chain.types import DAY_MS
 from ledger.schema.goods import (
+    EVENT,
     HOLDING,
     ProductRegister,
     ProductShare,
@@ -25,6 +26,7 @@ from ledger.schema.stock import (
     DOSE_LINES_MAX,
     DRAWS_MAX,
     ROUTE_LINES_MAX,
+    UNMATCHED,
 )
 from ledger.state import decoded
 from ledger.supply import cards, packed_amounts, timeline
@@ -792,11 +794,35 @@ def test_a_backdated_use_of_held_goods_is_unbacked(
     late, hold, back_later, dose = begin(chain, f"{use}, H holding {held}, {back}, H dispensing 1")
     assert chain.capture(*hold) == chain.capture(*late) == OK
     for _ in range(2):  # Goods that come back after the report cannot have been its subject.
-        assert debtors(chain) == debtors(chain, "regulator") == ["hospital"]
+        owing = [] if "packing" in use and held == 10 else ["hospital"]  # It still has a case.
+        assert debtors(chain) == debtors(chain, "regulator") == owing
         assert (usable(chain, "hospital"), chain.capture(*dose).ok) == (0, False)
         chain.capture(*back_later)
     assert chain.submit("hospital-admin", quarantine_lift(lot(), "hospital")) == OK
     assert (usable(chain, "hospital"), debtors(chain)) == (10, [])
+
+
+@pytest.mark.parametrize("use", ["H dispensing 4", "H shipping 4 outside", "H packing tote 4"])
+def test_a_report_about_packed_goods_makes_no_debtor(chain: SupplyHarness, use: str) -> None:
+    story = begin(chain, f"H packing case 6, {use}, H holding 5")
+    start = dict(chain.state.scan(b""))
+    for order in permutations(story):
+        chain.state = DictState(dict(start))
+        assert all(chain.capture(*each).ok for each in order)
+        assert (usable(chain, "hospital"), debtors(chain)) == (0, [])
+
+
+def test_held_goods_are_unbacked_once_their_case_is_dispensed(chain: SupplyHarness) -> None:
+    packing, use, hold = begin(chain, "H packing case 10, H dispensing case, H holding 3")
+    assert chain.capture(*hold) == chain.capture(*packing) == chain.capture(*use) == OK
+    assert debtors(chain) == ["hospital"]
+
+
+def test_no_use_passes_an_earlier_report_about_packed_goods(chain: SupplyHarness) -> None:
+    text = "H shipping 4 W, H packing case 6, H holding 2, H dispensing 1, W shipping 4 H"
+    *story, use, back, receipt = begin(chain, f"{text}, H receiving 4")
+    assert all(chain.capture(*each).ok for each in (*story, back, receipt))
+    assert chain.capture(*use).code == "supply.quarantined"
 
 
 def test_a_deferred_hold_does_not_share_its_goods(chain: SupplyHarness) -> None:
@@ -880,6 +906,7 @@ def check_lies(
         case = rng.choice(CONTAINERS[:2])
         lines.append(f"{who} {kind}".format(n=rng.randint(1, 10), to=to, case=case))
     story, has_invented = begin(chain, ", ".join([*lines[:20], "H holding 6", *lines[20:]])), False
+    deferred = Counter[str]()
     assert chain.capture(*story.pop(20)) == OK
     for who, event in rng.sample(story, len(story)):
         at_ms = event.event_time_ms + rng.choice([0, 0, 0, 60_000])
@@ -896,9 +923,30 @@ def check_lies(
         free = sum(amounts[it] - held.get(it, 0) for it in amounts if b"destroyed" not in it)
         has_invented = has_invented or unverified > 0  # A hold can vanish with such goods.
         # A quarantine of the member's whole stock stands in for a hold that awaits its goods.
-        owed = [it for _, each in DEBTS.scan(chain.state) for it in each.debts if not it.location]
-        assert all(has_quarantined(decoded(chain.state), it.debtor, lot()) for it in owed)
-        assert has_invented or free <= 4 * 10**6 + sum(it.count for it in owed)
+        deferred = deferred_holds(chain, deferred)
+        assert has_invented or free <= 4 * 10**6 + deferred.total()
+        # As far as its stock does not have those goods, the member must be known as a debtor.
+        owing = {it.debtor for _, each in DEBTS.scan(chain.state) for it in each.debts}
+        stocks = {it: HOLDING.key(lot(), it).removeprefix(HOLDING.prefix) for it in deferred}
+        covered = sum(
+            count if it in owing else min(count, amounts.get(stocks[it], 0))
+            for it, count in deferred.items()
+        )
+        assert has_invented or free <= 4 * 10**6 + covered
+
+
+def deferred_holds(chain: SupplyHarness, before: Counter[str]) -> Counter[str]:
+    """Returns how much of their holds the members' quarantines stand in for."""
+    state, found = decoded(chain.state), Counter[str]()
+    for member in [it for it in MEMBERS.values() if has_quarantined(state, it, lot())]:
+        # A vague report makes a quarantine last, and the ledger then forgets its other causes.
+        found[member] = before[member]
+        if known := UNMATCHED.get(state, lot(), member):
+            events = ((it, EVENT.get(state, it.caused_by or 0)) for it in known.lines)
+            found[member] = sum(
+                it.change for it, cause in events if cause and not cause.holds_stock
+            )
+    return found
 
 
 @pytest.mark.parametrize(
