@@ -183,6 +183,14 @@ def lowest_ward(card: CardEntry, from_ms: int, until_ms: int) -> int:
     return lowest
 
 
+def dispensed_after(card: CardEntry, at_ms: int) -> int:
+    """Returns how much of what the wards have was not dispensed until after `at_ms`."""
+    count = 0
+    for line in [it for it in card.lines if it.at_ms > at_ms]:
+        count = max(count + line.dispensed, 0)
+    return count
+
+
 def past_stock(card: CardEntry, at_ms: int) -> int:
     """Returns the most stock that there can have been at `at_ms`, apart from what was packed just
     then. Returns -1 if the card has no later lines or does not reach back that far."""

@@ -35,24 +35,17 @@ class HoldLog:
         lines = [it for it in self._lines if it.caused_by not in causes]
         return _total(sorted([*lines, *more], key=lambda it: it.at_ms))
 
-    def uncovered(self, since_ms: int) -> dict[int, int]:
-        """Returns the most that the provisional holds of each cause must still cover elsewhere.
-        Omits those that no event from `since_ms` on can have changed."""
+    def uncovered(self, since_ms: int, *reports: HoldLine) -> dict[int, int]:
+        """Returns the most that the provisional holds of each cause must still cover elsewhere,
+        if `reports` count as holds. Omits those that no event from `since_ms` on can have changed.
+        """
         limits = (it for it in self._lines if it.limit is not None and it.at_ms >= since_ms)
-        causes = [it.caused_by for it in limits if it.caused_by is not None]
+        omitted = {None, *(it.caused_by for it in reports)}
+        causes = [it.caused_by or 0 for it in limits if it.caused_by not in omitted]
         # Provisional holds whose goods have come back must not keep each other in place.
-        return {it: min(self._cut_off(it), self._cut_off(*causes)) for it in causes}
-
-    def _cut_off(self, *causes: int) -> int:
-        """Returns by how much other holds exceed the limits with `causes`, and the later limits."""
-        held, cut, has_begun = 0, 0, False
-        for line in self._lines:
-            has_begun = has_begun or line.caused_by in causes
-            held = held if line.caused_by in causes else max(held + line.change, 0)
-            if line.limit is not None and held > line.limit:
-                cut += held - line.limit if has_begun else 0
-                held = line.limit
-        return cut
+        more = [replace(it, caused_by=None) for it in reports]
+        lines = sorted([*more, *self._lines], key=lambda it: it.at_ms)
+        return {it: min(_cut_off(lines, it), _cut_off(lines, *causes)) for it in causes}
 
     def cuts_off(self, *reports: HoldLine) -> bool:
         """Returns True if a limit would take anything off `reports`. No goods that left then would
@@ -198,6 +191,18 @@ class HoldLog:
             lines = [HoldLine(old[-1].at_ms, _total(old)), *lines[len(old) :]]
         self._lines = lines
         HOLD_LOG.put(*self._key, entry=HoldLogEntry(tuple(lines)))
+
+
+def _cut_off(lines: list[HoldLine], *causes: int) -> int:
+    """Returns by how much other holds exceed the limits with `causes`, and the later limits."""
+    held, cut, has_begun = 0, 0, False
+    for line in lines:
+        has_begun = has_begun or line.caused_by in causes
+        held = held if line.caused_by in causes else max(held + line.change, 0)
+        if line.limit is not None and held > line.limit:
+            cut += held - line.limit if has_begun else 0
+            held = line.limit
+    return cut
 
 
 def _total(lines: Iterable[HoldLine], held: int = 0) -> int:

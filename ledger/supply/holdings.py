@@ -93,9 +93,18 @@ def within_reach(state: Overlay, lot: str, member: str) -> int:
 
 def routes_to(state: Overlay, lot: str, member: str) -> list[str]:
     """Returns the locations of the goods of a lot that are on their way to `member`."""
+    return [it for it in _routes(state, lot) if parts_of(it)[1] == member]
+
+
+def routes_from(state: Overlay, lot: str, member: str) -> list[str]:
+    """Like `routes_to`, for the goods that `member` has sent."""
+    return [it for it in _routes(state, lot) if parts_of(it)[0] == member]
+
+
+def _routes(state: Overlay, lot: str) -> list[str]:
     prefix = HOLDING.prefix_for(lot)
     places = (key[len(prefix) :].decode() for key, _ in state.scan(prefix, HOLDING))
-    return [it for it in places if parts_of(it)[1] == member]
+    return [it for it in places if parts_of(it)[1]]
 
 
 def holdings_of(state: Overlay, item_class: str, member: str) -> list[HoldingEntry]:

@@ -19,7 +19,8 @@ from ledger.supply.cards import balance_at
 from ledger.supply.custody import custody_of
 from ledger.supply.devices import reporting_device
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.holdings import has_goods
+from ledger.supply.hold_log import HoldLog
+from ledger.supply.holdings import has_goods, loose_at, routes_from
 from ledger.supply.quality.cold_chain import is_outside, is_signed
 from ledger.supply.quality.losses import Losses
 from ledger.supply.quality.roles import may_hold
@@ -97,15 +98,27 @@ def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally
             held = millionths(holding.held) if check_held and holding.held is not None else 0
         card, at_ms = context.card(context.organization, quantity.item_class), context.at_ms
         if there < wanted and context.is_report:
-            there = wanted if can_hold(context, quantity.item_class, HoldLine(at_ms, wanted)) else 0
+            report = HoldLine(at_ms, wanted)
+            had_them = can_hold(context, context.organization, quantity.item_class, report)
+            there = wanted if had_them else 0
         elif there < wanted and at_ms > card.opening.at_ms:
             then = balance_at(card, at_ms)
-            there = then.stock - min(then.packed, 0)
+            there = then.stock - min(then.packed, 0) + _refusable(context, quantity.item_class)
         if there < wanted:
             raise Rejected("supply.not_enough", f"quantities[{index}].amount")
         if there - held < wanted:
             raise Rejected("supply.quarantined", f"quantities[{index}].amount")
     return amounts
+
+
+def _refusable(context: EventContext, lot: str) -> int:
+    """Returns how much of what the member has shipped a late release can mean. Its refusal may be
+    waiting for the next shipping, which waits for this release of the goods that are back."""
+    state, member = context.state, context.organization
+    is_late = context.verdict == "release" and context.precedes(member, lot)
+    if not (is_late and HoldLog(state, lot, member).held_at(context.at_ms)):
+        return 0
+    return sum([loose_at(state, lot, it) for it in routes_from(state, lot, member)])
 
 
 class Observer:

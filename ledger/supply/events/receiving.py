@@ -6,7 +6,7 @@ may void the part of a shipment that has not been received.
 
 from collections import Counter
 from collections.abc import Iterator
-from itertools import islice
+from itertools import islice, takewhile
 from operator import attrgetter
 from typing import Final
 
@@ -260,10 +260,11 @@ class Arrivals:
         context, member = self._context, self._context.organization
         later = underway(context.card(member, lot), context.action.event_time_ms)
         is_needed = not context.action.items and free_at(context.state, lot, sender) < missing
-        takers = _later_takers(context, sender, member, lot)
+        # The goods of the next shipping went to the last takers, which may be voidings instead.
+        last = _later_takers(context, sender, member, lot)[::-1]
+        takers = takewhile(lambda it: it.kind == "received", last)
         if (
             not (is_needed and context.action.may_wait)
-            or any(it.kind != "received" for it in takers)  # A later voiding may have the goods.
             or min(sum(later.values()), sum(it.count for it in takers)) < missing
             or context.sent_before(lot, member, sender) < wanted
         ):
@@ -462,7 +463,7 @@ class Arrivals:
                 context.moves.report(arrival.loose, custodian, context.at_ms, 1)
             for name in (*arrival.carried.classes(), *arrival.loose.classes()):
                 _pass_on_expiry(context, name, shipment.sender, custodian)
-            for lot in arrival.loose.amounts if custodian == context.organization else ():
+            for lot in arrival.loose.amounts:
                 shipped_ms = shipping_of(context.state, number).event_time_ms
                 line = CardLine(context.action.event_time_ms, shipped_ms=shipped_ms)
                 context.note(custodian, lot, line)

@@ -4,14 +4,16 @@ A tote that is refilled after its sale or dispensing came back empty, unless a r
 between. Any of these three events can arrive last, and change what the others mean.
 """
 
+from typing import Final
+
 from msgspec.structs import replace
 
 from ledger.schema.goods import EMPTIED, ITEM, SETTLED, EmptiedEntry, SettledEntry
 from ledger.schema.stock import DRAWS_MAX, CardLine, Draw, Filling
 from ledger.supply.amounts import millionths
-from ledger.supply.cards import balance_at, lowest_ward
+from ledger.supply.cards import balance_at, dispensed_after, lowest_ward
 from ledger.supply.events import fillings
-from ledger.supply.events.draws import is_changeable
+from ledger.supply.events.draws import is_changeable, put_back
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.handovers import add_contents
 from ledger.supply.events.late import Late
@@ -25,6 +27,9 @@ from ledger.supply.holdings import ended, free_at, routes_to
 from ledger.supply.packed_amounts import update_index
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Move
+
+_RETURNS_MAX: Final = 8
+"""For how many returns a ward's cases are searched."""
 
 
 def rearrange(context: EventContext) -> None:
@@ -75,28 +80,37 @@ def empty_returned(context: EventContext) -> None:
     ward = ended(member, "dispensed")
     for quantity in action.quantities:
         lot, wanted = quantity.item_class, millionths(quantity.amount)
-        drawn = balance_at(context.card(member, lot), at_ms).drawn
+        card = context.card(member, lot)
+        drawn = balance_at(card, at_ms).drawn + dispensed_after(card, at_ms)
         is_local = action.shipper == member or not routes_to(context.state, lot, member)
         short = wanted + drawn - context.moves.after(context.state, lot, ward)[0]
+        # A later return may have taken this one's goods, instead of those of its own case.
+        times = [at_ms, *(it.at_ms for it in card.lines if it.dispensed < 0 and it.at_ms > at_ms)]
         for case in containers_of(context, lot) if is_local and short > 0 else ():
-            if short > 0 and custody(context, case).outer.dated_ms > at_ms:
-                short -= _leave_on_ward(context, case, lot)
+            back_ms = custody(context, case).outer.dated_ms
+            for return_ms in [it for it in times if it < back_ms][:_RETURNS_MAX]:
+                short -= _leave_on_ward(context, case, lot, return_ms) if short > 0 else 0
 
 
-def _leave_on_ward(context: EventContext, case: str, lot: str) -> int:
-    """Books that a case which was on a ward at the event's time came back without its amount of a
-    lot, provided that the member still has that. Returns the amount."""
+def _leave_on_ward(context: EventContext, case: str, lot: str, at_ms: int) -> int:
+    """Books that a case which was on a ward at `at_ms` came back without its amount of a lot,
+    provided that the member has not listed that in an unpacking. Returns the amount."""
     member, found = context.organization, custody(context, case)
-    ending, _ = context.timeline.locate(case, context.at_ms)
+    ending, _ = context.timeline.locate(case, at_ms)
     if ending is None or (ending.member, ending.status) != (member, "dispensed"):
         return 0
-    moves = context.timeline.moves_since(case, context.at_ms)
+    moves = context.timeline.moves_since(case, at_ms)
     back_ms = min((it.at_ms for it in moves if it.is_return), default=0)
     place = found.custodian, found.shipment, found.status, found.holds
-    count = fillings.level_at(context, case, lot, context.at_ms)
-    later = (it for it in fillings.fillings_of(context, case, lot) if it.at_ms > context.at_ms)
-    is_listed = any((it.wanted or 0) < 0 for it in later)
+    count = fillings.level_at(context, case, lot, at_ms)
+    later = (it for it in fillings.fillings_of(context, case, lot) if it.at_ms > at_ms)
+    drawn = {it.at_ms: it for it in context.card(member, lot).draws if it.container == case}
+    is_listed = any((it.wanted or 0) < 0 and it.at_ms not in drawn for it in later)
     if is_listed or not (back_ms and count) or place != (member, None, "active", 0):
+        return 0
+    for draw in [it for it in drawn.values() if at_ms < it.at_ms < back_ms]:
+        put_back(context, member, lot, draw, draw.count)  # The case was still on the ward.
+    if fillings.level_at(context, case, lot, back_ms) < count:
         return 0
     if not any(it.dispensed < 0 for it in context.card(member, lot).lines if it.at_ms == back_ms):
         # The dispensing arrived after the return, so neither of them moved any goods.

@@ -14,7 +14,7 @@ from ledger.schema.goods import EXPORT_RETURN, DispensingEntry, ItemEntry
 from ledger.schema.stock import UNNAMED, CardLine, DoseLine
 from ledger.schema.supply_fields import Status
 from ledger.supply.amounts import amount_of, millionths
-from ledger.supply.cards import balance_at
+from ledger.supply.cards import balance_at, dispensed_after
 from ledger.supply.custody import custody_of
 from ledger.supply.doses import NO_DOSES, doses_of
 from ledger.supply.events.event_context import EventContext
@@ -99,8 +99,10 @@ class Restock:
         if status != "dispensed":
             return max(min(wanted, loose), 0)
         card, at_ms = context.card(member, lot), context.action.event_time_ms
-        wanted = min(wanted, there - balance_at(card, at_ms).drawn)
-        open_dispensed(context, lot, wanted, only_plain=self.may_await_dispensing)
+        later = dispensed_after(card, at_ms) if self.may_await_dispensing else 0
+        wanted = min(wanted, there - later - balance_at(card, at_ms).drawn)
+        if wanted > 0:
+            open_dispensed(context, lot, wanted + later, only_plain=self.may_await_dispensing)
         return max(min(wanted, context.moves.after(context.state, lot, source)[1]), 0)
 
     def close(self) -> None:

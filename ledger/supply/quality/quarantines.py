@@ -77,9 +77,9 @@ def impose(request: Request, subject: str, right: Right, reason: str, note: byte
         place_hold(request.state, subject, BITS[right])
 
 
-def withdraw(request: Request, lot: str) -> None:
-    """Ends the quarantine that the sender's events placed on its own stock of a lot."""
-    _remove(request, lot, request.member)
+def withdraw(request: Request, lot: str, member: str) -> None:
+    """Ends the quarantine that a member's events placed on its own stock of a lot."""
+    _remove(request, lot, member)
     if "custodian" not in _placed(request, lot):
         _lift(request, lot, HELD_BY_CUSTODIAN)
 

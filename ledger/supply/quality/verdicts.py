@@ -10,7 +10,7 @@ the organization's whole stock of the lot. Only a person can lift that, unless a
 that the reported quantity was unpacked and in stock.
 """
 
-from itertools import chain, islice
+from itertools import chain, islice, product
 
 from msgspec.structs import replace
 
@@ -151,46 +151,62 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
 
 def match_reports(context: EventContext) -> None:
     """Narrows the organization's quarantines to the reported quantities, if the event shows that
-    those were unpacked and in stock. Ends the provisional holds that are no longer needed."""
+    those were unpacked and in stock. Ends the provisional holds that are no longer needed. If a
+    receiver voids a shipping, the same applies to its sender."""
     if not context.action.binding:
         return
-    member = context.organization
+    sender = context.action.shipper if context.rule.effect == "void" else None
     named = (each.item_class for each in context.action.quantities)
-    for lot in dict.fromkeys([*named, *context.posted]):
+    lots = [it for it in dict.fromkeys([*named, *context.posted]) if is_class(it)]
+    for member, lot in product(dict.fromkeys(filter(None, (context.organization, sender))), lots):
         # A hold on a surplus would vanish with it, and leave the real goods free.
-        if not is_class(lot) or lot in context.unmatched or context.card(member, lot).unverified:
-            continue
-        known = UNMATCHED.get(context.state, lot, member)
-        if known and _are_matched(context, lot, known.lines):
-            withdraw(context.request, lot)
-            if not has_quarantined(context.state, member, lot):
-                trim_holds(context.state, lot, member, {it.caused_by or 0: 0 for it in known.lines})
-            for line in known.lines:
-                HoldLog(context.state, lot, member).drop(line.caused_by)
-                _hold_as_of(context, context.goods(lot, line.change), line.at_ms)
-                context.review(member, lot, line.at_ms)  # Draws can go back now.
-        elif known:
-            if has_pledged(context.state, lot, member) and _are_covered(context, lot, known.lines):
-                pledge(context.request, lot, member, 0)
-            continue  # The reports may mean the goods that have left.
-        if needed := HoldLog(context.state, lot, member).uncovered(0 if known else context.at_ms):
-            trim_holds(context.state, lot, member, needed)
+        if lot not in context.unmatched and not context.card(member, lot).unverified:
+            _match(context, member, lot)
 
 
-def _are_matched(context: EventContext, lot: str, reports: tuple[HoldLine, ...]) -> bool:
-    state, member = context.state, context.organization
+def _match(context: EventContext, member: str, lot: str) -> None:
+    known = UNMATCHED.get(context.state, lot, member)
+    if known and can_hold(context, member, lot, *known.lines):
+        _trim(context, member, lot, 0, *known.lines)  # A spare hold may be on the reports' goods.
+    if known and _are_matched(context, member, lot, known.lines):
+        withdraw(context.request, lot, member)
+        if not has_quarantined(context.state, member, lot):
+            trim_holds(context.state, lot, member, {it.caused_by or 0: 0 for it in known.lines})
+        for line in known.lines:
+            HoldLog(context.state, lot, member).drop(line.caused_by)
+            _hold_as_of(context, member, context.goods(lot, line.change), line.at_ms)
+            context.review(member, lot, line.at_ms)  # Draws can go back now.
+    elif known:
+        is_owing = has_pledged(context.state, lot, member)
+        if is_owing and _are_covered(context, member, lot, known.lines):
+            pledge(context.request, lot, member, 0)
+        return  # The reports may mean the goods that have left.
+    _trim(context, member, lot, 0 if known else context.at_ms)
+
+
+def _trim(context: EventContext, member: str, lot: str, since_ms: int, *reports: HoldLine) -> None:
+    if needed := HoldLog(context.state, lot, member).uncovered(since_ms, *reports):
+        trim_holds(context.state, lot, member, needed)
+
+
+def _are_matched(
+    context: EventContext, member: str, lot: str, reports: tuple[HoldLine, ...]
+) -> bool:
+    state = context.state
     log = HoldLog(state, lot, member)
     # Holds that were deferred had goods of their own, apart from any provisional ones.
     causes = (EVENT.get(state, it.caused_by or 0) for it in reports)
     is_deferred = has_pledged(state, lot, member) or any(it and not it.holds_stock for it in causes)
     is_short = is_deferred and log.held(*reports) > loose_at(state, lot, member)
-    return can_hold(context, lot, *reports) and not (is_short or log.cuts_off(*reports))
+    return can_hold(context, member, lot, *reports) and not (is_short or log.cuts_off(*reports))
 
 
-def _are_covered(context: EventContext, lot: str, reports: tuple[HoldLine, ...]) -> bool:
-    """Returns True if the organization has had enough stock for its holds ever since `reports`,
-    which may have meant packed goods."""
-    state, member = context.state, context.organization
+def _are_covered(
+    context: EventContext, member: str, lot: str, reports: tuple[HoldLine, ...]
+) -> bool:
+    """Returns True if a member has had enough stock for its holds ever since `reports`, which may
+    have meant packed goods."""
+    state = context.state
     card, log = context.card(member, lot), HoldLog(state, lot, member)
     since_ms = min(it.at_ms for it in reports)
     times = {it.at_ms for it in (*reports, *card.lines) if it.at_ms >= since_ms}
@@ -206,10 +222,10 @@ def _had_unpacked(card: CardEntry, report: HoldLine) -> bool:
     return report.at_ms > card.opening.at_ms and report.change <= then.stock - then.packed
 
 
-def can_hold(context: EventContext, lot: str, *reports: HoldLine) -> bool:
-    """Returns True if the organization had the unpacked goods of late `reports` at their times, and
-    still has those that it has not released or written off since."""
-    state, member = context.state, context.organization
+def can_hold(context: EventContext, member: str, lot: str, *reports: HoldLine) -> bool:
+    """Returns True if a member had the unpacked goods of late `reports` at their times, and still
+    has those that it has not released or written off since."""
+    state = context.state
     if not all(_had_unpacked(context.card(member, lot), it) for it in reports):
         return False
     log = HoldLog(state, lot, member)
@@ -218,9 +234,8 @@ def can_hold(context: EventContext, lot: str, *reports: HoldLine) -> bool:
     return log.held(*reports, *ignored) <= loose_at(state, lot, member)
 
 
-def _hold_as_of(context: EventContext, amounts: Tally, at_ms: int) -> None:
-    """Puts unpacked amounts of the organization's stock on hold, as of `at_ms`."""
-    member = context.organization
+def _hold_as_of(context: EventContext, member: str, amounts: Tally, at_ms: int) -> None:
+    """Puts unpacked amounts of a member's stock on hold, as of `at_ms`."""
     for lot, count in amounts.amounts.items():
         log = HoldLog(context.state, lot, member)
         held, loose = log.held(HoldLine(at_ms, count)), loose_at(context.state, lot, member)
@@ -257,7 +272,8 @@ def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
         return False
     holdings = holdings_of(state, name, member)
     if effect == "observe":
-        return bool(holdings) and not can_hold(context, name, HoldLine(context.at_ms, wanted))
+        report = HoldLine(context.at_ms, wanted)
+        return bool(holdings) and not can_hold(context, member, name, report)
     total = sum([millionths(each.amount) for each in holdings if each.amount is not None])
     return wanted <= total and not (effect == "finish" and _can_write_off(context, quantity))
 
@@ -444,5 +460,5 @@ def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: boo
             since_ms, cause = lots[lot] if lots else (context.at_ms, None)
             context.moves.hold(context.goods(lot, count), location, since_ms, cause)
     else:
-        _hold_as_of(context, amounts, context.at_ms)
+        _hold_as_of(context, location, amounts, context.at_ms)
     context.settle()

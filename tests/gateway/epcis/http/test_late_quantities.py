@@ -13,7 +13,7 @@ from ledger.schema.goods import ProductRegister
 from ledger.supply.quality.conditions import DISPOSITIONS
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import EpcisClient, document
-from tests.gateway.epcis.http.market import THIRD, B, Market
+from tests.gateway.epcis.http.market import THIRD, A, B, Market
 from tests.gateway.harness import Hospitals
 from tests.ledger.supply import bags
 from tests.support import campaign, outsiders
@@ -198,6 +198,43 @@ async def test_a_case_and_a_quantity_make_the_same_trip(
     real.bags = Counter(stock)  # The model has no such events.
     await story.tell(text)
     assert await story.faults(real) == []
+
+
+async def alerted(story: Story, who: str) -> dict[str, list[str]]:
+    return {it["kind"]: it["details"] for it in (await story.read(who, "supply/alerts"))["alerts"]}
+
+
+@pytest.mark.parametrize("is_true", [True, False])
+async def test_a_voiding_takes_another_senders_goods_until_they_arrive(
+    market: Market, is_true: bool
+) -> None:
+    story, real = await tell(
+        market,
+        "0 H shipping 5 W, 1 W receiving 5, 2 H shipping 5 P, 5 H void_shipping 5 P, "
+        "3 W shipping 5 P, 4 P receiving 5, 6 H shipping 5 outside",
+    )
+    if not is_true:
+        assert await story.send("P receiving 5", 7) == await story.send("P dispensing 9", 8) == 202
+        real.bags["P"] = 1
+    await market.pass_grace_period()
+    assert await story.faults(real) == []
+    assert (await alerted(story, "W")).get("shipment.unbacked") == (None if is_true else [B, A])
+
+
+@pytest.mark.parametrize("is_true", [True, False])
+async def test_a_late_sale_of_held_goods_is_unbacked_until_they_return(
+    market: Market, is_true: bool
+) -> None:
+    story, real = Story(market), bags.Bags()
+    await story.begin()
+    assert await story.send("H inspecting 8 damaged", 2) == 201
+    assert await story.send("H shipping 6 outside", 0) == 201
+    assert (await alerted(story, "W"))["shipment.unbacked"] == [B]
+    assert await story.send("H receiving 6 returned intake", 1 if is_true else 3) == 201
+    await market.pass_grace_period()
+    real.damaged["H"] = 8 if is_true else 10
+    assert await story.faults(real) == []
+    assert ("shipment.unbacked" in await alerted(story, "W")) != is_true
 
 
 @pytest.mark.parametrize("use", ["dispensing 2", "shipping 2 P"])

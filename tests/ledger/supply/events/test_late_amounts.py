@@ -382,7 +382,9 @@ def test_a_rare_order_gives_the_true_stock(chain: SupplyHarness, number: int) ->
     arrivals = sorted((int(place), at) for at, (place, _) in enumerate(rows) if place != "-")
     lines, real = [line for _, line in rows], Bags()
     assert all(map(real.happen, lines))
-    assert faults(chain, lines, [at for _, at in arrivals], real) == expected, text
+    order, waits_end = [at for _, at in arrivals], "final" in expected
+    found = faults(chain, lines, order, real, waits_end=waits_end)
+    assert found == [it for it in expected if it != "final"], text
 
 
 @pytest.mark.parametrize(
@@ -925,14 +927,11 @@ def check_lies(
         # A quarantine of the member's whole stock stands in for a hold that awaits its goods.
         deferred = deferred_holds(chain, deferred)
         assert has_invented or free <= 4 * 10**6 + deferred.total()
-        # As far as its stock does not have those goods, the member must be known as a debtor.
+        # Only a member that is known as a debtor can have used or sold those goods.
         owing = {it.debtor for _, each in DEBTS.scan(chain.state) for it in each.debts}
-        stocks = {it: HOLDING.key(lot(), it).removeprefix(HOLDING.prefix) for it in deferred}
-        covered = sum(
-            count if it in owing else min(count, amounts.get(stocks[it], 0))
-            for it, count in deferred.items()
-        )
-        assert has_invented or free <= 4 * 10**6 + covered
+        ends = (b"dispensed", b"administered", b"consumed", b"exported")
+        used = sum(amounts[it] - held.get(it, 0) for it in amounts if it.endswith(ends))
+        assert has_invented or used <= 4 * 10**6 + sum(deferred[it] for it in owing)
 
 
 def deferred_holds(chain: SupplyHarness, before: Counter[str]) -> Counter[str]:
@@ -1210,7 +1209,7 @@ def test_shuffled_mishaps_give_the_true_stock(
     assert not faults(chain, lines, order, real), (lines, order)
 
 
-# With seed 1, a receiver voids twice, which can still go wrong (docs/late-events.md).
+# With seed 1, a receiver voids three times, which can still go wrong (docs/late-events.md).
 @pytest.mark.parametrize("seed", [0, 2, 3, 4])
 @pytest.mark.parametrize(
     "kinds", [LOOSE[6:10] * 2 + HOLDS + CASES[:3], RETURNS[2:4] + REFUSALS, WARDS], ids=len
