@@ -10,6 +10,7 @@ the organization's whole stock of the lot. Only a person can lift that, unless a
 that the reported quantity was unpacked and in stock.
 """
 
+from collections.abc import Iterable
 from itertools import chain, islice, product
 
 from msgspec.structs import replace
@@ -145,7 +146,7 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
     UNMATCHED.put(state, lot, member, entry=HoldLogEntry(tuple(lines)))
     if known is None:
         impose(request, lot, "custodian", "non_conformant", None)
-    pledge(request, lot, member, min(sum([it.change for it in lines]), LOT_MILLIONTHS_MAX))
+    pledge(request, lot, member, _total(lines))
     context.onsets.deferred[lot] = None
 
 
@@ -177,9 +178,11 @@ def _match(context: EventContext, member: str, lot: str) -> None:
             _hold_as_of(context, member, context.goods(lot, line.change), line.at_ms)
             context.review(member, lot, line.at_ms)  # Draws can go back now.
     elif known:
-        is_owing = has_pledged(context.state, lot, member)
-        if is_owing and _are_covered(context, member, lot, known.lines):
-            pledge(context.request, lot, member, 0)
+        # The reversal of a return can take away the goods that had covered the reports.
+        is_reversed = context.action.declares_error and _are_deferred(context, known.lines)
+        if is_reversed or has_pledged(context.state, lot, member):
+            is_covered = _are_covered(context, member, lot, known.lines)
+            pledge(context.request, lot, member, 0 if is_covered else _total(known.lines))
         return  # The reports may mean the goods that have left.
     _trim(context, member, lot, 0 if known else context.at_ms)
 
@@ -195,10 +198,19 @@ def _are_matched(
     state = context.state
     log = HoldLog(state, lot, member)
     # Holds that were deferred had goods of their own, apart from any provisional ones.
-    causes = (EVENT.get(state, it.caused_by or 0) for it in reports)
-    is_deferred = has_pledged(state, lot, member) or any(it and not it.holds_stock for it in causes)
+    is_deferred = has_pledged(state, lot, member) or _are_deferred(context, reports)
     is_short = is_deferred and log.held(*reports) > loose_at(state, lot, member)
     return can_hold(context, member, lot, *reports) and not (is_short or log.cuts_off(*reports))
+
+
+def _are_deferred(context: EventContext, reports: tuple[HoldLine, ...]) -> bool:
+    """Returns True if any of the unmatched `reports` was a hold until a late event needed it."""
+    causes = (EVENT.get(context.state, it.caused_by or 0) for it in reports)
+    return any(it and not it.holds_stock for it in causes)
+
+
+def _total(reports: Iterable[HoldLine]) -> int:
+    return min(sum([it.change for it in reports]), LOT_MILLIONTHS_MAX)
 
 
 def _are_covered(

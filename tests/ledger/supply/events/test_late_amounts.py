@@ -820,6 +820,13 @@ def test_held_goods_are_unbacked_once_their_case_is_dispensed(chain: SupplyHarne
     assert debtors(chain) == ["hospital"]
 
 
+def test_held_goods_are_unbacked_again_once_their_return_is_withdrawn(chain: SupplyHarness) -> None:
+    text = "H packing case 4, H dispensing 6, H receiving 2 returned, H holding 6"
+    packing, use, back, hold = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (hold, packing, use, back))
+    assert (debtors(chain), chain.declare(*back), debtors(chain)) == ([], OK, ["hospital"])
+
+
 def test_no_use_passes_an_earlier_report_about_packed_goods(chain: SupplyHarness) -> None:
     text = "H shipping 4 W, H packing case 6, H holding 2, H dispensing 1, W shipping 4 H"
     *story, use, back, receipt = begin(chain, f"{text}, H receiving 4")
