@@ -127,8 +127,9 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
     if known is None and (not log.held() or QUARANTINE.get(state, lot, request.author)):
         return
     card, lines = context.card(member, lot), [*(known.lines if known else ())]
-    if not all(_had_unpacked(card, it) for it in lines if it.at_ms <= context.at_ms):
-        return  # That report had already quarantined the whole stock.
+    earlier = (it for it in lines if it.at_ms <= context.at_ms and not _had_unpacked(card, it))
+    if any(it.change <= balance_at(card, it.at_ms).stock for it in earlier):
+        return  # That report was about packed goods, and had already quarantined the whole stock.
     held = log.held_at(context.at_ms, *lines)
     wanted = millionths(quantity.amount) if quantity else 0
     if held and credit(state, member, lot, card, context.at_ms) < held + wanted:
@@ -220,8 +221,9 @@ def _are_covered(
     have meant packed goods."""
     state = context.state
     card, log = context.card(member, lot), HoldLog(state, lot, member)
-    since_ms = min(it.at_ms for it in reports)
-    times = {it.at_ms for it in (*reports, *card.lines) if it.at_ms >= since_ms}
+    times = {it.at_ms for it in reports}
+    since_ms = min(times)
+    times |= {it.at_ms for it in card.lines if it.at_ms > since_ms}
     assert state.meter is not None, "only events match reports"
     state.meter.spend(len(times))
     if since_ms <= card.opening.at_ms or log.cuts_off(*reports):
