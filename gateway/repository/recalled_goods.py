@@ -24,7 +24,7 @@ from ledger.supply.naming import (
     packaging_levels,
     product_name,
 )
-from ledger.supply.queries.given import Kits, RecordedPackings
+from ledger.supply.queries.given import Kits, RecordedPackings, divide_kits
 from ledger.supply.queries.inventory import lots_of
 from ledger.supply.queries.recalled import covered, kit_lots, unmarked_lots
 
@@ -77,14 +77,13 @@ class RecalledGoods:
         for part in self._parts.values():
             part.bare_lots.update(map(bare, part.lots))
         products = list(map(product_name, self._parts))
-        lots = frozenset(kit_lots(state, recall, unmarked))
-        unlabeled = lots.intersection(it for each in products for it in packaging_levels(each))
-        self.add_kits(Kits(unlabeled, are_cases=True))
-        self.add_kits(Kits(lots - unlabeled, are_cases=False))
+        unlabeled = {it for each in products for it in packaging_levels(each)}
+        for kits in divide_kits(kit_lots(state, recall, unmarked), unlabeled):
+            self.add_kits(kits)
         return {it for each in (ANY_GOODS, *products) for it in packings.kits(each) if it.lots}
 
     def add_kits(self, kits: Kits) -> None:
-        for name in sorted(kits.lots):
+        for name in kits.lots:
             if (gtin := gtin_of(name)) is not None:
                 part = self._parts.setdefault(gtin, _Part(is_case=True))
                 part.is_case &= kits.are_cases

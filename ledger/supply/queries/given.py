@@ -67,8 +67,14 @@ class Kits(NamedTuple):
     """The `lots` of some kits. A product stands for a kit whose lot is unknown. `are_cases` is true
     if they are only other packaging levels of their contents."""
 
-    lots: frozenset[str]
+    lots: tuple[str, ...]
     are_cases: bool
+
+
+def divide_kits(lots: set[str], cases: set[str]) -> tuple[Kits, Kits]:
+    """Returns those of the kits' `lots` that are among `cases`, and then the others."""
+    inside, outside = tuple(sorted(lots & cases)), tuple(sorted(lots - cases))
+    return Kits(inside, are_cases=True), Kits(outside, are_cases=False)
 
 
 class _Packing(NamedTuple):
@@ -177,9 +183,8 @@ class RecordedPackings:
             self._followed += len(self._following(step))
             if step.follow == self._kit or (step.follow == self._lot and is_lot(step.subject)):
                 lots.add(step.subject)
-        found = frozenset(in_kits(self._state, lots))
-        cases = frozenset(it for it in found if is_same_trade_item(it, product))
-        return Kits(cases, are_cases=True), Kits(found - cases, are_cases=False)
+        found = set(in_kits(self._state, lots))
+        return divide_kits(found, {it for it in found if is_same_trade_item(it, product)})
 
     def _find_rows(self, index: Index, product: str) -> dict[int, DispensingEntry]:
         self._routes.explore(start := _Step(self._product, product))
