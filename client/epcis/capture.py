@@ -262,12 +262,13 @@ async def capture_events(ledger: Ledger, events: Sequence[PlannedEvent]) -> Outc
         await _commit_all(ledger, events, outcome)
     except CaptureFailed as failure:
         rejected = events[len(outcome.captured) :]
-        if failure.code == _UNKNOWN_EVENT and failure.event and failure.event.may_wait:
-            if await _is_recorded(ledger, failure.event):
+        if failure.code == _UNKNOWN_EVENT and failure.event:
+            if not failure.event.may_wait or await _is_recorded(ledger, failure.event):
                 failure.event = structs.replace(failure.event, may_wait=False)
+                failure.recorded = await withdraw_packings(ledger, rejected)
             else:  # The error declaration can be recorded only once, so it waits for its event.
                 rejected = [each for each in rejected if each.id != failure.event.id]
-        failure.recorded = await _substitute(ledger, rejected, failure.code)
+        failure.recorded |= await _substitute(ledger, rejected, failure.code)
         outcome.failure = failure
     if first.record is not None and await ledger.has_record(first.record):
         outcome.record = first.record
@@ -276,9 +277,43 @@ async def capture_events(ledger: Ledger, events: Sequence[PlannedEvent]) -> Outc
 
 async def _is_recorded(ledger: Ledger, declaration: PlannedEvent) -> bool:
     """Returns whether the chain has a recording of the event that `declaration` corrects."""
-    (each,) = await _prepare(ledger, [declaration])
-    names = event_names(each.event, await ledger.keys(each.involved))
-    return any(not it.entry.declares_error for it in await ledger.find(declaration.id, names))
+    packing = await ledger.in_thread(partial(packing_recording, declaration, "", 0))
+    return any([await _namesakes(ledger, it) for it in (declaration, packing) if it])
+
+
+async def _namesakes(ledger: Ledger, event: PlannedEvent) -> list[EventEntry]:
+    """Returns the events on the chain that have the ID of `event`, except error declarations."""
+    parsed, member = await ledger.in_thread(event.parsed), ledger.wallet.organization or ""
+    keys = await ledger.keys(readers_of(parsed, member, *await ledger.owners([parsed])))
+    found = await ledger.find(event.id, event_names(parsed, keys))
+    return [it.entry for it in found if not it.entry.declares_error]
+
+
+async def _packing_recording(
+    ledger: Ledger, event: PlannedEvent, code: str
+) -> tuple[PlannedEvent | None, EventEntry | None]:
+    """Returns the first `packing_recording` of `event` that has not been withdrawn, and its entry
+    if it is on the chain."""
+    withdrawn = 0
+    while recording := await ledger.in_thread(partial(packing_recording, event, code, withdrawn)):
+        entry = next(iter(await _namesakes(ledger, recording)), None)
+        if entry is None or entry.error is None:
+            return recording, entry
+        withdrawn += 1
+    return None, None
+
+
+async def withdraw_packings(ledger: Ledger, events: Sequence[PlannedEvent]) -> bool:
+    """Reverses the recordings of the rejected packings that `events` declare to be errors. Returns
+    whether there were any."""
+    withdrawn = False
+    for event in events:
+        if (await ledger.in_thread(event.parsed)).error_declaration is not None:
+            declaration, entry = await _packing_recording(ledger, event, "")
+            if declaration and entry:
+                declaration = structs.replace(declaration, vouched=entry.vouched)
+                withdrawn |= await _commit_parts(ledger, declaration)
+    return withdrawn
 
 
 async def is_captured(ledger: Ledger, events: Sequence[PlannedEvent]) -> bool:
@@ -375,8 +410,10 @@ async def _record_packings(ledger: Ledger, events: Sequence[PlannedEvent], code:
     unless one is rejected."""
     packings: list[PlannedEvent] = []
     for event in events:
-        found = await ledger.in_thread(partial(packing_recording, event, code))
-        packings += found if found and not await is_captured(ledger, [event]) else ()
+        if event.binding and (await ledger.in_thread(event.parsed)).error_declaration is None:
+            recording, entry = await _packing_recording(ledger, event, code)
+            if recording and entry is None and not await is_captured(ledger, [event]):
+                packings.append(recording)
     try:
         if packings:
             await _commit_all(ledger, packings, Outcome())

@@ -282,19 +282,20 @@ def is_about_goods(code: str) -> bool:
     return code.startswith(_ABOUT_GOODS) and code != "supply.not_dispenser"
 
 
-def packing_recording(event: PlannedEvent, code: str) -> list[PlannedEvent]:
+def packing_recording(event: PlannedEvent, code: str, withdrawn: int) -> PlannedEvent | None:
     """Returns the recording that lets recalls follow the container of `event`, if that is a packing
-    which was rejected with `code`. Otherwise, returns nothing."""
+    which was rejected with `code`. Of a packing's error declaration, it returns the recording's.
+    An ID can be used only once, so it depends on how many recordings were `withdrawn` before."""
     parsed = event.parsed()
-    outline = event.outline(parsed)
-    if not event.binding or parsed.error_declaration is not None or not is_packing(outline):
-        return []
+    if not is_packing(event.outline(parsed)):
+        return None
     event_id = REJECTED_PACKING + _fallback_id(event).removeprefix("urn:uuid:")
+    event_id += f":{withdrawn}" if withdrawn else ""
     content = _by_product(parsed) if code == _NO_PRODUCT_KEY else parsed.raw
     document = canonical({**content, "eventID": event_id})
     # The event's patient tags would match nobody under this ID.
     recording = PlannedEvent(event.index, event_id, document, False, event.visibility, ())
-    return [replace(recording, vouched=event.vouched, was_refused=True)]
+    return replace(recording, vouched=event.vouched, was_refused=True)
 
 
 def disputes(event: PlannedEvent, code: str) -> list[PlannedEvent]:

@@ -25,6 +25,7 @@ from client.epcis.capture import (
     is_captured,
     postpone,
     read_document,
+    withdraw_packings,
 )
 from client.epcis.document import EVENTS_MAX
 from client.epcis.faults import Fault, InvalidDocument
@@ -478,6 +479,7 @@ class Captures:
                     continue
                 batch.events = [recording if it == declaration else it for it in batch.events]
                 if (await self._attempt([recording])).failure is None:
+                    await withdraw_packings(self._ledger, [recording])
                     await self._drop(other.progress, event)
 
     async def _drop(self, progress: Progress, event: PlannedEvent) -> None:

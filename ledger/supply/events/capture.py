@@ -123,7 +123,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     if action.disputes:
         observing.dispute(context)
     _record(context, reversed_event)
-    gaps.index_gaps(context)
+    gaps.index_gaps(context, reversed_event)
     was_late = context.is_late
     context.timeline.refresh()
     refills.rearrange(context)

@@ -35,11 +35,12 @@ from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.tallies import Tally
 
 
-def index_gaps(context: EventContext) -> None:
-    """Updates the indexes for the current event. An error declaration removes nothing, because it
-    may concern only a duplicate."""
+def index_gaps(context: EventContext, reversed_event: int | None) -> None:
+    """Updates the indexes for the current event, which may have reversed another."""
     state, action = context.state, context.action
     if action.declares_error:
+        if reversed_event is not None and not action.binding and is_packing(action):
+            _withdraw_packing(context, reversed_event)
         return
     if action.parent is not None and is_packing(action):
         around = custody(context, action.parent).containers if context.is_late else ()
@@ -61,6 +62,24 @@ def index_gaps(context: EventContext) -> None:
         named = names_in(action.items) if is_packing(action) else context.named()
         for item in dict.fromkeys(filter(gtin_of, named)):
             _note_pack(context, item)
+
+
+def _withdraw_packing(context: EventContext, number: int) -> None:
+    """Removes the recorded packing `number`, unless another event still says the same."""
+    key = _tally_key(context)
+    tally = RECALL_GAP.get(context.state, *key)
+    if tally is None or number < tally.added:
+        return  # An accepted packing has replaced it.
+    if tally.pieces > 1:
+        RECALL_GAP.put(context.state, *key, entry=replace(tally, pieces=tally.pieces - 1))
+    else:
+        _index_event(context, is_gap=False)
+
+
+def _tally_key(context: EventContext) -> tuple[str, str, str, bytes]:
+    """Returns the key of the entry that counts the member's events with the current one's facts."""
+    member = context.organization
+    return member, "", member, facts_of(replace(context.action, tag=None))
 
 
 def _note_pack(context: EventContext, pack: str) -> None:
@@ -86,8 +105,9 @@ def _unlinked_outputs(context: EventContext) -> tuple[str, ...]:
 def _index_event(context: EventContext, *, is_gap: bool) -> None:
     """Lists the event under the products that it may concern, or removes its earlier recording."""
     state, action, member = context.state, context.action, context.organization
-    facts = facts_of(replace(action, tag=None))
-    if not is_gap and RECALL_GAP.get(state, member, "", member, facts) is None:
+    *_, facts = key = _tally_key(context)
+    tally = RECALL_GAP.get(state, *key)
+    if not is_gap and tally is None:
         return
     goods = _packed(context)
     # Other events can add inputs to a transformation, and a kit may have been emptied since.
@@ -97,10 +117,12 @@ def _index_event(context: EventContext, *, is_gap: bool) -> None:
     # lists their uses of unknown goods without a GTIN anyway.
     filled = [action.parent] if action.parent else outputs_of(context)
     is_shared = action.was_refused or any(gtin_of(it) or item_of(state, it) for it in filled)
-    for it in (Content("", 0, None), *goods):
+    for it in (Content("", 1, None), *goods):
         row = DispensingEntry(it.pieces, it.amount, context.number) if is_gap else None
-        for reader in (member, "") if is_shared or action.binding else (member,):
+        for reader in (member, "") if is_shared or not is_gap or action.binding else (member,):
             RECALL_GAP.put(state, reader, it.item_class, member, facts, entry=row)
+    if is_gap and tally and is_packing(action):
+        RECALL_GAP.put(state, *key, entry=replace(tally, pieces=tally.pieces + 1))
 
 
 def _packed(context: EventContext) -> tuple[Content, ...]:

@@ -17,6 +17,7 @@ from ledger.supply.tallies import Tally
 COUNTS = st.integers(1, 10**15)
 ROOT: Final = Path(__file__).parents[3]
 PIECES_ALONE: Final = {
+    ("ledger/supply/events/gaps.py", "_withdraw_packing"),  # It counts events, not goods.
     ("ledger/supply/tallies.py", "count"),
     ("node/api/routes/supply.py", "_dispensed_items"),
     ("ledger/supply/holdings.py", "_count_unnamed"),

@@ -103,6 +103,26 @@ def test_a_tote_is_followed_from_before_its_first_event(chain: SupplyHarness) ->
     assert listed(chain)[0] == 1
 
 
+def test_a_declaration_ends_only_its_own_recording(chain: SupplyHarness) -> None:
+    assert chain.commission(MAKER, pack("kit")).ok
+    assert chain.commission("rival", STRAY).ok
+    sold_to(chain, MAKER, STRAY, manufacturer="rival")
+    fields = {"parent": pack("kit"), "event_time_ms": chain.timestamp_ms}
+    first, accepted, last = (
+        chain.event("aggregation", "ADD", "packing", [STRAY], binding=it, **fields)
+        for it in (False, True, False)
+    )
+    assert chain.capture(MAKER, first).ok
+    assert chain.capture(MAKER, accepted).ok
+    assert chain.declare(MAKER, accepted).ok
+    assert chain.capture(MAKER, last).ok
+    sold_to(chain, MEMBER, pack("kit"))
+    assert chain.dispense(MEMBER, pack("kit")).ok
+    for recording, count in ((first, 1), (last, 0)):
+        assert chain.declare(MAKER, recording).ok
+        assert listed(chain)[0] == count
+
+
 @pytest.mark.parametrize("kit_lot", ["K", None])
 def test_a_late_kit_lists_only_its_own_patient(chain: SupplyHarness, kit_lot: str | None) -> None:
     kit, other, part = pack("kit"), pack("other"), pack("part", RIVALS)

@@ -215,6 +215,43 @@ async def test_a_mishandled_packing_hides_no_patient(market: Market, changes: li
     assert await found(market, await market.recall(STRAY_LOT)) == {"ann"}
 
 
+AGAIN = {"eventID": "urn:example:again"}
+
+
+@with_any_grace_period
+@pytest.mark.parametrize("goods", [STRAY, BOX], ids=["pack", "container"])
+@pytest.mark.parametrize(
+    "steps",
+    [
+        [({}, True), (DECLARED, False), (DECLARED, False), ({}, True), (DECLARED, False)],
+        [({}, True), (AGAIN, True), (AGAIN | DECLARED, True), (DECLARED, False)],
+    ],
+    ids=["sent again", "duplicate"],
+)
+async def test_an_error_declaration_ends_a_rejected_packing(
+    market: Market, goods: str, steps: list[Any]
+) -> None:
+    await fill_tote(market)
+    await give(market, "ann", names.link(TOTE))
+    recall = await market.recall(STRAY_LOT)
+    for change, is_listed in steps:
+        packing = STRAY_PACKING | {"childEPCs": [names.link(goods)]}
+        await market.b.post("/events", document(packing | change))
+        assert await found(market, recall) == ({"ann"} if is_listed else set())
+    await market.pass_grace_period()
+    assert await found(market, recall) == set()
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+async def test_a_declaration_of_a_final_packing_does_not_wait(market: Market) -> None:
+    await fill_tote(market)
+    await give(market, "ann", names.link(TOTE))
+    await market.b.post("/events", document(STRAY_PACKING), headers={"Medlock-Final": "true"})
+    declared = await market.b.post("/events", document(STRAY_PACKING | DECLARED))
+    assert declared.document["recorded"]
+    assert await found(market, await market.recall(STRAY_LOT)) == set()
+
+
 @with_any_grace_period
 async def test_an_accepted_packing_is_no_longer_in_doubt(market: Market) -> None:
     await fill_tote(market)
