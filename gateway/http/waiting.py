@@ -32,4 +32,4 @@ async def list_waiting_events(call: Call) -> Page[WaitingEvent]:
     later = [each for each in pending if each.number > call.arguments["after"]]
     later.sort(key=lambda each: each.number)
     page = to_page(later, call.arguments["limit"], lambda each: each.number)
-    return Page(tuple(each.summary(captures.grace_ms) for each in page.items), page.next)
+    return Page(tuple(each.summary(captures.deadline_ms) for each in page.items), page.next)

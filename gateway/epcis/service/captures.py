@@ -57,6 +57,7 @@ from gateway.epcis.service.waiting import (
     Batch,
     Progress,
     Queued,
+    Uptime,
     WaitingEvents,
     declared_in,
     may_be_awaited,
@@ -77,6 +78,8 @@ JOB_BYTES_MIN: Final = 1 << 20
 (`RUNNING_BYTES_MAX`), so that this limit also caps the number of jobs."""
 RETRY_S_MIN: Final = 0.2
 RETRY_S_MAX: Final = 10.0
+UNSAVED_WAIT_MS_MAX: Final = 600_000
+"""A retry saves a job that has waited this much longer, so that a restart does not start over."""
 
 
 class Captures:
@@ -95,6 +98,7 @@ class Captures:
         self._quota = FairBudget(RUNNING_BYTES_MAX)
         """The memory that each caller's unfinished capture jobs may use."""
         self.grace_ms = grace_ms
+        self._uptime = Uptime(chain)
         self.waiting = WaitingEvents(chain)
         self.untried: dict[bytes, Queued] = {}
         """The jobs with events that have had no attempt yet, by ID."""
@@ -108,7 +112,8 @@ class Captures:
         """Queues the capture jobs that were unfinished at the last shutdown."""
         for job in unfinished:
             if job.waits:
-                progress = self._running[job.id] = Progress(job, is_tried=True)
+                progress = self._running[job.id] = self._progress(job)
+                progress.is_tried = True
                 for events, wait in zip(job.batches, job.waits, strict=True):
                     self.waiting.put(await self._batch(progress, events), wait)
                 self._schedule(*progress.waiting)
@@ -130,7 +135,7 @@ class Captures:
         event, *others = await read_document(self._ledger, raw, options)
         if any(each.index != event.index for each in others):
             raise InvalidDocument((Fault("epcis.one_event", "", "expected exactly one event"),))
-        progress = Progress(self._new_job(caller, term, "rollback", (event, *others)))
+        progress = self._progress(self._new_job(caller, term, "rollback", (event, *others)))
         if earlier := await self._resent(progress.job):
             return earlier
         batch = await self._batch(progress, [event, *others])
@@ -197,7 +202,7 @@ class Captures:
         return job
 
     async def _queued(self, job: Job) -> Queued:
-        first = await self._batch(Progress(job), job.to_do[:1])
+        first = await self._batch(self._progress(job), job.to_do[:1])
         doses = [each for each in job.to_do if each.tags and each.binding]
         used_up = (await self._batch(first.progress, doses)).used_up if doses else set()
         return Queued(first.number, first, len(job.to_do), used_up)
@@ -212,6 +217,9 @@ class Captures:
         return Job(
             name, caller, now_ms, None, behaviour, events, 0, (), term=term, digest=digest.digest()
         )
+
+    def _progress(self, job: Job) -> Progress:
+        return Progress(job, self._uptime.now_ms() - job.waited_ms)
 
     async def _resent(self, job: Job) -> Job | None:
         """Returns the waiting job that `job` repeats, unless that job can now finish or has
@@ -243,7 +251,7 @@ class Captures:
                 tasks.create_task(self._run_job(job), name="capture job")
 
     async def _run_job(self, job: Job) -> None:
-        progress = self._running[job.id] = Progress(job)
+        progress = self._running[job.id] = self._progress(job)
         queued = self.untried[job.id]
         async with self._caller_locks.setdefault(job.caller, asyncio.Lock()):
             for events in job.batches:
@@ -264,9 +272,12 @@ class Captures:
     async def _save(self, progress: Progress) -> None:
         async with progress.saving:
             self._unsaved.discard(progress)
+            waited_ms = self._waited_ms(progress)
+            is_stale = progress.waiting and waited_ms > progress.job.waited_ms + UNSAVED_WAIT_MS_MAX
             # Until all of a job's events have been tried, a restart needs all of them.
-            if progress.is_tried and progress.has_changed:
+            if progress.is_tried and (progress.has_changed or is_stale):
                 progress.has_changed = False
+                progress.job = replace(progress.job, waited_ms=waited_ms)
                 job = progress.snapshot(self._chain.clock.wall_ms())
                 await run_with_retries(self._chain, lambda: self._storage.put(job))
 
@@ -277,7 +288,7 @@ class Captures:
             if each.is_waiting and each.progress.is_tried:
                 retry_s = 0.0 if each.is_woken or each.is_unsure else each.recheck_s
                 limit_ms = self.grace_ms if each.is_past_half else self.grace_ms / 2
-                limit_s = now_s + (limit_ms - self._waited_ms(each)) / 1_000
+                limit_s = now_s + (limit_ms - self._waited_ms(each.progress)) / 1_000
                 self.waiting.agenda.put(each, min(max(retry_s, each.not_before_s), limit_s))
                 self._has_waiting.set()
 
@@ -291,10 +302,12 @@ class Captures:
             self._has_waiting.clear()
             if not self.waiting:
                 await self._has_waiting.wait()
-            await _with_retries(self._retry_due)
+            await _with_retries(self.retry_due)
             await asyncio.sleep(RETRY_S_MIN)
 
-    async def _retry_due(self) -> None:
+    async def retry_due(self) -> None:
+        """Makes one pass over the batches that are due. Raises `NoQuorum` or `Busy`."""
+        self._uptime.now_ms()  # An outage must be noticed even if no batch is due.
         self._schedule(*await self.waiting.wake())
         due = iter(lambda: self.waiting.agenda.first_due(self._chain.clock.monotonic_s()), None)
         # Jobs are saved at the end, so a pass must end even if batches keep becoming due.
@@ -340,17 +353,21 @@ class Captures:
                 self.waiting.discard(batch)
                 progress.job = progress.job.with_error(error)
 
-    def _waited_ms(self, batch: Batch) -> int:
-        return max(self._chain.clock.wall_ms() - batch.progress.job.created_ms, 0)
+    def _waited_ms(self, progress: Progress) -> int:
+        return self._uptime.now_ms() - progress.since_ms
+
+    def deadline_ms(self, progress: Progress) -> int:
+        """Returns the time at which a job's grace period ends, unless there is an outage."""
+        return self._chain.clock.wall_ms() + self.grace_ms - self._waited_ms(progress)
 
     def _is_overdue(self, batch: Batch) -> bool:
-        return self._waited_ms(batch) >= self.grace_ms
+        return self._waited_ms(batch.progress) >= self.grace_ms
 
     async def _divide(self, batch: Batch) -> bool:
         """Lets an atomic `batch` be captured up to the event that waits, if it may have been in a
         deadlock for half the grace period. The other half is for the events that it held back.
         Returns whether the batch has changed."""
-        if batch.is_divided or 2 * self._waited_ms(batch) < self.grace_ms:
+        if batch.is_divided or 2 * self._waited_ms(batch.progress) < self.grace_ms:
             return False
         batch.is_past_half = True
         if len(batch.events) == 1:

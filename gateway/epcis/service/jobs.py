@@ -101,7 +101,8 @@ class Job(Redacted, frozen=True):
     goods out of the consortium. If the events came in a file from a supplier outside the
     consortium, `record` is the ID of the record that stores the file. The job stops if the `term`
     of its `caller` ends. Once all events have been tried, `waits` has one entry for each of the
-    remaining `batches`. `digest` identifies the request, so that a repeat is recognized."""
+    remaining `batches`. `digest` identifies the request, so that a repeat is recognized.
+    `waited_ms` is how much of the grace period the job had used when it was saved."""
 
     id: JobId
     caller: PrincipalId
@@ -116,6 +117,7 @@ class Job(Redacted, frozen=True):
     term: Unsigned = 0
     waits: Annotated[tuple[Wait, ...], Meta(max_length=EVENTS_MAX)] = ()
     digest: Annotated[bytes, Meta(max_length=32)] = b""
+    waited_ms: Unsigned = 0
 
     @property
     def running(self) -> bool:

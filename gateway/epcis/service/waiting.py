@@ -49,12 +49,31 @@ _PLACE: Final = itemgetter(0, 1)
 _Place = tuple[float, tuple[int, int], "Batch"]
 
 
+class Uptime:
+    """A clock that stands still while the node cannot commit, because the events that others wait
+    for may then be unable to arrive. It notices an outage only when it is read."""
+
+    def __init__(self, chain: Chain) -> None:
+        self._chain = chain
+        self._total_ms = 0
+        self._last_ms: int | None = None
+
+    def now_ms(self) -> int:
+        at_ms = round(self._chain.clock.monotonic_s() * 1_000) if self._chain.can_commit() else None
+        if at_ms is not None and self._last_ms is not None:
+            self._total_ms += at_ms - self._last_ms
+        self._last_ms = at_ms
+        return self._total_ms
+
+
 @dataclass(eq=False, repr=False)
 class Progress:
     """An unfinished `job` with its results so far, and those of its batches that are `waiting`. It
-    `is_tried` once each of its events has had a first attempt, and `has_changed` until saved."""
+    `is_tried` once each of its events has had a first attempt, and `has_changed` until saved. Its
+    grace period began at the `Uptime` `since_ms`."""
 
     job: Job
+    since_ms: int
     waiting: dict["Batch", Wait] = field(default_factory=dict)
     is_tried: bool = False
     has_changed: bool = False
@@ -164,7 +183,7 @@ class Batch:
         """Returns whether one of `events` ships goods to a member, or voids a shipping."""
         return self.steps[event.index][0] in _SENDINGS and not (event.is_export or event.is_intake)
 
-    def summary(self, grace_ms: int) -> WaitingEvent:
+    def summary(self, deadline_ms: Callable[[Progress], int]) -> WaitingEvent:
         """Describes the event that makes this batch wait."""
         job, wait = self.progress.job, self.progress.waiting[self]
         return WaitingEvent(
@@ -176,7 +195,7 @@ class Batch:
             wait.recorded,
             len(self.steps),
             job.id.hex(),
-            job.created_ms + grace_ms,
+            deadline_ms(self.progress),
         )
 
     def back_off(self, now_s: float) -> None:
@@ -197,7 +216,7 @@ class Queued:
     count: int
     used_up: set[str]
 
-    def summary(self, _grace_ms: int) -> WaitingEvent:
+    def summary(self, _deadline_ms: Callable[[Progress], int]) -> WaitingEvent:
         """Describes the next event to try."""
         event, job = self.first.events[0], self.first.progress.job
         detail = "the job waits for the network, or for the caller's earlier jobs"

@@ -1,12 +1,14 @@
 """Tests of events that reach a gateway before the events that they depend on."""
 
 import asyncio
+from contextlib import AsyncExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from gateway.core.chain import NoQuorum
 from gateway.epcis.service.supply import EpcisSettings
 from gateway.epcis.service.waiting import BATCH_BYTES_MIN
 from ledger.schema.identity import PrincipalBlock
@@ -553,6 +555,44 @@ async def test_member_sees_the_jobs_that_are_queued_during_an_outage(
         harness.b.solo.is_ready = True
         assert [await errors(market, each) for each in jobs] == [[], []]
         assert await listed() == waiting
+
+
+@pytest.mark.parametrize("outage", ["stopped", "cut off", "cut off while queued"])
+async def test_an_outage_does_not_use_up_the_grace_period(
+    market: Market, tmp_path: Path, outage: str
+) -> None:
+    async def elapse(hours: int) -> None:
+        with suppress(NoQuorum):
+            await market.pass_time(hours * 3_600)
+
+    await make(market)
+    harness, hours_left = market.harness, 24
+    harness.b.solo.is_ready = outage != "cut off while queued"
+    job = await market.b.post("/capture", document(given(ONE)), headers={"Medlock-Patient": "Ann"})
+    path = f"/capture/{job.document['captureID']}"
+    if harness.b.solo.is_ready:
+        await market.b.finished(path)
+        await elapse(20)
+        hours_left = 4
+    async with AsyncExitStack() as stack:
+        if outage == "stopped":
+            await harness.b.stop()
+            harness.clock.now_s += 48 * 3_600
+            settings = harness.solo, B, harness.b.session, EpcisSettings()
+            restarted = hospital(harness.hospitals, tmp_path, *settings)
+            harness.b = await stack.enter_async_context(restarted)
+        else:
+            harness.b.solo.is_ready = False
+            await elapse(48)
+            harness.b.solo.is_ready = True
+        market.b.hospital.tokens.clear()
+        await market.b.finished(path)
+        await elapse(hours_left - 1)
+        assert await published(market) == []
+        (waiting,) = (await read(market, "supply/waiting"))["items"]
+        assert waiting["until_ms"] == harness.clock.now_ms + 3_600_000
+        await elapse(1)
+        assert await errors(market, job) == await published(market) == ["supply.not_custodian"]
 
 
 async def test_recall_warns_while_a_job_has_untried_events(market: Market) -> None:
