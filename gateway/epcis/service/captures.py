@@ -325,6 +325,8 @@ class Captures:
                     self._unsaved.add(batch.progress)
                 if not batch.progress.waiting:
                     await self._save(batch.progress)
+                # The events that waited for this one would otherwise need a pass each.
+                self._schedule(*await self.waiting.wake())
             await asyncio.sleep(0)
         for progress in list(self._unsaved):
             await self._save(progress)
