@@ -1,5 +1,6 @@
 """Measures work in function calls, which unlike time are the same on every machine."""
 
+import asyncio
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -9,13 +10,14 @@ T = TypeVar("T")
 
 
 @contextmanager
-def counting_calls() -> Iterator[Callable[[], int]]:
-    """Yields a function that returns how many functions the block has called in this thread."""
+def counting_calls(task: asyncio.Task[object] | None = None) -> Iterator[Callable[[], int]]:
+    """Yields a function that returns how many functions the block has called in this thread, or
+    only in `task`."""
     count = 0
 
     def counted(_frame: object, event: str, _argument: object) -> None:
         nonlocal count
-        count += event in {"call", "c_call"}
+        count += event in {"call", "c_call"} and (task is None or task is asyncio.current_task())
 
     sys.setprofile(counted)
     try:

@@ -1,5 +1,6 @@
 """Tests that waiting events are tried again in time, even among a flood of unrelated ones."""
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -39,19 +40,47 @@ async def received(market: Market, pack: str) -> None:
             return
 
 
+async def stop_watching() -> None:
+    """Ends the gateways' background tasks for waiting events, so that a test can run each pass."""
+    tasks = [each for each in asyncio.all_tasks() if each.get_name() == "waiting events"]
+    assert tasks
+    for each in tasks:
+        each.cancel()
+    await asyncio.wait(tasks)
+
+
+async def run_pass(market: Market) -> None:
+    await market.b.hospital.gateway.supply.captures.retry_due()
+
+
 async def test_waking_costs_the_same_among_unrelated_events(market: Market) -> None:
     async def cost(pack: str) -> int:
         await wait(market, pack)
-        await market.settled()
-        with counting_calls() as count:
-            await ship(market, pack)
-            await received(market, pack)
+        await run_pass(market)
+        await ship(market, pack)
+        # Other background tasks, such as indexing, may run during the pass.
+        with counting_calls(asyncio.current_task()) as count:
+            await run_pass(market)
+        assert market.item(pack).custodian == B
         return count()
 
     await make(market)
+    await stop_watching()
     alone = await cost(ONE)
     await wait(market, *OTHERS, after_ms=2)
     assert await cost(TWO) < 1.25 * alone
+
+
+async def test_one_pass_captures_events_that_wait_for_each_other(market: Market) -> None:
+    await make(market)
+    await stop_watching()
+    goods = [ONE, *(names.sscc(number, B) for number in range(5))]
+    packings = [events.packing(B, goods[at + 1], [goods[at]], AT_MS + 2 + at) for at in range(5)]
+    await market.b.capture(*packings, behaviour="proceed")
+    await market.retried()
+    await ship(market, ONE)
+    await run_pass(market)
+    assert not market.b.hospital.gateway.supply.captures.waiting
 
 
 @pytest.mark.parametrize("is_shipped_first", [False, True])
@@ -71,8 +100,11 @@ async def test_event_goes_ahead_of_the_retries_after_a_restart(
         harness.hospitals, tmp_path, harness.solo, B, harness.b.session, EpcisSettings()
     ) as harness.b:
         if not is_shipped_first:
+            # Without a quorum, the retries cannot get ahead while the shipping is captured.
+            harness.b.solo.is_ready = False
             await harness.b.gateway.supply.load()
             await ship(market, CASE)
+            harness.b.solo.is_ready = True
         await received(market, ONE)
         assert len(harness.solo.groups) - before < len(OTHERS) // 5
 
