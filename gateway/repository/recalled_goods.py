@@ -26,7 +26,7 @@ from ledger.supply.naming import (
 )
 from ledger.supply.queries.given import Kits, RecordedPackings, divide_kits
 from ledger.supply.queries.inventory import lots_of
-from ledger.supply.queries.recalled import covered, kit_lots, unmarked_lots
+from ledger.supply.queries.recalled import covered, doubtful_lots, unmarked_lots
 
 Cautions = tuple[RecordCaution, ...]
 
@@ -35,8 +35,9 @@ Cautions = tuple[RecordCaution, ...]
 class _Part:
     """What is recalled of one product. `bare_lots` and `item_lots` have `bare` lot numbers, and
     `item_lots` has `""` if the lot of an item is unknown. `bare_lots` also has the lots of kits
-    that may contain recalled goods, and `is_any_lot` is true if the lot of one is unknown. If the
-    product only `is_case` of a recalled one, its lots say nothing about other packaging levels."""
+    and products that may contain recalled goods, and `is_any_lot` is true if the lot of a kit is
+    unknown. If the product only `is_case` of a recalled one, its lots say nothing about other
+    packaging levels."""
 
     is_whole: bool = False
     is_case: bool = False
@@ -60,7 +61,7 @@ class RecalledGoods:
         """Adds a recall's goods, and returns the groups of kits that recorded `packings` may have
         put them in. Other recalls can have the same groups, so those are left to `add_kits`."""
         state = self._state
-        marked = (each.item_class for _, each in covered(state, recall))
+        marked = [each.item_class for _, each in covered(state, recall)]
         unmarked = unmarked_lots(state, recall)
         for name in (*marked, *sorted(unmarked)):
             if (gtin := gtin_of(name)) is None:
@@ -78,7 +79,7 @@ class RecalledGoods:
             part.bare_lots.update(map(bare, part.lots))
         products = list(map(product_name, self._parts))
         unlabeled = {it for each in products for it in packaging_levels(each)}
-        for kits in divide_kits(kit_lots(state, recall, unmarked), unlabeled):
+        for kits in divide_kits(doubtful_lots(state, recall, set(marked), unmarked), unlabeled):
             self.add_kits(kits)
         return {it for each in (ANY_GOODS, *products) for it in packings.kits(each) if it.lots}
 

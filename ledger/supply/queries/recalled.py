@@ -194,6 +194,31 @@ def searched_lots(
     """
     yield from ((at, lot, True) for at, lot in covered_lots(state, recall, position, after))
     names = {each.item_class for _, each in covered(state, recall)}
+    unmarked = unmarked_lots(state, recall)
+    vague, made = _vague_names(state, recall, names, unmarked, kit_lots(state, recall, unmarked))
+    vague |= made
+    seen = after if position == UNCERTAIN else ""
+    repeats = {it + SOME_PACKS for it in names | vague}
+    for name in sorted({ANY_GOODS, *vague} - names - repeats):
+        if name > seen:
+            yield UNCERTAIN, name, name in unmarked
+
+
+def doubtful_lots(
+    state: StateReader, recall: bytes, names: set[str], unmarked: set[str]
+) -> set[str]:
+    """Returns the `kit_lots` of a recall that covers `names`, and the lots that were made from
+    goods which may have been among them."""
+    kits = kit_lots(state, recall, unmarked)
+    _, made = _vague_names(state, recall, names, unmarked, kits)
+    return kits | set(filter(is_lot, {it.removesuffix(SOME_PACKS) for it in made} - unmarked))
+
+
+def _vague_names(
+    state: StateReader, recall: bytes, names: set[str], unmarked: set[str], kits: set[str]
+) -> tuple[set[str], set[str]]:
+    """Returns the names for goods that may be among a recall's `names` or `kits`, and the further
+    names for what was made from those or from its `unmarked` lots."""
     products = {wider_class(name) for name in names if is_class(name)}
     vague = {level for product in products for level in packaging_levels(product)}
     of_packs = {(wider_class(it), lot_of_pack(state, it)) for it in names if is_pack(it)}
@@ -201,17 +226,12 @@ def searched_lots(
         lots = lots_of(state, (product,)) if lot is None else (product, lot)
         if product not in names:
             vague.update(it + SOME_PACKS for it in lots)
-    entry = RECALL.get(decoded(state), recall)
-    unmarked = unmarked_lots(state, recall)
-    kits = kit_lots(state, recall, unmarked)
     vague.update(it + SOME_PACKS for kit in kits for it in (kit, wider_class(kit)))
-    if entry is not None and entry.outcomes:
-        vague = set(reachable(vague | unmarked, partial(possible_outcomes, state), set(names)))
-    seen = after if position == UNCERTAIN else ""
-    repeats = {it + SOME_PACKS for it in names | vague}
-    for name in sorted({ANY_GOODS, *vague} - names - repeats):
-        if name > seen:
-            yield UNCERTAIN, name, name in unmarked
+    entry = RECALL.get(decoded(state), recall)
+    if entry is None or not entry.outcomes:
+        return vague, set()
+    found = reachable(vague | unmarked, partial(possible_outcomes, state), set(names))
+    return vague, set(found) - vague
 
 
 def kit_lots(state: StateReader, recall: bytes, unmarked: set[str]) -> set[str]:

@@ -494,6 +494,33 @@ async def test_finds_a_kit_that_is_named_instead_of_its_contents(
     assert cautions == {"Lot": [NO_LOT], "Serial": [NO_LOT]}
 
 
+@pytest.mark.parametrize("used", [names.lot(OTHER, "K1"), LOT, f"01/{PRODUCT}"])
+@pytest.mark.parametrize("scope", [LOT, PACK])
+async def test_finds_a_lot_that_may_have_been_made_from_the_goods(
+    market: Market, scope: str, used: str
+) -> None:
+    kit, made = names.pack(OTHER, "S0"), names.gtin(20_998)
+    for each in (PRODUCT, OTHER, made):
+        await market.register(each)
+    await market.a.captured(
+        commissioning(),
+        events.commissioning("manufacturer", [kit], "K1", "2031-06-30", AT_MS),
+        events.packing("manufacturer", kit, [PACK], AT_MS + 1),
+    )
+    mixing = {name: commissioning()[name] for name in ("eventTime", "eventTimeZoneOffset")} | {
+        "type": "TransformationEvent",
+        "inputQuantityList": [{"epcClass": names.link(used), "quantity": 1}],
+        "outputQuantityList": [{"epcClass": names.link(names.lot(made, "M1")), "quantity": 1}],
+    }
+    assert (await market.a.post("/events", document(mixing))).document["recorded"]
+    await write(market, "Made", shot("M1", made))
+    await write(market, "Unaffected", shot("M2", made))
+    await write(market, "Spared", shot("L2", PRODUCT))
+    assert set((await listed(market, await market.recall(scope)))[0]) == {"Made"}
+    reply = await market.b.get(market.harness.b.runner.url + SUPPLY_ALERTS.path)
+    assert [each["kind"] for each in reply.document["alerts"]] == ["recall.dispensed"]
+
+
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
 async def test_a_waiting_packing_finds_the_kits_in_hl7_messages(market: Market) -> None:
     harness, kit = market.harness, names.pack(OTHER, "S0")
