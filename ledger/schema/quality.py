@@ -26,9 +26,9 @@ from ledger.schema.supply_fields import (
 from ledger.schema.table import KeyFormat, Table, binary, terminated, text, uint32, uint64
 
 Count = Annotated[int, Meta(ge=0, le=10**12)]
-CaseKind = Literal["claim", "excursion", "quarantine", "suspect"]
-CASE_MEMBERS_MAX: Final = 12
-"""Goods whose cases name more members are filed for all, so that closing them takes few writes."""
+InquiryKind = Literal["claim", "excursion", "quarantine", "suspect"]
+INQUIRY_MEMBERS_MAX: Final = 12
+"""Goods whose inquiries name more members are filed for all, so closing them takes few writes."""
 
 
 class RecallOpen(Record, frozen=True, tag="recall.open"):
@@ -288,11 +288,11 @@ class SuspicionEntry(Record, frozen=True):
 
 
 class FilingEntry(Record, frozen=True):
-    """The `kinds` of open cases that some goods have, and the names under which they are filed."""
+    """The `kinds` of open inquiries about some goods, and the names under which they are filed."""
 
-    kinds: Annotated[tuple[CaseKind, ...], Meta(max_length=4)]
+    kinds: Annotated[tuple[InquiryKind, ...], Meta(max_length=4)]
     subject: LotName
-    members: Annotated[tuple[Item, ...], Meta(max_length=CASE_MEMBERS_MAX)]
+    members: Annotated[tuple[Item, ...], Meta(max_length=INQUIRY_MEMBERS_MAX)]
 
 
 class VerificationEntry(Record, frozen=True):
@@ -324,13 +324,15 @@ ACKNOWLEDGMENT: Final = Table(
     "recall-acknowledgment/", AcknowledgmentEntry, binary("recall") + binary("organization")
 )
 """Organizations' responses to recalls."""
-_KIND: Final[KeyFormat[CaseKind]] = KeyFormat(("kind", "first letter", lambda it: it[0].encode()))
-CASE: Final = Table(
-    "case/", NumberEntry, _KIND + terminated("subject") + terminated("item or class")
+_KIND: Final[KeyFormat[InquiryKind]] = KeyFormat(
+    ("kind", "first letter", lambda it: it[0].encode())
 )
-"""The goods with open cases, by lot, product or member (`ledger.supply.cases`)."""
+INQUIRY: Final = Table(
+    "inquiry/", NumberEntry, _KIND + terminated("subject") + terminated("item or class")
+)
+"""The goods with open inquiries, by lot, product or member (`ledger.supply.inquiries`)."""
 FILING: Final = Table("filing/", FilingEntry, text("item or class"))
-"""Where `case/` lists each item, lot or product."""
+"""Where `inquiry/` lists each item, lot or product."""
 QUARANTINE: Final = Table(
     "quarantine/", QuarantineEntry, terminated("item or class") + binary("organization")
 )

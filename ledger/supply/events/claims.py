@@ -25,7 +25,6 @@ from ledger.schema.goods import (
 from ledger.schema.supply_fields import RIVALS_MAX, ClassQuantity
 from ledger.state import Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
-from ledger.supply.cases import close_cases, open_case
 from ledger.supply.custody import Custody, claim_on, custody_of, gtin_of, lot_of
 from ledger.supply.events import vouching
 from ledger.supply.events.commissioning import class_of, label, shrink
@@ -36,6 +35,7 @@ from ledger.supply.events.picking import pick
 from ledger.supply.events.receiving import Arrivals
 from ledger.supply.events.steps import fits_intake
 from ledger.supply.holdings import NOWHERE, ended, location_of, loose_at
+from ledger.supply.inquiries import close_inquiries, open_inquiry
 from ledger.supply.tallies import Tally
 
 
@@ -57,7 +57,7 @@ def _close(state: Overlay, claim: ClaimEntry, facts: bytes) -> None:
     CLAIM.put(state, claim.member, facts, entry=None)
     CLAIM_ON.put(state, claim.subject, claim.member, facts, entry=None)
     if not any(state.scan(CLAIM_ON.prefix_for(claim.subject), CLAIM_ON)):
-        close_cases(state, "claim", claim.subject)
+        close_inquiries(state, "claim", claim.subject)
 
 
 def check_sold(context: EventContext) -> None:
@@ -108,7 +108,7 @@ def contest(context: EventContext) -> bool:
     claim = ClaimEntry(member, next(iter(lacking)), rivals, context.now_ms, goods.contents())
     CLAIM.put(state, member, facts, entry=claim)
     CLAIM_ON.put(state, claim.subject, member, facts, entry=NumberEntry(0))
-    open_case(state, "claim", claim.subject, member, *rivals)
+    open_inquiry(state, "claim", claim.subject, member, *rivals)
     items = (item for item in context.named() if item in lacking or _creates(context, item))
     for name in (*items, *goods.amounts):
         if claim_on(state, member, name) is None:

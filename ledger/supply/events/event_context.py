@@ -45,7 +45,6 @@ from ledger.state import Overlay
 from ledger.supply import cards
 from ledger.supply.amounts import millionths
 from ledger.supply.blocked import blocked_in
-from ledger.supply.cases import refile
 from ledger.supply.custody import (
     ORDER,
     Origin,
@@ -62,6 +61,7 @@ from ledger.supply.events.steps import RETURNED, Rule, is_count, is_export, keep
 from ledger.supply.histories import append_event
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import Moves, ended, in_transit, note_doses, parts_of
+from ledger.supply.inquiries import refile
 from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import keep_filling
 from ledger.supply.quality.conditions import verdict_of

@@ -14,8 +14,8 @@ from ledger.schema.quality import EXCURSION, ExcursionEntry
 from ledger.schema.supply_fields import Hold, Item
 from ledger.state import Overlay
 from ledger.supply.blocked import blocked_in, count_blocked
-from ledger.supply.cases import close_cases, open_case
 from ledger.supply.custody import container_of, holds_in, item_of
+from ledger.supply.inquiries import close_inquiries, open_inquiry
 from ledger.supply.tallies import Tally
 
 HOLD_CODES: Final = tuple([f"supply.{hold}" for hold in (*get_args(Hold), "held_inside")])
@@ -72,9 +72,9 @@ def save_excursion(state: Overlay, item: Item, excursion: ExcursionEntry | None)
     # Only the item's own status counts, because that of its container changes without a write.
     entry = ITEM.get(state, item) if excursion and excursion.disposal != "release" else None
     if entry is not None and entry.status == "active":
-        open_case(state, "excursion", item)
+        open_inquiry(state, "excursion", item)
     else:
-        close_cases(state, "excursion", item)
+        close_inquiries(state, "excursion", item)
 
 
 def _set(state: Overlay, item: Item, holds: int) -> None:

@@ -25,10 +25,10 @@ from ledger.schema.goods import (
 from ledger.schema.quality import QUARANTINE, QuarantineEntry, QuarantineLift, QuarantinePlace
 from ledger.schema.stock import UNMATCHED
 from ledger.schema.supply_fields import Right
-from ledger.supply.cases import close_cases, open_case
 from ledger.supply.custody import custody_of, item_of, product_of
 from ledger.supply.debts import pledge
 from ledger.supply.holdings import has_goods, hold_amount
+from ledger.supply.inquiries import close_inquiries, open_inquiry
 from ledger.supply.naming import is_class
 from ledger.supply.quality.classes import change_holds
 from ledger.supply.quality.holds import lift_hold, place_hold
@@ -70,7 +70,7 @@ def impose(request: Request, subject: str, right: Right, reason: str, note: byte
     role in which it does so: custodian, manufacturer or regulator."""
     entry = QuarantineEntry(request.member, right, reason, request.block.timestamp_ms, note)
     QUARANTINE.put(request.state, subject, request.author, entry=entry)
-    open_case(request.state, "quarantine", subject, request.member)
+    open_inquiry(request.state, "quarantine", subject, request.member)
     if is_class(subject):
         change_holds(request, subject, bit=BITS[right], held=True)
     else:
@@ -121,7 +121,7 @@ def _remove(request: Request, subject: str, organization: str) -> None:
     UNMATCHED.put(request.state, subject, organization, entry=None)
     pledge(request, subject, organization, 0)
     if not _placed(request, subject):
-        close_cases(request.state, "quarantine", subject)
+        close_inquiries(request.state, "quarantine", subject)
 
 
 def _inherited(request: Request, subject: str, organization: str) -> tuple[Right, ...]:

@@ -28,9 +28,9 @@ from ledger.schema.quality import (
 from ledger.schema.supply_fields import SuspectReason
 from ledger.state import EntryReader
 from ledger.succession import acting_for
-from ledger.supply.cases import close_cases, open_case
 from ledger.supply.custody import custody_of, item_of, product_of
 from ledger.supply.holdings import hold_amount
+from ledger.supply.inquiries import close_inquiries, open_inquiry
 from ledger.supply.naming import ANY_GOODS, is_class
 from ledger.supply.quality.classes import change_holds, own_holds
 from ledger.supply.quality.holds import lift_hold, place_hold
@@ -109,7 +109,7 @@ def clear(request: Request, item: str) -> None:
     before = suspicions_cleared(request.state, item)
     entry = SuspicionEntry(before + 1, request.block.timestamp_ms)
     SUSPICION.put(request.state, item, entry=entry)
-    close_cases(request.state, "suspect", item)
+    close_inquiries(request.state, "suspect", item)
     if not is_held_as_suspect(request.state, item):
         return
     if is_class(item):
@@ -162,5 +162,5 @@ def _keep(
     SUSPECT.put(request.state, report, entry=entry)
     SUSPECT_REPORT.put(request.state, item, cleared, report, entry=NumberEntry(0))
     # A dispute also concerns whoever has used the copy, which leaves nothing in its stock.
-    open_case(request.state, "suspect", item, ANY_GOODS if taker else organization)
+    open_inquiry(request.state, "suspect", item, ANY_GOODS if taker else organization)
     return entry

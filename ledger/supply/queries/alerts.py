@@ -32,8 +32,8 @@ from ledger.schema.goods import (
 from ledger.schema.identity import ORGANIZATION
 from ledger.schema.quality import (
     ACKNOWLEDGMENT,
-    CASE,
     EXCURSION,
+    INQUIRY,
     QUARANTINE,
     RECALL,
     RECALL_OPEN,
@@ -41,7 +41,7 @@ from ledger.schema.quality import (
     SUSPECT_REPORT,
     VERIFICATION,
     VERIFICATION_OPEN,
-    CaseKind,
+    InquiryKind,
     RecallEntry,
 )
 from ledger.schema.stock import (
@@ -210,7 +210,7 @@ class View:
 
     @cached_property
     def subjects(self) -> list[str]:
-        """The names under which the member's cases are filed, apart from the lots that it makes."""
+        """The names under which the member's inquiries are filed, except the lots that it makes."""
         goods = {*self.lots, *map(wider_class, self.lots), *self.products}
         return sorted({ANY_GOODS, self.member, *goods})
 
@@ -427,14 +427,14 @@ def _expiry(left_ms: int) -> SupplyAlertKind:
     return "lot.expires_within_30_days" if left_ms <= 30 * DAY_MS else "lot.expires_within_90_days"
 
 
-def _cases(view: View, kind: CaseKind, after: bytes) -> Iterator[str]:
-    """Yields the goods whose open cases may concern the member, in order. `after` is a key that
+def _inquiries(view: View, kind: InquiryKind, after: bytes) -> Iterator[str]:
+    """Yields the goods whose open inquiries may concern the member, in order. `after` is a key that
     begins with the goods to resume at."""
     start = after.partition(b"\0")[0]
 
     def filed(subject: str) -> Iterator[str]:
         # Each step has its own scan, so that thousands of them need not be open at once.
-        prefix = CASE.prefix_for(kind, subject)
+        prefix = INQUIRY.prefix_for(kind, subject)
         key = prefix + start
         while row := next(iter(view.state.scan(prefix, key)), None):
             key = row[0]
@@ -443,10 +443,10 @@ def _cases(view: View, kind: CaseKind, after: bytes) -> Iterator[str]:
     return (name for name, _ in groupby(merge(*map(filed, _subjects(view, kind)))))
 
 
-def _subjects(view: View, kind: CaseKind) -> Iterator[str]:
-    """Yields the member's subjects that have open cases. It skips ahead in both sorted lists, so
-    the shorter one determines the cost."""
-    prefix, after = CASE.prefix_for(kind), b""
+def _subjects(view: View, kind: InquiryKind) -> Iterator[str]:
+    """Yields the member's subjects that have open inquiries. It skips ahead in both sorted lists,
+    so the shorter one determines the cost."""
+    prefix, after = INQUIRY.prefix_for(kind), b""
     sees_all = kind == "claim" and _is_regulator(view)
     while row := next(iter(view.state.scan(prefix, after)), None):
         subject = row[0][len(prefix) :].partition(b"\0")[0].decode()
@@ -454,16 +454,16 @@ def _subjects(view: View, kind: CaseKind) -> Iterator[str]:
         is_listed = view.subjects[position - 1] == subject
         if sees_all or is_listed or wider_class(subject) in view.products:
             yield subject
-            after = CASE.prefix_for(kind, subject) + b"\xff"
+            after = INQUIRY.prefix_for(kind, subject) + b"\xff"
         elif position < len(view.subjects):
-            after = CASE.prefix_for(kind, view.subjects[position])
+            after = INQUIRY.prefix_for(kind, view.subjects[position])
         else:
             return
 
 
 def _quarantines(view: View, after: bytes) -> Found:
     owner = organization_owner(view.member)
-    for subject in _cases(view, "quarantine", after.removeprefix(QUARANTINE.prefix)):
+    for subject in _inquiries(view, "quarantine", after.removeprefix(QUARANTINE.prefix)):
         for key, raw in view.state.scan(QUARANTINE.prefix_for(subject), after):
             entry = QUARANTINE.decode(raw)
             is_stock = entry.right == "custodian" and is_class(subject)
@@ -482,7 +482,7 @@ def _doubtful_holds(view: View, after: bytes) -> Found:
 
 
 def _excursions(view: View, after: bytes) -> Found:
-    for item in _cases(view, "excursion", after):
+    for item in _inquiries(view, "excursion", after):
         if (key := item.encode()) == after:
             continue
         entry = EXCURSION.get(decoded(view.state), item)
@@ -499,7 +499,7 @@ def _excursions(view: View, after: bytes) -> Found:
 
 def _suspects(view: View, after: bytes) -> Found:
     state = decoded(view.state)
-    for item in _cases(view, "suspect", after.removeprefix(SUSPECT_REPORT.prefix)):
+    for item in _inquiries(view, "suspect", after.removeprefix(SUSPECT_REPORT.prefix)):
         prefix = SUSPECT_REPORT.prefix_for(item, suspicions_cleared(state, item))
         for key, _ in state.scan(prefix, after):
             entry = SUSPECT.get(state, report := key[len(prefix) :])
@@ -533,7 +533,7 @@ def _verifications(view: View, after: bytes) -> Found:
 
 
 def _claims(view: View, after: bytes) -> Found:
-    for subject in _cases(view, "claim", after.removeprefix(CLAIM_ON.prefix)):
+    for subject in _inquiries(view, "claim", after.removeprefix(CLAIM_ON.prefix)):
         for key, _ in view.state.scan(prefix := CLAIM_ON.prefix_for(subject), after):
             member, _, facts = key[len(prefix) :].partition(b"\0")
             claim = CLAIM.get(decoded(view.state), member.decode(), facts)

@@ -164,7 +164,7 @@ def test_report_on_a_lot_alerts_every_custodian(chain: SupplyHarness) -> None:
 
 
 @pytest.mark.parametrize("seed", range(25))
-def test_a_case_follows_its_goods_through_any_history(chain: SupplyHarness, seed: int) -> None:
+def test_an_inquiry_follows_its_goods_through_any_history(chain: SupplyHarness, seed: int) -> None:
     random = Random(seed)
     lines, start_ms = World(random, 12).lines, chain.timestamp_ms - 12
     for name in PACK_NAMES:
@@ -179,7 +179,7 @@ def test_a_case_follows_its_goods_through_any_history(chain: SupplyHarness, seed
                 assert (item, "rival") in [each.details for each in listed], (lines, at)
 
 
-def test_a_case_follows_a_pack_that_is_commissioned_again(chain: SupplyHarness) -> None:
+def test_an_inquiry_follows_a_pack_that_is_commissioned_again(chain: SupplyHarness) -> None:
     mistake = chain.event("object", "ADD", "commissioning", [pack("1")], lot=LotFacts("A", None))
     assert chain.capture("manufacturer", mistake).ok
     assert chain.submit("rival-admin", suspect_report(pack("1"))).ok
@@ -189,10 +189,10 @@ def test_a_case_follows_a_pack_that_is_commissioned_again(chain: SupplyHarness) 
     assert kinds(chain, "pharmacy") == ["suspect"]
 
 
-def test_a_case_that_names_many_members_reaches_them_all(
+def test_an_inquiry_that_names_many_members_reaches_them_all(
     chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ledger.supply.cases.CASE_MEMBERS_MAX", 1)
+    monkeypatch.setattr("ledger.supply.inquiries.INQUIRY_MEMBERS_MAX", 1)
     for member in ("hospital", "pharmacy", "wholesaler"):
         assert chain.submit(f"{member}-admin", suspect_report(pack("false"), member)).ok
     for member in ("hospital", "pharmacy", "wholesaler"):

@@ -216,7 +216,7 @@ ROWS = {
     "_expiring": Row(expiring(9 * DAY_MS)),
 }
 SKIPPING_READS = dict.fromkeys(("_suspects", "_excursions", "_quarantines", "_claims"), 5)
-"""What it costs to skip over any number of others' cases to the member's own two subjects."""
+"""What it costs to skip over any number of others' inquiries to the member's own two subjects."""
 
 
 def sources(chain: SupplyHarness, member: str) -> dict[str, Source]:

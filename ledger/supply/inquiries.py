@@ -1,31 +1,31 @@
-"""Files the goods that have open *cases*, so that alerts can start from a member's own goods.
+"""Files the goods that have open *inquiries*, so that alerts can start from a member's own goods.
 
-A case is a suspect report, an excursion, a quarantine or a claim. Its goods are filed under the
+An inquiry is a suspect report, an excursion, a quarantine or a claim. Its goods are filed under the
 members that it names, and under a lot that their custodian must have too. Moving goods therefore
-changes nothing here. Only alerts read the index, and they check each case that they find.
+changes nothing here. Only alerts read the index, and they check each inquiry that they find.
 """
 
 from msgspec.structs import replace
 
 from ledger.schema.goods import CONTAINER, ITEM, NumberEntry
-from ledger.schema.quality import CASE, CASE_MEMBERS_MAX, FILING, CaseKind, FilingEntry
+from ledger.schema.quality import FILING, INQUIRY, INQUIRY_MEMBERS_MAX, FilingEntry, InquiryKind
 from ledger.schema.supply_fields import LOT_NAME_MAX
 from ledger.state import Overlay
 from ledger.supply.naming import ANY_GOODS, is_class, wider_class
 
 
-def open_case(state: Overlay, kind: CaseKind, name: str, *members: str) -> None:
-    """Notes that an item, lot or product has a case which concerns its custodians, its manufacturer
-    and `members`. Among those, `ANY_GOODS` stands for all members."""
+def open_inquiry(state: Overlay, kind: InquiryKind, name: str, *members: str) -> None:
+    """Notes that an item, lot or product has an inquiry which concerns its custodians, its
+    manufacturer and `members`. Among those, `ANY_GOODS` stands for all members."""
     known = FILING.get(state, name) or FilingEntry((), _subject(state, name), ())
     kinds, named = sorted({*known.kinds, kind}), sorted({*known.members, *members})
-    if ANY_GOODS in named or len(named) > CASE_MEMBERS_MAX:
+    if ANY_GOODS in named or len(named) > INQUIRY_MEMBERS_MAX:
         named = [ANY_GOODS]
     _save(state, name, FilingEntry(tuple(kinds), known.subject, tuple(named)))
 
 
-def close_cases(state: Overlay, kind: CaseKind, name: str) -> None:
-    """Notes that an item, lot or product has no more cases of one kind."""
+def close_inquiries(state: Overlay, kind: InquiryKind, name: str) -> None:
+    """Notes that an item, lot or product has no more inquiries of one kind."""
     if known := FILING.get(state, name):
         _save(state, name, replace(known, kinds=tuple([it for it in known.kinds if it != kind])))
 
@@ -53,8 +53,8 @@ def _save(state: Overlay, name: str, entry: FilingEntry) -> None:
     before, after = _rows(known) if known else [], _rows(entry)
     for row in (*before, *after):
         if (row in before) != (row in after):
-            CASE.put(state, *row, name, entry=NumberEntry(0) if row in after else None)
+            INQUIRY.put(state, *row, name, entry=NumberEntry(0) if row in after else None)
 
 
-def _rows(entry: FilingEntry) -> list[tuple[CaseKind, str]]:
+def _rows(entry: FilingEntry) -> list[tuple[InquiryKind, str]]:
     return [(kind, it) for kind in entry.kinds for it in (entry.subject, *entry.members)]
