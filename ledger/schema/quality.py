@@ -28,7 +28,7 @@ from ledger.schema.table import KeyFormat, Table, binary, terminated, text, uint
 Count = Annotated[int, Meta(ge=0, le=10**12)]
 InquiryKind = Literal["claim", "excursion", "quarantine", "suspect"]
 INQUIRY_MEMBERS_MAX: Final = 12
-"""Goods whose inquiries name more members are filed for all, so closing them takes few writes."""
+"""Closing an inquiry must take few writes, so its goods stay filed under any further members."""
 
 
 class RecallOpen(Record, frozen=True, tag="recall.open"):

@@ -2,7 +2,8 @@
 
 An inquiry is a suspect report, an excursion, a quarantine or a claim. Its goods are filed under the
 members that it names, and under a lot that their custodian must have too. Moving goods therefore
-changes nothing here. Only alerts read the index, and they check each inquiry that they find.
+changes nothing here, unless they have no lot. Only alerts read the index, and they check each
+inquiry that they find.
 """
 
 from msgspec.structs import replace
@@ -11,17 +12,17 @@ from ledger.schema.goods import CONTAINER, ITEM, NumberEntry
 from ledger.schema.quality import FILING, INQUIRY, INQUIRY_MEMBERS_MAX, FilingEntry, InquiryKind
 from ledger.schema.supply_fields import LOT_NAME_MAX
 from ledger.state import Overlay
-from ledger.supply.naming import ANY_GOODS, is_class, wider_class
+from ledger.supply.naming import ANY_GOODS, gtin_of, is_class, wider_class
 
 
 def open_inquiry(state: Overlay, kind: InquiryKind, name: str, *members: str) -> None:
     """Notes that an item, lot or product has an inquiry which concerns its custodians, its
     manufacturer and `members`. Among those, `ANY_GOODS` stands for all members."""
     known = FILING.get(state, name) or FilingEntry((), _subject(state, name), ())
-    kinds, named = sorted({*known.kinds, kind}), sorted({*known.members, *members})
-    if ANY_GOODS in named or len(named) > INQUIRY_MEMBERS_MAX:
-        named = [ANY_GOODS]
-    _save(state, name, FilingEntry(tuple(kinds), known.subject, tuple(named)))
+    kinds, named = sorted({*known.kinds, kind}), tuple(dict.fromkeys((*known.members, *members)))
+    _save(state, name, FilingEntry(tuple(kinds), known.subject, named[:INQUIRY_MEMBERS_MAX]))
+    for member in named[INQUIRY_MEMBERS_MAX:]:
+        INQUIRY.put(state, kind, member, name, entry=NumberEntry(0))
 
 
 def close_inquiries(state: Overlay, kind: InquiryKind, name: str) -> None:
@@ -31,9 +32,15 @@ def close_inquiries(state: Overlay, kind: InquiryKind, name: str) -> None:
 
 
 def refile(state: Overlay, item: str, lot: str | None = None) -> None:
-    """Updates the index after a change of an item's first lot inside, or for its new `lot`."""
+    """Updates the index after a change of an item's first lot inside, for its new `lot`, or after
+    a move of an item that has no lot."""
     if known := FILING.get(state, item):
         _save(state, item, replace(known, subject=_subject(state, item, lot)))
+
+
+def held_by(member: str) -> str:
+    """Returns the name under which a member's items are filed if they have no lot."""
+    return f"held/{member}"
 
 
 def _subject(state: Overlay, name: str, lot: str | None = None) -> str:
@@ -41,9 +48,11 @@ def _subject(state: Overlay, name: str, lot: str | None = None) -> str:
         return name[:LOT_NAME_MAX]  # Only a lot that does not exist has a longer name.
     if (container := CONTAINER.get(state, name)) and container.first_lot:
         return container.first_lot
-    if lot is None and (entry := ITEM.get(state, name)):
-        lot = entry.lot
-    return lot or wider_class(name)
+    if (entry := ITEM.get(state, name)) is None:
+        return wider_class(name) if gtin_of(name) else held_by("")
+    # Its holder can change without a write while it is packed or in transit.
+    is_at_rest = entry.packed is None and entry.shipment is None
+    return lot or entry.lot or (held_by(entry.custodian) if is_at_rest else ANY_GOODS)
 
 
 def _save(state: Overlay, name: str, entry: FilingEntry) -> None:

@@ -15,7 +15,7 @@ from ledger.schema.supply_fields import Hold, Item
 from ledger.state import Overlay
 from ledger.supply.blocked import blocked_in, count_blocked
 from ledger.supply.custody import container_of, holds_in, item_of
-from ledger.supply.inquiries import close_inquiries, open_inquiry
+from ledger.supply.inquiries import close_inquiries, open_inquiry, refile
 from ledger.supply.tallies import Tally
 
 HOLD_CODES: Final = tuple([f"supply.{hold}" for hold in (*get_args(Hold), "held_inside")])
@@ -62,6 +62,8 @@ def save_item(state: Overlay, item: Item, entry: ItemEntry) -> None:
     """Saves an item whose status may have changed. An excursion's alerts end with a final status,
     and resume if the item comes back."""
     state.write(ITEM.key(item), ITEM, entry)
+    if not entry.lot:
+        refile(state, item)
     if entry.holds & HELD_EXCURSION and (excursion := EXCURSION.get(state, item)):
         save_excursion(state, item, excursion)
 

@@ -70,6 +70,7 @@ from ledger.supply.events.fillings import level_in
 from ledger.supply.events.receiving import shipping_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import parts_of
+from ledger.supply.inquiries import held_by
 from ledger.supply.naming import (
     ANY_GOODS,
     SOME_PACKS,
@@ -212,7 +213,7 @@ class View:
     def subjects(self) -> list[str]:
         """The names under which the member's inquiries are filed, except the lots that it makes."""
         goods = {*self.lots, *map(wider_class, self.lots), *self.products}
-        return sorted({ANY_GOODS, self.member, *goods})
+        return sorted({ANY_GOODS, self.member, held_by(self.member), *goods})
 
 
 Found: TypeAlias = Iterator[tuple[bytes, tuple[SupplyAlert, ...]]]

@@ -24,6 +24,7 @@ from tests.ledger.supply.quality_harness import (
     quarantine,
     quarantine_lift,
     recall,
+    sold_to,
     suspect_report,
     verification_request,
     verification_response,
@@ -52,6 +53,18 @@ def suspected(chain: SupplyHarness, number: int) -> Iterator[None]:
     yield
     for _ in questioned(chain, number):
         pass
+
+
+def without_a_lot(chain: SupplyHarness, number: int) -> Iterator[None]:
+    """Reports a tote that is unknown, or that was emptied and passed on."""
+    name, tote = str(number), f"urn:tote:{number}"
+    assert chain.submit("pharmacy-nurse", suspect_report(tote, name)).ok
+    if number % 2:
+        assert chain.commission("manufacturer", pack(name)).ok
+        assert chain.pack("manufacturer", tote, pack(name)).ok
+        assert chain.unpack("manufacturer", tote).ok
+        sold_to(chain, "hospital", tote)
+    yield
 
 
 def questioned(chain: SupplyHarness, number: int) -> Iterator[None]:
@@ -172,12 +185,14 @@ class Row(NamedTuple):
 
     cause: Cause
     is_shared: bool = False
+    lasts: bool = False
 
 
 SHIPPED = story("H shipping 10 P, P receiving 4, P receiving 6", "01", "2")
 ROWS = {
     "_recalls": Row(recalled, is_shared=True),
     "_suspects": Row(suspected),
+    "_suspects without a lot": Row(without_a_lot, lasts=True),
     "_excursions": Row(warmed),
     "_quarantines": Row(quarantined),
     "_doubtful_holds": Row(
@@ -236,9 +251,10 @@ def reads(chain: SupplyHarness, entries: dict[bytes, bytes], at_ms: int) -> dict
     return counts
 
 
-@pytest.mark.parametrize("name", sources(SupplyHarness(), MEMBER))
-def test_the_alerts_of_others_cause_no_reads(name: str) -> None:
-    chain, row, own = SupplyHarness(), ROWS[name], pack("own", RIVALS)
+@pytest.mark.parametrize("title", sorted({*sources(SupplyHarness(), MEMBER), *ROWS}))
+def test_the_alerts_of_others_cause_no_reads(title: str) -> None:
+    chain, row, own = SupplyHarness(), ROWS[title], pack("own", RIVALS)
+    name = title.split()[0]
     assert chain.commission(MEMBER, own, expires_ms=chain.timestamp_ms + DAY_MS).ok
     holds = (recall(lot(gtin=RIVALS)), quarantine(own), suspect_report(own))
     assert chain.submit(f"{MEMBER}-admin", *holds).ok
@@ -256,4 +272,4 @@ def test_the_alerts_of_others_cause_no_reads(name: str) -> None:
     assert grown(at_ms, SKIPPING_READS.get(name, 0)) == ({name} if row.is_shared else set())
     for each in causes:
         next(each, None)
-    assert not grown(chain.timestamp_ms + CORRECTED_MS)
+    assert row.lasts or not grown(chain.timestamp_ms + CORRECTED_MS)
