@@ -211,6 +211,11 @@ class RecordIndex:
                 for record in self._index.with_token(rows, resource_type, parameter, value, owner)
             }
 
+    def may_have_goods(self) -> bool:
+        """Returns True if any record is of a type in which goods are indexed."""
+        with self._database.reading() as rows:
+            return self._index.has_any(rows, sorted(GOODS_TYPES))
+
     def with_goods(self, terms: Iterable[tuple[str, str]]) -> Iterator[tuple[bytes, Entry]]:
         """Yields the own and shared records that have one of the (search parameter, code) `terms`
         for goods, or too many goods to index. Does not check permissions."""

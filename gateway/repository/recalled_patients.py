@@ -7,6 +7,7 @@ caller, and one that cannot be read is counted, so that the caller knows that th
 import hmac
 from collections import defaultdict
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import cache, partial
 from typing import Final, NamedTuple
 
@@ -83,9 +84,13 @@ async def affected_patients(
 
 def recall_alerts(
     index: RecordIndex, member: str, key_of: Callable[[str], bytes | None], state: StateReader
-) -> Recorded:
+) -> Recorded | None:
     """Returns a function for one query, which returns an alert if a patient's record that was
-    written since a time may name a recall's goods. It identifies nobody, so no read is logged."""
+    written since a time may name a recall's goods. It identifies nobody, so no read is logged.
+    Returns None if no record can name goods, which spares the query from checking every recall."""
+    with suppress(DatabaseProblem):
+        if not index.may_have_goods():
+            return None
     view = decoded(state)
     packings = RecordedPackings(view, member)
 

@@ -310,8 +310,8 @@ class VerificationEntry(Record, frozen=True):
 
 RECALL: Final = Table("recall/", RecallEntry, binary("recall"))
 """Recalls, including closed ones."""
-RECALL_OPEN: Final = Table("recall-open/", NumberEntry, terminated("class") + binary("recall"))
-"""Open recalls, class I first."""
+LINEAGE: Final = Table("lineage/", NumberEntry, terminated("goods or member") + text("source"))
+"""The recalls and ingredients of goods, and what each member has used (`ledger.supply.lineage`)."""
 RECALL_COVERED: Final = Table(
     "recall-covered/", CoveredEntry, binary("recall") + uint32("position")
 )

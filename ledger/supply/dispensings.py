@@ -21,7 +21,8 @@ from ledger.schema.table import Table
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import is_export, is_given, names_patient
-from ledger.supply.naming import ANY_GOODS, wider_class
+from ledger.supply.lineage import ANY_ITEM, add_sources
+from ledger.supply.naming import ANY_GOODS, is_pack, wider_class
 from ledger.supply.tallies import Tally
 
 
@@ -38,8 +39,12 @@ def add_dispensing(context: EventContext, given: Tally) -> None:
         for content in bounded(given) or (Content(ANY_GOODS, 1, None),):
             entry = DispensingEntry(content.pieces, content.amount)
             index.put(state, content.item_class, member, context.number, entry=entry)
-        for item in () if context.action.binding else context.named():
-            index.put(state, item, member, context.number, entry=DispensingEntry(1, None))
+            add_sources(state, member, [content.item_class])
+        for item in context.named():
+            if not context.action.binding:
+                index.put(state, item, member, context.number, entry=DispensingEntry(1, None))
+            if not (context.action.binding and is_pack(item)):
+                add_sources(state, member, [item, ANY_ITEM])
 
 
 def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) -> None:

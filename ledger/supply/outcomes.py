@@ -21,13 +21,20 @@ from chain.errors import Rejected
 from ledger.schema.goods import OUTCOME, OutcomeEntry
 from ledger.state import EntryReader, Overlay
 from ledger.supply.histories import next_event
-from ledger.supply.naming import SOME_PACKS, gtin_of, is_class, is_product, product_name
+from ledger.supply.lineage import add_sources
+from ledger.supply.naming import (
+    MADE,
+    PACKED,
+    SOME_PACKS,
+    gtin_of,
+    is_class,
+    is_product,
+    product_name,
+)
 
 LINKS_MAX: Final = 256
 """The maximum number of links between lots that one call of `link` changes. More cause a
 rejection."""
-MADE: Final = "made/"
-"""The prefix of the names that the ledger generates for lots."""
 _END: Final = ""
 
 
@@ -39,6 +46,7 @@ def link(state: Overlay, sources: Iterable[str], outcomes: Iterable[str], change
     for source, outcome in pairs:
         known = OUTCOME.get(state, source, outcome)
         if known is None:
+            add_sources(state, outcome, [source])
             head = _head_of(state, source)
             OUTCOME.put(state, source, _END, entry=replace(head, next=outcome))
             known = OutcomeEntry(head.next, 0)
@@ -128,7 +136,7 @@ def recorded_inputs(number: int) -> str:
 def packed_lot(lot: str) -> str:
     """Returns a name that is linked to the lots of the kits and cases that `lot` was packed into.
     Only queries follow these links, because other kits of such a lot may be unaffected."""
-    return f"{MADE}packed/{lot}"
+    return PACKED + lot
 
 
 def shared_lot(organization: str, transformation: bytes) -> str:

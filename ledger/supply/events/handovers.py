@@ -14,6 +14,7 @@ from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.fillings import amounts_at
 from ledger.supply.events.picking import custody
 from ledger.supply.events.transforming import add_inputs
+from ledger.supply.lineage import add_sources
 from ledger.supply.naming import ANY_GOODS
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import Move
@@ -88,5 +89,6 @@ def _update(context: EventContext, handover: Move, lot: str, change: Tally) -> N
     if more := change.amounts.get(lot, 0):
         count = more + (millionths(amount) if amount else 0)
         amount = amount_of(min(max(count, 0), LOT_MILLIONTHS_MAX), change.units[lot])
+    add_sources(context.state, handover.member, [lot])
     added = context.number if pieces > old.pieces or more > 0 else old.added
     index.put(*key, entry=DispensingEntry(pieces, amount, added) if pieces or amount else None)

@@ -15,12 +15,11 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.authority import is_regulator
 from ledger.request import Request
-from ledger.schema.goods import EVENT_COUNT, HELD_RECALLED, VOUCHED, NumberEntry, Recalled
+from ledger.schema.goods import EVENT_COUNT, HELD_RECALLED, VOUCHED, Recalled
 from ledger.schema.quality import (
     ACKNOWLEDGMENT,
     RECALL,
     RECALL_COVERED,
-    RECALL_OPEN,
     AcknowledgmentEntry,
     Ahead,
     CoveredEntry,
@@ -31,7 +30,9 @@ from ledger.schema.quality import (
 )
 from ledger.state import EntryReader, Overlay
 from ledger.supply.custody import active_recalls, custody_of, item_of, lot_of, origin_of, product_of
+from ledger.supply.lineage import ANY_ITEM, EVERYONE, add_recall, end_recall
 from ledger.supply.naming import (
+    ANY_GOODS,
     SOME_PACKS,
     is_class,
     is_pack,
@@ -53,6 +54,8 @@ FOLLOWED_MAX: Final = 256
 the action continues the search."""
 NAMED_MAX: Final = 9_000
 """The most names in one recall, so that a query can read all of them."""
+_ALWAYS_CHECKED_MAX: Final = 1_000
+"""A query can check this many named lots, even at all ten packaging levels."""
 RELEASED_MAX: Final = 32
 """The most packs and lots that one action releases when it lifts a recall."""
 
@@ -77,7 +80,7 @@ def open_recall(request: Request, action: RecallOpen) -> None:
             unreleased=0,
         )
         RECALL.put(state, recall, entry=entry)
-        RECALL_OPEN.put(state, entry.recall_class, recall, entry=NumberEntry(0))
+        add_recall(state, ANY_GOODS, entry.recall_class, recall)
     elif known.lifted or known.organization != request.member:
         raise Rejected("recall.exists", "recall")
     for index, name in enumerate(action.scope):
@@ -106,6 +109,11 @@ def _name(request: Request, recall: bytes, name: str, field: str) -> None:
     RECALL.put(state, recall, entry=replace(entry, named=entry.named + 1, unreleased=unreleased))
     if entry.named == NAMED_MAX or not _cover(request, name, recalled):
         raise Rejected("recall.too_many", field)
+    # If a recall turns out to have too many lots to check, all members are told.
+    may_be_unclear = is_product(name) or entry.named >= _ALWAYS_CHECKED_MAX
+    add_recall(state, EVERYONE if may_be_unclear else name, entry.recall_class, recall)
+    if is_pack(name):
+        add_recall(state, ANY_ITEM, entry.recall_class, recall)
     for other in packaging_levels(name)[1:]:
         if _shares_recalls(state, name, other) and (is_product(other) or lot_of(state, other)):
             _cover(request, other, replace(recalled, sole=False))
@@ -155,6 +163,8 @@ def _spread(request: Request, marks: Iterable[tuple[str, Recalled]]) -> None:
             raise Rejected("supply.too_many_lots", "items")
     for (lot, _), mark in distinct.items():
         _cover(request, lot, mark)
+        # A recording with too many lots passes on its recalls without linking them.
+        add_recall(request.state, lot, _read(request, mark.recall).recall_class, mark.recall)
     recalls = dict.fromkeys(recall for _, recall in distinct)
     for recall in recalls:
         _follow(request, recall, FOLLOWED_MAX // len(recalls))
@@ -313,7 +323,7 @@ def close(request: Request, action: RecallClose) -> None:
     unreleased = max(entry.unreleased - RELEASED_MAX, 0) if action.lift else entry.unreleased
     ended = replace(entry, closed_ms=closed_ms, lifted=action.lift, unreleased=unreleased)
     RECALL.put(state, action.recall, entry=ended)
-    RECALL_OPEN.put(state, entry.recall_class, action.recall, entry=None)
+    end_recall(state, entry.recall_class, action.recall)
     for position in range(unreleased, entry.unreleased):
         covered = RECALL_COVERED.get(state, action.recall, position)
         assert covered is not None, "a recall's list of covered lots has a gap"

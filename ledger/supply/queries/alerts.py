@@ -36,7 +36,6 @@ from ledger.schema.quality import (
     INQUIRY,
     QUARANTINE,
     RECALL,
-    RECALL_OPEN,
     SUSPECT,
     SUSPECT_REPORT,
     VERIFICATION,
@@ -71,6 +70,7 @@ from ledger.supply.events.receiving import shipping_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import parts_of
 from ledger.supply.inquiries import held_by
+from ledger.supply.lineage import EVERYONE, all_sources, recall_in, sources_of
 from ledger.supply.naming import (
     ANY_GOODS,
     SOME_PACKS,
@@ -85,13 +85,22 @@ from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_i
 from ledger.supply.quality.suspects import is_open, suspicions_cleared
 from ledger.supply.queries.given import Index, RecordedPackings, possible_outcomes, reachable
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
-from ledger.supply.queries.recalled import UNCERTAIN, checked_lots, claimed, indexed, listed
+from ledger.supply.queries.recalled import (
+    CLAIMS_READ_MAX,
+    UNCERTAIN,
+    checked_lots,
+    claimed,
+    indexed,
+    listed,
+)
 from ledger.supply.usage import measures
 
 ENTRIES_READ_MAX: Final = 16_000
 """A page of alerts ends once this many entries, such as shipments or quarantines, were checked."""
 OPEN_RECALL_COST: Final = 50
 """An open recall counts as this many checked entries toward a page's limit, `ENTRIES_READ_MAX`."""
+_SOURCES_PER_RECALL: Final = 16
+"""Following this many sources of a member's goods costs about as much as checking one recall."""
 DETAILS_MAX: Final = 16
 CORRECTED_MS: Final = 30 * DAY_MS
 
@@ -251,14 +260,46 @@ def alerts(
 def _recalls(view: View, after: bytes) -> Found:
     """Yields the alerts of open recalls, class I first."""
     packings = RecordedPackings(view.state, view.member)
-    for key, _ in view.state.scan(RECALL_OPEN.prefix, after):
-        recall = key.partition(b"\0")[2]
+    near = _near_recalls(view, packings)
+    # A medical record can name a lot without its product, so it may match any recall.
+    is_all = near is None or view.recorded is not None
+    for source in sources_of(view.state, ANY_GOODS, after) if is_all else sorted(near or ()):
+        key, recall = source.encode(), recall_in(source)
+        if key <= after:
+            continue
         entry = RECALL.get(decoded(view.state), recall)
         assert entry is not None, "an indexed recall is missing from the state"
-        names, is_cut = checked_lots(view.state, recall)
+        if entry.closed_ms is not None:
+            continue
+        is_near = near is None or source in near
+        names, is_cut = checked_lots(view.state, recall) if is_near else ([], False)
         yield key, _of_recall(view, recall, entry, packings, names, is_cut=is_cut)
         # Any member can make a recall large, so its size counts toward the page's limit.
         yield from [(key, ())] * (max(entry.covered, len(names)) // OPEN_RECALL_COST)
+
+
+def _near_recalls(view: View, packings: RecordedPackings) -> set[str] | None:
+    """Returns the recalls to which the member's goods lead, as sources (`ledger.supply.lineage`).
+    Returns None if any recall may concern the member, or if it costs less to check them all."""
+    sources, found = all_sources(view.state, _own_goods(view, packings)), list[str]()
+    for _ in sources_of(view.state, ANY_GOODS):
+        found += (more := list(islice(sources, _SOURCES_PER_RECALL)))
+        if ANY_GOODS in more:
+            break
+        if len(more) < _SOURCES_PER_RECALL:
+            return set(filter(recall_in, found))
+    return None
+
+
+def _own_goods(view: View, packings: RecordedPackings) -> Iterator[str]:
+    """Yields the names from which a member's search for recalls starts."""
+    yield from (EVERYONE, view.member, *sorted(view.lots))
+    for count, (_, claim) in enumerate(CLAIM.scan(view.state, view.member.encode() + b"\0")):
+        yield from (it.item_class for it in claim.goods) if count < CLAIMS_READ_MAX else [ANY_GOODS]
+    if any(packings.rows(it, ANY_GOODS) for it in _GIVEN_OUT.values()):
+        yield ANY_GOODS
+    # The ledger does not know where the goods of a rejected packing went.
+    yield from packings.products()
 
 
 def _of_recall(

@@ -36,6 +36,7 @@ from ledger.supply.events.steps import is_packing
 from ledger.supply.histories import latest
 from ledger.supply.naming import (
     ANY_GOODS,
+    MADE,
     SOME_PACKS,
     gtin_of,
     is_lot,
@@ -44,7 +45,7 @@ from ledger.supply.naming import (
     is_under,
     wider_class,
 )
-from ledger.supply.outcomes import MADE, last_linked, outcomes_of, packed_lot, recorded_inputs
+from ledger.supply.outcomes import last_linked, outcomes_of, packed_lot, recorded_inputs
 from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.queries.inventory import lots_of
 from ledger.supply.queries.items import event, is_replaced
@@ -174,6 +175,15 @@ class RecordedPackings:
         """Returns the cases and the other kits that may have had goods of `product` packed or mixed
         into them, whoever got those."""
         return self._kits(product)
+
+    def products(self) -> Iterator[str]:
+        """Yields the products that have such packings, whoever got those."""
+        for prefix in map(RECALL_GAP.prefix_for, self._readers):
+            after = prefix + ANY_GOODS.encode() + b"\xff"
+            while row := next(iter(self._state.scan(prefix, after)), None):
+                product = row[0][len(prefix) :].partition(b"\0")[0]
+                yield product.decode()
+                after = prefix + product + b"\xff"
 
     def _find_kits(self, product: str) -> tuple[Kits, Kits]:
         if self._followed >= STEPS_MAX and product and any(self._gaps(product)):

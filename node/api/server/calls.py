@@ -157,7 +157,9 @@ class ApiState:
     """Returns the items whose dispensing by a member waits in the gateway, if there is one."""
     is_capturing: Callable[[str], bool] = lambda _: False
     """Returns whether the gateway may have events of a member that it has not tried to commit."""
-    recorded_goods: dict[str, Callable[[StateReader], Recorded]] = field(default_factory=dict)
+    recorded_goods: dict[str, Callable[[StateReader], Recorded | None]] = field(
+        default_factory=dict
+    )
     """Compares recalls with medical records, for the member whose gateway this node runs."""
     check_writable: Callable[[int | None], None] = lambda _: None
     """Raises `Busy` if the disk has no space for an upload of this size, or (None) a record."""

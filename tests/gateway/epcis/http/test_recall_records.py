@@ -575,6 +575,8 @@ async def test_alerts_follow_recorded_packings_once_for_all_recalls(
 ) -> None:
     monkeypatch.setattr("ledger.supply.queries.given.STEPS_MAX", 200)
     index, costs = market.harness.b.gateway.record_index, []
+    assert recall_alerts(index, "hospital", lambda _: None, SupplyHarness().state) is None
+    await write(market, "Lot", shot("K1", OTHER))
     for size in (10, 40):
         chain, products = SupplyHarness(), [names.gtin(20_000 + it) for it in range(size)]
         for it in products:
@@ -588,6 +590,7 @@ async def test_alerts_follow_recorded_packings_once_for_all_recalls(
             assert chain.pack("manufacturer", kit, inside, binding=False).ok
         with cProfile.Profile() as profile:
             recorded = recall_alerts(index, "hospital", lambda _: None, chain.state)
+            assert recorded is not None
             alerts(chain.state, "hospital", chain.timestamp_ms, 99, recorded=recorded)
         costs.append(sum(each.callcount for each in profile.getstats()))
     assert costs[1] < 4.5 * costs[0]

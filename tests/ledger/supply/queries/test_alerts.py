@@ -280,6 +280,8 @@ def test_possibly_affected_lots_count_toward_a_page(
     chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(source, "ENTRIES_READ_MAX", 100)
+    assert chain.commission("manufacturer", pack("a"), lot="other").ok
+    sold_to(chain, "hospital", pack("a"))
     assert chain.submit("manufacturer-admin", recall(lot())).ok
     assert alerts(chain.state, "hospital", chain.timestamp_ms, 10).next is None
     used = quantities((f"01/{GTIN}", 1, 0, ""))

@@ -16,9 +16,19 @@ from ledger.supply.queries.alerts import _SOURCES, CORRECTED_MS, Source, View, _
 from node.api.routes.stock_alerts import stock_alerts
 from tests.ledger.harness import CountingState
 from tests.ledger.supply.bags import MEMBERS
-from tests.ledger.supply.harness import COLD, RIVALS, TAG, SupplyHarness, lot, pack, quantities
+from tests.ledger.supply.harness import (
+    COLD,
+    RIVALS,
+    TAG,
+    SupplyHarness,
+    groups,
+    lot,
+    pack,
+    quantities,
+)
 from tests.ledger.supply.quality.excursion_helpers import attach, warm
 from tests.ledger.supply.quality_harness import (
+    PRODUCT,
     closing,
     disposal,
     quarantine,
@@ -44,6 +54,27 @@ def recalled(chain: SupplyHarness, number: int) -> Iterator[None]:
     assert chain.submit("manufacturer-admin", recall(lot(name), name=name)).ok
     yield
     assert chain.submit("manufacturer-admin", closing(name, lift=number % 2 == 0)).ok
+
+
+def recalled_in_a_mixture(chain: SupplyHarness, number: int) -> Iterator[None]:
+    """Recalls a pack by serial number, which the hospital has mixed and given."""
+    name, bag = str(number), f"urn:bag:{number}"
+    assert chain.commission("manufacturer", pack(name)).ok
+    sold_to(chain, "hospital", pack(name))
+    mixing = chain.event("transformation", None, "other", [pack(name)], outputs=groups([bag]))
+    assert chain.capture("hospital", mixing).ok
+    assert chain.dispense("hospital", bag).ok
+    assert chain.submit("manufacturer-admin", recall(pack(name), name=name)).ok
+    yield
+    assert chain.submit("manufacturer-admin", closing(name)).ok
+
+
+def recalled_entirely(chain: SupplyHarness, number: int) -> Iterator[None]:
+    name = str(number)
+    assert chain.commission("manufacturer", pack(name)).ok
+    assert chain.submit("manufacturer-admin", recall(PRODUCT, name=name)).ok
+    yield
+    assert chain.submit("manufacturer-admin", closing(name)).ok
 
 
 def suspected(chain: SupplyHarness, number: int) -> Iterator[None]:
@@ -190,7 +221,9 @@ class Row(NamedTuple):
 
 SHIPPED = story("H shipping 10 P, P receiving 4, P receiving 6", "01", "2")
 ROWS = {
-    "_recalls": Row(recalled, is_shared=True),
+    "_recalls": Row(recalled),
+    "_recalls by serial number": Row(recalled_in_a_mixture),
+    "_recalls of a product": Row(recalled_entirely, is_shared=True),
     "_suspects": Row(suspected),
     "_suspects without a lot": Row(without_a_lot, lasts=True),
     "_excursions": Row(warmed),
@@ -254,7 +287,7 @@ def reads(chain: SupplyHarness, entries: dict[bytes, bytes], at_ms: int) -> dict
 @pytest.mark.parametrize("title", sorted({*sources(SupplyHarness(), MEMBER), *ROWS}))
 def test_the_alerts_of_others_cause_no_reads(title: str) -> None:
     chain, row, own = SupplyHarness(), ROWS[title], pack("own", RIVALS)
-    name = title.split()[0]
+    name = title.split(maxsplit=1)[0]
     assert chain.commission(MEMBER, own, expires_ms=chain.timestamp_ms + DAY_MS).ok
     holds = (recall(lot(gtin=RIVALS)), quarantine(own), suspect_report(own))
     assert chain.submit(f"{MEMBER}-admin", *holds).ok
