@@ -903,9 +903,9 @@ PACKED_ITEMS: Final = Table(
 SETTLED: Final = Table("settled/", SettledEntry, uint64("event") + text("item"))
 """The items that each late event moved to the end of their histories, for its reversal."""
 CONTRADICTION: Final = Table(
-    "contradiction/", ContradictionEntry, uint64("time") + uint64("event") + text("item")
+    "contradiction/", ContradictionEntry, terminated("item") + uint64("time") + uint64("event")
 )
-"""The items whose histories may not add up since each event, by the time of its capture."""
+"""The events since which an item's history may not add up, by the time of their capture."""
 REMARK: Final = Table("remark/", RemarkEntry, uint64("event") + text("item"))
 """The events in an item's history that were late, were repeats, or did not name it."""
 EVENT_NUMBER: Final = Table(

@@ -1,6 +1,6 @@
 """Recalls, quarantines, excursions, suspect items and verifications."""
 
-from typing import Annotated, Final, Literal, TypeAlias
+from typing import Annotated, Final, TypeAlias
 
 from msgspec import Meta
 
@@ -23,10 +23,14 @@ from ledger.schema.supply_fields import (
     Totals,
     Verdict,
 )
-from ledger.schema.table import KeyFormat, Table, binary, terminated, text, uint32, uint64
+from ledger.schema.table import Table, binary, terminated, text, uint32, uint64
 
 Count = Annotated[int, Meta(ge=0, le=10**12)]
-InquiryKind = Literal["claim", "excursion", "quarantine", "suspect"]
+InquiryKind = Annotated[
+    str, Meta(pattern=r"^(claim|dispute|excursion|quarantine|suspect|gap/[0-9]{1,12})\Z")
+]
+"""A `dispute` is a suspect report about an item that a late event took. A `gap` in an item's
+history is never closed, so it has the number of the period in which it was found."""
 INQUIRY_MEMBERS_MAX: Final = 12
 """Closing an inquiry must take few writes, so its goods stay filed under any further members."""
 
@@ -290,7 +294,7 @@ class SuspicionEntry(Record, frozen=True):
 class FilingEntry(Record, frozen=True):
     """The `kinds` of open inquiries about some goods, and the names under which they are filed."""
 
-    kinds: Annotated[tuple[InquiryKind, ...], Meta(max_length=4)]
+    kinds: Annotated[tuple[InquiryKind, ...], Meta(max_length=6)]
     subject: LotName
     members: Annotated[tuple[Item, ...], Meta(max_length=INQUIRY_MEMBERS_MAX)]
 
@@ -311,7 +315,7 @@ class VerificationEntry(Record, frozen=True):
 RECALL: Final = Table("recall/", RecallEntry, binary("recall"))
 """Recalls, including closed ones."""
 LINEAGE: Final = Table("lineage/", NumberEntry, terminated("goods or member") + text("source"))
-"""The recalls and ingredients of goods, and what each member has used (`ledger.supply.lineage`)."""
+"""The recalls and ingredients of goods, and what each member has had (`ledger.supply.lineage`)."""
 RECALL_COVERED: Final = Table(
     "recall-covered/", CoveredEntry, binary("recall") + uint32("position")
 )
@@ -324,11 +328,10 @@ ACKNOWLEDGMENT: Final = Table(
     "recall-acknowledgment/", AcknowledgmentEntry, binary("recall") + binary("organization")
 )
 """Organizations' responses to recalls."""
-_KIND: Final[KeyFormat[InquiryKind]] = KeyFormat(
-    ("kind", "first letter", lambda it: it[0].encode())
-)
 INQUIRY: Final = Table(
-    "inquiry/", NumberEntry, _KIND + terminated("subject") + terminated("item or class")
+    "inquiry/",
+    NumberEntry,
+    terminated("kind") + terminated("subject") + terminated("item or class"),
 )
 """The goods with open inquiries, by lot, product or member (`ledger.supply.inquiries`)."""
 FILING: Final = Table("filing/", FilingEntry, text("item or class"))

@@ -11,7 +11,9 @@ from typing import Final
 from chain.errors import Rejected
 from ledger.schema.goods import ContradictionEntry, EventEntry
 from ledger.state import EntryReader
+from ledger.supply.custody import Custody
 from ledger.supply.events.event_context import FUTURE_MS
+from ledger.supply.naming import ANY_GOODS
 from ledger.supply.timeline import USED_UP, Move, Timeline, time_of
 
 _LOOK_BACK: Final = 4_096
@@ -58,6 +60,23 @@ def is_doubtful(
     except Rejected:
         return True
     return bool(members_at_odds(timeline, entry, event))
+
+
+def possible_parties(timeline: Timeline, found: Custody, at_ms: int) -> list[str]:
+    """Returns the members that have had an item or a container that it was in. Returns `ANY_GOODS`
+    if a flood of events may hide some, or if the history leaves the item in a container that can
+    go to any member without it."""
+    try:
+        moves = list(timeline.moves_since(found.item, -1))
+        is_cut = any(
+            map(timeline.is_cut, [found.item, *(it.container for it in moves if it.container)])
+        )
+        _, around = timeline.locate(found.item, at_ms)
+    except Rejected:
+        return [ANY_GOODS]
+    if is_cut or set(around).difference(found.containers):
+        return [ANY_GOODS]
+    return [member for it in moves for member in (it.member, it.holder)]
 
 
 def is_taken_from(state: EntryReader, item: str, member: str) -> bool:

@@ -32,6 +32,7 @@ from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.blocked import count_blocked
 from ledger.supply.doses import NO_DOSES, doses_of, is_too_late, with_doses
 from ledger.supply.hold_log import HoldLog
+from ledger.supply.lineage import add_sources
 from ledger.supply.naming import is_product
 from ledger.supply.tallies import Tally
 from ledger.supply.usage import PIECE
@@ -140,11 +141,14 @@ def has_goods(state: Overlay, item_class: str, member: str) -> bool:
 
 
 def put_holding(state: Overlay, item_class: str, location: str, entry: HoldingEntry | None) -> None:
-    """Saves the quantity of a lot at a location. If the location is a member's own stock, also
-    updates the index of that member's lots."""
+    """Saves the quantity of a lot at a location. Also updates the indexes of the lots that its
+    member has, and of the products that it has had."""
     HOLDING.put(state, item_class, location, entry=entry)
-    if _is_stock(location):
+    member, receiver, status = parts_of(location)
+    if member == location:
         STOCKED.put(state, location, item_class, entry=entry)
+    if entry is None or status != "active":
+        add_sources(state, receiver or member, [item_class])
 
 
 def save_held(state: Overlay, lot: str, location: str, log: HoldLog) -> None:

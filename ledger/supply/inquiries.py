@@ -1,25 +1,44 @@
 """Files the goods that have open *inquiries*, so that alerts can start from a member's own goods.
 
-An inquiry is a suspect report, an excursion, a quarantine or a claim. Its goods are filed under the
-members that it names, and under a lot that their custodian must have too. Moving goods therefore
-changes nothing here, unless they have no lot. Only alerts read the index, and they check each
-inquiry that they find.
+An inquiry is a suspect report, an excursion, a quarantine, a claim or a gap in an item's history.
+Its goods are filed under the members that it names, and under a lot that their custodian must have
+too. Moving goods therefore changes nothing here, unless they have no lot. Only alerts read the
+index, and they check each inquiry that they find.
 """
+
+from typing import Final
 
 from msgspec.structs import replace
 
+from chain.types import DAY_MS
 from ledger.schema.goods import CONTAINER, ITEM, NumberEntry
 from ledger.schema.quality import FILING, INQUIRY, INQUIRY_MEMBERS_MAX, FilingEntry, InquiryKind
 from ledger.schema.supply_fields import LOT_NAME_MAX
 from ledger.state import Overlay
 from ledger.supply.naming import ANY_GOODS, gtin_of, is_class, wider_class
 
+GAP_MS: Final = 30 * DAY_MS
+"""For how long a gap in an item's history is shown."""
+_GAP: Final = "gap/"
+
+
+def gap_kinds(at_ms: int) -> tuple[InquiryKind, InquiryKind]:
+    """Returns the kind of the gaps that are found at a time, and that of the period before."""
+    return f"{_GAP}{at_ms // GAP_MS}", f"{_GAP}{at_ms // GAP_MS - 1}"
+
+
+def has_inquiry(state: Overlay, name: str, *kinds: InquiryKind) -> bool:
+    known = FILING.get(state, name)
+    return known is not None and any(it in kinds for it in known.kinds)
+
 
 def open_inquiry(state: Overlay, kind: InquiryKind, name: str, *members: str) -> None:
     """Notes that an item, lot or product has an inquiry which concerns its custodians, its
     manufacturer and `members`. Among those, `ANY_GOODS` stands for all members."""
     known = FILING.get(state, name) or FilingEntry((), _subject(state, name), ())
-    kinds, named = sorted({*known.kinds, kind}), tuple(dict.fromkeys((*known.members, *members)))
+    # A new gap leads to the item's earlier ones too.
+    kept = [it for it in known.kinds if not (it.startswith(_GAP) and kind.startswith(_GAP))]
+    kinds, named = sorted({*kept, kind}), tuple(dict.fromkeys((*known.members, *members)))
     _save(state, name, FilingEntry(tuple(kinds), known.subject, named[:INQUIRY_MEMBERS_MAX]))
     for member in named[INQUIRY_MEMBERS_MAX:]:
         INQUIRY.put(state, kind, member, name, entry=NumberEntry(0))

@@ -1,9 +1,9 @@
 """Leads from a member's own goods back to the recalls that may concern them.
 
-The index lists the *sources* of each name. Those of a member are the products that have left its
-stock for good, and those of a product are its ingredients, its contents and its recalls. It ignores
-lot numbers and reversals, so it leads to too many recalls, but never to too few. Only alerts read
-it, and they check each recall that they find.
+The index lists the *sources* of each name. Those of a member are the products that it has had, and
+those of a product are its ingredients, its contents and its recalls. It ignores lot numbers and
+reversals, so it leads to too many recalls, but never to too few. Only alerts read it, and they
+check each recall that they find.
 """
 
 from collections.abc import Iterable, Iterator
@@ -12,7 +12,7 @@ from typing import Final
 from ledger.schema.goods import NumberEntry
 from ledger.schema.quality import LINEAGE
 from ledger.schema.supply_fields import RecallClass
-from ledger.state import Overlay, StateReader
+from ledger.state import EntryReader, Overlay, StateReader
 from ledger.supply.naming import ANY_GOODS, MADE, PACKED, gtin_of, wider_class
 
 EVERYONE: Final = "everyone/"
@@ -22,7 +22,7 @@ ANY_ITEM: Final = "item/"
 
 
 def add_sources(state: Overlay, name: str, goods: Iterable[str]) -> None:
-    """Notes that `goods` went into the lot `name`, or that the member `name` has used them."""
+    """Notes that `goods` went into the lot `name`, or that the member `name` has had them."""
     for source in dict.fromkeys(map(product_or_lot, goods)):
         _add(state, _family(name), source)
 
@@ -47,6 +47,12 @@ def sources_of(state: StateReader, name: str, after: bytes = b"") -> Iterator[st
     """Yields the sources of `name` that sort after `after`. Recalls sort by class."""
     prefix = LINEAGE.prefix_for(name)
     return (key[len(prefix) :].decode() for key, _ in state.scan(prefix, prefix + after))
+
+
+def has_had(state: EntryReader, member: str, name: str) -> bool:
+    """Returns True if `name` is a lot, and `member` has had some of its product in the past."""
+    source = product_or_lot(name)
+    return source != ANY_ITEM and LINEAGE.get(state, member, source) is not None
 
 
 def all_sources(state: StateReader, names: Iterable[str]) -> Iterator[str]:

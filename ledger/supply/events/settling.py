@@ -27,7 +27,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.identity import ORGANIZATION
 from ledger.schema.stock import DRAWN
-from ledger.supply.contradictions import is_doubtful
+from ledger.supply.contradictions import is_doubtful, possible_parties
 from ledger.supply.custody import item_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.handovers import add_contents
@@ -44,6 +44,7 @@ from ledger.supply.events.relocating import (
 from ledger.supply.events.shipping import TRANSIT_MS, new_shipment, write_shipment
 from ledger.supply.events.steps import IN_STOCK, RETURNED, rule_of
 from ledger.supply.histories import latest
+from ledger.supply.inquiries import gap_kinds, has_inquiry, open_inquiry
 from ledger.supply.naming import names_in
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import HANDED_OVER, LATE_MS, LOOK_BACK_MAX, Move, time_of
@@ -141,14 +142,23 @@ def note_contradictions(context: EventContext) -> None:
     """Has alerts watch the items whose histories do not add up after the stored event."""
     state, number = context.state, context.number
     items = dict.fromkeys((*context.passed, *context.unsettled), False) | context.watched
-    if not items or (event := EVENT.get(state, number)) is None:
+    changed = dict.fromkeys((*items, *(context.named() if context.action.declares_error else ())))
+    if not changed or (event := EVENT.get(state, number)) is None:
         return
     context.timeline.reads = 0  # The event needs no more reads of its own.
+    kinds = gap_kinds(event.recorded_ms)
+    # The event may draw other members into an earlier gap.
+    doubtful = [it for it in changed if has_inquiry(state, it, *kinds)]
     for item, is_trip in items.items():
         entry = ContradictionEntry(number, item, is_trip)
         is_active = custody(context, item).status == "active"
         if is_doubtful(context.timeline, entry, event, is_active=is_active):
-            CONTRADICTION.put(state, event.recorded_ms, number, item, entry=entry)
+            CONTRADICTION.put(state, item, event.recorded_ms, number, entry=entry)
+            doubtful.append(item)
+    named = (event.organization, event.receiver or event.organization)
+    for item in dict.fromkeys(doubtful):
+        parties = possible_parties(context.timeline, custody(context, item), context.now_ms)
+        open_inquiry(state, kinds[0], item, *named, *parties)
 
 
 def _retract_openings(context: EventContext, case: str) -> None:

@@ -31,7 +31,7 @@ from ledger.succession import acting_for
 from ledger.supply.custody import custody_of, item_of, product_of
 from ledger.supply.holdings import hold_amount
 from ledger.supply.inquiries import close_inquiries, open_inquiry
-from ledger.supply.naming import ANY_GOODS, is_class
+from ledger.supply.naming import is_class
 from ledger.supply.quality.classes import change_holds, own_holds
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.losses import Losses
@@ -110,6 +110,7 @@ def clear(request: Request, item: str) -> None:
     entry = SuspicionEntry(before + 1, request.block.timestamp_ms)
     SUSPICION.put(request.state, item, entry=entry)
     close_inquiries(request.state, "suspect", item)
+    close_inquiries(request.state, "dispute", item)
     if not is_held_as_suspect(request.state, item):
         return
     if is_class(item):
@@ -161,6 +162,8 @@ def _keep(
     entry = SuspectEntry(organization, item, reason, now_ms, cleared, note, taker)
     SUSPECT.put(request.state, report, entry=entry)
     SUSPECT_REPORT.put(request.state, item, cleared, report, entry=NumberEntry(0))
-    # A dispute also concerns whoever has used the copy, which leaves nothing in its stock.
-    open_inquiry(request.state, "suspect", item, ANY_GOODS if taker else organization)
+    if taker:
+        open_inquiry(request.state, "dispute", item, organization, taker)
+    else:
+        open_inquiry(request.state, "suspect", item, organization)
     return entry

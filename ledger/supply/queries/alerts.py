@@ -28,6 +28,7 @@ from ledger.schema.goods import (
     SHIPMENT_FROM,
     SHIPMENT_TO,
     STOCKED,
+    ContradictionEntry,
 )
 from ledger.schema.identity import ORGANIZATION
 from ledger.schema.quality import (
@@ -69,8 +70,8 @@ from ledger.supply.events.fillings import level_in
 from ledger.supply.events.receiving import shipping_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import parts_of
-from ledger.supply.inquiries import held_by
-from ledger.supply.lineage import EVERYONE, all_sources, recall_in, sources_of
+from ledger.supply.inquiries import GAP_MS, gap_kinds, held_by
+from ledger.supply.lineage import EVERYONE, all_sources, has_had, recall_in, sources_of
 from ledger.supply.naming import (
     ANY_GOODS,
     SOME_PACKS,
@@ -93,6 +94,7 @@ from ledger.supply.queries.recalled import (
     indexed,
     listed,
 )
+from ledger.supply.timeline import Timeline
 from ledger.supply.usage import measures
 
 ENTRIES_READ_MAX: Final = 16_000
@@ -410,33 +412,37 @@ def _debt_keys(view: View) -> Iterator[bytes]:
 
 
 def _contradictions(view: View, after: bytes) -> Found:
-    state, shown = decoded(view.state), set[str]()
-    # Entries are never deleted, so skip those whose alerts have ended.
-    after = max(after, CONTRADICTION.prefix_for(max(view.at_ms - CORRECTED_MS + 1, 0)))
-    for key, raw in view.state.scan(CONTRADICTION.prefix, after):
-        entry = CONTRADICTION.decode(raw)
-        item, event = entry.item, EVENT.get(state, entry.event)
-        assert event is not None, "a watched event is missing from the state"
-        found = custody_of(state, item) if event.error is None and item not in shown else None
-        if found is None:
-            yield key, ()
-            continue
-        timeline = long_timeline(state)
-        named = members_at_odds(timeline, entry, event)
-        maker = manufacturer_of_item(state, item, found.entry)
-        is_party = view.member in {
-            *named,
-            event.organization,
-            event.receiver,
-            maker,
-        } or _is_regulator(view)
-        is_party = is_party or may_hold(state, found.outer, view.member)
-        if named and is_party:
-            shown.add(item)
-            subject, details = found.entry.lot or item, (*named, item)
-            yield key, (SupplyAlert("shipment.unbacked", subject, event.recorded_ms, details),)
-        # Reading the item's history counts toward the page's limit.
-        yield from [(key, ())] * (1 + timeline.reads)
+    state, since_ms = decoded(view.state), max(view.at_ms - GAP_MS + 1, 0)
+    kinds = gap_kinds(view.at_ms)
+    for item in _inquiries(view, after.removeprefix(CONTRADICTION.prefix), *kinds):
+        # Entries are never deleted, so skip those whose alerts have ended.
+        prefix, start = CONTRADICTION.prefix_for(item), CONTRADICTION.prefix_for(item, since_ms)
+        for key, raw in state.scan(prefix, max(after, start)):
+            timeline = long_timeline(state)
+            alert = _of_gap(view, timeline, CONTRADICTION.decode(raw))
+            last = prefix + b"\xff" if alert else key  # An item has one such alert at most.
+            yield last, (alert,) if alert else ()
+            # Reading the item's history counts toward the page's limit.
+            yield from [(last, ())] * timeline.reads
+            if alert:
+                break
+
+
+def _of_gap(view: View, timeline: Timeline, entry: ContradictionEntry) -> SupplyAlert | None:
+    state, item = decoded(view.state), entry.item
+    event, found = EVENT.get(state, entry.event), custody_of(state, item)
+    assert event is not None, "a watched event is missing from the state"
+    if found is None or event.error is not None:
+        return None
+    named = members_at_odds(timeline, entry, event)
+    maker = manufacturer_of_item(state, item, found.entry)
+    is_party = view.member in {*named, event.organization, event.receiver, maker}
+    if not named or not (
+        is_party or _is_regulator(view) or may_hold(state, found.outer, view.member)
+    ):
+        return None
+    subject = found.entry.lot or item
+    return SupplyAlert("shipment.unbacked", subject, event.recorded_ms, (*named, item))
 
 
 def _expired(view: View, after: bytes) -> Found:
@@ -469,12 +475,12 @@ def _expiry(left_ms: int) -> SupplyAlertKind:
     return "lot.expires_within_30_days" if left_ms <= 30 * DAY_MS else "lot.expires_within_90_days"
 
 
-def _inquiries(view: View, kind: InquiryKind, after: bytes) -> Iterator[str]:
+def _inquiries(view: View, after: bytes, *kinds: InquiryKind) -> Iterator[str]:
     """Yields the goods whose open inquiries may concern the member, in order. `after` is a key that
     begins with the goods to resume at."""
     start = after.partition(b"\0")[0]
 
-    def filed(subject: str) -> Iterator[str]:
+    def filed(kind: InquiryKind, subject: str) -> Iterator[str]:
         # Each step has its own scan, so that thousands of them need not be open at once.
         prefix = INQUIRY.prefix_for(kind, subject)
         key = prefix + start
@@ -482,30 +488,38 @@ def _inquiries(view: View, kind: InquiryKind, after: bytes) -> Iterator[str]:
             key = row[0]
             yield key[len(prefix) : -1].decode()
 
-    return (name for name, _ in groupby(merge(*map(filed, _subjects(view, kind)))))
+    lists = (filed(kind, it) for kind in kinds for it in _subjects(view, kind))
+    return (name for name, _ in groupby(merge(*lists)))
 
 
 def _subjects(view: View, kind: InquiryKind) -> Iterator[str]:
-    """Yields the member's subjects that have open inquiries. It skips ahead in both sorted lists,
-    so the shorter one determines the cost."""
+    """Yields the member's subjects that have open inquiries. It skips ahead in all sorted lists, so
+    the shorter ones determine the cost."""
     prefix, after = INQUIRY.prefix_for(kind), b""
-    sees_all = kind == "claim" and _is_regulator(view)
+    # A possible copy also concerns whoever has used it or passed it on.
+    is_copy = kind not in {"claim", "excursion", "quarantine", "suspect"}
+    sees_all = (is_copy or kind == "claim") and _is_regulator(view)
     while row := next(iter(view.state.scan(prefix, after)), None):
         subject = row[0][len(prefix) :].partition(b"\0")[0].decode()
         position = bisect(view.subjects, subject)
-        is_listed = view.subjects[position - 1] == subject
-        if sees_all or is_listed or wider_class(subject) in view.products:
+        is_listed = view.subjects[position - 1] == subject or wider_class(subject) in view.products
+        if (
+            sees_all
+            or is_listed
+            or (is_copy and has_had(decoded(view.state), view.member, subject))
+        ):
             yield subject
             after = INQUIRY.prefix_for(kind, subject) + b"\xff"
-        elif position < len(view.subjects):
-            after = INQUIRY.prefix_for(kind, view.subjects[position])
-        else:
+            continue
+        had = islice(sources_of(view.state, view.member, subject.encode()), is_copy)
+        if not (following := [*view.subjects[position : position + 1], *had]):
             return
+        after = INQUIRY.prefix_for(kind, min(following))
 
 
 def _quarantines(view: View, after: bytes) -> Found:
     owner = organization_owner(view.member)
-    for subject in _inquiries(view, "quarantine", after.removeprefix(QUARANTINE.prefix)):
+    for subject in _inquiries(view, after.removeprefix(QUARANTINE.prefix), "quarantine"):
         for key, raw in view.state.scan(QUARANTINE.prefix_for(subject), after):
             entry = QUARANTINE.decode(raw)
             is_stock = entry.right == "custodian" and is_class(subject)
@@ -524,7 +538,7 @@ def _doubtful_holds(view: View, after: bytes) -> Found:
 
 
 def _excursions(view: View, after: bytes) -> Found:
-    for item in _inquiries(view, "excursion", after):
+    for item in _inquiries(view, after, "excursion"):
         if (key := item.encode()) == after:
             continue
         entry = EXCURSION.get(decoded(view.state), item)
@@ -541,7 +555,7 @@ def _excursions(view: View, after: bytes) -> Found:
 
 def _suspects(view: View, after: bytes) -> Found:
     state = decoded(view.state)
-    for item in _inquiries(view, "suspect", after.removeprefix(SUSPECT_REPORT.prefix)):
+    for item in _inquiries(view, after.removeprefix(SUSPECT_REPORT.prefix), "dispute", "suspect"):
         prefix = SUSPECT_REPORT.prefix_for(item, suspicions_cleared(state, item))
         for key, _ in state.scan(prefix, after):
             entry = SUSPECT.get(state, report := key[len(prefix) :])
@@ -575,7 +589,7 @@ def _verifications(view: View, after: bytes) -> Found:
 
 
 def _claims(view: View, after: bytes) -> Found:
-    for subject in _inquiries(view, "claim", after.removeprefix(CLAIM_ON.prefix)):
+    for subject in _inquiries(view, after.removeprefix(CLAIM_ON.prefix), "claim"):
         for key, _ in view.state.scan(prefix := CLAIM_ON.prefix_for(subject), after):
             member, _, facts = key[len(prefix) :].partition(b"\0")
             claim = CLAIM.get(decoded(view.state), member.decode(), facts)

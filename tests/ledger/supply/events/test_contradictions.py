@@ -10,6 +10,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from chain.types import DAY_MS
 from ledger.schema.goods import SupplyCapture
 from ledger.state import decoded
 from ledger.supply.contradictions import is_taken_from
@@ -142,6 +143,28 @@ def test_a_receiver_can_keep_or_dispute_the_case_of_a_late_pick(is_opened: bool)
     if not is_opened:
         assert ledger.capture("hospital", replace(use, binding=False, disputes=True)).ok
         assert ledger.custody(pack("b")).holds
+
+
+@pytest.mark.parametrize("days", [0, 29])
+def test_a_gap_alerts_whoever_gets_and_uses_the_pack_later(days: int) -> None:
+    ledger = Ledger()
+    assert ledger.play(parse(GAPS["a pack is sold alone and in its case"][0])) == []
+    ledger.timestamp_ms += days * DAY_MS
+    assert ledger.receive("hospital", pack("a")).ok
+    assert ledger.ship("hospital", "pharmacy", pack("a")).ok
+    assert ledger.warnings("pharmacy") == {"shipment.unbacked"}
+    assert ledger.dispense("pharmacy", pack("a")).ok
+    assert ledger.warnings("pharmacy") == {"shipment.unbacked"}
+
+
+def test_a_gap_alerts_whoever_later_gets_a_tote_that_may_have_the_pack() -> None:
+    ledger = Ledger()
+    story = "0 M packing K a, 1 M unpacking K a, 6 M packing P a, 2 M shipping a outside"
+    story += ", 3 M receiving a returned, 4 M shipping a H, 5 H receiving a"
+    assert ledger.play(parse(story)) == []
+    assert ledger.ship("manufacturer", "pharmacy", ITEMS["P"]).ok
+    assert ledger.ship("hospital", "wholesaler", pack("a")).ok
+    assert ledger.warnings("pharmacy") == {"shipment.unbacked"}
 
 
 def test_a_postdated_shipping_excuses_no_emptying() -> None:

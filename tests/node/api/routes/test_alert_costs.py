@@ -146,6 +146,16 @@ def copied(chain: SupplyHarness, number: int) -> Iterator[None]:
     yield
 
 
+def disputed(chain: SupplyHarness, number: int) -> Iterator[None]:
+    item, case, at_ms = pack(str(number)), f"urn:case:{number}", chain.timestamp_ms - 9
+    assert chain.commission("manufacturer", item, event_time_ms=at_ms).ok
+    assert chain.pack("manufacturer", case, item, event_time_ms=at_ms + 1).ok
+    assert chain.ship("manufacturer", "hospital", case, event_time_ms=at_ms + 3).ok
+    assert chain.unpack("manufacturer", case, item, event_time_ms=at_ms + 2).ok
+    assert chain.dispense("hospital", item, binding=False, disputes=True).ok
+    yield
+
+
 def taken_in(chain: SupplyHarness, number: int) -> Iterator[None]:
     item = pack(str(number))
     assert chain.commission("manufacturer", item).ok
@@ -226,6 +236,7 @@ ROWS = {
     "_recalls of a product": Row(recalled_entirely, is_shared=True),
     "_suspects": Row(suspected),
     "_suspects without a lot": Row(without_a_lot, lasts=True),
+    "_suspects in dispute": Row(disputed, lasts=True),
     "_excursions": Row(warmed),
     "_quarantines": Row(quarantined),
     "_doubtful_holds": Row(
@@ -244,7 +255,7 @@ ROWS = {
             "123",
         )
     ),
-    "_contradictions": Row(copied, is_shared=True),
+    "_contradictions": Row(copied),
     "_corrections": Row(story("H shipping 5 P, H void_shipping 5 P, P dispensing 3", "021")),
     "_recounts": Row(
         story(
@@ -263,8 +274,11 @@ ROWS = {
     "_notices": Row(needed),
     "_expiring": Row(expiring(9 * DAY_MS)),
 }
-SKIPPING_READS = dict.fromkeys(("_suspects", "_excursions", "_quarantines", "_claims"), 5)
-"""What it costs to skip over any number of others' inquiries to the member's own two subjects."""
+SKIPPING_READS = dict.fromkeys(("_suspects", "_excursions", "_quarantines", "_claims"), 5) | {
+    "_suspects in dispute": 7,
+    "_contradictions": 9,
+}
+"""What it costs to skip over any number of others' inquiries to the member's own subjects."""
 
 
 def sources(chain: SupplyHarness, member: str) -> dict[str, Source]:
@@ -302,7 +316,10 @@ def test_the_alerts_of_others_cause_no_reads(title: str) -> None:
     at_ms = chain.timestamp_ms + 3_600_000
     views = (View(decoded(chain.state), it, at_ms) for it in MEMBERS.values())
     assert any(found for it in views for _, found in sources(chain, it.member)[name](it, b""))
-    assert grown(at_ms, SKIPPING_READS.get(name, 0)) == ({name} if row.is_shared else set())
+    allowed = SKIPPING_READS.get(title, SKIPPING_READS.get(name, 0))
+    assert grown(at_ms, allowed) == ({name} if row.is_shared else set())
     for each in causes:
         next(each, None)
-    assert row.lasts or not grown(chain.timestamp_ms + CORRECTED_MS)
+    # Gaps are filed by period, so skipping over them ends only with the next one.
+    ended_ms = chain.timestamp_ms + CORRECTED_MS * (1 + (name == "_contradictions"))
+    assert row.lasts or not grown(ended_ms)
