@@ -1,6 +1,6 @@
 """An in-memory supply chain, with helpers to build and capture events."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import count
 from typing import Any
 
@@ -106,11 +106,18 @@ def quantities(*amounts: tuple[str, int, int, str]) -> tuple[ClassQuantity, ...]
 
 
 class SupplyHarness(Harness):
-    """A `Harness` with two products of the manufacturer (one refrigerated) and one of a rival."""
+    """A `Harness` with two products of the manufacturer (one refrigerated) and one of a rival.
+    `more` has the roles of further members, which have only an administrator."""
 
-    def __init__(self, parameters: Parameters | None = None) -> None:
+    def __init__(
+        self, parameters: Parameters | None = None, more: Mapping[str, Role] | None = None
+    ) -> None:
         super().__init__(parameters)
-        genesis = Genesis("net", START_MS, self.parameters, members(), "manufacturer")
+        others = (
+            member(name, role, principal(f"{name}-admin", "administrator"))
+            for name, role in (more or {}).items()
+        )
+        genesis = Genesis("net", START_MS, self.parameters, (*members(), *others), "manufacturer")
         self.state = DictState(dict(genesis_writes(genesis)))
         self._events = count()
         self.captures: dict[tuple[bytes, int], SupplyCapture] = {}

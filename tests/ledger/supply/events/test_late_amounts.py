@@ -21,6 +21,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.stock import (
     CARD,
+    CARD_LINES_MAX,
     DEBTS,
     DELIVERY_LINES_MAX,
     DOSE_LINES_MAX,
@@ -549,11 +550,18 @@ def test_a_surplus_may_be_a_tote_whose_trip_was_late(chain: SupplyHarness) -> No
     assert (waiting, uncertain(chain)) == ([], "H")
 
 
-def test_a_doubt_outlasts_its_line(chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cards, "CARD_LINES_MAX", 2)
-    text = "H shipping 4 P, H void_shipping 4 P, P dispensing 4"
-    shipping, voiding, use, *rest = begin(chain, text + ", P administering 1" * 3)
-    assert all(chain.capture(*each).ok for each in (shipping, use, voiding, *rest))
+def fill_card(chain: SupplyHarness, who: str, event: SupplyCapture) -> None:
+    """Repeats an event with a tiny quantity until its member's card has no earlier lines."""
+    for number in range(CARD_LINES_MAX):
+        new = replace(event, event=digest(f"line {number}"), event_time_ms=chain.timestamp_ms)
+        assert chain.capture(who, replace(new, quantities=quantities((lot(), 1, -2, "")))) == OK
+
+
+def test_a_doubt_outlasts_its_line(chain: SupplyHarness) -> None:
+    text = "H shipping 4 P, H void_shipping 4 P, P dispensing 4, P administering 1"
+    shipping, voiding, use, dose = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (shipping, use, voiding))
+    fill_card(chain, *dose)
     assert uncertain(chain) == "P"
 
 
@@ -576,7 +584,6 @@ LIMITS = {
     "moved": ((recounting, "MOVED_MAX", 0), TRIP, "036781245", "H"),
     "history": ((timeline, "LOOK_BACK_MAX", 3), TRIP, "012465783", "H"),
     "fillings": ((fillings, "FILLINGS_MAX", 2), TRIP, "036781245", "H"),
-    "card": ((cards, "CARD_LINES_MAX", 3), TRIP, "036781245", "H"),
     "late filling": (
         (fillings, "FILLINGS_MAX", 2),
         "H packing case 1, H packing case 2, H unpacking case, H packing case 1, H packing case 3",
@@ -629,6 +636,21 @@ def test_a_limit_asks_for_a_count(
     assert uncertain(chain) == expected.replace("H", "")
     assert chain.declare(who, count) == OK
     assert uncertain(chain) == expected
+
+
+@pytest.mark.parametrize(("is_full", "is_late"), [(False, True), (True, False), (True, True)])
+def test_a_full_card_asks_for_a_count(chain: SupplyHarness, is_full: bool, is_late: bool) -> None:
+    *story, dose, (who, count) = begin(chain, f"{TRIP}, H dispensing 1, H stock_taking 9")
+    early, late = ("03678", "1245") if is_late else ("012345678", "")
+    assert all(chain.capture(*story[int(at)]).ok for at in early)
+    if is_full:
+        fill_card(chain, *dose)
+    assert all(chain.capture(*story[int(at)]).ok for at in late)
+    expected = "H" * (is_full and is_late)
+    assert uncertain(chain) == expected
+    count = replace(count, event_time_ms=chain.timestamp_ms)
+    assert (chain.capture(who, count), uncertain(chain)) == (OK, "")
+    assert (chain.declare(who, count), uncertain(chain)) == (OK, expected)
 
 
 @pytest.mark.parametrize("pallet", ["urn:pallet", "urn:rack"])
@@ -1576,13 +1598,13 @@ def test_a_dose_from_a_held_case_does_not_protect_a_false_voiding(chain: SupplyH
 
 @pytest.mark.parametrize(("days", "is_received"), [(29, True), (31, False)])
 def test_a_busy_receiver_can_end_a_false_voiding(
-    chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch, days: int, is_received: bool
+    chain: SupplyHarness, days: int, is_received: bool
 ) -> None:
-    monkeypatch.setattr(cards, "CARD_LINES_MAX", 2)
-    *doses, receipt = swap(chain, "P dispensing 1, " * 3 + "P receiving 4")
-    assert all(chain.capture(*each).ok for each in doses)
+    dose, (who, receipt) = swap(chain, "P dispensing 1, P receiving 4")
+    fill_card(chain, *dose)
+    receipt = replace(receipt, event_time_ms=chain.timestamp_ms)
     chain.timestamp_ms += days * DAY_MS
-    assert chain.capture(*receipt).ok == is_received
+    assert chain.capture(who, receipt).ok == is_received
 
 
 def test_a_receipt_from_a_third_sender_undoes_no_voiding(chain: SupplyHarness) -> None:

@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from chain.types import DAY_MS
+from ledger.schema.quality import INQUIRY_MEMBERS_MAX
 from ledger.schema.supply_fields import LotFacts, RecallClass
 from ledger.state import decoded
 from ledger.supply.custody import custody_of
@@ -189,15 +190,16 @@ def test_an_inquiry_follows_a_pack_that_is_commissioned_again(chain: SupplyHarne
     assert kinds(chain, "pharmacy") == ["suspect"]
 
 
-def test_an_inquiry_that_names_many_members_reaches_them_all(
-    chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("ledger.supply.inquiries.INQUIRY_MEMBERS_MAX", 1)
-    for member in ("hospital", "pharmacy", "wholesaler"):
+def test_an_inquiry_that_names_many_members_reaches_them_all() -> None:
+    clinics = [f"clinic-{it}" for it in range(INQUIRY_MEMBERS_MAX + 2)]
+    chain = SupplyHarness(more=dict.fromkeys(clinics, "clinic"))
+    for member in clinics:
         assert chain.submit(f"{member}-admin", suspect_report(pack("false"), member)).ok
-    for member in ("hospital", "pharmacy", "wholesaler"):
-        assert kinds(chain, member) == ["suspect"]
+    assert [kinds(chain, it) for it in clinics] == [["suspect"]] * len(clinics)
     assert kinds(chain, "rival") == []
+    assert chain.submit("pharmacy-nurse", verification_request(pack("false"))).ok
+    assert chain.submit("manufacturer-admin", verification_response("genuine")).ok
+    assert not any(kinds(chain, it) for it in clinics)
 
 
 def test_entries_read_per_page_are_limited(
