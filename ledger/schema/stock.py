@@ -60,7 +60,8 @@ class CardLine(Record, frozen=True):
     Without a receiving event, `implied` arrived unpacked, and `carried` in containers. `counted` is
     the stock that a count found. For a receipt or voiding, `shipped_ms` is the time of the earliest
     shipping. `awaited` is the part of a receipt that has no shipping yet, and so is not in stock.
-    Without `shipped_ms`, it is a ward's return, which awaits a dispensing.
+    Without `shipped_ms`, it is a ward's return, which awaits a dispensing. `issued` is the unpacked
+    amount that was reported as dispensed or sold, which is negative for a return.
     """
 
     at_ms: Milliseconds
@@ -73,6 +74,7 @@ class CardLine(Record, frozen=True):
     carried: Unsigned = 0
     awaited: Unsigned = 0
     shipped_ms: Milliseconds | None = None
+    issued: int = 0
 
 
 class RouteLine(Record, frozen=True):
@@ -182,9 +184,8 @@ class CardEntry(Record, frozen=True):
     written off `lost`, and have added `unverified`, which nobody commissioned. `barred` was given
     out of containers on hold. The member can ship neither that nor what is unverified. Draws up
     to `forgotten_ms` may be missing from `draws`. `voidings` lists the voidings that were
-    accepted before the shippings that replace them. `emptied` lists the amounts that were assumed
-    to have been taken from containers before they came back from a ward. `substituted` lists
-    the voidings for which the member's receipts were matched with other senders' shipments."""
+    accepted before the shippings that replace them. `substituted` lists the voidings for which the
+    member's receipts were matched with other senders' shipments."""
 
     opening: Balance
     lines: Annotated[tuple[CardLine, ...], Meta(max_length=CARD_LINES_MAX)]
@@ -195,7 +196,6 @@ class CardEntry(Record, frozen=True):
     loans: Annotated[tuple[Loan, ...], Meta(max_length=DRAWS_MAX)] = ()
     forgotten_ms: Milliseconds = 0
     voidings: Annotated[tuple[Voiding, ...], Meta(max_length=DRAWS_MAX)] = ()
-    emptied: Annotated[tuple[Draw, ...], Meta(max_length=DRAWS_MAX)] = ()
     substituted: Annotated[tuple[Voiding, ...], Meta(max_length=DRAWS_MAX)] = ()
 
 

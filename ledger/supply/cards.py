@@ -108,6 +108,7 @@ def with_line(card: CardEntry, new: CardLine) -> CardEntry:
         old.carried + new.carried,
         old.awaited + new.awaited,
         min((it.shipped_ms for it in (old, new) if it.shipped_ms is not None), default=None),
+        old.issued + new.issued,
     )
     return replace(card, lines=tuple([lines[at_ms] for at_ms in sorted(lines)]))
 
@@ -171,16 +172,6 @@ def unpacked_levels(card: CardEntry) -> dict[int, int]:
         balance = balance_of(balance, [line])
         levels[line.at_ms] = balance.stock - balance.packed
     return levels
-
-
-def lowest_ward(card: CardEntry, from_ms: int, until_ms: int) -> int:
-    """Returns the least that the wards had from `from_ms` until just before `until_ms`."""
-    balance = balance_at(card, from_ms)
-    lowest = balance.ward
-    for line in [it for it in card.lines if from_ms < it.at_ms < until_ms]:
-        balance = balance_of(balance, [line])
-        lowest = min(lowest, balance.ward)
-    return lowest
 
 
 def dispensed_after(card: CardEntry, at_ms: int) -> int:
@@ -282,7 +273,6 @@ def post(
         loans,
         forgotten_ms,
         voidings,
-        tuple([each for each in card.emptied if each.at_ms > opening.at_ms]),
         card.substituted,
     )
     _check_range(card)
@@ -318,6 +308,6 @@ def _check_range(card: CardEntry) -> None:
     ]
     for line in card.lines:
         sums += (line.change, line.dispensed, line.administered, line.implied)
-        sums += (line.packed, line.carried, line.awaited)
+        sums += (line.packed, line.carried, line.awaited, line.issued)
     if max(map(abs, sums)) > 4 * LOT_MILLIONTHS_MAX:
         raise Rejected("supply.amount_too_large", "quantities")

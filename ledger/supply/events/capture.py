@@ -45,6 +45,7 @@ from ledger.supply.events import (
     transforming,
     undoing,
     vouching,
+    wards,
 )
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.facts import facts_of
@@ -213,7 +214,7 @@ def apply_event(context: EventContext) -> int | None:
         draws.yield_to_unpacking(context)
         draws.yield_to_voiding(context)
         receiving.reopen_substitutes(context)
-        refills.empty_returned(context)
+        wards.supply_return(context)
         late = Late(context)
         late.arrange()
         implied.imply(context)

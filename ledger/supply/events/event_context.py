@@ -502,6 +502,13 @@ class EventContext:
         """Adds a line to a stock card."""
         self.cards[member, lot] = cards.with_line(self.card(member, lot), line)
 
+    def note_issued(self, status: Status, loose: Tally, sign: int) -> None:
+        """Notes the unpacked amounts to which the event gives `status`, or from which it takes that
+        if `sign` is -1. Only wards need this (`ledger.supply.events.wards`)."""
+        for lot, count in loose.amounts.items() if status == "dispensed" else ():
+            line = CardLine(self.action.event_time_ms, issued=sign * count)
+            self.note(self.organization, lot, line)
+
     def redate(self, member: str, lot: str, change: int, from_ms: int, to_ms: int) -> None:
         """Moves a `change` in the unpacked stock from one time on a stock card to another."""
         self.note(member, lot, CardLine(from_ms, -change))
@@ -570,7 +577,10 @@ class EventContext:
         """Saves the stock movements that the event has made so far. Raises `Rejected` if they take
         more from a location than it has, unless they are a correction of the ledger's own guesses.
         `at_ms` dates them, instead of the event's time. For `reclaimed`, see `Debts.settle`."""
-        for (lot, location), (count, loose) in self.moves.amounts().items():
+        # Goods that only change from one dispensing to another must be redated too.
+        redated = [(lot, at) for at, goods in self._redated.items() for lot in goods.amounts]
+        amounts = dict.fromkeys(redated, (0, 0)) | self.moves.amounts()
+        for (lot, location), (count, loose) in amounts.items():
             member, receiver, status = parts_of(location)
             if status == "active" and (is_correction or count > 0):
                 self.net_gains[receiver or member, lot] += count

@@ -163,24 +163,16 @@ def empty_late(context: EventContext, container: str, emptying: Filling) -> None
         change(context, container, lot, emptying)
 
 
-def restock(context: EventContext, container: str, ending: Move, emptying: Move) -> None:
-    """Puts back the amounts that were assumed to have stayed where `ending` took `container`,
-    because of the move `emptying`."""
-    state, member, source = context.state, ending.member, ended(ending.member, ending.status)
+def restock(context: EventContext, container: str, ending: Move) -> None:
+    """Puts back the amounts that were assumed to have stayed where `ending` took `container`."""
+    source = ended(ending.member, ending.status)
     for lot in lots_at(context, container, ending.at_ms):
-        count = left_at(context, container, lot, ending)
-        if emptying.is_guess and (short := count - loose_at(state, lot, source)) > 0:
-            if free_at(state, lot, member) < min(short, loose_at(state, lot, member)):
-                raise overtaken()  # The goods would lose their hold inside the container.
-            # The later return gives up its goods, and awaits the dispensing that supplied them.
-            context.moves.move_loose(context.goods(lot, short), member, source)
-            context.note(member, lot, CardLine(emptying.at_ms, awaited=short))
-            context.settle(emptying.at_ms, is_correction=True)
-        if loose_at(state, lot, source) < count or is_forgotten(
-            context, container, lot, ending.at_ms
-        ):
+        if is_forgotten(context, container, lot, ending.at_ms):
             raise overtaken()
-        bring_back(context, container, lot, ending, context.at_ms)
+        if left_at(context, container, lot, ending) <= loose_at(context.state, lot, source):
+            bring_back(context, container, lot, ending, context.at_ms)
+        elif ending.status != "dispensed":  # A ward may have returned the goods unpacked.
+            raise overtaken()
 
 
 def left_at(context: EventContext, container: str, lot: str, ending: Move) -> int:

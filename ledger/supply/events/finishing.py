@@ -224,6 +224,7 @@ def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]
     context.check_lots(sum(len(tally.classes()) for tally in tallies.values()))
     loose = context.amounts(check_held=not may_be_held)
     _end_amounts(context, loose, end_location)
+    context.note_issued(status, loose, 1)
     if len(found) < 2:
         context.before = next(iter(found), "active")
     return _sum(*tallies.values(), loose)
@@ -287,6 +288,7 @@ def restore_all(context: EventContext, status: Status, before: Status) -> Tally:
     context.moves.carry(tally, end_location, location_of(context.organization, before))
     loose = context.amounts(check_held=False)
     context.moves.move_loose(loose, end_location, context.organization)
+    context.note_issued(status, loose, -1)
     return _sum(tally, loose)
 
 

@@ -227,7 +227,7 @@ class Arrivals:
         # The hold of a damaged return would fall on other goods until its own are in stock.
         if not (missing and context.passed) or context.verdict == "hold":
             return missing
-        context.note(context.organization, lot, CardLine(at_ms, awaited=missing))
+        context.note(context.organization, lot, CardLine(at_ms, awaited=missing, issued=-missing))
         ask_for_count(context.state, context.organization, lot, 0)
         restock.sources["dispensed"] = None
         return 0

@@ -4,32 +4,20 @@ A tote that is refilled after its sale or dispensing came back empty, unless a r
 between. Any of these three events can arrive last, and change what the others mean.
 """
 
-from typing import Final
-
 from msgspec.structs import replace
 
 from ledger.schema.goods import EMPTIED, ITEM, SETTLED, EmptiedEntry, SettledEntry
-from ledger.schema.stock import DRAWS_MAX, CardLine, Draw, Filling
-from ledger.supply.amounts import millionths
-from ledger.supply.cards import balance_at, dispensed_after, lowest_ward
+from ledger.schema.stock import Filling
 from ledger.supply.events import fillings
-from ledger.supply.events.draws import is_changeable, put_back
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.handovers import add_contents
 from ledger.supply.events.late import Late
 from ledger.supply.events.picking import custody
-from ledger.supply.events.recounting import containers_of
 from ledger.supply.events.relocating import ITEM_COST, Place, overtaken, relocate
-from ledger.supply.events.restocking import open_dispensed
 from ledger.supply.events.settling import settle_item
 from ledger.supply.events.steps import RETURNED
-from ledger.supply.holdings import ended, free_at, routes_to
-from ledger.supply.packed_amounts import update_index
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Move
-
-_RETURNS_MAX: Final = 8
-"""For how many returns a ward's cases are searched."""
 
 
 def rearrange(context: EventContext) -> None:
@@ -48,106 +36,6 @@ def rearrange(context: EventContext) -> None:
                 _leave_behind(context, tote, ending, refill)
         if is_return and is_returned and tote in context.named():
             _close_again(context, tote)
-    is_applied = context.action.binding and not context.action.declares_error
-    for case in context.named() if is_return and is_returned and is_applied else ():
-        _note_emptied(context, case)
-
-
-def _note_emptied(context: EventContext, case: str) -> None:
-    """Remembers the amounts that earlier returns were assumed to have taken from a case that the
-    event returns from a ward."""
-    if not (context.container(case).generation and context.timeline.openings(case, 0)):
-        return
-    ending, around = context.timeline_before.locate(case, context.at_ms)
-    if ending is None or around or ending.status != "dispensed":
-        return
-    for lot in fillings.lots_at(context, case, ending.at_ms):
-        if count := fillings.left_at(context, case, lot, ending):
-            card = context.card(context.organization, lot)
-            emptied = (*card.emptied[1 - DRAWS_MAX :], Draw(context.at_ms, count, case))
-            context.cards[context.organization, lot] = replace(card, emptied=emptied)
-            context.review(context.organization, lot, context.at_ms)
-            context.settle()
-
-
-def empty_returned(context: EventContext) -> None:
-    """Takes what a ward's return lacks out of cases that came back later, as it would in order.
-    That is done only once its wait has ended, because a dispensing may supply it instead."""
-    action, member, at_ms = context.action, context.organization, context.at_ms
-    is_return = context.rule.effect == "receive" and action.disposition == RETURNED
-    if not is_return or action.may_wait or action.vouched or action.parent:
-        return
-    ward = ended(member, "dispensed")
-    for quantity in action.quantities:
-        lot, wanted = quantity.item_class, millionths(quantity.amount)
-        card = context.card(member, lot)
-        drawn = balance_at(card, at_ms).drawn + dispensed_after(card, at_ms)
-        is_local = action.shipper == member or not routes_to(context.state, lot, member)
-        short = wanted + drawn - context.moves.after(context.state, lot, ward)[0]
-        # A later return may have taken this one's goods, instead of those of its own case.
-        times = [at_ms, *(it.at_ms for it in card.lines if it.dispensed < 0 and it.at_ms > at_ms)]
-        for case in containers_of(context, lot) if is_local and short > 0 else ():
-            back_ms = custody(context, case).outer.dated_ms
-            for return_ms in [it for it in times if it < back_ms][:_RETURNS_MAX]:
-                short -= _leave_on_ward(context, case, lot, return_ms) if short > 0 else 0
-
-
-def _leave_on_ward(context: EventContext, case: str, lot: str, at_ms: int) -> int:
-    """Books that a case which was on a ward at `at_ms` came back without its amount of a lot,
-    provided that the member has not listed that in an unpacking. Returns the amount."""
-    member, found = context.organization, custody(context, case)
-    ending, _ = context.timeline.locate(case, at_ms)
-    if ending is None or (ending.member, ending.status) != (member, "dispensed"):
-        return 0
-    moves = context.timeline.moves_since(case, at_ms)
-    back_ms = min((it.at_ms for it in moves if it.is_return), default=0)
-    place = found.custodian, found.shipment, found.status, found.holds
-    count = fillings.level_at(context, case, lot, at_ms)
-    later = (it for it in fillings.fillings_of(context, case, lot) if it.at_ms > at_ms)
-    drawn = {it.at_ms: it for it in context.card(member, lot).draws if it.container == case}
-    is_listed = any((it.wanted or 0) < 0 and it.at_ms not in drawn for it in later)
-    if is_listed or not (back_ms and count) or place != (member, None, "active", 0):
-        return 0
-    for draw in [it for it in drawn.values() if at_ms < it.at_ms < back_ms]:
-        put_back(context, member, lot, draw, draw.count)  # The case was still on the ward.
-    if fillings.level_at(context, case, lot, back_ms) < count:
-        return 0
-    if not any(it.dispensed < 0 for it in context.card(member, lot).lines if it.at_ms == back_ms):
-        # The dispensing arrived after the return, so neither of them moved any goods.
-        context.note(member, lot, CardLine(ending.at_ms, dispensed=count))
-        context.note(member, lot, CardLine(back_ms, dispensed=-count))
-    fillings.change(context, case, lot, Filling(back_ms, member, -count))
-    context.moves.move_loose(context.goods(lot, count), member, ended(member, "dispensed"))
-    context.settle(back_ms, is_correction=True)
-    return count
-
-
-def refill_emptied(context: EventContext, member: str, lot: str, since_ms: int) -> None:
-    """Refills the cases that came back from a ward at or after `since_ms`, if the wards turn out to
-    have had enough other goods for the returns that were taken from them."""
-    state, ward = context.state, ended(member, "dispensed")
-    for each in context.card(member, lot).emptied if member == context.organization else ():
-        case = each.container
-        if case is None or each.at_ms < since_ms:
-            continue
-        # A hold does not matter, because it covers whatever goes into the case.
-        if custody(context, case).status != "active" and not is_changeable(context, case):
-            continue
-        ending, _ = context.timeline.locate(case, each.at_ms - 1)
-        back, _ = context.timeline.locate(case, each.at_ms)
-        if not (ending and back and back.is_return and ending.member == back.member == member):
-            continue
-        card, count = context.card(member, lot), fillings.left_at(context, case, lot, ending)
-        if count != each.count or lowest_ward(card, ending.at_ms, each.at_ms) < count:
-            continue
-        update_index(state)  # The event itself may have dispensed a container.
-        open_dispensed(context, lot, count, spared=case)
-        context.settle(each.at_ms, is_correction=True)
-        if free_at(state, lot, ward) >= count:
-            card = context.card(member, lot)
-            emptied = tuple([it for it in card.emptied if it != each])
-            context.cards[member, lot] = replace(card, emptied=emptied)
-            fillings.bring_back(context, case, lot, ending, each.at_ms)
 
 
 def _close_again(context: EventContext, case: str) -> None:
@@ -240,7 +128,7 @@ def _bring_back(context: EventContext, tote: str, ending: Move, refill: Move) ->
         elif context.is_named(item):  # The event has restocked it beside the tote.
             context.unsettled[item] = None
     add_contents(context, tote, context.at_ms, items, Tally())
-    fillings.restock(context, tote, ending, refill)
+    fillings.restock(context, tote, ending)
 
 
 def _emptied_by(context: EventContext, tote: str, refill: Move) -> list[tuple[int, EmptiedEntry]]:

@@ -81,6 +81,7 @@ class Restock:
                 tally = Tally()
                 tally.add_amount(item_class, amount)
                 context.moves.move_loose(tally, source, context.organization)
+                context.note_issued(status, tally, -1)
                 self._taken.add_amount(item_class, amount)
                 self.sources[status] = None
                 found += part
@@ -168,7 +169,9 @@ def reverse_restock(context: EventContext, before: Status) -> None:
     context.each_subject(give_up)
     target = ended(context.organization, before)
     context.moves.carry(tally, context.organization, target)
-    context.moves.move_loose(context.amounts(check_held=False), context.organization, target)
+    loose = context.amounts(check_held=False)
+    context.moves.move_loose(loose, context.organization, target)
+    context.note_issued(before, loose, 1)
 
 
 def return_by_lot(context: EventContext) -> None:

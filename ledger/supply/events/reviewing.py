@@ -39,8 +39,8 @@ from ledger.supply.events.recounting import (
     recount,
     review_moved,
 )
-from ledger.supply.events.refills import refill_emptied
 from ledger.supply.events.sources import Source, Sources
+from ledger.supply.events.wards import review_returned, review_wards
 from ledger.supply.holdings import ask_for_count, ended, free_at, loose_at
 from ledger.supply.quality.verdicts import match_reports
 
@@ -52,6 +52,7 @@ def review(context: EventContext) -> None:
     """Corrects the counts and draws on each card whose past the stored event has changed."""
     close_unopened(context)
     review_moved(context)
+    review_returned(context)
     _review_cards(context)
     match_reports(context)
     _review_cards(context)
@@ -72,8 +73,8 @@ def _review_cards(context: EventContext) -> None:
                 context.settle(is_correction=True)
                 pass_on_holds(context)
         return_substitutes(context, member, lot)
+        review_wards(context, member, lot, since_ms)
         complete_receipts(context, member, lot)
-        refill_emptied(context, member, lot, since_ms)
         recount(context, member, lot, since_ms)
         del context.unreviewed[member, lot]
         _Review(context, member, lot, since_ms).step()

@@ -71,7 +71,7 @@ class Bags:
         """What is surely underway, by sender, receiver, and container or kind of shipping."""
         self._counted: set[str] = set()
         self._used: set[str] = set()
-        """The containers that have come back from a ward, which cannot be packed into others."""
+        """The containers that have come back from a ward, which cannot be packed or shipped."""
 
     def total(self, place: str) -> int:
         inside = [it for it, around in self.places.items() if around == place]
@@ -80,6 +80,7 @@ class Bags:
     def _open_on(self, ward: str) -> None:
         """Unpacks the cases on a ward, which throws them away."""
         for case in [it for it, place in self.places.items() if place == ward]:
+            self._open_on(case)
             self.bags[ward] += self.bags.pop(case, 0)
             self.places[case] = "used"
 
@@ -120,7 +121,8 @@ class Bags:
             return False
         if words[-1] == "ward" and count:
             self._empty_on(f"{who} ward", count)
-        is_used = step == "packing" and words[-1] in self._used
+        moved = words[-1] if step == "packing" else words[0] if step == "shipping" else ""
+        is_used = moved in self._used
         if is_used or not self._move(who, step, words, count):
             return False
         self._note(step, words, route, count)

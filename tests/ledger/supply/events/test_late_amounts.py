@@ -1434,9 +1434,7 @@ def test_a_later_dispensing_does_not_refill_a_case(chain: SupplyHarness) -> None
 def test_a_case_that_comes_back_late_frees_no_held_return(chain: SupplyHarness) -> None:
     text = "H packing case 10, H dispensing case, H receiving case ward returned"
     story = begin(chain, f"{text}, H receiving 8 ward returned, H inspecting 8 damaged")
-    late = story.pop(2)
-    assert all(chain.capture(*each).ok for each in story)
-    assert chain.capture(*late).code == "supply.overtaken"
+    assert all(chain.capture(*story[int(at)]).ok for at in "01342")
     assert usable(chain, "hospital") == 0
 
 
