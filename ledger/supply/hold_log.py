@@ -7,11 +7,12 @@ If a member seems to have too little for its holds, the goods that leave it get 
 hold. That ends when late events show that the member had other goods for the hold to cover.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import takewhile
 
 from msgspec.structs import replace
 
+from ledger.schema.goods import EVENT
 from ledger.schema.stock import HOLD_LINES_MAX, HOLD_LOG, HoldLine, HoldLogEntry
 from ledger.state import Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
@@ -47,6 +48,15 @@ class HoldLog:
         lines = sorted([*more, *self._lines], key=lambda it: it.at_ms)
         return {it: min(_cut_off(lines, it), _cut_off(lines, *causes)) for it in causes}
 
+    def causes(self) -> set[int]:
+        """Returns the events that passed a part of these holds on to other goods."""
+        return {it.caused_by for it in self._lines if it.caused_by and it.limit is not None}
+
+    def founded(self, causes: set[int]) -> set[int]:
+        """Returns those of the `causes` that are needed even without their provisional holds."""
+        lines = [it for it in self._lines if it.caused_by not in causes or it.limit is not None]
+        return {it for it in self.causes() & causes if _cut_off(lines, it)}
+
     def cuts_off(self, *reports: HoldLine) -> bool:
         """Returns True if a limit would take anything off `reports`. No goods that left then would
         have that part of their hold."""
@@ -64,15 +74,25 @@ class HoldLog:
         lines = [replace(it, limit=None) for it in self._lines]
         return _total(lines) - _total(sorted([*lines, line], key=lambda it: it.at_ms))
 
-    def provisional(self) -> list[tuple[HoldLine, int]]:
-        """Returns the provisional holds, each with the part that no release can have been for."""
+    def provisional(self, since_ms: int = 0) -> list[tuple[HoldLine, int]]:
+        """Returns the provisional holds, each with the part that no release from `since_ms` on can
+        have been for."""
         found, released = [], 0
         for line in reversed(self._lines):
-            if line.caused_by is not None or line.change < 0:
+            if line.caused_by is not None or (line.change < 0 and line.at_ms >= since_ms):
                 if line.change > released:
                     found.append((line, line.change - released))
                 released = max(released - line.change, 0)
         return found
+
+    def spare(self) -> Iterator[tuple[HoldLine, int]]:
+        """Like `provisional`, but a release that happened before the ledger had recorded the cause
+        of a hold cannot have been meant for that hold."""
+        for cause in dict.fromkeys(it.caused_by for it in self._lines[::-1] if it.change):
+            if cause is not None:
+                event = EVENT.get(self._key[0], cause)
+                found = self.provisional(event.recorded_ms if event else 0)
+                yield from (it for it in found if it[0].caused_by == cause)
 
     def reports_after(self, at_ms: int) -> list[HoldLine]:
         """Returns the holds that the custodian's own events placed after `at_ms`, latest first."""
@@ -93,18 +113,28 @@ class HoldLog:
 
     def detachable(self) -> list[HoldLine]:
         """Returns the provisional holds that can leave with their goods, latest first."""
-        # A hold that a limit has cut off is what keeps the hold on the goods that left then.
-        last = takewhile(lambda it: it.limit is None and it.change >= 0, self._lines[::-1])
+        # A hold that a cause's limit has cut off keeps the hold on the goods that left then.
+        lines = (it for it in self._lines[::-1] if it.limit is None or it.caused_by is not None)
+        last = takewhile(lambda it: it.limit is None and it.change >= 0, lines)
         return [it for it in last if it.caused_by is not None]
 
-    def detach(self, count: int) -> list[HoldLine]:
-        """Removes and returns provisional holds on up to `count`, which leave with their goods."""
-        parts = []
-        for line in self.detachable():
+    def detach(self, count: int, limit: HoldLine) -> list[HoldLine]:
+        """Removes and returns provisional holds on up to `count`, which leave with their goods.
+        `limit` has the amount that stays."""
+        lines, parts = self.detachable(), []
+        others = _total(it for it in self._lines if not any(it is each for each in lines))
+        covered = self.held() - others
+        if (count := min(count, covered)) <= 0:
+            return []
+        # If holds overlap, any of them may be the one that lasts, so all goods keep all of them.
+        overlaps = covered < sum([it.change for it in lines])
+        for line in lines:
             if (part := min(count, line.change)) > 0:
-                self.reduce(line, part)
+                self.reduce(line, max(line.change + count - covered, 0) if overlaps else part)
                 parts.append(replace(line, change=part))
-                count -= part
+                count -= 0 if overlaps else part
+        if overlaps and self.held() > (most := max(limit.limit or 0, others)):
+            self.append(HoldLine(limit.at_ms, 0, most))
         return parts
 
     def drop(self, cause: int | None) -> None:
@@ -112,8 +142,15 @@ class HoldLog:
         self._save([it for it in self._lines if it.caused_by != cause])
 
     def held_at(self, at_ms: int, *more: HoldLine) -> int:
-        lines = sorted([*self._lines, *more], key=lambda it: it.at_ms)
+        """Like `held`, as of `at_ms`."""
+        causes = {it.caused_by for it in more} - {None}
+        lines = [it for it in self._lines if it.caused_by not in causes]
+        lines = sorted([*lines, *more], key=lambda it: it.at_ms)
         return _total(it for it in lines if it.at_ms <= at_ms)
+
+    def cancellations(self) -> list[HoldLine]:
+        """Returns the lines with which `held` ignores the provisional holds."""
+        return [replace(it, change=0) for it, _ in self.spare()]
 
     def firm(self) -> int:
         """Returns the amount whose hold is not provisional."""

@@ -19,7 +19,7 @@ from ledger.request import Request
 from ledger.schema.goods import HOLDING, STOCKED, Content, HoldingEntry
 from ledger.schema.stock import (
     CARD,
-    HOLD_LINES_MAX,
+    HOLD_LOG,
     RECOUNT,
     UNNAMED,
     DoseLine,
@@ -190,24 +190,28 @@ def hold_written_off(
             save_held(state, lot, place, log)
 
 
+def hold_logs(state: Overlay, lot: str) -> dict[str, HoldLog]:
+    """Returns the log of each location at which a lot has been on hold."""
+    assert state.meter is not None, "only events search holds"
+    prefix, logs = HOLD_LOG.prefix_for(lot), {}
+    for key, entry in list(state.scan(prefix, HOLD_LOG)):
+        state.meter.spend(1 + len(entry.lines))
+        location = key[len(prefix) :].decode()
+        logs[location] = HoldLog(state, lot, location)
+    return logs
+
+
 def trim_holds(state: Overlay, lot: str, member: str, needed: dict[int, int]) -> None:
     """Reduces the provisional holds that events of `member` have caused, wherever their goods are
     now, to the amount that is `needed` for each cause."""
-    assert state.meter is not None, "only events end provisional holds"
-    prefix = HOLDING.prefix_for(lot)
-    found = {key[len(prefix) :].decode(): it for key, it in state.scan(prefix, HOLDING)}
-    for location, entry in sorted(found.items(), key=lambda it: it[0] == member):
-        state.meter.spend(HOLD_LINES_MAX if entry.held else 1)
-        if entry.held is None:
-            continue
-        log = HoldLog(state, lot, location)
-        for line, count in log.provisional():
+    for location, log in sorted(hold_logs(state, lot).items(), key=lambda it: it[0] == member):
+        for line, count in log.spare():
             if line.caused_by in needed:
                 kept = min(count, needed[line.caused_by])
                 log.reduce(line, count - kept)
                 # Goods that another hold covers too do not count.
                 needed[line.caused_by] -= min(kept, log.held() - log.held(replace(line, change=0)))
-        save_held(state, lot, location, log)
+                save_held(state, lot, location, log)
 
 
 def ask_for_count(state: Overlay, member: str, lot: str, at_ms: int) -> None:
@@ -460,7 +464,7 @@ class Moves:
             taken = max(taken, before - log.held())
         elif held_first and (count := min(log.held(), -gain)) > 0:
             # Provisional holds leave last, or ending them would free the damaged goods.
-            gone = log.detach(count - log.firm())
+            gone = log.detach(count - log.firm(), limit)
             if (taken := count - sum([it.change for it in gone])) > 0:
                 log.append(HoldLine(since_ms, -taken))
         if taken > 0:
@@ -468,7 +472,7 @@ class Moves:
         if at in self._targets:
             # A write-off's own line ends holds, so taking others along would count it twice.
             if at not in self._reports:
-                gone += log.detach(log.held() - staying)
+                gone += log.detach(log.held() - staying, limit)
             if (excess := log.held() - staying) > 0:
                 log.append(limit)
                 gone.append(HoldLine(since_ms, excess, caused_by=limit.caused_by))

@@ -13,7 +13,7 @@ from chain.errors import Rejected
 from chain.types import Role
 from ledger.authority import organization_of
 from ledger.schema.goods import ATTACHED_DEVICE, HOLDING, SHIPMENT, ItemEntry
-from ledger.schema.stock import HoldLine
+from ledger.schema.stock import UNMATCHED, HoldLine
 from ledger.supply.amounts import millionths
 from ledger.supply.cards import balance_at
 from ledger.supply.custody import custody_of
@@ -104,11 +104,20 @@ def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally
         elif there < wanted and at_ms > card.opening.at_ms:
             then = balance_at(card, at_ms)
             there = then.stock - min(then.packed, 0) + _refusable(context, quantity.item_class)
+            there = max(there, _reported(context, quantity.item_class))
         if there < wanted:
             raise Rejected("supply.not_enough", f"quantities[{index}].amount")
         if there - held < wanted:
             raise Rejected("supply.quarantined", f"quantities[{index}].amount")
     return amounts
+
+
+def _reported(context: EventContext, lot: str) -> int:
+    """Returns how much a release can mean of the earlier reports that still await their goods. The
+    events that bring those goods may be waiting for this release."""
+    known = UNMATCHED.get(context.state, lot, context.organization)
+    lines = known.lines if known and context.verdict == "release" else ()
+    return sum([it.change for it in lines if it.at_ms < context.at_ms])
 
 
 def _refusable(context: EventContext, lot: str) -> int:

@@ -27,7 +27,15 @@ from ledger.schema.goods import (
     LooseEntry,
     ShipmentEntry,
 )
-from ledger.schema.stock import DELIVERY_LOG, DRAWS_MAX, CardLine, DeliveryLine, Draw, Voiding
+from ledger.schema.stock import (
+    DELIVERY_LOG,
+    DRAWS_MAX,
+    UNMATCHED,
+    CardLine,
+    DeliveryLine,
+    Draw,
+    Voiding,
+)
 from ledger.schema.supply_fields import RECEIPTS_MAX, ClassQuantity
 from ledger.state import EntryReader
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
@@ -246,7 +254,8 @@ class Arrivals:
         ):
             return False
         drawn = (it.container for it in card.draws if it.container and it.at_ms > at_ms)
-        if all(context.timeline.holders(it, at_ms) == [member] for it in drawn):
+        is_held = UNMATCHED.get(context.state, lot, member) and not context.action.may_wait
+        if not is_held and all(context.timeline.holders(it, at_ms) == [member] for it in drawn):
             return False
         shipped_ms = min(it.shipped_ms or 0 for it in card.lines if it.at_ms in later)
         context.note(member, lot, CardLine(at_ms, wanted, shipped_ms=shipped_ms))

@@ -98,8 +98,8 @@ class Onsets:
         ones do not count, because they may end only once their goods have gone back."""
         state, member, at_ms = self._request.state, self._request.member, self._at_ms
         log = HoldLog(state, lot, member)
-        staying = log.held() - sum(it.change for it in log.detachable())
-        if not (held := min(log.held_at(at_ms), staying)):
+        ignored = log.cancellations()
+        if not (held := min(log.held_at(at_ms, *ignored), log.held(*ignored))):
             return True
         card = card_of(state, member, lot)
         then = balance_at(card, at_ms)

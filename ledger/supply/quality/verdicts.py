@@ -44,6 +44,7 @@ from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import (
     ended,
     has_goods,
+    hold_logs,
     hold_written_off,
     holdings_of,
     in_transit,
@@ -132,7 +133,11 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
         return  # That report was about packed goods, and had already quarantined the whole stock.
     held = log.held_at(context.at_ms, *lines)
     wanted = millionths(quantity.amount) if quantity else 0
-    if held and credit(state, member, lot, card, context.at_ms) < held + wanted:
+    had = credit(state, member, lot, card, context.at_ms)
+    if card.opening.at_ms < context.at_ms and log.reports_after(context.at_ms):
+        then = balance_at(card, context.at_ms)  # A hold leaves no line, so `credit` overlooks it.
+        had = max(had, then.stock - then.packed)
+    if held and had < held + wanted:
         return
     for line in lines:
         log.drop(line.caused_by)  # The quarantine covers the goods that have brought these back.
@@ -185,12 +190,35 @@ def _match(context: EventContext, member: str, lot: str) -> None:
             is_covered = _are_covered(context, member, lot, known.lines)
             pledge(context.request, lot, member, 0 if is_covered else _total(known.lines))
         return  # The reports may mean the goods that have left.
-    _trim(context, member, lot, 0 if known else context.at_ms)
+    if _trim(context, member, lot, 0 if known else context.at_ms) or known:
+        _drop_unfounded(context, lot)
 
 
-def _trim(context: EventContext, member: str, lot: str, since_ms: int, *reports: HoldLine) -> None:
+def _trim(context: EventContext, member: str, lot: str, since_ms: int, *reports: HoldLine) -> bool:
+    """Returns True if any provisional holds had to be checked."""
     if needed := HoldLog(context.state, lot, member).uncovered(since_ms, *reports):
         trim_holds(context.state, lot, member, needed)
+    return bool(needed)
+
+
+def _drop_unfounded(context: EventContext, lot: str) -> None:
+    """Ends the provisional holds that rest only on other provisional ones. Goods that go from
+    member to member pass such holds on, and a round trip lets them keep each other in place."""
+    state = context.state
+    assert state.meter is not None, "only events end provisional holds"
+    logs = {it: log for it, log in hold_logs(state, lot).items() if parts_of(it)[0] == it}
+    unfounded = {it for log in logs.values() for it in log.causes()}
+    for member, log in logs.items():
+        # A hold on a surplus can vanish, and a report may mean the goods that have left.
+        if context.card(member, lot).unverified or has_quarantined(state, member, lot):
+            reports = (UNMATCHED.get(state, lot, member) or HoldLogEntry(())).lines
+            unfounded -= {*log.causes(), *(it.caused_by for it in reports)}
+    while unfounded:
+        state.meter.spend(HOLD_LINES_MAX * len(logs))
+        if not (founded := {it for log in logs.values() for it in log.founded(unfounded)}):
+            trim_holds(state, lot, context.organization, dict.fromkeys(unfounded, 0))
+            break
+        unfounded -= founded
 
 
 def _are_matched(
@@ -244,8 +272,7 @@ def can_hold(context: EventContext, member: str, lot: str, *reports: HoldLine) -
         return False
     log = HoldLog(state, lot, member)
     # A provisional hold may be on the very goods that the reports mean.
-    ignored = [replace(it, change=0) for it, _ in log.provisional()]
-    return log.held(*reports, *ignored) <= loose_at(state, lot, member)
+    return log.held(*reports, *log.cancellations()) <= loose_at(state, lot, member)
 
 
 def _hold_as_of(context: EventContext, member: str, amounts: Tally, at_ms: int) -> None:

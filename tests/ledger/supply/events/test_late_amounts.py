@@ -1143,6 +1143,8 @@ def test_a_guessed_hold_has_an_alert_until_it_is_released(chain: SupplyHarness) 
         "H packing case 10, H unpacking case 6, H inspecting 2 damaged, H shipping 4 P, "
         "P receiving 4, P inspecting 3 damaged" + ", P inspecting 3 conformant" * 2,
     )
+    for at in (6, 7):  # A release that happens after the hold was placed may be meant for it.
+        story[at] = story[at][0], replace(story[at][1], event_time_ms=chain.timestamp_ms + 60_000)
     for order, expected in (("0234561", (3, ["quarantine"])), ("7", (4, []))):
         assert all(chain.capture(*story[int(at)]).ok for at in order)
         found = alerts(chain.state, "pharmacy", chain.timestamp_ms, 99).alerts
@@ -1248,6 +1250,26 @@ def test_shuffled_returns_give_the_true_stock_once_their_waits_end(
 ) -> None:
     rng = Random(seed)
     lines, real = history(rng, kinds, 8)
+    order = rng.sample(range(len(lines)), len(lines))
+    assert not faults(chain, lines, order, real, waits_end=True), (lines, order)
+
+
+@pytest.mark.parametrize("turn", range(campaign.rounds(6)))
+@pytest.mark.parametrize(
+    "kinds",
+    [
+        WARDS * 2 + CASES[1:3],
+        WARDS * 2 + CASES + LOOSE[:2] + ("administering 1", "unpacking pallet case"),
+        RETURNS[2:4] * 3 + HOLDS * 2,
+        LOOSE + HOLDS * 3,
+    ],
+    ids=["wards", "wards and deliveries", "holds on round trips", "holds and unnamed receipts"],
+)
+def test_shuffled_wards_and_holds_add_up_once_their_waits_end(
+    chain: SupplyHarness, kinds: tuple[str, ...], turn: int
+) -> None:
+    rng = Random(f"{campaign.seed()} {turn}")
+    lines, real = history(rng, kinds, 12)
     order = rng.sample(range(len(lines)), len(lines))
     assert not faults(chain, lines, order, real, waits_end=True), (lines, order)
 
