@@ -7,7 +7,7 @@ If a member seems to have too little for its holds, the goods that leave it get 
 hold. That ends when late events show that the member had other goods for the hold to cover.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import takewhile
 
 from msgspec.structs import replace
@@ -216,6 +216,17 @@ class HoldLog:
         ]
         if lines != self._lines:
             self._save(lines)
+
+    def raise_limits(self, level_at: Callable[[int], int], loose: int) -> bool:
+        """Raises each limit to the unpacked amount at its time, provided that the holds then fit
+        the `loose` amount of the present. Returns True if any limit has changed."""
+        lines = [
+            it if it.limit is None else replace(it, limit=max(it.limit, level_at(it.at_ms)))
+            for it in self._lines
+        ]
+        if is_raised := lines != self._lines and _total(lines) <= loose:
+            self._save(lines)
+        return is_raised
 
     def forget_releases(self) -> None:
         """Keeps the past releases and write-offs from ending any hold that has yet to arrive."""

@@ -29,6 +29,7 @@ from ledger.supply.events.draws import (
 )
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.metering import is_nearly_spent
+from ledger.supply.events.picking import custody
 from ledger.supply.events.receiving import (
     complete_receipts,
     complete_voidings,
@@ -96,9 +97,12 @@ class _Review:
     def step(self) -> None:
         """Gives back what is spare, or else draws what is missing. Either causes a new review."""
         context, member, lot = self._context, self._member, self._lot
-        is_quarantined = has_quarantined(context.state, member, lot)
         steps = (self._give_back, self._improve_all, self._cover, self._exchange, self._warn)
-        for step in steps[2:] if is_quarantined or context.action.declares_error else steps:
+        if context.action.declares_error:
+            steps = steps[2:]
+        elif has_quarantined(context.state, member, lot):
+            steps = (self._give_back_inside, *steps[2:])
+        for step in steps:
             if (member, lot) not in context.unreviewed:
                 step()
 
@@ -113,6 +117,15 @@ class _Review:
             if (spare := self._repayable(loan)) > 0:
                 self._repay(loan, spare)
                 self._past.read()
+
+    def _give_back_inside(self) -> None:
+        """Like `_give_back`, for the member's own containers, which its quarantine covers too."""
+        context, member = self._context, self._member
+        for draw in self._past.card.draws[::-1]:
+            if draw.container is not None and custody(context, draw.container).custodian == member:
+                last, _ = context.timeline.locate(draw.container, context.now_ms)
+                if last and (last.member, last.holder, last.status) == (member, member, "active"):
+                    self._put_back(draw, self._spare(draw))
 
     def _spare(self, draw: Draw) -> int:
         context, container, at_ms = self._context, draw.container, draw.at_ms

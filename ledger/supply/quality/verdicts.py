@@ -11,6 +11,7 @@ that the reported quantity was unpacked and in stock.
 """
 
 from collections.abc import Iterable
+from functools import partial
 from itertools import chain, islice, product
 
 from msgspec.structs import replace
@@ -134,9 +135,8 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
     held = log.held_at(context.at_ms, *lines)
     wanted = millionths(quantity.amount) if quantity else 0
     had = credit(state, member, lot, card, context.at_ms)
-    if card.opening.at_ms < context.at_ms and log.reports_after(context.at_ms):
-        then = balance_at(card, context.at_ms)  # A hold leaves no line, so `credit` overlooks it.
-        had = max(had, then.stock - then.packed)
+    if log.reports_after(context.at_ms):  # A hold leaves no line, so `credit` overlooks it.
+        had = max(had, _unpacked_at(card, context.at_ms))
     if held and had < held + wanted:
         return
     for line in lines:
@@ -172,7 +172,10 @@ def match_reports(context: EventContext) -> None:
 
 
 def _match(context: EventContext, member: str, lot: str) -> None:
-    known = UNMATCHED.get(context.state, lot, member)
+    known, is_raised = (
+        UNMATCHED.get(context.state, lot, member),
+        _raise_limits(context, member, lot),
+    )
     if known and can_hold(context, member, lot, *known.lines):
         _trim(context, member, lot, 0, *known.lines)  # A spare hold may be on the reports' goods.
     if known and _are_matched(context, member, lot, known.lines):
@@ -190,8 +193,18 @@ def _match(context: EventContext, member: str, lot: str) -> None:
             is_covered = _are_covered(context, member, lot, known.lines)
             pledge(context.request, lot, member, 0 if is_covered else _total(known.lines))
         return  # The reports may mean the goods that have left.
-    if _trim(context, member, lot, 0 if known else context.at_ms) or known:
+    if _trim(context, member, lot, 0 if known or is_raised else context.at_ms) or known:
         _drop_unfounded(context, lot)
+
+
+def _raise_limits(context: EventContext, member: str, lot: str) -> bool:
+    """Lets a member's holds cover the goods that its card turns out to have had at their times,
+    such as a delivery that was used before its receipt arrived. Returns True if there are any."""
+    state, card = context.state, context.card(member, lot)
+    log = HoldLog(state, lot, member)
+    if is_raised := log.raise_limits(partial(_unpacked_at, card), loose_at(state, lot, member)):
+        save_held(state, lot, member, log)
+    return is_raised
 
 
 def _trim(context: EventContext, member: str, lot: str, since_ms: int, *reports: HoldLine) -> bool:
@@ -260,8 +273,13 @@ def _are_covered(
 
 
 def _had_unpacked(card: CardEntry, report: HoldLine) -> bool:
-    then = balance_at(card, report.at_ms)
-    return report.at_ms > card.opening.at_ms and report.change <= then.stock - then.packed
+    return report.change <= _unpacked_at(card, report.at_ms)
+
+
+def _unpacked_at(card: CardEntry, at_ms: int) -> int:
+    """Returns the unpacked stock at `at_ms`, or -1 if the card does not reach back that far."""
+    then = balance_at(card, at_ms)
+    return min(then.stock - then.packed, LOT_MILLIONTHS_MAX) if at_ms > card.opening.at_ms else -1
 
 
 def can_hold(context: EventContext, member: str, lot: str, *reports: HoldLine) -> bool:
@@ -353,6 +371,8 @@ def quarantined_sources(context: EventContext) -> Leaving:
         member, _, status = parts_of(location)
         if status == "active" and has_quarantined(context.state, member, lot):
             known = UNMATCHED.get(context.state, lot, member)
+            if known and location != member:
+                _await_match(context, member, known.lines)
             is_marked = context.ships_held and context.rule.effect != "finish"
             if known is None or lot in found or is_marked:
                 found[lot] = context.at_ms, None
@@ -360,6 +380,18 @@ def quarantined_sources(context: EventContext) -> Leaving:
                 first = min(known.lines, key=lambda it: it.at_ms)
                 found[lot] = max(context.at_ms, first.at_ms), first.caused_by
     return found
+
+
+def _await_match(context: EventContext, sender: str, reports: tuple[HoldLine, ...]) -> None:
+    """Has an event wait that receives items which were shipped after the sender's unmatched
+    `reports`. Their shipping would have waited too, because the items would get a lasting hold."""
+    may_wait = context.action.may_wait and context.verdict != "hold"
+    for item in context.named() if may_wait else ():
+        last, _ = context.timeline.locate(item, context.at_ms)
+        is_sent = last and last.is_underway and last.member == sender
+        is_late = last and any(it.at_ms < last.at_ms for it in reports)
+        if is_sent and is_late and not context.known(item).holds:
+            raise Rejected("supply.overtaken", "event_time_ms")
 
 
 def hold_lots(context: EventContext, lots: Leaving) -> None:
