@@ -220,11 +220,13 @@ class Debt(Record, frozen=True):
 
 class DebtsEntry(Record, frozen=True):
     """The debts in one lot (`ledger.supply.debts`), which has had some since `since_ms`. The
-    debtors may really have had the goods before the event time `due_ms`."""
+    debtors may really have had the goods before the event time `due_ms`. The `pledgers` have used
+    goods that their own holds need. That blocks no goods, as their stock is quarantined anyway."""
 
     since_ms: Milliseconds
     due_ms: Milliseconds
     debts: Annotated[tuple[Debt, ...], Meta(max_length=DEBTS_MAX)]
+    pledgers: Annotated[tuple[MemberId, ...], Meta(max_length=DEBTS_MAX)] = ()
 
 
 class DrawnEntry(Record, frozen=True):

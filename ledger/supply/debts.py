@@ -12,6 +12,8 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Final
 
+from msgspec.structs import replace
+
 from chain.errors import Rejected
 from ledger.request import Request
 from ledger.schema.goods import LOT, NumberEntry
@@ -25,7 +27,6 @@ _UNUSED: Final = ("active", "decommissioned", "destroyed")
 _RETURNABLE: Final = (*_UNUSED, "dispensed", "exported")
 _OPEN_TRIPS_MAX: Final = 2
 """How many times a debtor's whole stock can be dispensed or exported without backing."""
-_NO_PLACE: Final = ""
 
 
 def unbacked(state: EntryReader, lot: str, location: str, at_ms: int | None = None) -> int:
@@ -44,17 +45,11 @@ def exposure_limit(state: EntryReader, lot: str, member: str) -> int:
     return _OPEN_TRIPS_MAX * min(peak_stock(card_of(state, member, lot)), whole)
 
 
-def pledge(request: Request, lot: str, member: str, count: int) -> None:
-    """Notes that `member` has to get `count` back for its own holds. That is a debt at no location,
-    which raises the alert but blocks no goods, because the member's stock is quarantined anyway."""
+def pledge(request: Request, lot: str, member: str, *, is_owed: bool) -> None:
+    """Notes whether `member` has to get goods back for its own holds, which raises the alert."""
     old = DEBTS.get(request.state, lot) or DebtsEntry(request.block.timestamp_ms, 0, ())
-    debts = [it for it in old.debts if (it.debtor, it.location) != (member, _NO_PLACE)]
-    _save(request.state, lot, old, old.due_ms, [*debts, Debt(member, _NO_PLACE, count)])
-
-
-def has_pledged(state: EntryReader, lot: str, member: str) -> bool:
-    debts = (DEBTS.get(state, lot) or DebtsEntry(0, 0, ())).debts
-    return any((it.debtor, it.location) == (member, _NO_PLACE) for it in debts)
+    pledgers = {*old.pledgers, member} if is_owed else {*old.pledgers} - {member}
+    _save(request.state, lot, old, replace(old, pledgers=tuple(sorted(pledgers))))
 
 
 class Debts:
@@ -71,9 +66,7 @@ class Debts:
         self._at_ms = at_ms
         self._now_ms = now_ms
         self._due_ms = self._before.due_ms
-        self._pledges = [it for it in self._before.debts if it.location == _NO_PLACE]
-        debts = (it for it in self._before.debts if it.location != _NO_PLACE)
-        self._debts = Counter({(it.debtor, it.location): it.count for it in debts})
+        self._debts = Counter({(it.debtor, it.location): it.count for it in self._before.debts})
 
     def settle(self, borrowers: list[str], reclaimed: str | None = None) -> None:
         """Raises `Rejected` if the moves use unbacked goods, or if a member not in `borrowers`
@@ -91,8 +84,9 @@ class Debts:
                 self._check_limit(debtor)
         if reclaimed:
             self._leave_outside(reclaimed)
-        debts = [*(Debt(*key, count) for key, count in self._debts.items()), *self._pledges]
-        _save(self._state, self._lot, self._before, self._due_ms, debts)
+        debts = tuple([Debt(*key, count) for key, count in self._debts.items() if count])
+        after = replace(self._before, due_ms=self._due_ms, debts=debts)
+        _save(self._state, self._lot, self._before, after)
 
     def _leave_outside(self, route: str) -> None:
         """Takes the new debts off goods that are back on their `route`. Those are as real as their
@@ -106,7 +100,7 @@ class Debts:
     def relieved(self) -> list[str]:
         """Returns the members that have fewer unbacked goods after `settle`."""
         paid = (it for it in self._before.debts if self._debts[it.debtor, it.location] < it.count)
-        return [it.location for it in paid if it.location == _owner(it.location) != _NO_PLACE]
+        return [it.location for it in paid if it.location == _owner(it.location)]
 
     def _follow(self, source: str) -> None:
         """Moves the unbacked goods that no longer fit at `source` to where the event put goods."""
@@ -170,14 +164,13 @@ class Debts:
         return parts
 
 
-def _save(state: Overlay, lot: str, old: DebtsEntry, due_ms: int, found: list[Debt]) -> None:
-    debts = tuple([it for it in found if it.count])
-    if len(debts) > DEBTS_MAX:
+def _save(state: Overlay, lot: str, old: DebtsEntry, new: DebtsEntry) -> None:
+    if len(new.debts) + len(new.pledgers) > DEBTS_MAX:
         raise _unverified()
-    if debts != old.debts:
-        DEBTS.put(state, lot, entry=DebtsEntry(old.since_ms, due_ms, debts) if debts else None)
-        parties = {it for each in debts for it in (each.debtor, *parts_of(each.location)[:2])}
-        for member in sorted(filter(None, parties)):
+    if (new.debts, new.pledgers) != (old.debts, old.pledgers):
+        DEBTS.put(state, lot, entry=new if new.debts or new.pledgers else None)
+        parties = {it for each in new.debts for it in (each.debtor, *parts_of(each.location)[:2])}
+        for member in sorted(filter(None, {*parties, *new.pledgers})):
             DEBT_PARTY.put(state, member, lot, entry=NumberEntry(0))
 
 

@@ -119,7 +119,7 @@ def lift(request: Request, action: QuarantineLift) -> None:
 def _remove(request: Request, subject: str, organization: str) -> None:
     QUARANTINE.put(request.state, subject, organization_owner(organization), entry=None)
     UNMATCHED.put(request.state, subject, organization, entry=None)
-    pledge(request, subject, organization, 0)
+    pledge(request, subject, organization, is_owed=False)
     if not _placed(request, subject):
         close_inquiries(request.state, "quarantine", subject)
 

@@ -10,7 +10,6 @@ the organization's whole stock of the lot. Only a person can lift that, unless a
 that the reported quantity was unpacked and in stock.
 """
 
-from collections.abc import Iterable
 from functools import partial
 from itertools import chain, islice, product
 
@@ -38,7 +37,7 @@ from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.cards import balance_at, credit, past_stock
 from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
-from ledger.supply.debts import has_pledged, pledge
+from ledger.supply.debts import pledge
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import is_export
 from ledger.supply.hold_log import HoldLog
@@ -152,7 +151,7 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
     UNMATCHED.put(state, lot, member, entry=HoldLogEntry(tuple(lines)))
     if known is None:
         impose(request, lot, "custodian", "non_conformant", None)
-    pledge(request, lot, member, _total(lines))
+    pledge(request, lot, member, is_owed=True)
     context.onsets.deferred[lot] = None
 
 
@@ -187,11 +186,11 @@ def _match(context: EventContext, member: str, lot: str) -> None:
             _hold_as_of(context, member, context.goods(lot, line.change), line.at_ms)
             context.review(member, lot, line.at_ms)  # Draws can go back now.
     elif known:
-        # The reversal of a return can take away the goods that had covered the reports.
-        is_reversed = context.action.declares_error and _are_deferred(context, known.lines)
-        if is_reversed or has_pledged(context.state, lot, member):
-            is_covered = _are_covered(context, member, lot, known.lines)
-            pledge(context.request, lot, member, 0 if is_covered else _total(known.lines))
+        if _are_covered(context, member, lot, known.lines):
+            pledge(context.request, lot, member, is_owed=False)
+        elif context.action.declares_error and _are_deferred(context, known.lines):
+            # The reversal of a return can take away the goods that had covered the reports.
+            pledge(context.request, lot, member, is_owed=True)
         return  # The reports may mean the goods that have left.
     if _trim(context, member, lot, 0 if known or is_raised else context.at_ms) or known:
         _drop_unfounded(context, lot)
@@ -240,8 +239,7 @@ def _are_matched(
     state = context.state
     log = HoldLog(state, lot, member)
     # Holds that were deferred had goods of their own, apart from any provisional ones.
-    is_deferred = has_pledged(state, lot, member) or _are_deferred(context, reports)
-    is_short = is_deferred and log.held(*reports) > loose_at(state, lot, member)
+    is_short = _are_deferred(context, reports) and log.held(*reports) > loose_at(state, lot, member)
     return can_hold(context, member, lot, *reports) and not (is_short or log.cuts_off(*reports))
 
 
@@ -249,10 +247,6 @@ def _are_deferred(context: EventContext, reports: tuple[HoldLine, ...]) -> bool:
     """Returns True if any of the unmatched `reports` was a hold until a late event needed it."""
     causes = (EVENT.get(context.state, it.caused_by or 0) for it in reports)
     return any(it and not it.holds_stock for it in causes)
-
-
-def _total(reports: Iterable[HoldLine]) -> int:
-    return min(sum([it.change for it in reports]), LOT_MILLIONTHS_MAX)
 
 
 def _are_covered(

@@ -389,6 +389,9 @@ def _debts(view: View, after: bytes) -> Found:
             or _is_regulator(view)
             for name in _at_odds(view, lot, each)
         }
+        for name in entry.pledgers:
+            if view.member in {maker, name} or _is_regulator(view):
+                debtors[name] = None
         alert = SupplyAlert("shipment.unbacked", lot, entry.since_ms, _details(debtors))
         yield key, (alert,) if debtors else ()
 

@@ -958,6 +958,7 @@ def check_lies(
         assert has_invented or free <= 4 * 10**6 + deferred.total()
         # Only a member that is known as a debtor can have used or sold those goods.
         owing = {it.debtor for _, each in DEBTS.scan(chain.state) for it in each.debts}
+        owing |= {it for _, each in DEBTS.scan(chain.state) for it in each.pledgers}
         ends = (b"dispensed", b"administered", b"consumed", b"exported")
         used = sum(amounts[it] - held.get(it, 0) for it in amounts if it.endswith(ends))
         assert has_invented or used <= 4 * 10**6 + sum(deferred[it] for it in owing)
