@@ -51,7 +51,14 @@ from ledger.supply.events.restocking import Restock, complete_return
 from ledger.supply.events.shipping import log_route, read_shipment, write_loose, write_shipment
 from ledger.supply.events.steps import RETURNED
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import ask_for_count, free_at, in_transit, loose_at, routes_to
+from ledger.supply.holdings import (
+    ask_for_count,
+    free_at,
+    hold_logs,
+    in_transit,
+    loose_at,
+    routes_to,
+)
 from ledger.supply.quality.holds import place_hold
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, time_of
@@ -243,7 +250,8 @@ class Arrivals:
     def _precede(self, lot: str, wanted: int) -> bool:
         """Takes `wanted` from later receipts, which then await their own shippings, or returns
         False. That is needed only if the ledger made up for this receipt from a container that has
-        gone to another member, because those shippings may then depend on it."""
+        gone to another member, because those shippings may then depend on it. Once its wait has
+        ended, the same applies if a hold may be blocking them."""
         context, member = self._context, self._context.organization
         card, at_ms = context.card(member, lot), context.action.event_time_ms
         later = underway(card, at_ms)
@@ -254,7 +262,7 @@ class Arrivals:
         ):
             return False
         drawn = (it.container for it in card.draws if it.container and it.at_ms > at_ms)
-        is_held = UNMATCHED.get(context.state, lot, member) and not context.action.may_wait
+        is_held = not context.action.may_wait and _has_doubtful_holds(context, lot)
         if not is_held and all(context.timeline.holders(it, at_ms) == [member] for it in drawn):
             return False
         shipped_ms = min(it.shipped_ms or 0 for it in card.lines if it.at_ms in later)
@@ -501,6 +509,13 @@ class Arrivals:
             void=shipment.void or self._returning,
         )
         write_shipment(context.state, number, after)
+
+
+def _has_doubtful_holds(context: EventContext, lot: str) -> bool:
+    """Returns True if holds that await missing events may be blocking shippings of a lot."""
+    if UNMATCHED.get(context.state, lot, context.organization):
+        return True
+    return any(it.provisional() for it in hold_logs(context.state, lot).values())
 
 
 def _note_arrival(

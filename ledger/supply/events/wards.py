@@ -183,7 +183,7 @@ class _Wards:
 
     def _refill(self, stay: _Stay) -> None:
         """Books that the amount in a case came back with it."""
-        context, lot = self._context, self._lot
+        context, member, lot = self._context, self._member, self._lot
         count = fillings.left_at(context, stay.case, lot, stay.ending)
         # A hold does not matter, because it covers whatever goes into the case.
         is_open = custody(context, stay.case).status == "active"
@@ -192,25 +192,25 @@ class _Wards:
         update_index(context.state)  # The event itself may have dispensed a container.
         open_dispensed(context, lot, count, spared=stay.case)
         context.settle(stay.back_ms, is_correction=True)
-        if self._reclaim(count - free_at(context.state, lot, self._place), stay.back_ms):
+        short, key = count - free_at(context.state, lot, self._place), (context.state, lot, member)
+        # Goods that a later return gives up would lose their hold inside the case.
+        if free_at(*key) >= min(short, loose_at(*key)) and self._reclaim(short, stay.back_ms):
+            context.settle(is_correction=True)
             fillings.bring_back(context, stay.case, lot, stay.ending, stay.back_ms)
 
     def _reclaim(self, wanted: int, at_ms: int) -> bool:
         """Has the returns after `at_ms` give up `wanted`, for which they then await a dispensing.
-        Returns False if they cannot."""
+        Returns False if they cannot. The caller must settle the moves."""
         context, member, lot = self._context, self._member, self._lot
-        if wanted <= 0:
-            return True
         later = (it for it in context.card(member, lot).lines[::-1] if it.at_ms > at_ms)
         taken = {it.at_ms: max(-it.issued - it.awaited, 0) for it in later}
-        key = context.state, lot, member
-        # The goods would lose their hold inside the container.
-        if sum(taken.values()) < wanted or free_at(*key) < min(wanted, loose_at(*key)):
+        if sum(taken.values()) < wanted:
             return False
         for line_ms, count in taken.items():
-            if part := min(count, wanted):
+            if (part := min(count, wanted)) > 0:
                 context.moves.move_loose(context.goods(lot, part), member, self._place)
-                context.note(member, lot, CardLine(line_ms, awaited=part))
-                context.settle(line_ms, is_correction=True)
+                # The move is booked at the time of the event, but belongs to the return.
+                context.note(member, lot, CardLine(context.action.event_time_ms, part, -part))
+                context.note(member, lot, CardLine(line_ms, -part, part, awaited=part))
                 wanted -= part
         return True

@@ -134,7 +134,8 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
     held = log.held_at(context.at_ms, *lines)
     wanted = millionths(quantity.amount) if quantity else 0
     had = credit(state, member, lot, card, context.at_ms)
-    if log.reports_after(context.at_ms):  # A hold leaves no line, so `credit` overlooks it.
+    if log.reports_after(context.at_ms) or any(it.at_ms > context.at_ms for it in lines):
+        # A report leaves no line on the card, so `credit` does not know that the event is late.
         had = max(had, _unpacked_at(card, context.at_ms))
     if held and had < held + wanted:
         return
@@ -171,10 +172,8 @@ def match_reports(context: EventContext) -> None:
 
 
 def _match(context: EventContext, member: str, lot: str) -> None:
-    known, is_raised = (
-        UNMATCHED.get(context.state, lot, member),
-        _raise_limits(context, member, lot),
-    )
+    known = UNMATCHED.get(context.state, lot, member)
+    is_raised = _raise_limits(context, member, lot)
     if known and can_hold(context, member, lot, *known.lines):
         _trim(context, member, lot, 0, *known.lines)  # A spare hold may be on the reports' goods.
     if known and _are_matched(context, member, lot, known.lines):
@@ -192,7 +191,8 @@ def _match(context: EventContext, member: str, lot: str) -> None:
             # The reversal of a return can take away the goods that had covered the reports.
             pledge(context.request, lot, member, is_owed=True)
         return  # The reports may mean the goods that have left.
-    if _trim(context, member, lot, 0 if known or is_raised else context.at_ms) or known:
+    is_trimmed = _trim(context, member, lot, 0 if known or is_raised else context.at_ms)
+    if known or is_trimmed or HoldLog(context.state, lot, member).provisional():
         _drop_unfounded(context, lot)
 
 
@@ -377,15 +377,15 @@ def quarantined_sources(context: EventContext) -> Leaving:
 
 
 def _await_match(context: EventContext, sender: str, reports: tuple[HoldLine, ...]) -> None:
-    """Has an event wait that receives items which were shipped after the sender's unmatched
-    `reports`. Their shipping would have waited too, because the items would get a lasting hold."""
+    """Has a receipt of items wait if the sender's unmatched `reports` came out of order, because
+    the items would keep the hold even once those are matched."""
     may_wait = context.action.may_wait and context.verdict != "hold"
     for item in context.named() if may_wait else ():
         last, _ = context.timeline.locate(item, context.at_ms)
-        is_sent = last and last.is_underway and last.member == sender
-        is_late = last and any(it.at_ms < last.at_ms for it in reports)
-        if is_sent and is_late and not context.known(item).holds:
-            raise Rejected("supply.overtaken", "event_time_ms")
+        if last and last.is_underway and last.member == sender and not context.known(item).holds:
+            is_late = any(it.at_ms < last.at_ms for it in reports)
+            if is_late or _are_deferred(context, reports):
+                raise Rejected("supply.overtaken", "event_time_ms")
 
 
 def hold_lots(context: EventContext, lots: Leaving) -> None:
