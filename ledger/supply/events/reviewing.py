@@ -97,11 +97,11 @@ class _Review:
     def step(self) -> None:
         """Gives back what is spare, or else draws what is missing. Either causes a new review."""
         context, member, lot = self._context, self._member, self._lot
-        steps = (self._give_back, self._improve_all, self._cover, self._exchange, self._warn)
+        steps = [self._give_back, self._improve_all, self._cover, self._exchange, self._warn]
         if context.action.declares_error:
             steps = steps[2:]
         elif has_quarantined(context.state, member, lot):
-            steps = (self._give_back_inside, *steps[2:])
+            steps = [self._give_back_inside, *steps[2:]]
         for step in steps:
             if (member, lot) not in context.unreviewed:
                 step()
