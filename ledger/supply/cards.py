@@ -8,7 +8,7 @@ are in millionths of the lot's unit.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from itertools import zip_longest
 from typing import Final
 
@@ -27,6 +27,7 @@ from ledger.schema.stock import (
 from ledger.schema.supply_fields import Status
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
+from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import NOWHERE, Moves, ask_for_count, ended, loose_at
 
 _BLANK: Final = CardEntry(Balance(0, 0, 0, 0, 0, None), (), 0, 0)
@@ -222,11 +223,35 @@ def kept_by(state: EntryReader, moves: Moves, member: str, lot: str) -> int:
     return sum([moves.after(state, lot, place)[0] for place in places])
 
 
+def voided_after(card: CardEntry, at_ms: int) -> list[int]:
+    """Returns the times of the later voidings, whose goods are dated back to their shippings."""
+    lines = (it for it in card.lines if it.at_ms > at_ms)
+    return [it.at_ms for it in lines if it.shipped_ms is not None and it.change <= 0]
+
+
+def stand_ins(state: EntryReader, member: str, lot: str) -> int:
+    """Returns how much of a member's unpacked stock its card does not show. Those goods only carry
+    the hold of a voiding, because an earlier event has taken the real ones."""
+    card = card_of(state, member, lot)
+    if not card.unverified:
+        return 0
+    count, loose = Moves().after(state, lot, member)
+    return max(min(count - balance_of(card.opening, card.lines).stock, loose), 0)
+
+
 def post(
-    state: Overlay, moves: Moves, member: str, lot: str, card: CardEntry, *, may_overdraw: bool
+    state: Overlay,
+    moves: Moves,
+    member: str,
+    lot: str,
+    card: CardEntry,
+    *,
+    may_overdraw: bool,
+    passed: Collection[int],
 ) -> int:
     """Saves a changed `card`, and adds to `moves` whatever brings the stock to its balance. If the
-    moves `may_overdraw` the unpacked stock, the shortfall is unverified until goods come in.
+    moves `may_overdraw` the unpacked stock, the shortfall is unverified until goods come in. So are
+    the goods that they take from the voidings at the times `passed`, whose holds stay in place.
     Returns the member's unverified amount."""
     old, entry = card_of(state, member, lot), LOT.get(state, lot)
     assert entry is not None, "a stocked lot is missing from the state"
@@ -239,13 +264,19 @@ def post(
     gain = balance.stock - count
     if loose < 0 and may_overdraw:
         gain = max(gain, -loose)
+    left, standing = max(loose + gain, 0), stand_ins(state, member, lot)
+    if (standing or passed) and (log := HoldLog(state, lot, member)).held() > left:
+        taken = min(max(loose_at(state, lot, member) - loose, 0), log.held_for(passed))
+        needed = min(log.held() - left, log.held_for(voided_after(card, 0)))
+        if (kept := min(needed, taken + min(standing, max(loose - left, 0)))) > 0:
+            gain, standing = left + kept - loose, 0
     if gain > 0:
         there = min(loose_at(state, lot, written_off), moves.after(state, lot, written_off)[1])
         found = min(gain, card.lost, max(there, 0))
         surplus = gain - found
     else:
         # The loss of goods that are still packed waits until they are unpacked.
-        loss = min(-gain, max(loose, 0))
+        loss = min(-gain, max(loose, 0 if may_overdraw else standing))
         surplus = -min(loss, card.unverified)
         found = -loss - surplus
     moves.shift(lot, found, unit, written_off, member)

@@ -20,7 +20,7 @@ from ledger.schema.goods import LOT, NumberEntry
 from ledger.schema.stock import DEBT_PARTY, DEBTS, DEBTS_MAX, Debt, DebtsEntry
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import millionths
-from ledger.supply.cards import card_of, kept_by, peak_stock
+from ledger.supply.cards import card_of, kept_by, peak_stock, stand_ins
 from ledger.supply.holdings import Moves, ended, parts_of
 
 _UNUSED: Final = ("active", "decommissioned", "destroyed")
@@ -124,7 +124,12 @@ class Debts:
         held = [key for key in self._debts if _owner(key[1]) == member]
         owed = [key for key in self._debts if key[0] == member]
         own = kept_by(self._state, Moves(), member, self._lot) - self._total(held)
-        short = card.unverified + card.barred - own - self._total(owed)
+        short = card.unverified + card.barred - own
+        if lacking := stand_ins(self._state, member, self._lot):
+            # The real goods have no hold, so they must be unbacked unless they are still packed.
+            count, loose = Moves().after(self._state, self._lot, member)
+            short = max(short + lacking, lacking - count + loose)
+        short -= self._total(owed)
         self._take(owed, -short)
         if short > 0:
             for way, gain in self._changes.items():

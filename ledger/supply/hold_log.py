@@ -7,7 +7,7 @@ If a member seems to have too little for its holds, the goods that leave it get 
 hold. That ends when late events show that the member had other goods for the hold to cover.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import takewhile
 
 from msgspec.structs import replace
@@ -35,6 +35,11 @@ class HoldLog:
         causes = {it.caused_by for it in more} - {None}
         lines = [it for it in self._lines if it.caused_by not in causes]
         return _total(sorted([*lines, *more], key=lambda it: it.at_ms))
+
+    def held_for(self, times: Collection[int]) -> int:
+        """Returns how much less would be on hold without the reports at `times`."""
+        reports = [it for it in self.reports_after(-1) if it.at_ms in times]
+        return self.held() - _total(it for it in self._lines if it not in reports)
 
     def uncovered(self, since_ms: int, *reports: HoldLine) -> dict[int, int]:
         """Returns the most that the provisional holds of each cause must still cover elsewhere,

@@ -105,9 +105,10 @@ def yield_to_unpacking(context: EventContext) -> None:
 
 
 def yield_to_voiding(context: EventContext) -> None:
-    """Puts back the receiver's draws on unpacked goods that their sender's late voiding needs. A
+    """Puts back the receiver's draws on unpacked goods that either member's late voiding needs. A
     receipt never yields, because the sender could then take back what it has delivered."""
-    sender, receiver, action = context.organization, context.action.receiver, context.action
+    action = context.action
+    sender, receiver = action.shipper or context.organization, action.receiver
     for item in context.named() if context.rule.effect == "void" else ():
         if context.container(item).contents:
             _unfetch(context, item)
@@ -122,16 +123,17 @@ def yield_to_voiding(context: EventContext) -> None:
 
 
 def _yield(context: EventContext, member: str, lot: str, draw: Draw, count: int) -> int:
-    """Puts back up to `count` of another member's draw, as far as only later events needed it, and
-    returns how much. That member gets a loan, so that a false date cannot make it a debtor."""
+    """Puts back up to `count` of a member's draw, as far as only later events needed it, and
+    returns how much. Another member gets a loan, so that a false date cannot make it a debtor."""
     levels = cards.unpacked_levels(context.card(member, lot))
     until_ms = max(context.at_ms, context.now_ms - LATE_MS)
     count = min([count, *(it for at_ms, it in levels.items() if draw.at_ms <= at_ms <= until_ms)])
-    if count <= 0 or member == context.organization:
+    if count <= 0 or (member == context.organization and draw.at_ms <= context.at_ms):
         return 0
-    lend(context, member, lot, draw, count)
+    if member != context.organization:
+        lend(context, member, lot, draw, count)
+        context.corrected.setdefault(member, Tally()).add(context.goods(lot, count).contents(), -1)
     put_back(context, member, lot, draw, count)
-    context.corrected.setdefault(member, Tally()).add(context.goods(lot, count).contents(), -1)
     return count
 
 

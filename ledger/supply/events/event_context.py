@@ -68,7 +68,7 @@ from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.quality.holds import reject_for_hold, save_item
 from ledger.supply.quality.onsets import Onsets
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import Move, Timeline
+from ledger.supply.timeline import LATE_MS, Move, Timeline
 from ledger.supply.usage import PIECE
 
 FUTURE_MS: Final = 10 * MINUTE_MS
@@ -641,7 +641,10 @@ class EventContext:
             or cards.credit(state, member, lot, card, action.event_time_ms) >= 0
             or self._may_replace_shipping(lot, card)
         )
-        unverified = cards.post(state, self.moves, member, lot, card, may_overdraw=may_overdraw)
+        passed = self.passed_voidings(card, is_reported=is_reported) if may_overdraw else []
+        unverified = cards.post(
+            state, self.moves, member, lot, card, may_overdraw=may_overdraw, passed=passed
+        )
         if is_reported and unverified > card.unverified:
             cards.check_surplus(state, self.moves, member, lot, self.at_ms, is_late=may_overdraw)
         if since_ms is not None:
@@ -649,6 +652,14 @@ class EventContext:
             if unverified or card.loans or not is_latest:
                 self.review(member, lot, since_ms)
         return may_overdraw
+
+    def passed_voidings(self, card: CardEntry, *, is_reported: bool = True) -> list[int]:
+        """Returns the times of the voidings on a card whose holds come too late to concern the
+        event. A use or write-off passes none, because no debt could mark its goods."""
+        is_plain_shipping = self.rule.effect == "ship" and not (self.hands_over or self.ships_held)
+        may_pass = not is_reported or is_plain_shipping or self.rule.effect in {"pack", "void"}
+        is_recent = self.now_ms <= self.at_ms + LATE_MS
+        return cards.voided_after(card, self.at_ms) if may_pass and is_recent else []
 
     def _may_replace_shipping(self, lot: str, card: CardEntry) -> bool:
         """Returns True if the event may resend a voided shipment. If a later receipt or voiding

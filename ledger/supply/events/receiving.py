@@ -215,7 +215,10 @@ class Arrivals:
         that later events have taken, because their own shipping can depend on it. The sender gets
         those only until the last such event, so neither member's present stock changes before
         `complete_voidings` finds that shipping."""
-        context, found = self._context, self._draw(receiver, lot, wanted, sender)
+        context = self._context
+        if sender != context.organization and self._is_too_soon(sender, lot, wanted):
+            return 0
+        found = self._draw(receiver, lot, wanted, sender)
         _note_arrival(context, sender, receiver, lot, found)
         if found == wanted:
             return found
@@ -234,6 +237,16 @@ class Arrivals:
         _replace_voiding(context, lot, None, voiding)
         self._confirms = True
         return wanted
+
+    def _is_too_soon(self, sender: str, lot: str, wanted: int) -> bool:
+        """Returns True if a receiver's voiding can wait, and would take a later shipping that may
+        have carried the refused goods and their hold."""
+        context, member = self._context, self._context.organization
+        if not context.action.may_wait or context.sent_before(lot, member, sender) >= wanted:
+            return False
+        shipments = _open_amounts(context, in_transit(sender, member), lot)
+        later = (number for number, shipped_ms, _ in shipments if shipped_ms > context.at_ms)
+        return any(is_unsellable(shipping_of(context.state, it)) for it in later)
 
     def _await_dispensing(self, restock: Restock, lot: str, missing: int) -> int:
         """Accepts a ward's return without its `missing` amount if its items have had later events,
@@ -273,16 +286,24 @@ class Arrivals:
 
     def _refuse(self, sender: str, lot: str, wanted: int, missing: int) -> bool:
         """Like `_precede`, for the `missing` part of a receiver's voiding of `wanted`. That is
-        needed only if the sender's next shipping depends on the voiding."""
+        needed only if the sender's next shipping depends on the voiding. Once its wait has ended,
+        the receiver's later voidings give way too. The sender's do not, as they may repeat it."""
         context, member = self._context, self._context.organization
-        later = underway(context.card(member, lot), context.action.event_time_ms)
-        is_needed = not context.action.items and free_at(context.state, lot, sender) < missing
-        # The goods of the next shipping went to the last takers, which may be voidings instead.
-        last = _later_takers(context, sender, member, lot)[::-1]
-        takers = takewhile(lambda it: it.kind == "received", last)
+        action, card = context.action, context.card(member, lot)
+        is_needed = not action.may_wait or free_at(context.state, lot, sender) < missing
+        kinds = {"received"} if action.may_wait else {"received", "marked"}
+        own = Counter({it.at_ms: it.awaited for it in card.lines})
+        # The goods of the next shipping went to the last takers.
+        last, later = _later_takers(context, sender, member, lot)[::-1], Counter[int]()
+        for taker in takewhile(lambda it: it.kind in kinds and it.at_ms in own, last):
+            later[taker.at_ms] += taker.count
+        later -= own
+        if action.may_wait:
+            later &= Counter(underway(card, action.event_time_ms))
         if (
-            not (is_needed and context.action.may_wait)
-            or min(sum(later.values()), sum(it.count for it in takers)) < missing
+            action.items
+            or not is_needed
+            or later.total() < missing
             or context.sent_before(lot, member, sender) < wanted
         ):
             return False
@@ -292,6 +313,7 @@ class Arrivals:
         self._give_up(lot, later, missing)
         context.moves.move_loose(goods, member, sender)
         context.moves.report(goods, sender, context.at_ms, 1)
+        context.note(sender, lot, CardLine(context.at_ms, shipped_ms=context.at_ms))
         log_route(context, sender, member, goods, -1)
         context.settle()
         return True
@@ -299,9 +321,9 @@ class Arrivals:
     def _give_up(self, lot: str, receipts: dict[int, int], wanted: int) -> None:
         """Has the latest of the member's `receipts` await `wanted` in all."""
         context, member = self._context, self._context.organization
-        for later_ms, count in reversed(receipts.items()):
+        for later_ms, count in sorted(receipts.items(), reverse=True):
             part = min(count, wanted)
-            context.note(member, lot, CardLine(later_ms, -part, awaited=part))
+            context.note(member, lot, CardLine(later_ms, -part, awaited=part, shipped_ms=later_ms))
             wanted -= part
         ask_for_count(context.state, member, lot, 0)  # The alert lasts while goods are awaited.
         self._confirms = True
@@ -484,6 +506,8 @@ class Arrivals:
                 shipped_ms = shipping_of(context.state, number).event_time_ms
                 line = CardLine(context.action.event_time_ms, shipped_ms=shipped_ms)
                 context.note(custodian, lot, line)
+                # This line tells a receiver's voiding from its sender's (`_refuse`).
+                context.note(context.organization, lot, CardLine(line.at_ms))
             _date_void(context, number, arrival.loose, 1)
             lots += len(arrival.carried.classes()) + len(arrival.loose.classes())
             self._write(number, arrival)
@@ -602,11 +626,27 @@ def complete_receipts(context: EventContext, member: str, lot: str) -> None:
             continue
         for number, shipped_ms, count in _open_amounts(context, member, lot):
             part = min(count, left) if shipped_ms <= line.at_ms else 0
-            if part and _has_logged_holds_only(context, lot, number):
+            part = part and min(part, _claimed(context, lot, number))
+            if part > 0 and _has_logged_holds_only(context, lot, number):
                 begin_delivery(context, member, lot)  # The receipt is in the log already.
                 _deliver(context, lot, number, part, CardLine(line.at_ms, awaited=-part))
                 pass_on_holds(context)
                 left -= part
+
+
+def _claimed(context: EventContext, lot: str, number: int) -> int:
+    """Returns how much on the route of shipment `number` its receiver's events can have meant."""
+    state, shipment = context.state, read_shipment(context.state, number)
+    log, count = DELIVERY_LOG.get(state, shipment.receiver, lot), 0
+    for line in log.lines if log else ():
+        if line.kind == "shipped":
+            count -= line.count if line.sender == shipment.sender else 0
+        elif line.sender == shipment.sender or (line.sender is None and line.kind != "used"):
+            count += line.count
+    for draw in context.card(shipment.receiver, lot).draws:
+        if not draw.container and read_shipment(state, draw.shipment).sender == shipment.sender:
+            count += draw.count
+    return count + loose_at(state, lot, in_transit(shipment.sender, shipment.receiver))
 
 
 def _later_takers(

@@ -35,7 +35,7 @@ from ledger.schema.stock import (
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
-from ledger.supply.cards import balance_at, credit, past_stock
+from ledger.supply.cards import balance_at, credit, past_stock, stand_ins
 from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
 from ledger.supply.debts import pledge
 from ledger.supply.events.event_context import EventContext
@@ -50,6 +50,7 @@ from ledger.supply.holdings import (
     in_transit,
     loose_at,
     parts_of,
+    routes_from,
     save_held,
     trim_holds,
     within_reach,
@@ -142,8 +143,9 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
     for line in lines:
         log.drop(line.caused_by)  # The quarantine covers the goods that have brought these back.
     staying = max(-context.lack(quantity), 0) if quantity else log.held()
-    for line in log.reports_after(card.opening.at_ms):
-        if log.held() > staying and len(lines) < HOLD_LINES_MAX:
+    passed = context.passed_voidings(card)
+    for line in [it for it in log.reports_after(card.opening.at_ms) if it.at_ms not in passed]:
+        if log.held() - log.held_for(passed) > staying and len(lines) < HOLD_LINES_MAX:
             log.reduce(line, line.change)
             lines.append(replace(line, caused_by=context.number))
     if not lines:
@@ -169,6 +171,16 @@ def match_reports(context: EventContext) -> None:
         # A hold on a surplus would vanish with it, and leave the real goods free.
         if lot not in context.unmatched and not context.card(member, lot).unverified:
             _match(context, member, lot)
+        if sender or context.verdict == "release":
+            _review_receivers(context, member, lot)
+
+
+def _review_receivers(context: EventContext, sender: str, lot: str) -> None:
+    """Has receipts checked that may await goods whose provisional hold has ended."""
+    routes = routes_from(context.state, lot, sender)
+    for receiver in filter(None, (parts_of(it)[1] for it in routes)):
+        if any(it.awaited for it in context.card(receiver, lot).lines):
+            context.review(receiver, lot, context.now_ms)
 
 
 def _match(context: EventContext, member: str, lot: str) -> None:
@@ -304,6 +316,9 @@ def _release(context: EventContext, amounts: Tally) -> None:
     member = context.organization
     context.moves.report(amounts, member, context.at_ms, -1)
     for lot in amounts.amounts:
+        if stand_ins(context.state, member, lot):  # Posting the card ends those without a hold.
+            context.settle()
+            context.cards[member, lot] = context.card(member, lot)
         if context.card(member, lot).draws:  # The hold may have kept one from going back.
             context.review(member, lot, 0)
 

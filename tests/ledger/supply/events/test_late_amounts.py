@@ -1241,8 +1241,7 @@ def test_shuffled_mishaps_give_the_true_stock(
     assert not faults(chain, lines, order, real), (lines, order)
 
 
-# With seed 1, a receiver voids three times, which can still go wrong (docs/late-events.md).
-@pytest.mark.parametrize("seed", [0, 2, 3, 4])
+@pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize(
     "kinds", [LOOSE[6:10] * 2 + HOLDS + CASES[:3], RETURNS[2:4] + REFUSALS, WARDS], ids=len
 )
@@ -1565,6 +1564,65 @@ def test_a_false_refusal_costs_only_its_receiver(chain: SupplyHarness) -> None:
     shipping, voiding, *rest = begin(chain, f"{REFUSED}, P receiving 10, P shipping 10 W")
     assert all(chain.capture(*each).ok for each in (shipping, *rest, voiding))
     assert (usable(chain, "hospital"), uncertain(chain), debtors(chain)) == (0, "P", ["pharmacy"])
+
+
+# A campaign would find the few orders that still go wrong (docs/late-events.md).
+@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize(
+    "kinds", [REFUSALS * 3 + CASES, REFUSALS * 2 + VOIDS + CASES, REFUSALS * 2 + VOIDS[:1]], ids=len
+)
+def test_shuffled_refusals_add_up_once_their_waits_end(
+    chain: SupplyHarness, kinds: tuple[str, ...], seed: int
+) -> None:
+    rng = Random(seed)
+    lines, real = history(rng, RETURNS[2:4] * 2 + kinds, 12)
+    order = rng.sample(range(len(lines)), len(lines))
+    assert not faults(chain, lines, order, real, waits_end=True), (lines, order)
+
+
+@pytest.mark.parametrize(
+    ("late", "use"),
+    [
+        ("H shipping 10 W", "W shipping 10 outside"),
+        ("H packing case 10", "H dispensing case"),
+        ("H packing case 10", "H dispensing 1"),
+        ("H packing case 10", "H shipping case W"),
+    ],
+)
+@pytest.mark.parametrize("may_wait", [False, True])
+def test_refused_goods_stay_unusable_after_a_backdated_event(
+    chain: SupplyHarness, late: str, use: str, may_wait: bool
+) -> None:
+    text = f"{late}, {REFUSED}, {use}, H inspecting 10 conformant"
+    backdated, *refusal, (who, event), release = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (*refusal, backdated))
+    assert debtors(chain) == (["hospital"] if late.endswith("W") else [])
+    code = chain.capture(who, replace(event, may_wait=may_wait)).code
+    assert code in {"supply.unverified", "supply.quarantined"}
+    assert (chain.capture(*release), debtors(chain)) == (OK, [])
+    assert usable(chain, "hospital") == (0 if late.endswith("W") else 10)
+
+
+def test_a_lifted_refusal_doubles_no_goods(chain: SupplyHarness) -> None:
+    late, *refusal, use = begin(chain, f"H shipping 10 W, {REFUSED}, H dispensing 10")
+    assert all(chain.capture(*each).ok for each in (*refusal, late))
+    assert chain.submit("hospital-admin", quarantine_lift(lot(), "hospital")) == OK
+    assert chain.capture(use[0], replace(use[1], may_wait=False)).code == "supply.not_enough"
+
+
+@pytest.mark.parametrize("mark", ["", "damaged "])
+def test_goods_come_back_once_if_both_members_void_them(chain: SupplyHarness, mark: str) -> None:
+    shipping, (who, refusal), voiding = begin(chain, f"{REFUSED}, H void_shipping 10 {mark}P")
+    assert chain.capture(*shipping) == chain.capture(*voiding) == OK
+    assert chain.capture(who, replace(refusal, may_wait=False)).code == "supply.not_in_transit"
+
+
+def test_a_repeated_refusal_can_be_reversed(chain: SupplyHarness) -> None:
+    shipping, (who, first), second = begin(chain, f"{REFUSED}, P void_shipping 10 from H")
+    assert chain.capture(*shipping) == chain.capture(*second) == OK
+    assert chain.capture(who, replace(first, may_wait=False)) == chain.declare(*second) == OK
+    stock = Moves().after(decoded(chain.state), lot(), "hospital")[0] // 10**6
+    assert (stock, usable(chain, "hospital"), uncertain(chain), debtors(chain)) == (10, 0, "", [])
 
 
 AT_ODDS = ["hospital", "pharmacy"]
