@@ -107,6 +107,8 @@ class Late:
             for item in filter(self._is_late, dict.fromkeys(context.named())):
                 if self._had(item):
                     self._pass_over(item)
+                elif context.action.step in IN_STOCK and custody(context, item).shipment:
+                    self._check_order(item)  # Like a receipt, it must not end a later trip.
                 self._note_arrival(item)
 
     def _note_arrival(self, item: str) -> None:
@@ -477,8 +479,8 @@ class Late:
         if not (self._hands_over or self._effect == "finish") or self._leads_to(item, later):
             return True
         # The item may have been used twice. An alert reports that only if this event is a handover
-        # that agrees with the later events of the containers.
-        return self._hands_over and all(self._leads_to(it, self._later(it)) for it in around)
+        # that agrees with the later events of the outermost container.
+        return self._hands_over and self._leads_to(around[-1], self._later(around[-1]))
 
     def _takes_out(self, item: str, containers: list[str]) -> bool:
         """Returns True if the event means that `item` did not travel on with its `containers`."""
@@ -508,7 +510,9 @@ class Late:
             for it in later
         )
         if later and is_paperwork and not is_round_trip:
-            last, _ = self._timeline.locate(item, at_ms)
+            last, around = self._timeline.locate(item, at_ms)
+            if self._context.keepers(around):
+                return later  # The event only lists the item, so it cannot end another trip.
             receipts = [it for it in later if it.member == member]
             if is_export(self._context.action):
                 # A receipt that changed nothing may belong to an intake that waits for this sale.
@@ -579,7 +583,11 @@ class Late:
         is_shared = not (entry.lot or entry.vouch or any(it.effect == "commission" for it in moves))
         if not is_shared and self._effect != "pack":
             return None
-        has_arrived = moves[0].is_receipt or moves[0].effect == "unpack"
+        # A long history may or may not have an observation, which proves nothing.
+        is_stored = not self._timeline.is_cut(item) and self._timeline.is_stored(
+            item, holder, context.at_ms, moves[0].at_ms
+        )
+        has_arrived = moves[0].is_receipt or moves[0].effect == "unpack" or is_stored
         if is_shared and has_arrived and self._effect == "pack" and item == self._parent:
             if holder != self._member:
                 check_prefix(context.state, self._member, item)

@@ -69,7 +69,8 @@ def course_of(context: EventContext, item: str) -> Course | None:
     for move in moves:
         before, containers = context.timeline.follow(end, move.at_ms)
         had = before is not None and before.allows(move)
-        is_possible = before is not None and (before.status == "active" or move.is_return)
+        is_back = move.is_return or (move.is_filling and move in context.timeline.refills(item))
+        is_possible = before is not None and (before.status == "active" or is_back)
         # Only an event that arrived after an implied opening can show that it was a wrong guess.
         stands = move.is_guess and containers and (before is None or before.number < move.number)
         if not ((had and is_possible) or stands or _is_reflected(context, item, move)):
@@ -126,6 +127,9 @@ def settle(context: EventContext) -> None:
         if packed := context.known(item).packed:
             own = [Receipt(each.at_ms, each.member) for each in later if each.is_receipt]
             context.note_inside(packed.container, 0, (*own, *context.container(item).receipts))
+            # What seemed to be a delivery may be the return from the container's customer or ward.
+            if returns := [each.at_ms for each in later if each.is_return]:
+                context.note_ahead(custody(context, item).containers, max(returns))
     if context.rule.effect == "pack" and context.is_late and not context.action.declares_error:
         _note_packed(context)
 

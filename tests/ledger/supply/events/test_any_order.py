@@ -711,6 +711,24 @@ HISTORIES = {
     "a listed pack's receipt overtakes its unreceived return": """
         0 M packing K b, 1 M shipping a H, 4 H shipping a M, 5 M packing K a, 2 M shipping K H,
         3 H receiving K a""",
+    "a tote is only stored before its next filling": """
+        2 M packing K a, 1 M shipping c H, 3 M shipping K H, 4 H storing K, 0 H packing K c""",
+    "a tote's round trip arrives after its sale and refill": """
+        0 M packing K a, 5 M shipping K W, 6 W storing K, 7 W shipping K M, 3 M storing K,
+        4 M shipping K outside, 1 M packing K b, 2 M packing P K""",
+    "an observation seems to end a case's later trip on a pallet": """
+        0 M packing K c, 5 M shipping K W, 4 W storing K, 6 W shipping K M, 7 M storing K,
+        1 M packing L K, 2 M shipping L H, 3 H shipping L W""",
+    "a listed case is opened before its pallet's sale arrives": """
+        0 M packing K a b, 1 M packing P K, 2 M shipping P W, 5 M void_shipping P W,
+        6 M shipping P K b outside, 3 M receiving P returned, 7 M unpacking P K,
+        4 M unpacking K b""",
+    "a listed pack's receipt seems to end its own later trip": """
+        0 M packing K b, 2 M shipping K H, 3 H receiving K b, 4 H shipping K M, 5 M receiving b,
+        1 M shipping b H""",
+    "a ward's return seems to deliver a pack that was only stored": """
+        0 M shipping a H, 4 H storing a, 2 H packing K a, 3 H dispensing K,
+        1 H receiving a returned""",
 }
 """Each line starts with its place in the order of arrival."""
 
