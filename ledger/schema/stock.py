@@ -12,6 +12,8 @@ from ledger.schema.table import MeteredTable, Table, terminated, text, uint64
 
 CARD_LINES_MAX: Final = 128
 DEBTS_MAX: Final = 64
+DEBTS_STORED_MAX: Final = 2 * DEBTS_MAX
+"""This leaves room for the debts of voiders whose goods a receipt takes back."""
 DOSE_LINES_MAX: Final = 64
 ROUTE_LINES_MAX: Final = 32
 DELIVERY_LINES_MAX: Final = 64
@@ -225,7 +227,7 @@ class DebtsEntry(Record, frozen=True):
 
     since_ms: Milliseconds
     due_ms: Milliseconds
-    debts: Annotated[tuple[Debt, ...], Meta(max_length=DEBTS_MAX)]
+    debts: Annotated[tuple[Debt, ...], Meta(max_length=DEBTS_STORED_MAX)]
     pledgers: Annotated[tuple[MemberId, ...], Meta(max_length=DEBTS_MAX)] = ()
 
 

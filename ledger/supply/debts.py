@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.request import Request
 from ledger.schema.goods import LOT, NumberEntry
-from ledger.schema.stock import DEBT_PARTY, DEBTS, DEBTS_MAX, Debt, DebtsEntry
+from ledger.schema.stock import DEBT_PARTY, DEBTS, DEBTS_MAX, DEBTS_STORED_MAX, Debt, DebtsEntry
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import millionths
 from ledger.supply.cards import card_of, kept_by, peak_stock, stand_ins
@@ -86,7 +86,9 @@ class Debts:
             self._leave_outside(reclaimed)
         debts = tuple([Debt(*key, count) for key, count in self._debts.items() if count])
         after = replace(self._before, due_ms=self._due_ms, debts=debts)
-        _save(self._state, self._lot, self._before, after)
+        # Other members' debts must not keep a receiver from getting its goods back.
+        limit = DEBTS_STORED_MAX if reclaimed else DEBTS_MAX
+        _save(self._state, self._lot, self._before, after, limit)
 
     def _leave_outside(self, route: str) -> None:
         """Takes the new debts off goods that are back on their `route`. Those are as real as their
@@ -169,8 +171,10 @@ class Debts:
         return parts
 
 
-def _save(state: Overlay, lot: str, old: DebtsEntry, new: DebtsEntry) -> None:
-    if len(new.debts) + len(new.pledgers) > DEBTS_MAX:
+def _save(
+    state: Overlay, lot: str, old: DebtsEntry, new: DebtsEntry, limit: int = DEBTS_MAX
+) -> None:
+    if len(new.debts) + len(new.pledgers) > max(limit, len(old.debts) + len(old.pledgers)):
         raise _unverified()
     if (new.debts, new.pledgers) != (old.debts, old.pledgers):
         DEBTS.put(state, lot, entry=new if new.debts or new.pledgers else None)

@@ -23,6 +23,7 @@ from ledger.schema.stock import (
     CARD,
     CARD_LINES_MAX,
     DEBTS,
+    DEBTS_MAX,
     DELIVERY_LINES_MAX,
     DOSE_LINES_MAX,
     DRAWS_MAX,
@@ -63,7 +64,17 @@ from tests.ledger.supply.bags import (
     Bags,
     history,
 )
-from tests.ledger.supply.harness import GTIN, TAG, SupplyHarness, groups, lot, pack, quantities
+from tests.ledger.supply.harness import (
+    GTIN,
+    PREFIXES,
+    ROLES,
+    TAG,
+    SupplyHarness,
+    groups,
+    lot,
+    pack,
+    quantities,
+)
 from tests.ledger.supply.quality_harness import quarantine, quarantine_lift
 from tests.support import campaign
 
@@ -1684,6 +1695,28 @@ def test_a_busy_receiver_can_end_a_false_voiding(
     receipt = replace(receipt, event_time_ms=chain.timestamp_ms)
     chain.timestamp_ms += days * DAY_MS
     assert chain.capture(who, receipt).ok == is_received
+
+
+def test_many_debts_do_not_protect_a_false_voiding(monkeypatch: pytest.MonkeyPatch) -> None:
+    receivers, traders = [it for it in ROLES if it != "pharmacy"], [*"abcdefghijk"]
+    for number, name in enumerate(traders, 10):
+        monkeypatch.setitem(ROLES, name, "wholesaler")
+        monkeypatch.setitem(PREFIXES, name, f"95212{number}")
+    chain = SupplyHarness()
+    sale, receipt = swap(chain, "H shipping 6 M, P receiving 4")
+    assert chain.capture(*sale) == OK
+    at_ms, one, six = chain.timestamp_ms, *(quantities((lot(), it, 0, "")) for it in (1, 6))
+    for name in traders:
+        assert chain.commission("manufacturer", quantities=six, event_time_ms=at_ms).ok
+        assert chain.ship("manufacturer", name, quantities=six, event_time_ms=at_ms + 1).ok
+        assert chain.receive(name, quantities=six, event_time_ms=at_ms + 2).ok
+        assert chain.ship(name, None, quantities=six).ok
+    ways = [(name, to) for name in traders for to in receivers]
+    codes = [chain.ship(*it, quantities=one, event_time_ms=at_ms + 3).code for it in ways]
+    assert codes == ["ok"] * DEBTS_MAX + ["supply.unverified"] * 2
+    assert (chain.capture(*receipt), usable(chain, "pharmacy")) == (OK, 8)
+    assert chain.receive("rival", quantities=one) == OK
+    assert chain.ship(*ways[-1], quantities=one, event_time_ms=at_ms + 3).code == codes[-1]
 
 
 def test_a_receipt_from_a_third_sender_undoes_no_voiding(chain: SupplyHarness) -> None:
