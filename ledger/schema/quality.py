@@ -23,14 +23,13 @@ from ledger.schema.supply_fields import (
     Totals,
     Verdict,
 )
-from ledger.schema.table import Table, binary, terminated, text, uint32, uint64
+from ledger.schema.table import KeyFormat, Table, binary, terminated, text, uint32, uint64
 
 Count = Annotated[int, Meta(ge=0, le=10**12)]
-InquiryKind = Annotated[
-    str, Meta(pattern=r"^(claim|dispute|excursion|quarantine|suspect|gap/[0-9]{1,12})\Z")
-]
-"""A `dispute` is a suspect report about an item that a late event took. A `gap` in an item's
-history is never closed, so it has the number of the period in which it was found."""
+InquiryKind = Annotated[str, Meta(max_length=16, pattern=r"^[a-z]+(/[0-9]+)?\Z")]
+"""One of `claim`, `dispute`, `excursion`, `quarantine`, `suspect` and `gap/PERIOD`. A dispute is a
+suspect report about an item that a late event took. A gap in an item's history is never closed, so
+it has the number of the period in which it was found."""
 INQUIRY_MEMBERS_MAX: Final = 12
 """Closing an inquiry must take few writes, so its goods stay filed under any further members."""
 
@@ -328,10 +327,12 @@ ACKNOWLEDGMENT: Final = Table(
     "recall-acknowledgment/", AcknowledgmentEntry, binary("recall") + binary("organization")
 )
 """Organizations' responses to recalls."""
+_KIND: Final[KeyFormat[InquiryKind]] = KeyFormat(
+    ("kind", "first and last three characters", lambda it: (it[0] + it[-3:]).encode())
+)
+"""The longest lot and item leave no room in a key for the whole word."""
 INQUIRY: Final = Table(
-    "inquiry/",
-    NumberEntry,
-    terminated("kind") + terminated("subject") + terminated("item or class"),
+    "inquiry/", NumberEntry, _KIND + terminated("subject") + terminated("item or class")
 )
 """The goods with open inquiries, by lot, product or member (`ledger.supply.inquiries`)."""
 FILING: Final = Table("filing/", FilingEntry, text("item or class"))

@@ -10,6 +10,7 @@ from typing import Final
 
 from chain.errors import Rejected
 from ledger.schema.goods import ContradictionEntry, EventEntry
+from ledger.schema.quality import INQUIRY_MEMBERS_MAX
 from ledger.state import EntryReader
 from ledger.supply.custody import Custody
 from ledger.supply.events.event_context import FUTURE_MS
@@ -64,8 +65,8 @@ def is_doubtful(
 
 def possible_parties(timeline: Timeline, found: Custody, at_ms: int) -> list[str]:
     """Returns the members that have had an item or a container that it was in. Returns `ANY_GOODS`
-    if a flood of events may hide some, or if the history leaves the item in a container that can
-    go to any member without it."""
+    if they are too many to file, if a flood of events may hide some, or if the history leaves the
+    item in a container that can go to any member without it."""
     try:
         moves = list(timeline.moves_since(found.item, -1))
         is_cut = any(
@@ -74,9 +75,10 @@ def possible_parties(timeline: Timeline, found: Custody, at_ms: int) -> list[str
         _, around = timeline.locate(found.item, at_ms)
     except Rejected:
         return [ANY_GOODS]
-    if is_cut or set(around).difference(found.containers):
+    parties = dict.fromkeys(member for it in moves for member in (it.member, it.holder))
+    if is_cut or len(parties) > INQUIRY_MEMBERS_MAX or set(around).difference(found.containers):
         return [ANY_GOODS]
-    return [member for it in moves for member in (it.member, it.holder)]
+    return list(parties)
 
 
 def is_taken_from(state: EntryReader, item: str, member: str) -> bool:

@@ -27,6 +27,15 @@ def gap_kinds(at_ms: int) -> tuple[InquiryKind, InquiryKind]:
     return f"{_GAP}{at_ms // GAP_MS}", f"{_GAP}{at_ms // GAP_MS - 1}"
 
 
+def concerns_past_holders(kind: InquiryKind) -> bool:
+    """Returns True for an inquiry about a possible copy, which may have been used or passed on."""
+    return kind == "dispute" or kind.startswith(_GAP)
+
+
+def concerns_regulators(kind: InquiryKind) -> bool:
+    return kind == "claim" or concerns_past_holders(kind)
+
+
 def has_inquiry(state: Overlay, name: str, *kinds: InquiryKind) -> bool:
     known = FILING.get(state, name)
     return known is not None and any(it in kinds for it in known.kinds)
@@ -78,11 +87,10 @@ def _save(state: Overlay, name: str, entry: FilingEntry) -> None:
     if (known := FILING.get(state, name)) == entry:
         return
     FILING.put(state, name, entry=entry if entry.kinds else None)
-    before, after = _rows(known) if known else [], _rows(entry)
-    for row in (*before, *after):
-        if (row in before) != (row in after):
-            INQUIRY.put(state, *row, name, entry=NumberEntry(0) if row in after else None)
+    before, after = _rows(known) if known else set(), _rows(entry)
+    for row in sorted(before ^ after):
+        INQUIRY.put(state, *row, name, entry=NumberEntry(0) if row in after else None)
 
 
-def _rows(entry: FilingEntry) -> list[tuple[InquiryKind, str]]:
-    return [(kind, it) for kind in entry.kinds for it in (entry.subject, *entry.members)]
+def _rows(entry: FilingEntry) -> set[tuple[InquiryKind, str]]:
+    return {(kind, it) for kind in entry.kinds for it in (entry.subject, *entry.members)}

@@ -63,7 +63,8 @@ def all_sources(state: StateReader, names: Iterable[str]) -> Iterator[str]:
             if name not in seen:
                 yield name
                 seen.add(name)
-                waiting += () if recall_in(name) else (sources_of(state, name),)
+                if not recall_in(name):
+                    waiting.append(sources_of(state, name))
 
 
 def product_or_lot(goods: str) -> str:

@@ -19,6 +19,7 @@ from ledger.queries import predecessors
 from ledger.schema.goods import (
     CLAIM,
     CLAIM_ON,
+    CONTAINER,
     CONTRADICTION,
     DISPENSING,
     EVENT,
@@ -70,7 +71,13 @@ from ledger.supply.events.fillings import level_in
 from ledger.supply.events.receiving import shipping_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import parts_of
-from ledger.supply.inquiries import GAP_MS, gap_kinds, held_by
+from ledger.supply.inquiries import (
+    GAP_MS,
+    concerns_past_holders,
+    concerns_regulators,
+    gap_kinds,
+    held_by,
+)
 from ledger.supply.lineage import EVERYONE, all_sources, has_had, recall_in, sources_of
 from ledger.supply.naming import (
     ANY_GOODS,
@@ -103,6 +110,8 @@ OPEN_RECALL_COST: Final = 50
 """An open recall counts as this many checked entries toward a page's limit, `ENTRIES_READ_MAX`."""
 _SOURCES_PER_RECALL: Final = 16
 """Following this many sources of a member's goods costs about as much as checking one recall."""
+_OWN_GAPS_MAX: Final = 1_000
+"""A member with this many gaps checks everyone's, so that no page has to list its own."""
 DETAILS_MAX: Final = 16
 CORRECTED_MS: Final = 30 * DAY_MS
 
@@ -264,8 +273,8 @@ def _recalls(view: View, after: bytes) -> Found:
     packings = RecordedPackings(view.state, view.member)
     near = _near_recalls(view, packings)
     # A medical record can name a lot without its product, so it may match any recall.
-    is_all = near is None or view.recorded is not None
-    for source in sources_of(view.state, ANY_GOODS, after) if is_all else sorted(near or ()):
+    every = sources_of(view.state, ANY_GOODS, after)
+    for source in every if near is None or view.recorded else sorted(near):
         key, recall = source.encode(), recall_in(source)
         if key <= after:
             continue
@@ -297,7 +306,9 @@ def _own_goods(view: View, packings: RecordedPackings) -> Iterator[str]:
     """Yields the names from which a member's search for recalls starts."""
     yield from (EVERYONE, view.member, *sorted(view.lots))
     for count, (_, claim) in enumerate(CLAIM.scan(view.state, view.member.encode() + b"\0")):
-        yield from (it.item_class for it in claim.goods) if count < CLAIMS_READ_MAX else [ANY_GOODS]
+        if count == CLAIMS_READ_MAX:
+            yield ANY_GOODS
+        yield from (it.item_class for it in claim.goods)
     if any(packings.rows(it, ANY_GOODS) for it in _GIVEN_OUT.values()):
         yield ANY_GOODS
     # The ledger does not know where the goods of a rejected packing went.
@@ -416,8 +427,7 @@ def _debt_keys(view: View) -> Iterator[bytes]:
 
 def _contradictions(view: View, after: bytes) -> Found:
     state, since_ms = decoded(view.state), max(view.at_ms - GAP_MS + 1, 0)
-    kinds = gap_kinds(view.at_ms)
-    for item in _inquiries(view, after.removeprefix(CONTRADICTION.prefix), *kinds):
+    for item in _items_with_gaps(view, after.removeprefix(CONTRADICTION.prefix)):
         # Entries are never deleted, so skip those whose alerts have ended.
         prefix, start = CONTRADICTION.prefix_for(item), CONTRADICTION.prefix_for(item, since_ms)
         for key, raw in state.scan(prefix, max(after, start)):
@@ -431,6 +441,16 @@ def _contradictions(view: View, after: bytes) -> Found:
                 break
 
 
+def _items_with_gaps(view: View, after: bytes) -> Iterator[str]:
+    """Yields the items whose gaps may concern the member, like `_inquiries`."""
+    kinds = gap_kinds(view.at_ms)
+    own = list(islice(_inquiries(view, b"", *kinds), _OWN_GAPS_MAX))
+    # A gap in a container's history can involve the member in the gaps of its former contents.
+    if len(own) == _OWN_GAPS_MAX or any(CONTAINER.get(decoded(view.state), it) for it in own):
+        return _inquiries(view, after, *kinds, sees_all=True)
+    return (it for it in own if it.encode() >= after.partition(b"\0")[0])
+
+
 def _of_gap(view: View, timeline: Timeline, entry: ContradictionEntry) -> SupplyAlert | None:
     state, item = decoded(view.state), entry.item
     event, found = EVENT.get(state, entry.event), custody_of(state, item)
@@ -440,9 +460,8 @@ def _of_gap(view: View, timeline: Timeline, entry: ContradictionEntry) -> Supply
     named = members_at_odds(timeline, entry, event)
     maker = manufacturer_of_item(state, item, found.entry)
     is_party = view.member in {*named, event.organization, event.receiver, maker}
-    if not named or not (
-        is_party or _is_regulator(view) or may_hold(state, found.outer, view.member)
-    ):
+    is_party = is_party or _is_regulator(view) or may_hold(state, found.outer, view.member)
+    if not (named and is_party):
         return None
     subject = found.entry.lot or item
     return SupplyAlert("shipment.unbacked", subject, event.recorded_ms, (*named, item))
@@ -478,9 +497,11 @@ def _expiry(left_ms: int) -> SupplyAlertKind:
     return "lot.expires_within_30_days" if left_ms <= 30 * DAY_MS else "lot.expires_within_90_days"
 
 
-def _inquiries(view: View, after: bytes, *kinds: InquiryKind) -> Iterator[str]:
+def _inquiries(
+    view: View, after: bytes, *kinds: InquiryKind, sees_all: bool = False
+) -> Iterator[str]:
     """Yields the goods whose open inquiries may concern the member, in order. `after` is a key that
-    begins with the goods to resume at."""
+    begins with the goods to resume at. If the member `sees_all`, none are left out."""
     start = after.partition(b"\0")[0]
 
     def filed(kind: InquiryKind, subject: str) -> Iterator[str]:
@@ -491,33 +512,40 @@ def _inquiries(view: View, after: bytes, *kinds: InquiryKind) -> Iterator[str]:
             key = row[0]
             yield key[len(prefix) : -1].decode()
 
-    lists = (filed(kind, it) for kind in kinds for it in _subjects(view, kind))
+    lists = (filed(kind, it) for kind in kinds for it in _subjects(view, kind, sees_all=sees_all))
     return (name for name, _ in groupby(merge(*lists)))
 
 
-def _subjects(view: View, kind: InquiryKind) -> Iterator[str]:
+def _subjects(view: View, kind: InquiryKind, *, sees_all: bool) -> Iterator[str]:
     """Yields the member's subjects that have open inquiries. It skips ahead in all sorted lists, so
     the shorter ones determine the cost."""
     prefix, after = INQUIRY.prefix_for(kind), b""
-    # A possible copy also concerns whoever has used it or passed it on.
-    is_copy = kind not in {"claim", "excursion", "quarantine", "suspect"}
-    sees_all = (is_copy or kind == "claim") and _is_regulator(view)
+    sees_all = sees_all or (concerns_regulators(kind) and _is_regulator(view))
     while row := next(iter(view.state.scan(prefix, after)), None):
         subject = row[0][len(prefix) :].partition(b"\0")[0].decode()
-        position = bisect(view.subjects, subject)
-        is_listed = view.subjects[position - 1] == subject or wider_class(subject) in view.products
-        if (
-            sees_all
-            or is_listed
-            or (is_copy and has_had(decoded(view.state), view.member, subject))
-        ):
+        if sees_all or _is_own(view, kind, subject):
             yield subject
             after = INQUIRY.prefix_for(kind, subject) + b"\xff"
-            continue
-        had = islice(sources_of(view.state, view.member, subject.encode()), is_copy)
-        if not (following := [*view.subjects[position : position + 1], *had]):
+        elif following := _next_own(view, kind, subject):
+            after = INQUIRY.prefix_for(kind, following)
+        else:
             return
-        after = INQUIRY.prefix_for(kind, min(following))
+
+
+def _is_own(view: View, kind: InquiryKind, subject: str) -> bool:
+    is_listed = view.subjects[bisect(view.subjects, subject) - 1] == subject
+    if is_listed or wider_class(subject) in view.products:
+        return True
+    return concerns_past_holders(kind) and has_had(decoded(view.state), view.member, subject)
+
+
+def _next_own(view: View, kind: InquiryKind, subject: str) -> str | None:
+    """Returns the first of the member's subjects, or of their products, after `subject`."""
+    position = bisect(view.subjects, subject)
+    following = view.subjects[position : position + 1]
+    if concerns_past_holders(kind):
+        following += islice(sources_of(view.state, view.member, subject.encode()), 1)
+    return min(following, default=None)
 
 
 def _quarantines(view: View, after: bytes) -> Found:
