@@ -26,10 +26,10 @@ from ledger.schema.supply_fields import (
 from ledger.schema.table import KeyFormat, Table, binary, terminated, text, uint32, uint64
 
 Count = Annotated[int, Meta(ge=0, le=10**12)]
-InquiryKind = Annotated[str, Meta(max_length=16, pattern=r"^[a-z]+(/[0-9]+)?\Z")]
-"""One of `claim`, `dispute`, `excursion`, `quarantine`, `suspect` and `gap/PERIOD`. A dispute is a
-suspect report about an item that a late event took. A gap in an item's history is never closed, so
-it has the number of the period in which it was found."""
+InquiryKind = Annotated[str, Meta(max_length=24, pattern=r"^[a-z]+(/[0-9]+)?\Z")]
+"""One of `claim`, `dispute`, `excursion`, `quarantine`, `suspect` and `contradiction/PERIOD`. A
+dispute is a suspect report about an item that a late event took. A contradiction is never closed,
+so it has the number of the period in which it was found."""
 INQUIRY_MEMBERS_MAX: Final = 12
 """Closing an inquiry must take few writes, so its goods stay filed under any further members."""
 

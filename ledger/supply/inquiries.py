@@ -1,6 +1,6 @@
 """Files the goods that have open *inquiries*, so that alerts can start from a member's own goods.
 
-An inquiry is a suspect report, an excursion, a quarantine, a claim or a gap in an item's history.
+An inquiry is a suspect report, an excursion, a quarantine, a claim or a contradiction.
 Its goods are filed under the members that it names, and under a lot that their custodian must have
 too. Moving goods therefore changes nothing here, unless they have no lot. Only alerts read the
 index, and they check each inquiry that they find.
@@ -17,19 +17,20 @@ from ledger.schema.supply_fields import LOT_NAME_MAX
 from ledger.state import Overlay
 from ledger.supply.naming import ANY_GOODS, gtin_of, is_class, wider_class
 
-GAP_MS: Final = 30 * DAY_MS
-"""For how long a gap in an item's history is shown."""
-_GAP: Final = "gap/"
+CONTRADICTION_MS: Final = 30 * DAY_MS
+"""For how long a contradiction in an item's history is shown."""
+_CONTRADICTION: Final = "contradiction/"
 
 
-def gap_kinds(at_ms: int) -> tuple[InquiryKind, InquiryKind]:
-    """Returns the kind of the gaps that are found at a time, and that of the period before."""
-    return f"{_GAP}{at_ms // GAP_MS}", f"{_GAP}{at_ms // GAP_MS - 1}"
+def contradiction_kinds(at_ms: int) -> tuple[InquiryKind, InquiryKind]:
+    """Returns the kind of the contradictions found at a time, and that of the period before."""
+    period = at_ms // CONTRADICTION_MS
+    return f"{_CONTRADICTION}{period}", f"{_CONTRADICTION}{period - 1}"
 
 
 def concerns_past_holders(kind: InquiryKind) -> bool:
     """Returns True for an inquiry about a possible copy, which may have been used or passed on."""
-    return kind == "dispute" or kind.startswith(_GAP)
+    return kind == "dispute" or kind.startswith(_CONTRADICTION)
 
 
 def concerns_regulators(kind: InquiryKind) -> bool:
@@ -45,8 +46,12 @@ def open_inquiry(state: Overlay, kind: InquiryKind, name: str, *members: str) ->
     """Notes that an item, lot or product has an inquiry which concerns its custodians, its
     manufacturer and `members`. Among those, `ANY_GOODS` stands for all members."""
     known = FILING.get(state, name) or FilingEntry((), _subject(state, name), ())
-    # A new gap leads to the item's earlier ones too.
-    kept = [it for it in known.kinds if not (it.startswith(_GAP) and kind.startswith(_GAP))]
+    # A new contradiction leads to the item's earlier ones too.
+    kept = [
+        it
+        for it in known.kinds
+        if not (it.startswith(_CONTRADICTION) and kind.startswith(_CONTRADICTION))
+    ]
     kinds, named = sorted({*kept, kind}), tuple(dict.fromkeys((*known.members, *members)))
     _save(state, name, FilingEntry(tuple(kinds), known.subject, named[:INQUIRY_MEMBERS_MAX]))
     for member in named[INQUIRY_MEMBERS_MAX:]:

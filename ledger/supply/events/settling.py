@@ -44,7 +44,7 @@ from ledger.supply.events.relocating import (
 from ledger.supply.events.shipping import TRANSIT_MS, new_shipment, write_shipment
 from ledger.supply.events.steps import IN_STOCK, RETURNED, rule_of
 from ledger.supply.histories import latest
-from ledger.supply.inquiries import gap_kinds, has_inquiry, open_inquiry
+from ledger.supply.inquiries import contradiction_kinds, has_inquiry, open_inquiry
 from ledger.supply.naming import names_in
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import HANDED_OVER, LATE_MS, LOOK_BACK_MAX, Move, time_of
@@ -150,8 +150,8 @@ def note_contradictions(context: EventContext) -> None:
     if not changed or (event := EVENT.get(state, number)) is None:
         return
     context.timeline.reads = 0  # The event needs no more reads of its own.
-    kinds = gap_kinds(event.recorded_ms)
-    # The event may draw other members into an earlier gap.
+    kinds = contradiction_kinds(event.recorded_ms)
+    # The event may draw other members into an earlier contradiction.
     doubtful = [it for it in changed if has_inquiry(state, it, *kinds)]
     for item, is_trip in items.items():
         entry = ContradictionEntry(number, item, is_trip)

@@ -72,10 +72,10 @@ from ledger.supply.events.receiving import shipping_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import parts_of
 from ledger.supply.inquiries import (
-    GAP_MS,
+    CONTRADICTION_MS,
     concerns_past_holders,
     concerns_regulators,
-    gap_kinds,
+    contradiction_kinds,
     held_by,
 )
 from ledger.supply.lineage import EVERYONE, all_sources, has_had, recall_in, sources_of
@@ -110,8 +110,8 @@ OPEN_RECALL_COST: Final = 50
 """An open recall counts as this many checked entries toward a page's limit, `ENTRIES_READ_MAX`."""
 _SOURCES_PER_RECALL: Final = 16
 """Following this many sources of a member's goods costs about as much as checking one recall."""
-_OWN_GAPS_MAX: Final = 1_000
-"""A member with this many gaps checks everyone's, so that no page has to list its own."""
+_OWN_CONTRADICTIONS_MAX: Final = 1_000
+"""A member with this many contradictions checks everyone's, so that no page lists its own first."""
 DETAILS_MAX: Final = 16
 CORRECTED_MS: Final = 30 * DAY_MS
 
@@ -426,13 +426,13 @@ def _debt_keys(view: View) -> Iterator[bytes]:
 
 
 def _contradictions(view: View, after: bytes) -> Found:
-    state, since_ms = decoded(view.state), max(view.at_ms - GAP_MS + 1, 0)
-    for item in _items_with_gaps(view, after.removeprefix(CONTRADICTION.prefix)):
+    state, since_ms = decoded(view.state), max(view.at_ms - CONTRADICTION_MS + 1, 0)
+    for item in _contradicted(view, after.removeprefix(CONTRADICTION.prefix)):
         # Entries are never deleted, so skip those whose alerts have ended.
         prefix, start = CONTRADICTION.prefix_for(item), CONTRADICTION.prefix_for(item, since_ms)
         for key, raw in state.scan(prefix, max(after, start)):
             timeline = long_timeline(state)
-            alert = _of_gap(view, timeline, CONTRADICTION.decode(raw))
+            alert = _of_contradiction(view, timeline, CONTRADICTION.decode(raw))
             last = prefix + b"\xff" if alert else key  # An item has one such alert at most.
             yield last, (alert,) if alert else ()
             # Reading the item's history counts toward the page's limit.
@@ -441,17 +441,21 @@ def _contradictions(view: View, after: bytes) -> Found:
                 break
 
 
-def _items_with_gaps(view: View, after: bytes) -> Iterator[str]:
-    """Yields the items whose gaps may concern the member, like `_inquiries`."""
-    kinds = gap_kinds(view.at_ms)
-    own = list(islice(_inquiries(view, b"", *kinds), _OWN_GAPS_MAX))
-    # A gap in a container's history can involve the member in the gaps of its former contents.
-    if len(own) == _OWN_GAPS_MAX or any(CONTAINER.get(decoded(view.state), it) for it in own):
+def _contradicted(view: View, after: bytes) -> Iterator[str]:
+    """Yields the items whose contradictions may concern the member, like `_inquiries`."""
+    kinds = contradiction_kinds(view.at_ms)
+    own = list(islice(_inquiries(view, b"", *kinds), _OWN_CONTRADICTIONS_MAX))
+    # A container's contradiction can involve the member in those of its former contents.
+    if len(own) == _OWN_CONTRADICTIONS_MAX or any(
+        CONTAINER.get(decoded(view.state), it) for it in own
+    ):
         return _inquiries(view, after, *kinds, sees_all=True)
     return (it for it in own if it.encode() >= after.partition(b"\0")[0])
 
 
-def _of_gap(view: View, timeline: Timeline, entry: ContradictionEntry) -> SupplyAlert | None:
+def _of_contradiction(
+    view: View, timeline: Timeline, entry: ContradictionEntry
+) -> SupplyAlert | None:
     state, item = decoded(view.state), entry.item
     event, found = EVENT.get(state, entry.event), custody_of(state, item)
     assert event is not None, "a watched event is missing from the state"

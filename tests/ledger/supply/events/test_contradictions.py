@@ -146,7 +146,7 @@ def test_a_receiver_can_keep_or_dispute_the_case_of_a_late_pick(is_opened: bool)
 
 
 @pytest.mark.parametrize("days", [0, 29])
-def test_a_gap_alerts_whoever_gets_and_uses_the_pack_later(days: int) -> None:
+def test_a_contradiction_alerts_whoever_gets_and_uses_the_pack_later(days: int) -> None:
     ledger = Ledger()
     assert ledger.play(parse(GAPS["a pack is sold alone and in its case"][0])) == []
     ledger.timestamp_ms += days * DAY_MS
@@ -157,7 +157,7 @@ def test_a_gap_alerts_whoever_gets_and_uses_the_pack_later(days: int) -> None:
     assert ledger.warnings("pharmacy") == {"shipment.unbacked"}
 
 
-def test_a_gap_alerts_whoever_later_gets_a_tote_that_may_have_the_pack() -> None:
+def test_a_contradiction_alerts_whoever_later_gets_a_tote_that_may_have_the_pack() -> None:
     ledger = Ledger()
     story = "0 M packing K a, 1 M unpacking K a, 6 M packing P a, 2 M shipping a outside"
     story += ", 3 M receiving a returned, 4 M shipping a H, 5 H receiving a"

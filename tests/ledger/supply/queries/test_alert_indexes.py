@@ -1,4 +1,4 @@
-"""The indexes that spare a member from reading all recalls and gaps lose none of its alerts."""
+"""The indexes that spare a member from reading all recalls and contradictions lose no alert."""
 
 from itertools import product
 from random import Random
@@ -20,7 +20,7 @@ from ledger.supply.queries.alerts import (
     View,
     _contradictions,
     _near_recalls,
-    _of_gap,
+    _of_contradiction,
     _of_recall,
     _recalls,
 )
@@ -195,14 +195,14 @@ def test_recalls_are_found_for_goods_that_the_member_never_got() -> None:
     assert "dispensed" in check_recalls(chain)
 
 
-def lost_gaps(chain: SupplyHarness) -> list[tuple[str, str]]:
-    """Returns each member and item whose alert only a search of all gaps finds."""
+def lost_contradictions(chain: SupplyHarness) -> list[tuple[str, str]]:
+    """Returns each member and item whose alert only a search of all contradictions finds."""
     state, lost = decoded(chain.state), list[tuple[str, str]]()
     for member in ROLES:
         view = View(state, member, chain.timestamp_ms)
         found = {it.details[-1] for _, each in _contradictions(view, b"") for it in each}
         for _, entry in CONTRADICTION.scan(state):
-            if entry.item not in found and _of_gap(view, long_timeline(state), entry):
+            if entry.item not in found and _of_contradiction(view, long_timeline(state), entry):
                 lost.append((member, entry.item))
     return lost
 
@@ -217,15 +217,15 @@ def lost_gaps(chain: SupplyHarness) -> list[tuple[str, str]]:
         ),
     ],
 )
-def test_a_gap_alerts_a_member_that_only_had_the_tote(story: str) -> None:
+def test_a_contradiction_alerts_a_member_that_only_had_the_tote(story: str) -> None:
     ledger = Ledger()
     assert ledger.play(parse(story)) == []
     view = View(decoded(ledger.state), "hospital", ledger.timestamp_ms)
     assert pack("a") in {it.details[-1] for _, each in _contradictions(view, b"") for it in each}
-    assert lost_gaps(ledger) == []
+    assert lost_contradictions(ledger) == []
 
 
-def test_a_well_traveled_tote_does_not_multiply_the_writes_of_a_gap() -> None:
+def test_a_well_traveled_tote_does_not_multiply_the_writes_of_a_contradiction() -> None:
     clinics = [f"clinic-{it}" for it in range(2 * INQUIRY_MEMBERS_MAX)]
     chain = SupplyHarness(more=dict.fromkeys(clinics, "clinic"))
     maker, tote = "manufacturer", "urn:K"
@@ -237,7 +237,7 @@ def test_a_well_traveled_tote_does_not_multiply_the_writes_of_a_gap() -> None:
     assert chain.ship(maker, "hospital", pack("a"), event_time_ms=chain.timestamp_ms + 2).ok
     assert chain.ship(maker, "wholesaler", tote, event_time_ms=chain.timestamp_ms - 999).ok
     assert 0 < len(list(INQUIRY.scan(chain.state))) <= INQUIRY_MEMBERS_MAX
-    assert lost_gaps(chain) == []
+    assert lost_contradictions(chain) == []
 
 
 def test_the_longest_names_fit_the_key_of_an_inquiry(chain: SupplyHarness) -> None:

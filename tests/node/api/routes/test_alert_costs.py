@@ -320,6 +320,6 @@ def test_the_alerts_of_others_cause_no_reads(title: str) -> None:
     assert grown(at_ms, allowed) == ({name} if row.is_shared else set())
     for each in causes:
         next(each, None)
-    # Gaps are filed by period, so skipping over them ends only with the next one.
+    # Contradictions are filed by period, so skipping over them ends only with the next one.
     ended_ms = chain.timestamp_ms + CORRECTED_MS * (1 + (name == "_contradictions"))
     assert row.lasts or not grown(ended_ms)
