@@ -52,7 +52,7 @@ def is_doubtful(
     although its history has used it up."""
     try:
         end, _ = timeline.locate(entry.item, event.recorded_ms)
-        if is_active and end is not None and end.status in USED_UP:
+        if is_active and end and _before_scans(timeline, entry.item, end).status in USED_UP:
             return True
         for move in timeline.after(entry.item, time_of(event) - 1):
             last, around = timeline.locate(entry.item, move.at_ms - 1)

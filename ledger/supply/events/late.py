@@ -71,6 +71,7 @@ class Late:
         self._effect = context.rule.effect
         self._member = context.organization
         self._hands_over = context.hands_over
+        self._ends_goods = self._hands_over or self._effect == "finish"
         self._is_return = self._effect == "receive" and context.action.disposition == RETURNED
         self._parent = context.action.parent if self._effect in {"pack", "unpack"} else None
         is_listed = context.action.items or context.action.quantities
@@ -476,7 +477,7 @@ class Late:
     def _is_listing_safe(self, item: str, around: list[str], later: list[Move]) -> bool:
         """Returns True if leaving `item` in the listed containers `around` it cannot hide a second
         use among its `later` moves."""
-        if not (self._hands_over or self._effect == "finish") or self._leads_to(item, later):
+        if not self._ends_goods or self._leads_to(item, later):
             return True
         # The item may have been used twice. An alert reports that only if this event is a handover
         # that agrees with the later events of the outermost container.
@@ -511,7 +512,7 @@ class Late:
         )
         if later and is_paperwork and not is_round_trip:
             last, around = self._timeline.locate(item, at_ms)
-            if self._context.keepers(around):
+            if self._context.keepers(around) and not self._ends_goods:
                 return later  # The event only lists the item, so it cannot end another trip.
             receipts = [it for it in later if it.member == member]
             if is_export(self._context.action):

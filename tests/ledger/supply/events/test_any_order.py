@@ -359,6 +359,20 @@ def test_using_a_pack_after_its_tote_raises_an_alert(use: str, between: str) -> 
     gateways.deliver([0, 1, 2, 3, 6, 5, 4], [("hospital", ITEMS["a"])])
 
 
+@pytest.mark.parametrize("use", ["H dispensing K a", "H shipping K a outside"])
+@pytest.mark.parametrize("booking", ["H receiving a", "M shipping a H"])
+def test_a_later_booking_does_not_free_a_listed_pack(use: str, booking: str) -> None:
+    gateways = Gateways(["M packing K a b", "M shipping K H", use, booking, "H dispensing a"])
+    gateways.deliver([0, 1, 3, 2])
+    assert gateways.refuses(4)
+
+
+def test_a_scan_and_a_refill_hide_no_copy() -> None:
+    lines = ["M packing K a", "M shipping K b H", "H shipping K a outside", "H receiving a"]
+    gateways = Gateways([*lines, "H packing K b", "H dispensing a"])
+    gateways.deliver([0, 1, 4, 3, 2, 5], [("hospital", ITEMS["a"])])
+
+
 @pytest.mark.parametrize(
     ("text", "order", "named"),
     [
