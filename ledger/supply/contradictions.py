@@ -192,6 +192,5 @@ def _is_bridged(timeline: Timeline, item: str, number: int) -> bool:
         is_own = move.member == sent.member and sent.effect == "ship"
         if move > sent and (is_own or move.number < number):
             last, _ = timeline.locate(item, move.at_ms - 1)
-            is_next = last and (last > sent or (last == sent and move.effect == "void"))
-            return bool(last and is_next and last.allows(move))
+            return last is not None and last >= sent and last.allows(move)
     return False

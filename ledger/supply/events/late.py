@@ -514,6 +514,8 @@ class Late:
             last, around = self._timeline.locate(item, at_ms)
             if self._context.keepers(around) and not self._ends_goods:
                 return later  # The event only lists the item, so it cannot end another trip.
+            if self._effect == "observe" and last is not None and not last.is_underway:
+                return later  # The member had the item, and has no delivery to book.
             receipts = [it for it in later if it.member == member]
             if is_export(self._context.action):
                 # A receipt that changed nothing may belong to an intake that waits for this sale.

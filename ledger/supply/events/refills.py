@@ -25,11 +25,14 @@ def rearrange(context: EventContext) -> None:
     before = context.timeline_before
     is_returned = context.action.disposition == RETURNED
     is_return = context.rule.effect == "receive" and (is_returned or not context.action.vouched)
-    for tote in [it for it in context.unsettled if context.known(it).contains]:
+    for tote in (totes := [it for it in context.unsettled if context.known(it).contains]):
         was, now = before.refills(tote), context.timeline.refills(tote)
         for refill, ending in was.items():
             if is_return and ending not in now.values():
                 _bring_back(context, tote, ending, refill)
+                # The totes inside came back with their contents too.
+                inside = context.timeline.contents(tote, ending.at_ms, lambda it: it.contains)
+                totes += [it for it in inside or () if it not in totes]
         for refill, ending in now.items():
             is_done = refill.number == context.number and _emptied_by(context, tote, refill)
             if not is_done and ending not in was.values():

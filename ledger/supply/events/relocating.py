@@ -71,7 +71,7 @@ def ending_of(context: EventContext, item: str, status: Status, at_ms: int) -> M
     if status not in HANDED_OVER:
         return None
     ending, _ = context.timeline.locate(item, at_ms)
-    if ending is not None and not ending.is_applied and ending.status != status:
+    if ending is not None and ending.status != status:
         ending, _ = context.timeline.since_applied(item)  # The item has yet to catch up.
     if ending is None or ending.status != status:
         raise overtaken()  # A recall could not find out who got the goods.

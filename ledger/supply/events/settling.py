@@ -89,11 +89,11 @@ def _arrival(
     context: EventContext, last: Move | None, around: list[str], at_ms: int
 ) -> Move | None:
     """Returns the move `last`, unless it is a shipping and one of the containers `around` an item
-    was received before `at_ms`. A case can arrive without its pallet."""
+    was received by `at_ms`. A case can arrive without its pallet."""
     if last is None or last.effect != "ship":
         return last
     moves = [it for each in around for it in context.timeline.after(each, last.at_ms)]
-    return max((it for it in moves if it.is_receipt and it.at_ms < at_ms), default=last)
+    return max((it for it in moves if it.is_receipt and it.at_ms <= at_ms), default=last)
 
 
 def _is_reflected(context: EventContext, item: str, move: Move) -> bool:
@@ -112,11 +112,12 @@ def _is_reflected(context: EventContext, item: str, move: Move) -> bool:
 
 def settle(context: EventContext) -> None:
     """Moves each item in `EventContext.unsettled` to the end of its course."""
+    for item in context.unsettled:
+        _retract_picks(context, item)
     # These go first, because the place of a container can depend on whether it is empty.
     for item in filter(context.timeline.listings, context.unsettled):
         _settle_and_note(context, item)
     for item in context.unsettled:
-        _retract_picks(context, item)
         _retract_moves(context, item)
         _retract_openings(context, item)
         _settle_and_note(context, item)
@@ -214,16 +215,12 @@ def _retract_picks(context: EventContext, item: str) -> None:
     state, entry = context.state, context.known(item)
     if entry.dated_ms <= context.at_ms:
         return
-    for number in sorted(latest(state, item, entry.history, LOOK_BACK_MAX)):
-        event = EVENT.get(state, number)
-        if event is None or (effect := rule_of(event).effect) not in {
-            "receive",
-            "accept",
-            "observe",
-        }:
+    events = {it: EVENT.get(state, it) for it in latest(state, item, entry.history, LOOK_BACK_MAX)}
+    # What a scan means depends on the earlier ones.
+    for at_ms, number, event in sorted((time_of(it), key, it) for key, it in events.items() if it):
+        if (effect := rule_of(event).effect) not in {"receive", "accept", "observe"}:
             continue
         implied, remark = IMPLIED.get(state, number, item), REMARK.get(state, number, item)
-        at_ms = time_of(event)
         if remark == RemarkEntry("repeated") and event.disposition == RETURNED:
             _restore_return(context, item, number, at_ms)
         if event.step in IN_STOCK and remark in (None, RemarkEntry("passed")):

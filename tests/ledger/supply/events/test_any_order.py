@@ -743,6 +743,32 @@ HISTORIES = {
     "a ward's return seems to deliver a pack that was only stored": """
         0 M shipping a H, 4 H storing a, 2 H packing K a, 3 H dispensing K,
         1 H receiving a returned""",
+    "a case's second scan seems to unpack its listed pack": """
+        0 M packing K a, 1 M packing L K, 2 M shipping L W, 5 W receiving L K a, 3 W receiving K,
+        4 W shipping L a H""",
+    "a pack's second scans arrive in reverse": """
+        0 M packing K a, 8 M shipping a H, 3 H shipping a M, 9 M packing K a, 4 M shipping K a H,
+        6 H receiving K a, 7 H receiving a, 2 H shipping K a W, 5 W receiving K a,
+        1 W receiving a""",
+    "a listed pack's case seems to have stayed on its pallet": """
+        0 M packing K a, 1 M packing P K, 4 M shipping P K a W, 5 W receiving P K a,
+        6 W shipping P K a M, 3 M receiving K a, 2 M shipping K a W, 7 W storing K""",
+    "an observation ends a late shipping's trip": """
+        1 M shipping a H, 3 H storing a, 4 H shipping a M, 0 M storing a, 5 M shipping a H,
+        2 H shipping a W""",
+    "an inspection arrives while its pack is on its way back": """
+        0 M packing K a b, 5 M shipping K a outside, 3 M receiving a returned,
+        4 M receiving K returned, 1 M shipping K H, 6 M inspecting a, 7 M shipping a H,
+        2 H shipping a M""",
+    "a tote's sale seems to end its later trip": """
+        0 M packing K a, 4 M packing K b, 3 M unpacking K a, 5 M shipping K H, 6 H receiving K b,
+        2 H shipping K outside, 7 H receiving K b returned, 8 H shipping K M, 1 M shipping K H""",
+    "a pallet's return arrives after its refill and that of its case": """
+        0 M packing K b, 1 M packing P K, 2 M shipping P outside, 5 M receiving P returned,
+        6 M unpacking P K, 7 M unpacking K b, 4 M packing K a, 3 M packing P c""",
+    "a listed pack's packing seems to end its later trip": """
+        2 M packing K a, 1 M shipping K a W, 4 W packing P K a, 6 W unpacking P K,
+        5 W shipping K a M, 3 M storing K, 7 M unpacking K a, 0 M shipping a W""",
 }
 """Each line starts with its place in the order of arrival."""
 
