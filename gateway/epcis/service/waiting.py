@@ -119,8 +119,8 @@ class Batch:
         """The ledger's names for the items that go to patients."""
         self.used_up: set[str] = set()
         """Those of `given` of which nothing is left for another patient."""
-        self.filled: set[str] = set()
-        """The ledger's names for the containers that get new contents."""
+        self.filled: dict[str, str] = {}
+        """Maps each container that gets new contents, and those contents, to that container."""
         self._declaring: list[int] = []
         self.goods: dict[int, list[str]] = {}
         """The ledger's names for the items and lots of each event, by its position."""
@@ -140,14 +140,15 @@ class Batch:
                 continue
             if is_dose := is_given(outline) and not planned.is_intake:
                 self.doses.add(planned.index)
-            for each, name in names:
+            for _, name in names:
                 self.items.setdefault(name, event.event_time_ms)
                 if is_dose:
                     self.given.add(name)
                 if is_dose and rule_of(outline).effect == "finish":
                     self.used_up.add(name)
-                if each is event.parent and rule_of(outline).effect == "pack":
-                    self.filled.add(name)
+            if event.parent and rule_of(outline).effect == "pack":
+                tote, *contents = (name for _, name in names)
+                self.filled |= {it: tote for it in contents if it not in self.filled} | {tote: tote}
         self.order = min(time_ms for _, time_ms in self.steps.values()), number
         self.names = {*self.items, *(each.id for each in events)}
         size = sum(len(each.document) + len(each.file) for each in events) + _ITEM_BYTES * len(
@@ -346,7 +347,9 @@ class WaitingEvents:
         for item, time_ms in batch.items.items():
             for first_ms, _, first in self._queues.get(item, [])[:1]:
                 wait = first.progress.waiting[first]
-                if item in batch.filled and wait.code != BEHIND and wait.goods in {"", item}:
+                tote = batch.filled.get(item)
+                is_refill = tote in first.items and (item == tote or item not in batch.given)
+                if is_refill and wait.code != BEHIND and wait.goods in {"", tote}:
                     continue  # A tote's late sale may wait for this refill to show that it is back.
                 if wait.code in HELD:
                     continue  # The member must be able to release, return or destroy the item.

@@ -98,6 +98,23 @@ async def test_refill_passes_the_late_dispensing_that_needs_it(market: Market) -
     assert [market.item(it).packed is None for it in (ONE, TWO)] == [True, False]
 
 
+async def test_refill_passes_the_late_sale_that_lists_its_pack(market: Market) -> None:
+    await make(market)
+    await ship(market, *PACKS)
+    tote = names.sscc(1, B)
+    await market.b.captured(events.packing(B, tote, [ONE, TWO], AT_MS + 2))
+    await market.b.captured(events.shipping(B, [tote, TWO], A, AT_MS + 6))
+    sale = events.shipping(B, [tote, TWO], A, AT_MS + 3)
+    sale["destinationList"][0]["destination"] = "https://id.gs1.org/417/0399999999991"
+    back = events.receiving(B, [TWO], AT_MS + 4) | {"disposition": "returned"}
+    refill = events.packing(B, tote, [TWO], AT_MS + 5)
+    replies = [await market.b.post("/events", document(it)) for it in (sale, back, refill)]
+    assert replies[0].status == 202
+    await market.retried()
+    assert (market.item(ONE).status, market.item(TWO).status) == ("exported", "active")
+    assert await errors(market, replies[0]) == await published(market) == []
+
+
 @pytest.mark.parametrize(
     ("text", "order", "left"),
     [

@@ -77,7 +77,7 @@ class Gateways:
         member, step, subject, *_ = self._lines[index].split()
         shared = self._uses(index) & self._uses(earlier)
         if step == "packing" and earlier in self._tried and " packing" not in self._lines[earlier]:
-            shared.discard((member, subject))
+            shared = set() if (member, subject) in shared else shared
         return bool(shared)
 
     def _uses(self, index: int) -> set[tuple[str, str]]:
@@ -763,6 +763,9 @@ HISTORIES = {
     "a tote's sale seems to end its later trip": """
         0 M packing K a, 4 M packing K b, 3 M unpacking K a, 5 M shipping K H, 6 H receiving K b,
         2 H shipping K outside, 7 H receiving K b returned, 8 H shipping K M, 1 M shipping K H""",
+    "a refill has a pack that its tote's sale lists": """
+        0 M packing K a b, 2 M shipping K b outside, 3 M receiving b returned, 4 M packing K b,
+        1 M shipping K b H""",
     "a pallet's return arrives after its refill and that of its case": """
         0 M packing K b, 1 M packing P K, 2 M shipping P outside, 5 M receiving P returned,
         6 M unpacking P K, 7 M unpacking K b, 4 M packing K a, 3 M packing P c""",
