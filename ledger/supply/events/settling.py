@@ -323,6 +323,8 @@ def settle_item(context: EventContext, item: str) -> SettledEntry | None:
     if target is None or target == assumed:
         return None
     _keep_sale(context, item, assumed or place_of(context, item), target)
+    # Recalls must find the item if its containers turn out to have been sold or used before that.
+    context.note_ahead(found.containers, found.entry.dated_ms)
     if assumed:
         relocate(context, item, assumed, target)
     else:

@@ -772,6 +772,9 @@ HISTORIES = {
     "a listed pack's packing seems to end its later trip": """
         2 M packing K a, 1 M shipping K a W, 4 W packing P K a, 6 W unpacking P K,
         5 W shipping K a M, 3 M storing K, 7 M unpacking K a, 0 M shipping a W""",
+    "a pack has been settled out of its tote when the sale arrives": """
+        0 M packing K b, 2 M shipping K W, 4 W unpacking K b, 3 W packing L b, 5 W shipping L b M,
+        6 M receiving L, 7 M shipping L outside, 8 M receiving b returned, 1 M shipping b W""",
 }
 """Each line starts with its place in the order of arrival."""
 
