@@ -1,7 +1,7 @@
 """A member's stock list: what it can use, how long that lasts, and what will expire unused.
 
-Building the list reads two state entries per lot or product, plus those of any quality holds
-and of the shipments that the member expects.
+Building the list reads two state entries per lot or product, plus those of any quality holds,
+of the shipments that the member expects, and the stock card of each lot without serial numbers.
 """
 
 from collections import Counter, defaultdict
@@ -19,6 +19,7 @@ from ledger.schema.stock import BLOCKED, NOTICE, NOTICE_END, NoticeKind
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths
+from ledger.supply.cards import stand_ins
 from ledger.supply.custody import gtin_of, holds_of_class, lot_for, origin_at
 from ledger.supply.debts import unbacked
 from ledger.supply.naming import is_product, product_name
@@ -140,8 +141,13 @@ def _lots(
         holds: tuple[Hold, ...] = ()
         if lot.holds or lot.recalls or entry.holds or entry.recalls or expires_ms <= now_ms:
             holds = holds_of_class(reader, name, now_ms, origin_at(reader, name, member), member)
-        for unit, in_hand, unheld in measures(STOCKED.decode(raw), blocked.get(name)):
-            free = max(unheld - unbacked(reader, name, member), 0) if unit == lot.unit else unheld
+        for unit, total, unheld in measures(STOCKED.decode(raw), blocked.get(name)):
+            in_hand, free = total, unheld
+            if unit == lot.unit:
+                # Refused goods that a late event has packed also count as unpacked and on hold.
+                doubled = min(stand_ins(reader, member, name), unheld)
+                in_hand -= doubled
+                free = max(unheld - doubled - unbacked(reader, name, member), 0)
             if in_hand:
                 row = (expires_ms, name, holds, in_hand, 0 if holds else free, free)
                 found.setdefault((lot.gtin, unit), []).append(row)

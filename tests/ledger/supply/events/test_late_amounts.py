@@ -40,6 +40,7 @@ from ledger.supply.quality.conditions import DISPOSITIONS
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.daily_use import Recent
+from ledger.supply.queries.dry_run import dispensing_rejections
 from ledger.supply.queries.evidence import attempts_of, may_predate_hold
 from node.api.routes.stock_list import stock_list
 from tests.ledger.governance_harness import leave
@@ -1612,6 +1613,29 @@ def test_refused_goods_stay_unusable_after_a_backdated_event(
     assert code in {"supply.unverified", "supply.quarantined"}
     assert (chain.capture(*release), debtors(chain)) == (OK, [])
     assert usable(chain, "hospital") == (0 if late.endswith("W") else 10)
+
+
+@pytest.mark.parametrize(
+    ("late", "is_lifted", "expected"),
+    [
+        ("H packing case 10", False, (0, 10)),
+        ("H packing case 4", False, (0, 10)),
+        ("H packing case 10", True, (10, 0)),
+        ("H shipping 10 W", True, (0, 0)),
+    ],
+)
+def test_the_stock_list_and_the_scanner_agree_on_refused_goods(
+    chain: SupplyHarness, late: str, is_lifted: bool, expected: tuple[int, int]
+) -> None:
+    backdated, *refusal = begin(chain, f"{late}, {REFUSED}")
+    assert all(chain.capture(*each).ok for each in (*refusal, backdated))
+    if is_lifted:
+        assert chain.submit("hospital-admin", quarantine_lift(lot(), "hospital")) == OK
+    state, now_ms = chain.state, chain.timestamp_ms
+    rows = stock_list(state, "hospital", now_ms, Recent(0, 0, False, {}))
+    assert (sum(it.usable for it in rows), sum(it.held for it in rows)) == expected
+    for name in (lot(), ITEMS["case"]):
+        assert bool(dispensing_rejections(state, "hospital", name, now_ms)) != bool(expected[0])
 
 
 def test_a_lifted_refusal_doubles_no_goods(chain: SupplyHarness) -> None:
