@@ -9,13 +9,18 @@ hold. That ends when late events show that the member had other goods for the ho
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import takewhile
+from typing import Final
 
 from msgspec.structs import replace
 
+from chain.types import DAY_MS
 from ledger.schema.goods import EVENT
 from ledger.schema.stock import HOLD_LINES_MAX, HOLD_LOG, HoldLine, HoldLogEntry
 from ledger.state import Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
+
+_CLOCK_ERROR_MS: Final = DAY_MS
+"""How much too early a release may be dated, for example because its time zone is wrong."""
 
 
 class HoldLog:
@@ -91,12 +96,12 @@ class HoldLog:
         return found
 
     def spare(self) -> Iterator[tuple[HoldLine, int]]:
-        """Like `provisional`, but a release that happened before the ledger had recorded the cause
-        of a hold cannot have been meant for that hold."""
+        """Like `provisional`, but a release that surely happened before the ledger had recorded
+        the cause of a hold cannot have been meant for that hold."""
         for cause in dict.fromkeys(it.caused_by for it in self._lines[::-1] if it.change):
             if cause is not None:
                 event = EVENT.get(self._key[0], cause)
-                found = self.provisional(event.recorded_ms if event else 0)
+                found = self.provisional(event.recorded_ms - _CLOCK_ERROR_MS if event else 0)
                 yield from (it for it in found if it[0].caused_by == cause)
 
     def reports_after(self, at_ms: int) -> list[HoldLine]:

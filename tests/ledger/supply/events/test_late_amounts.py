@@ -138,11 +138,18 @@ def correctors(chain: SupplyHarness, who: str) -> list[str]:
 
 
 def faults(
-    chain: SupplyHarness, lines: list[str], order: list[int], real: Bags, *, waits_end: bool = False
+    chain: SupplyHarness,
+    lines: list[str],
+    order: list[int],
+    real: Bags,
+    *,
+    waits_end: bool = False,
+    late_ms: int = 0,
 ) -> list[str]:
-    """Captures events in `order`, with a gateway's retries. Returns how the ledger is wrong. If
-    `waits_end`, the events that are left are sent once more, as final."""
+    """Captures events in `order` after `late_ms`, with a gateway's retries. Returns how the ledger
+    is wrong. If `waits_end`, the events that are left are sent once more, as final."""
     story, waiting = begin(chain, ", ".join(lines)), dict[int, str]()
+    chain.pass_time(late_ms)
     for turn, arrival in enumerate([*order, *(sorted(order) if waits_end else ())]):
         if turn >= len(order):
             if arrival not in waiting:
@@ -396,8 +403,9 @@ def test_a_rare_order_gives_the_true_stock(chain: SupplyHarness, number: int) ->
     lines, real = [line for _, line in rows], Bags()
     assert all(map(real.happen, lines))
     order, waits_end = [at for _, at in arrivals], "final" in expected
-    found = faults(chain, lines, order, real, waits_end=waits_end)
-    assert found == [it for it in expected if it != "final"], text
+    late_ms = DAY_MS if "outage" in expected else 0
+    found = faults(chain, lines, order, real, waits_end=waits_end, late_ms=late_ms)
+    assert found == [it for it in expected if it not in {"final", "outage"}], text
 
 
 @pytest.mark.parametrize(
@@ -1150,14 +1158,17 @@ def test_a_receivers_voiding_holds_all_of_its_shipments(chain: SupplyHarness) ->
     assert usable(chain, "hospital") == 5
 
 
-def test_a_guessed_hold_has_an_alert_until_it_is_released(chain: SupplyHarness) -> None:
+@pytest.mark.parametrize("slow_ms", [0, 60_000, DAY_MS // 2])
+def test_a_guessed_hold_has_an_alert_until_it_is_released(
+    chain: SupplyHarness, slow_ms: int
+) -> None:
+    """The first release is meant for the guess, although a slow clock dates it before that."""
     story = begin(
         chain,
         "H packing case 10, H unpacking case 6, H inspecting 2 damaged, H shipping 4 P, "
         "P receiving 4, P inspecting 3 damaged" + ", P inspecting 3 conformant" * 2,
     )
-    for at in (6, 7):  # A release that happens after the hold was placed may be meant for it.
-        story[at] = story[at][0], replace(story[at][1], event_time_ms=chain.timestamp_ms + 60_000)
+    chain.pass_time(slow_ms)
     for order, expected in (("0234561", (3, ["quarantine"])), ("7", (4, []))):
         assert all(chain.capture(*story[int(at)]).ok for at in order)
         found = alerts(chain.state, "pharmacy", chain.timestamp_ms, 99).alerts
@@ -1283,7 +1294,9 @@ def test_shuffled_wards_and_holds_add_up_once_their_waits_end(
     rng = Random(f"{campaign.seed()} {turn}")
     lines, real = history(rng, kinds, 12)
     order = rng.sample(range(len(lines)), len(lines))
-    assert not faults(chain, lines, order, real, waits_end=True), (lines, order)
+    # Within a day, a release may have been meant for a guessed hold (docs/late-events.md).
+    late_ms = DAY_MS if HOLDS[0] in kinds else 0
+    assert not faults(chain, lines, order, real, waits_end=True, late_ms=late_ms), (lines, order)
 
 
 @pytest.mark.parametrize(
