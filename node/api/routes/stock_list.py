@@ -1,7 +1,7 @@
 """A member's stock list: what it can use, how long that lasts, and what will expire unused.
 
-Building the list reads two state entries per lot or product, plus those of any quality holds,
-of the shipments that the member expects, and the stock card of each lot without serial numbers.
+Building the list reads two state entries per lot or product, plus those of any quality holds
+and of the shipments that the member expects, and the stock cards of packed or unbacked quantities.
 """
 
 from collections import Counter, defaultdict
@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from chain.types import DAY_MS
 from client.models.stock import Notice, StockLot, StockRow
 from ledger.schema.goods import GROUPED, LOT, PRODUCT, SHIPMENT, SHIPMENT_TO, STOCKED, ProductEntry
-from ledger.schema.stock import BLOCKED, NOTICE, NOTICE_END, NoticeKind
+from ledger.schema.stock import BLOCKED, DEBTS, NOTICE, NOTICE_END, NoticeKind
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths
@@ -141,10 +141,11 @@ def _lots(
         holds: tuple[Hold, ...] = ()
         if lot.holds or lot.recalls or entry.holds or entry.recalls or expires_ms <= now_ms:
             holds = holds_of_class(reader, name, now_ms, origin_at(reader, name, member), member)
-        for unit, total, unheld in measures(STOCKED.decode(raw), blocked.get(name)):
+        holding = STOCKED.decode(raw)
+        for unit, total, unheld in measures(holding, blocked.get(name)):
             in_hand, free = total, unheld
-            if unit == lot.unit:
-                # Refused goods that a late event has packed also count as unpacked and on hold.
+            if unit == lot.unit and (holding.packed or DEBTS.get(reader, name)):
+                # Refused goods that a late event has packed or shipped still count as unpacked.
                 doubled = min(stand_ins(reader, member, name), unheld)
                 in_hand -= doubled
                 free = max(unheld - doubled - unbacked(reader, name, member), 0)
