@@ -71,7 +71,8 @@ class Bags:
         """What is surely underway, by sender, receiver, and container or kind of shipping."""
         self._counted: set[str] = set()
         self._used: set[str] = set()
-        """The containers that have come back from a ward, which cannot be packed or shipped."""
+        """The containers that have come back from a ward, or out of one that has. The ledger lets
+        no one pack or sell them (`supply.in_use`)."""
 
     def total(self, place: str) -> int:
         inside = [it for it, around in self.places.items() if around == place]
@@ -134,6 +135,8 @@ class Bags:
         is_void = step == "void_shipping"
         if words[-1] == "ward" and kind in CONTAINERS:
             self._used |= {kind, *(it for it, place in self.places.items() if place == kind)}
+        if step == "unpacking" and words[0] in self._used:
+            self._used.update(it for it in words if it in CONTAINERS)
         if is_void and "from" in words:
             self.damaged[route[0]] += count
         if step == "destroying":
