@@ -267,8 +267,7 @@ def post(
     left, standing = max(loose + gain, 0), stand_ins(state, member, lot)
     if (standing or passed) and (log := HoldLog(state, lot, member)).held() > left:
         taken = min(max(loose_at(state, lot, member) - loose, 0), log.held_for(passed))
-        needed = min(log.held() - left, log.held_for(voided_after(card, 0)))
-        if (kept := min(needed, taken + min(standing, max(loose - left, 0)))) > 0:
+        if (kept := min(log.held() - left, taken + min(standing, max(loose - left, 0)))) > 0:
             gain, standing = left + kept - loose, 0
     if gain > 0:
         there = min(loose_at(state, lot, written_off), moves.after(state, lot, written_off)[1])

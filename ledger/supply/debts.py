@@ -123,6 +123,9 @@ class Debts:
         card = card_of(self._state, member, self._lot)
         if not (self._debts or card.unverified or card.barred):
             return
+        # Unbacked goods that come back to their debtor are no longer owed to anyone.
+        back = {it: n for it, n in self._debts.items() if it[0] == member == _owner(it[1])}
+        self._debts -= Counter(back)
         held = [key for key in self._debts if _owner(key[1]) == member]
         owed = [key for key in self._debts if key[0] == member]
         own = kept_by(self._state, Moves(), member, self._lot) - self._total(held)
@@ -142,7 +145,6 @@ class Debts:
                 raise _unverified()
             self._due_ms = max(self._due_ms, min(card.lines[-1].at_ms, self._now_ms))
         # A debtor pays with the unbacked goods that it gets, so that a circle of debts cancels out.
-        self._debts -= Counter({key: self._debts[key] for key in held if key[0] == member})
         for key in [key for key in self._debts if key[0] == member]:
             for (debtor, _), part in self._take(held, self._debts[key]):
                 self._debts[key] -= part

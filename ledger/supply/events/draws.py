@@ -139,11 +139,12 @@ def _yield(context: EventContext, member: str, lot: str, draw: Draw, count: int)
 
 def lend(context: EventContext, member: str, lot: str, draw: Draw, count: int) -> None:
     """Has the event's member lend `count` to another `member`, in place of a draw."""
-    loans, lender = context.card(member, lot).loans, (context.state, lot, context.organization)
+    loans, lender = context.card(member, lot).loans, context.organization
     # Lent goods go straight into a container or a shipment, where they would lose their hold.
-    if len(loans) == DRAWS_MAX or free_at(*lender) < min(count, loose_at(*lender)):
+    is_short = free_at(context.state, lot, lender) < count
+    if len(loans) == DRAWS_MAX or (is_short and context.holds_back(lender, lot, context.at_ms)):
         raise overtaken()
-    loan = Loan(draw.at_ms, count, context.organization, context.now_ms)
+    loan = Loan(draw.at_ms, count, lender, context.now_ms)
     book_loan(context, (member, lot), loan, (*loans, loan), -count)
 
 

@@ -661,6 +661,13 @@ class EventContext:
         is_recent = self.now_ms <= self.at_ms + LATE_MS
         return cards.voided_after(card, self.at_ms) if may_pass and is_recent else []
 
+    def holds_back(self, member: str, lot: str, at_ms: int) -> bool:
+        """Returns True if a hold keeps a correction at `at_ms` from taking a member's unpacked
+        goods. The holds of later voidings do not, because they stay in place."""
+        log = HoldLog(self.state, lot, member)
+        passed = self.passed_voidings(self.card(member, lot), is_reported=False)
+        return log.held_for([it for it in passed if it > at_ms]) < log.held()
+
     def _may_replace_shipping(self, lot: str, card: CardEntry) -> bool:
         """Returns True if the event may resend a voided shipment. If a later receipt or voiding
         has taken goods from that shipment, its own voiding has to wait for this event."""

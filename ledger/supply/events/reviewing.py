@@ -141,7 +141,8 @@ class _Review:
         if at_hand is False or (at_hand and self._past.source_of(container, at_ms) is None):
             spare = draw.count
         # A late unpacking may have left less in the container than was drawn.
-        return self._movable(spare) + fillings.missing_at(context, container, self._lot, at_ms)
+        missing = fillings.missing_at(context, container, self._lot, at_ms)
+        return self._movable(spare, at_ms) + missing
 
     def _put_back(self, draw: Draw, count: int) -> None:
         if count > 0:
@@ -176,16 +177,15 @@ class _Review:
         left = tuple([it for it in loans if it.count])
         book_loan(self._context, (self._member, self._lot), loan, left, count)
 
-    def _movable(self, count: int) -> int:
-        """Returns how much of `count` can leave the unpacked stock without escaping a hold."""
-        state, lot, card = self._context.state, self._lot, self._past.card
+    def _movable(self, count: int, at_ms: int = NEVER) -> int:
+        """Returns how much of `count` can leave the unpacked stock at `at_ms` without escaping a
+        hold."""
+        state, member, lot, card = self._context.state, self._member, self._lot, self._past.card
         # What a count has written off can make up for the goods that leave.
-        for place in (
-            self._member,
-            *([ended(self._member, "decommissioned")] if card.lost else []),
-        ):
-            if card.barred or free_at(state, lot, place) < loose_at(state, lot, place):
-                count = min(count, free_at(state, lot, self._member) - card.barred)
+        lost = state, lot, ended(member, "decommissioned")
+        is_lost_held = card.lost and free_at(*lost) < loose_at(*lost)
+        if card.barred or is_lost_held or self._context.holds_back(member, lot, at_ms):
+            count = min(count, free_at(state, lot, member) - card.barred)
         return max(count, 0)
 
     def _improve_all(self) -> None:

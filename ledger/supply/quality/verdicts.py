@@ -171,8 +171,19 @@ def match_reports(context: EventContext) -> None:
         # A hold on a surplus would vanish with it, and leave the real goods free.
         if lot not in context.unmatched and not context.card(member, lot).unverified:
             _match(context, member, lot)
+        elif _has_only_stand_ins(context, member, lot) and _trim(context, member, lot, 0):
+            # Posting the card ends the stand-ins that have lost their hold.
+            context.cards[member, lot] = context.card(member, lot)
+            context.settle(is_correction=True)
         if sender or context.verdict == "release":
             _review_receivers(context, member, lot)
+
+
+def _has_only_stand_ins(context: EventContext, member: str, lot: str) -> bool:
+    """Returns True if a member's surplus lasts as long as its hold, and no report is unmatched."""
+    state = context.state
+    is_whole = 0 < context.card(member, lot).unverified == stand_ins(state, member, lot)
+    return is_whole and not has_quarantined(state, member, lot)
 
 
 def _review_receivers(context: EventContext, sender: str, lot: str) -> None:
@@ -319,7 +330,8 @@ def _release(context: EventContext, amounts: Tally) -> None:
         if stand_ins(context.state, member, lot):  # Posting the card ends those without a hold.
             context.settle()
             context.cards[member, lot] = context.card(member, lot)
-        if context.card(member, lot).draws:  # The hold may have kept one from going back.
+        card = context.card(member, lot)
+        if card.draws or card.loans:  # The hold may have kept one from going back.
             context.review(member, lot, 0)
 
 

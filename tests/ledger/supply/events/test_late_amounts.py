@@ -1651,6 +1651,38 @@ def test_the_stock_list_and_the_scanner_agree_on_refused_goods(
         assert bool(dispensing_rejections(state, "hospital", name, now_ms)) != bool(expected[0])
 
 
+@pytest.mark.parametrize(
+    ("text", "order", "left"),
+    [
+        (
+            (
+                "H shipping 10 W, H holding 6, H shipping 2 P, P void_shipping 2 from H, "
+                "H inspecting 1 conformant"
+            ),
+            "12304",
+            3,
+        ),
+        (
+            (
+                "H shipping 10 W, W void_shipping 6 from H, H shipping 10 P, "
+                "P void_shipping 10 from H"
+            ),
+            "2301",
+            0,
+        ),
+    ],
+)
+def test_a_backdated_shipping_frees_no_refused_goods(
+    chain: SupplyHarness, text: str, order: str, left: int
+) -> None:
+    *story, (who, receipt) = begin(chain, f"{text}, W receiving 10")
+    assert all(chain.capture(*story[int(at)]).ok for at in order)
+    underway = Moves().after(decoded(chain.state), lot(), "hospital>wholesaler")[0] // 10**6
+    receipt = replace(receipt, quantities=quantities((lot(), underway, 0, "")))
+    assert (chain.capture(who, receipt), usable(chain, who)) == (OK, left)
+    assert debtors(chain) == ["hospital"]
+
+
 def test_a_lifted_refusal_doubles_no_goods(chain: SupplyHarness) -> None:
     late, *refusal, use = begin(chain, f"H shipping 10 W, {REFUSED}, H dispensing 10")
     assert all(chain.capture(*each).ok for each in (*refusal, late))
