@@ -315,6 +315,9 @@ def settle_missing(context: EventContext) -> None:
 
 def settle_item(context: EventContext, item: str) -> SettledEntry | None:
     """Moves an item to the end of its course. Returns where it was, or None if it stays."""
+    # `_left_behind` goes by the history before the event, so it would correct the item again.
+    if item in context.reassigned:
+        return None
     found, later = custody(context, item), context.timeline.after(item, context.at_ms)
     is_closed = any(context.now_ms > each.recorded_ms + LATE_MS for each in later)
     is_ended = found.entry.status != "active"
@@ -327,6 +330,8 @@ def settle_item(context: EventContext, item: str) -> SettledEntry | None:
     context.note_ahead(found.containers, found.entry.dated_ms)
     if assumed:
         relocate(context, item, assumed, target)
+        if target.ending and not target.packed:
+            context.reassigned[item] = None
     else:
         move_to(context, item, target, shipment=None if found.containers else found.shipment)
     if context.rule.effect == "pack" and found.containers[:1] == (context.borrowed,):

@@ -775,6 +775,9 @@ HISTORIES = {
     "a pack has been settled out of its tote when the sale arrives": """
         0 M packing K b, 2 M shipping K W, 4 W unpacking K b, 3 W packing L b, 5 W shipping L b M,
         6 M receiving L, 7 M shipping L outside, 8 M receiving b returned, 1 M shipping b W""",
+    "a pack turns out to have left with the first of two sales of its tote": """
+        4 M packing K b, 5 M shipping K a b outside, 6 M receiving a returned, 2 M packing K a,
+        0 M shipping K a outside, 1 M receiving a returned, 3 M packing K a""",
 }
 """Each line starts with its place in the order of arrival."""
 
