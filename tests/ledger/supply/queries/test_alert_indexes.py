@@ -28,7 +28,7 @@ from ledger.supply.queries.given import RecordedPackings
 from ledger.supply.queries.recalled import checked_lots
 from node.api.server.limits import STATE_KEY_BYTES_MAX
 from tests.ledger.harness import digest
-from tests.ledger.supply.events.test_contradictions import Ledger, parse
+from tests.ledger.supply.events.stories import Ledger, parse
 from tests.ledger.supply.harness import (
     COLD,
     GTIN,
