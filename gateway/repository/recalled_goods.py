@@ -1,17 +1,18 @@
 """Decides whether a recall affects the goods that a medical record states."""
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import cache
-from urllib.parse import unquote
+from itertools import islice
+from urllib.parse import quote, unquote
 
 from chain.errors import InvalidMessage
 from client.epcis.facts import hidden_name
 from client.epcis.keys import from_elements
 from client.recall_records import RecordCaution
 from gateway.fhir.goods import Goods, bare, readings
-from gateway.fhir.search.parameters import LOT_READING, WITHOUT_GTIN, WITHOUT_LOT
+from gateway.fhir.search.parameters import LOT_READING, WITHOUT_LOT
 from gateway.fhir.search.text import fold_code
 from ledger.schema.goods import ITEM, PRODUCT
 from ledger.state import DecodedState
@@ -46,6 +47,16 @@ class _Part:
     bare_lots: set[str] = field(default_factory=set)
     items: set[str] = field(default_factory=set)
     item_lots: set[str] = field(default_factory=set)
+
+
+class Serials:
+    """The serial numbers that the `stated` goods have without a GTIN, encoded as in the names of
+    packs. They may belong to any product, so a query collects them once for all recalls."""
+
+    def __init__(self, stated: Iterable[Goods]) -> None:
+        found = (it for gtin, _, it in stated if it and it.isascii() and not gtin)
+        self.encoded = {quote(it, safe="") for it in found}
+        self.folded = set(map(fold_code, self.encoded))
 
 
 class RecalledGoods:
@@ -91,10 +102,12 @@ class RecalledGoods:
                 part.is_any_lot |= is_product(name)
                 part.bare_lots.add(bare(_lot_number(name)))
 
-    def terms(self) -> Iterator[tuple[str, str]]:
+    def terms(self, serials: Serials) -> Iterator[tuple[str, str]]:
         """Yields the (search parameter, code) pairs that find all records that may be affected."""
-        yield WITHOUT_GTIN, "true"
         for gtin, part in self._parts.items():
+            for serial in map(unquote, self._possible_packs(gtin, serials)):
+                if self._match(gtin, ("", "", serial)) is not None:
+                    yield "serial", fold_code(serial)
             yield from ((LOT_READING, each) for each in part.bare_lots | part.item_lots)
             name = "gtin" if part.is_whole or part.is_any_lot or part.items else WITHOUT_LOT
             for each in packaging_levels(product_name(gtin)):
@@ -110,6 +123,21 @@ class RecalledGoods:
                 continue
             if (cautions := self._match(gtin, goods)) is not None:
                 yield cautions if stated else ("product_unknown", *cautions)
+
+    def _possible_packs(self, gtin: str, serials: Serials) -> set[str]:
+        """Returns those `serials` that the recall or the ledger may know as packs of a product."""
+        product = PRODUCT.get(self._state, gtin)
+        if product is not None and product.seals is not None:
+            return serials.encoded if self._key_of(gtin) else set()
+        stem = f"{product_name(gtin)}/21/"
+        named = serials.folded & {it.removeprefix(stem) for it in self._parts[gtin].items}
+        # Either list can be very long, so the shorter one decides how many entries are read.
+        prefix = ITEM.key(stem)
+        rows = islice(self._state.scan(prefix), len(serials.encoded))
+        known = {key[len(prefix) :].decode() for key, _ in rows}
+        if len(known) == len(serials.encoded):
+            known = {it for it in serials.encoded if self._state.get(prefix + it.encode())}
+        return named | (known & serials.encoded)
 
     def _match(self, gtin: str, goods: Goods) -> Cautions | None:
         stated, lot, serial = goods

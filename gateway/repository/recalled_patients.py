@@ -17,11 +17,12 @@ from gateway.database import DatabaseProblem
 from gateway.fhir.goods import Goods
 from gateway.fhir.names import Resource
 from gateway.fhir.search.entry import Entry
+from gateway.fhir.search.parameters import WITHOUT_GTIN
 from gateway.fhir.supported import DRUG_TYPES, USING_TYPES
 from gateway.index.record_index import RecordIndex
 from gateway.records.reading import Opened
 from gateway.repository.context import Context
-from gateway.repository.recalled_goods import Cautions, RecalledGoods
+from gateway.repository.recalled_goods import Cautions, RecalledGoods, Serials
 from gateway.repository.resources import resource_of
 from gateway.repository.search_results import open_and_index
 from ledger import queries
@@ -92,10 +93,10 @@ def recall_alerts(
         if not index.may_have_goods():
             return None
     view = decoded(state)
-    packings = RecordedPackings(view, member)
+    packings, serials = RecordedPackings(view, member), cache(partial(_serials, index))
 
     def newest_ms(goods: RecalledGoods) -> int:
-        records = (each.record for each in _matches(index, goods))
+        records = (each.record for each in _matches(index, goods, serials()))
         own = (it for it in records if queries.organization_of_owner(view, owner_of(it)) is None)
         entries = filter(None, (queries.record(view, it) for it in own))
         return max((it.timestamp_ms for it in entries), default=-1)
@@ -125,7 +126,7 @@ def _people(
         recalled = RecalledGoods(state, key_of)
         for kits in recalled.add_recall(recall, RecordedPackings(state, store.chain.member)):
             recalled.add_kits(kits)
-        for match in _matches(store.record_index, recalled):
+        for match in _matches(store.record_index, recalled, _serials(store.record_index)):
             if queries.organization_of_owner(state, owner := owner_of(match.record)) is None:
                 by_ids[person_of(state, owner).merged(owner)].append(match)
     # A page token must not reveal a patient whose records the caller may not read.
@@ -139,11 +140,16 @@ def _people(
     return people
 
 
-def _matches(index: RecordIndex, recalled: RecalledGoods) -> list[_Match]:
+def _serials(index: RecordIndex) -> Serials:
+    found = index.with_goods([(WITHOUT_GTIN, "true")])
+    return Serials(it for _, entry in found for it in entry.goods)
+
+
+def _matches(index: RecordIndex, recalled: RecalledGoods, serials: Serials) -> list[_Match]:
     """Returns the records that say that recalled goods were used, each with its surest match."""
     cautions_of = cache(lambda goods: list(recalled.matches(goods)))
     pending: list[tuple[bytes, Entry, Goods, Cautions]] = []
-    for record, entry in index.with_goods(set(recalled.terms())):
+    for record, entry in index.with_goods(set(recalled.terms(serials))):
         pending += [(record, entry, it, each) for it in entry.goods for each in cautions_of(it)]
         if "lot" in entry.cut:
             pending.append((record, entry, ("", "", ""), ("partly_indexed",)))

@@ -13,6 +13,7 @@ from client.epcis.facts import hidden_serial
 from gateway.core.failures import FailurePosition
 from gateway.epcis.service.supply import EpcisSettings
 from gateway.hl7v2.message import parse
+from gateway.index.search.index import Index
 from gateway.index.search.tables import CURSOR
 from gateway.repository.recalled_patients import recall_alerts
 from ledger.schema.quality import RecallAcknowledge
@@ -594,6 +595,37 @@ async def test_alerts_follow_recorded_packings_once_for_all_recalls(
             alerts(chain.state, "hospital", chain.timestamp_ms, 99, recorded=recorded)
         costs.append(sum(each.callcount for each in profile.getstats()))
     assert costs[1] < 4.5 * costs[0]
+
+
+async def test_serial_numbers_without_a_gtin_are_read_once_for_all_recalls(market: Market) -> None:
+    gateway, expected = market.harness.b.gateway, set[str]()
+    # Each row has a product's serial numbers, the recalled one or its lot, and whether it alerts.
+    rows: list[tuple[list[str], str, bool]] = [
+        (["A%2F7"], "10/L1", True),
+        (["A%2F7", *map(str, range(120))], "10/L1", True),
+        (["A%2F7"], "10/L2", False),
+        (["a%2F7"], "10/L1", False),
+        (["8"], "21/a%2F7", True),
+        *((["7", "8"], it, False) for it in ("10/L1", "21/7") * 2),
+    ]
+    for number, (serials, scope, is_affected) in enumerate(rows):
+        await market.register(product := names.gtin(20_000 + number))
+        packs = [names.pack(product, it) for it in serials]
+        await market.a.captured(commissioning() | {"epcList": list(map(names.link, packs))})
+        recall = await market.recall(f"01/{product}/{scope}")
+        expected |= {recall} if is_affected else set()
+
+    def alerted() -> tuple[set[str], int]:
+        with gateway.chain.snapshot() as state, cProfile.Profile() as profile:
+            recorded = recall_alerts(gateway.record_index, B, lambda _: None, state)
+            page = alerts(state, B, AT_MS, 99, recorded=recorded)
+        unpacked = (it for it in profile.getstats() if it.code == Index.unpack.__code__)
+        return {it.subject for it in page.alerts}, sum(it.callcount for it in unpacked)
+
+    await write(market, "Ames", *(device(serialNumber=f"S{it}") for it in range(50)))
+    assert alerted() == (set(), 50)
+    await write(market, "Bell", device(serialNumber="A/7"))
+    assert alerted() == (expected, 51 + len(expected))
 
 
 async def test_a_kit_without_a_known_lot_may_be_in_any_record(market: Market) -> None:
