@@ -15,8 +15,6 @@ from ledger.schema.supply_fields import RecallClass
 from ledger.state import EntryReader, Overlay, StateReader
 from ledger.supply.naming import ANY_GOODS, MADE, PACKED, gtin_of, wider_class
 
-EVERYONE: Final = "everyone/"
-"""Has the recalls that all members check. `ANY_GOODS` has every open recall."""
 ANY_ITEM: Final = "item/"
 """Has the recalls by serial number, and stands for items whose contents may be unknown."""
 
@@ -28,13 +26,13 @@ def add_sources(state: Overlay, name: str, goods: Iterable[str]) -> None:
 
 
 def add_recall(state: Overlay, name: str, recall_class: RecallClass, recall: bytes) -> None:
-    """Lists an open recall under `name`, such as a pack, lot or product."""
+    """Lists an open recall under `name`, such as a pack, lot or product. `ANY_GOODS` lists all."""
     _add(state, _family(name), f"{recall_class} {recall.hex()}")
 
 
 def end_recall(state: Overlay, recall_class: RecallClass, recall: bytes) -> None:
     """Notes that a recall was closed. It stays under its products, which can be too many."""
-    for name in (ANY_GOODS, ANY_ITEM, EVERYONE):
+    for name in (ANY_GOODS, ANY_ITEM):
         LINEAGE.put(state, name, f"{recall_class} {recall.hex()}", entry=None)
 
 

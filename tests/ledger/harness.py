@@ -65,8 +65,8 @@ class DictState:
 
     def scan(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         keys = self._sorted_keys()
-        for key in keys[bisect_left(keys, max(prefix, after + b"\0")) :]:
-            if not key.startswith(prefix):
+        for position in range(bisect_left(keys, max(prefix, after + b"\0")), len(keys)):
+            if not (key := keys[position]).startswith(prefix):
                 return
             yield key, self.entries[key]
 
@@ -86,6 +86,17 @@ class DictState:
                 self.entries.pop(key, None)
             else:
                 self.entries[key] = value
+
+
+class FrozenState(DictState):
+    """A copy of `entries` that must not change, so that scans are fast even if it is large."""
+
+    def __init__(self, entries: dict[bytes, bytes]) -> None:
+        super().__init__(entries)
+        self._keys = sorted(entries)
+
+    def _sorted_keys(self) -> list[bytes]:
+        return self._keys
 
 
 class CountingState(DictState):

@@ -30,7 +30,7 @@ from ledger.schema.quality import (
 )
 from ledger.state import EntryReader, Overlay
 from ledger.supply.custody import active_recalls, custody_of, item_of, lot_of, origin_of, product_of
-from ledger.supply.lineage import ANY_ITEM, EVERYONE, add_recall, end_recall
+from ledger.supply.lineage import ANY_ITEM, add_recall, end_recall
 from ledger.supply.naming import (
     ANY_GOODS,
     SOME_PACKS,
@@ -54,8 +54,6 @@ FOLLOWED_MAX: Final = 256
 the action continues the search."""
 NAMED_MAX: Final = 9_000
 """The most names in one recall, so that a query can read all of them."""
-_ALWAYS_CHECKED_MAX: Final = 1_000
-"""A query can check this many named lots, even at all ten packaging levels."""
 RELEASED_MAX: Final = 32
 """The most packs and lots that one action releases when it lifts a recall."""
 
@@ -109,9 +107,7 @@ def _name(request: Request, recall: bytes, name: str, field: str) -> None:
     RECALL.put(state, recall, entry=replace(entry, named=entry.named + 1, unreleased=unreleased))
     if entry.named == NAMED_MAX or not _cover(request, name, recalled):
         raise Rejected("recall.too_many", field)
-    # If a recall turns out to have too many lots to check, all members are told.
-    may_be_unclear = is_product(name) or entry.named >= _ALWAYS_CHECKED_MAX
-    add_recall(state, EVERYONE if may_be_unclear else name, entry.recall_class, recall)
+    add_recall(state, name, entry.recall_class, recall)
     if is_pack(name):
         add_recall(state, ANY_ITEM, entry.recall_class, recall)
     for other in packaging_levels(name)[1:]:

@@ -78,7 +78,7 @@ from ledger.supply.inquiries import (
     contradiction_kinds,
     held_by,
 )
-from ledger.supply.lineage import EVERYONE, all_sources, has_had, recall_in, sources_of
+from ledger.supply.lineage import all_sources, has_had, recall_in, sources_of
 from ledger.supply.naming import (
     ANY_GOODS,
     SOME_PACKS,
@@ -284,6 +284,8 @@ def _recalls(view: View, after: bytes) -> Found:
             continue
         is_near = near is None or source in near
         names, is_cut = checked_lots(view.state, recall) if is_near else ([], False)
+        # Only a member whose goods lead to the recall can be in the lots that were left out.
+        is_cut = is_cut and source in all_sources(view.state, _own_goods(view, packings))
         yield key, _of_recall(view, recall, entry, packings, names, is_cut=is_cut)
         # Any member can make a recall large, so its size counts toward the page's limit.
         yield from [(key, ())] * (max(entry.covered, len(names)) // OPEN_RECALL_COST)
@@ -304,7 +306,7 @@ def _near_recalls(view: View, packings: RecordedPackings) -> set[str] | None:
 
 def _own_goods(view: View, packings: RecordedPackings) -> Iterator[str]:
     """Yields the names from which a member's search for recalls starts."""
-    yield from (EVERYONE, view.member, *sorted(view.lots))
+    yield from (view.member, *sorted(view.lots))
     for count, (_, claim) in enumerate(CLAIM.scan(view.state, view.member.encode() + b"\0")):
         if count == CLAIMS_READ_MAX:
             yield ANY_GOODS

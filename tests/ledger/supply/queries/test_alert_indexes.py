@@ -51,6 +51,7 @@ MAKERS = dict.fromkeys((GTIN, COLD, CASES), "manufacturer") | {
 }
 PACKS = [pack(*it) for it in product("abc", MAKERS)]
 LOTS = [lot(*it) for it in product(("a", "b", "bulk"), MAKERS)]
+PRODUCTS = [f"01/{it}" for it in MAKERS]
 MEMBERS = ("manufacturer", "rival", "wholesaler", "hospital", "pharmacy")
 
 
@@ -76,7 +77,7 @@ class History(SupplyHarness):
         random, item = self.random, self.random.choice(self.items)
         goods: dict[str, Any] = {"items": [item]}
         if random.random() < 0.25:
-            item = random.choice([*LOTS, *LOTS[-5:] * 3, *(f"01/{it}" for it in MAKERS)])
+            item = random.choice([*LOTS, *LOTS[-5:] * 3, *PRODUCTS])
             goods = {"quantities": quantities((item, 1, 0, ""))}
         steps = (self._sell, self._pack, self._mix, self._give) * 2 + (self._other,) * 3
         random.choice(steps)(self._holder(item), goods)
@@ -150,7 +151,7 @@ class History(SupplyHarness):
             case 6 if self.recalls:
                 self.submit("regulator-admin", closing(random.choice(self.recalls)))
             case _:
-                self.open_recall(random.choice([*LOTS, *PACKS]))
+                self.open_recall(random.choice([*LOTS, *PACKS, *PRODUCTS]))
 
 
 def of_all_recalls(view: View) -> list[SupplyAlert]:
@@ -164,7 +165,7 @@ def of_all_recalls(view: View) -> list[SupplyAlert]:
 
 def check_recalls(chain: History) -> set[str]:
     """Recalls all goods and checks each member's alerts. Returns the kinds that the index found."""
-    for name in (*LOTS, *filter(gtin_of, chain.items)):
+    for name in (*LOTS, *PRODUCTS, *filter(gtin_of, chain.items)):
         chain.open_recall(name)
     state, kinds = decoded(chain.state), set[str]()
     for member in MEMBERS:

@@ -11,7 +11,9 @@ from ledger.state import decoded
 from ledger.supply.custody import custody_of
 from ledger.supply.queries import alerts as source
 from ledger.supply.queries.alerts import SupplyAlert, alerts
-from tests.ledger.harness import person
+from ledger.supply.queries.recalled import LOTS_READ_MAX
+from testnet.goods.names import gtin
+from tests.ledger.harness import FrozenState, person
 from tests.ledger.supply.events.totes import ITEMS, MEMBERS, World, event_of
 from tests.ledger.supply.events.totes import PACKS as PACK_NAMES
 from tests.ledger.supply.harness import GTIN, SupplyHarness, lot, pack, quantities
@@ -216,13 +218,21 @@ def test_entries_read_per_page_are_limited(
     assert alerts(chain.state, "pharmacy", chain.timestamp_ms, 10, page.next).next is None
 
 
-def test_recall_with_too_many_lots_alerts_everyone(
-    chain: SupplyHarness, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("ledger.supply.queries.recalled.LOTS_READ_MAX", 1)
+def test_too_many_recalled_lots_alert_those_who_had_the_product(chain: SupplyHarness) -> None:
+    def alerted(member: str) -> list[str]:
+        page = alerts(FrozenState(chain.state.entries), member, chain.timestamp_ms, 99)
+        return [it.kind for it in page.alerts]
+
     spread(chain)
-    chain.submit("manufacturer-admin", recall("01/09521141012345"))
-    assert kinds(chain, "rival") == ["recall.unclear"]
+    for start in range(0, LOTS_READ_MAX, 64):
+        lots = quantities(*((lot(f"A{start + it}"), 1, 0, "") for it in range(64)))
+        assert chain.commission("manufacturer", quantities=lots).ok
+    assert chain.submit("manufacturer-admin", recall(f"01/{GTIN}")).ok
+    assert (alerted("pharmacy"), alerted("rival")) == (["recall.unclear"], [])
+    # A member with many products checks every recall instead of following them.
+    for number in range(20):
+        assert chain.commission("rival", pack("a", gtin(20_000 + number)), vouched=True).ok
+    assert alerted("rival") == []
 
 
 def test_the_most_serious_alerts_come_first(chain: SupplyHarness) -> None:

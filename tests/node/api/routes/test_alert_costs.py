@@ -1,5 +1,4 @@
-"""What concerns only other members costs a member's alerts nothing once it has ended, and for
-most kinds of alert also while it lasts."""
+"""What concerns only other members costs a member's alerts nothing but a few reads to skip it."""
 
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
@@ -222,10 +221,9 @@ def story(text: str, order: str, ending: str = "") -> Cause:
 
 
 class Row(NamedTuple):
-    """A `cause` of a source's alerts. If the source `is_shared`, every member reads open ones."""
+    """A `cause` of a source's alerts, and whether it `lasts` for good."""
 
     cause: Cause
-    is_shared: bool = False
     lasts: bool = False
 
 
@@ -233,7 +231,7 @@ SHIPPED = story("H shipping 10 P, P receiving 4, P receiving 6", "01", "2")
 ROWS = {
     "_recalls": Row(recalled),
     "_recalls by serial number": Row(recalled_in_a_mixture),
-    "_recalls of a product": Row(recalled_entirely, is_shared=True),
+    "_recalls of a product": Row(recalled_entirely),
     "_suspects": Row(suspected),
     "_suspects without a lot": Row(without_a_lot, lasts=True),
     "_suspects in dispute": Row(disputed, lasts=True),
@@ -317,7 +315,7 @@ def test_the_alerts_of_others_cause_no_reads(title: str) -> None:
     views = (View(decoded(chain.state), it, at_ms) for it in MEMBERS.values())
     assert any(found for it in views for _, found in sources(chain, it.member)[name](it, b""))
     allowed = SKIPPING_READS.get(title, SKIPPING_READS.get(name, 0))
-    assert grown(at_ms, allowed) == ({name} if row.is_shared else set())
+    assert not grown(at_ms, allowed)
     for each in causes:
         next(each, None)
     # Contradictions are filed by period, so skipping over them ends only with the next one.
