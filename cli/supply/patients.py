@@ -5,6 +5,7 @@ dispenser's own patient identifier. The command matches the tags locally, so the
 leave this machine. The organization's gateway adds the patients whose records name the goods.
 """
 
+import asyncio
 import codecs
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
@@ -82,10 +83,11 @@ async def patients(session: Session, recall: bytes, names: tuple[str, ...]) -> N
             "finding patients requires an organization's service wallet",
             fix="use --as with the service wallet that captured the dispensing events",
         )
-    recorded, record_gaps = await _recorded(session, recall)
-    listed, gaps = await list_dispensings(session, recall, "patients")
     search = _Search(session, session.api.reader(), session.products())
-    given = await search.results(listed, keys, names)
+    # Each page of records waits for a block that logs its reads, so read the events meanwhile.
+    (recorded, record_gaps), (given, gaps) = await asyncio.gather(
+        _recorded(session, recall), search.results(recall, keys, names)
+    )
     aliases = {it for each in recorded for it in each["aliases"]}
     progress = to_document(await session.api.get(endpoints.RECALL, recall))["progress"]
     own = [each for each in progress if each["organization"] == member]
@@ -187,13 +189,15 @@ class _Search:
     errors: dict[int, str | None] = field(default_factory=dict)
 
     async def results(
-        self, dispensings: Sequence[Dispensing], keys: Sequence[bytes], names: Sequence[str]
-    ) -> list[dict[str, Any]]:
-        """Returns a row for each dispensing, with one of `names` or why the patient is unknown."""
+        self, recall: bytes, keys: Sequence[bytes], names: Sequence[str]
+    ) -> tuple[list[dict[str, Any]], list[str]]:
+        """Returns a row for each dispensing of a recall's goods, with one of `names` or why the
+        patient is unknown, and the list's gaps."""
+        dispensings, gaps = await list_dispensings(self.session, recall, "patients")
         for number, entry in {each.number: each.event for each in dispensings}.items():
             self.errors[number] = await self._read(number, entry)
         found = patients_of(keys, self.tags, names)
-        return [self._row(to_document(each), found.get(each.number)) for each in dispensings]
+        return [self._row(to_document(each), found.get(each.number)) for each in dispensings], gaps
 
     def _row(self, given: dict[str, Any], patient: str | None) -> dict[str, Any]:
         number, event = int(given["number"]), given["event"]
