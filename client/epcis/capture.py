@@ -275,6 +275,21 @@ async def capture_events(ledger: Ledger, events: Sequence[PlannedEvent]) -> Outc
     return outcome
 
 
+async def capture_each(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[Outcome]:
+    """Has the effect of calling `capture_events` for each of `events` until one fails, but shares
+    transactions. It can stop earlier, and returns an outcome for each event that it has dealt with.
+    None of them may be an intake or an error declaration."""
+    steps = [structs.replace(each, stepwise=True) for each in events]
+    outcome, stopped = Outcome(), list[Outcome]()
+    try:
+        await _commit_all(ledger, steps, outcome)
+    except CaptureFailed as failure:
+        if failure.event and failure.event.id == events[len(outcome.captured)].id:
+            failure.recorded = await _substitute(ledger, [failure.event], failure.code)
+            stopped.append(Outcome(failure=failure))
+    return [Outcome([each]) for each in outcome.captured] + stopped
+
+
 async def _is_recorded(ledger: Ledger, declaration: PlannedEvent) -> bool:
     """Returns whether the chain has a recording of the event that `declaration` corrects."""
     packing = await ledger.in_thread(partial(packing_recording, declaration, "", 0))

@@ -11,7 +11,7 @@ import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import cache, partial
 from hashlib import sha256
-from itertools import count, islice
+from itertools import count, takewhile
 from typing import Final, TypeVar
 from weakref import WeakValueDictionary
 
@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from client.epcis.capture import (
     CaptureFailed,
     Outcome,
+    capture_each,
     capture_events,
     check_limits,
     is_captured,
@@ -78,6 +79,8 @@ JOB_BYTES_MIN: Final = 1 << 20
 (`RUNNING_BYTES_MAX`), so that this limit also caps the number of jobs."""
 RETRY_S_MIN: Final = 0.2
 RETRY_S_MAX: Final = 10.0
+TOGETHER_MAX: Final = 56
+"""How many woken events are sent together. By default, that many fit in one transaction."""
 UNSAVED_WAIT_MS_MAX: Final = 600_000
 """A retry saves a job that has waited this much longer, so that a restart does not start over."""
 
@@ -309,13 +312,24 @@ class Captures:
         """Makes one pass over the batches that are due. Raises `NoQuorum` or `Busy`."""
         self._uptime.now_ms()  # An outage must be noticed even if no batch is due.
         self._schedule(*await self.waiting.wake())
-        due = iter(lambda: self.waiting.agenda.first_due(self._chain.clock.monotonic_s()), None)
+        agenda, clock = self.waiting.agenda, self._chain.clock
         # Jobs are saved at the end, so a pass must end even if batches keep becoming due.
-        await self.retry(islice(due, len(self.waiting)))
+        left, size = len(self.waiting), 1
+        while left > 0 and (due := agenda.first_due(clock.monotonic_s(), size)):
+            tried = await self._try_together(due) or due[:1]
+            await self._retry_each(tried)
+            left -= len(tried)
+            # A rejection wastes the work on the events after it, so groups grow only with success.
+            size = 1 if tried[-1].is_waiting else min(2 * len(tried), TOGETHER_MAX)
+        await self._save_retried()
 
     async def retry(self, batches: Iterable[Batch]) -> None:
         """Tries those of the waiting `batches` again whose outcome may have changed. Raises
         `NoQuorum` or `Busy`."""
+        await self._retry_each(batches)
+        await self._save_retried()
+
+    async def _retry_each(self, batches: Iterable[Batch]) -> None:
         for batch in batches:
             if batch.progress.is_tried:
                 try:
@@ -328,8 +342,34 @@ class Captures:
                 # The events that waited for this one would otherwise need a pass each.
                 self._schedule(*await self.waiting.wake())
             await asyncio.sleep(0)
+
+    async def _save_retried(self) -> None:
         for progress in list(self._unsaved):
             await self._save(progress)
+
+    async def _try_together(self, due: Sequence[Batch]) -> list[Batch]:
+        """Tries the first few of the `due` batches in shared transactions, because each transaction
+        waits for a block. Returns those that it has tried, which may be none."""
+
+        def may_wait(batch: Batch) -> bool:
+            job = batch.progress.job
+            is_active = queries.is_active(self._chain.state, job.caller, job.term)
+            return is_active and not self._is_overdue(batch)
+
+        if len(batches := list(takewhile(may_wait, self.waiting.in_a_row(due)))) < 2:
+            return []
+        async with self._claims.claimed(name for each in batches for name in each.names):
+            batches = list(self.waiting.in_a_row(batches))  # A request may have come between.
+            try:
+                outcomes = await capture_each(self._ledger, [it.events[0] for it in batches])
+                for batch, outcome in zip(batches, outcomes, strict=False):
+                    self._unsaved.add(batch.progress)
+                    await self._conclude(batch, batch.events, outcome)
+            except (NoQuorum, Busy):
+                raise
+            except Exception:  # noqa: BLE001 - `_advance` reports it in the job that causes it
+                return batches
+        return batches[: len(outcomes)]
 
     async def _advance(self, batch: Batch) -> None:
         """Tries a job's `batch`, unless that is pointless, and adds the result to the job."""
@@ -420,8 +460,14 @@ class Captures:
             outcome = await self._attempt(events)
         else:
             outcome = await postpone(self._ledger, events, item)
+        await self._conclude(batch, events, outcome)
+        return outcome
 
-        failure = outcome.failure
+    async def _conclude(
+        self, batch: Batch, events: Sequence[PlannedEvent], outcome: Outcome
+    ) -> None:
+        """Lets `batch` wait, or adds the `outcome` of an attempt at its `events` to its job."""
+        progress, failure = batch.progress, outcome.failure
         progress.has_changed |= bool(outcome.captured)
         progress.job = progress.job.with_outcome(outcome)
         for each in outcome.captured:
@@ -432,14 +478,13 @@ class Captures:
                 # The rest of the document goes on, but the caller must learn of this dose.
                 progress.job = progress.job.with_error(_error_of(failure, events))
             if await self._wait(batch, failure, failure.event):
-                return outcome
+                return
             cause = "the event has to wait, but too many of your events are already waiting"
             outcome.failure = CaptureFailed(Busy("epcis.waiting_full", cause, 60), failure.event)
             outcome.failure.recorded = failure.recorded
         self.waiting.discard(batch)
         if outcome.failure is not None:
             progress.job = progress.job.with_error(_error_of(outcome.failure, events))
-        return outcome
 
     async def _wait(self, batch: Batch, failure: CaptureFailed, event: PlannedEvent) -> bool:
         """Lets `batch` wait because of the `failure` of `event`. Returns False if it lacks room."""

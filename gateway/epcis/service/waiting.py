@@ -244,12 +244,12 @@ class Agenda:
             queue, place = self._places.pop(batch)
             del queue[bisect_left(queue, _PLACE(place), key=_PLACE)]
 
-    def first_due(self, now_s: float) -> Batch | None:
+    def first_due(self, now_s: float, count: int) -> list[Batch]:
         while self._later and self._later[0][0] <= now_s:
             batch = self._later[0][2]
             is_urgent = batch.is_woken and batch.retries <= PROMPT_RETRIES
             self._move(batch, self._due, not is_urgent)
-        return self._due[0][2] if self._due else None
+        return [batch for _, _, batch in self._due[:count]]
 
     def _move(self, batch: Batch, queue: list[_Place], rank: float) -> None:
         self.discard(batch)
@@ -361,6 +361,20 @@ class WaitingEvents:
                 if (is_later or is_rival) and first.order < batch.order:
                     return item
         return None
+
+    def in_a_row(self, due: Iterable[Batch]) -> Iterator[Batch]:
+        """Yields the first of the `due` batches that need nothing but another attempt at a single
+        event, as long as none of them would overtake an event that queues behind an earlier one."""
+        behind: list[Batch] = []
+        for batch in due:
+            event, *others = batch.events
+            is_plain = not (others or event.is_intake or batch.declarations)
+            if not (is_plain and batch.is_woken and self.with_id(event.id) == [batch]):
+                return
+            if self.blocked_item(batch) or any(each.order < batch.order for each in behind):
+                return
+            yield batch
+            behind += [it for item in batch.items for _, _, it in self._queues[item][1:2]]
 
     def given(self) -> set[str]:
         """Returns the items that waiting events dispense or administer."""

@@ -123,3 +123,40 @@ async def test_background_task_divides_and_rejects_a_document_in_time(market: Ma
         assert not has_happened()
         clock.now_s += 11
         await async_until(has_happened)
+
+
+async def test_woken_events_share_transactions(market: Market) -> None:
+    await make(market)
+    await stop_watching()
+    await wait(market, *OTHERS[:30])
+    await wait(market, *OTHERS[30:60])
+    await market.a.captured(events.shipping("manufacturer", OTHERS, B, AT_MS + 1))
+    before = len(market.harness.solo.groups)
+    await run_pass(market)
+    assert {market.item(each).custodian for each in OTHERS[:60]} == {B}
+    assert len(market.harness.solo.groups) - before < 10
+    jobs = (await market.b.get("/capture")).document
+    assert [(it["running"], it["eventsCaptured"]) for it in jobs] == [(False, 30)] * 2
+
+
+async def test_rejections_among_woken_events_concern_only_their_own(market: Market) -> None:
+    await make(market)
+    await stop_watching()
+    packs, now_ms = OTHERS[:20], market.b.hospital.gateway.chain.clock.wall_ms()
+    recalled, elsewhere = packs[5], packs[11]
+    await market.recall(recalled)
+    for at, pack in enumerate(packs):
+        dose = events.dispensing(B, [pack], now_ms + 60_000 + at)
+        await market.b.capture(dose, behaviour="proceed", **{"Medlock-Patient": pack})
+    await market.a.captured(events.shipping("manufacturer", [elsewhere], THIRD, AT_MS + 1))
+    others = [each for each in packs if each != elsewhere]
+    await market.a.captured(events.shipping("manufacturer", others, B, AT_MS + 1))
+    await run_pass(market)
+    jobs = (await market.b.get("/capture")).document
+    assert [it["goods"] for job in jobs for it in job.get("waiting", ())] == [elsewhere]
+    assert [it["code"] for job in jobs for it in job["errors"]] == ["supply.recalled"]
+    assert sum(job["eventsCaptured"] for job in jobs) == len(packs) - 2
+    alerts = await market.b.get(f"{market.b.hospital.runner.url}/v1/supply/alerts")
+    assert [each["things"] for each in alerts.document["attempts"]] == [[recalled]]
+    listed = await market.patients(await market.recall(f"01/{PRODUCT}"), packs)
+    assert sorted(each["patient"] for each in listed) == sorted(packs)
