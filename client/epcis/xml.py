@@ -299,7 +299,11 @@ class XmlDocument:
         if term == "booleanValue":
             return _BOOLEANS.get(node.text, node.text)
         if term in _TERMS and node.text.startswith(_TERMS[term]):
-            return node.text.split(":", 4)[-1]
+            word = node.text.split(":", 4)[-1]
+            # Vendors invent such types. The XML schema allows that, but the JSON schema does not.
+            is_transaction = node.text.startswith(BIZ_TRANSACTION_TYPES.urn)
+            is_invented = is_transaction and word not in BIZ_TRANSACTION_TYPES.words
+            return f"{VENDOR}btt:{word}" if is_invented else word
         # A custom term such as `example:step` needs its prefix in the context.
         prefix, colon, _ = node.text.partition(":")
         if colon and prefix and node.scope.get(prefix) and prefix not in self._reserved:

@@ -103,11 +103,13 @@ async def test_accepts_the_habits_of_vendors(market: Market) -> None:
     extra = (
         f'<eventID>{bare}</eventID><bizTransactionList><bizTransaction xmlns:v="urn:v" v:line="1" '
         'date="2023-11-14" type="urn:epcglobal:cbv:btt:po">urn:x:po</bizTransaction>'
+        '<bizTransaction type="urn:epcglobal:cbv:btt:sap_shp">urn:x:7</bizTransaction>'
         "</bizTransactionList><action>"
     )
     raw = as_xml(truckload(PRODUCT, 1, 1, THIRD, AT_MS)[:1]).replace(b"<action>", extra.encode())
     assert (await upload(market.a, raw))["errors"] == []
-    assert await market.a.ids("EQ_bizTransaction_po=urn:x:po") == [f"urn:uuid:{bare}"]
+    for query in ("po=urn:x:po", "urn:medlock:vendor:btt:sap_shp=urn:x:7"):
+        assert await market.a.ids(f"EQ_bizTransaction_{query}") == [f"urn:uuid:{bare}"]
 
 
 @pytest.mark.parametrize("loggers", [1, 96])
