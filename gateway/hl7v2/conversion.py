@@ -18,7 +18,10 @@ from node.operator.hl7_senders import NEVER_IGNORED, Sender
 MERGES: Final = ("ADT^A34", "ADT^A40", "ADT^A47")
 _PERSONS_MAX: Final = 16
 _ADMISSIONS: Final = [f"ADT^A{each:02}" for each in (*range(1, 9), 11, 12, 13, 28, 31, 38, 60)]
+_ONLY_GOODS: Final = ("RAS^O01", "RAS^O17", "RDS^O01", "RDS^O13")
+"""Administrations and dispensings, of which only the lots and barcodes are kept, for recalls."""
 _MAPPERS: Final = {
+    **dict.fromkeys(_ONLY_GOODS, lambda *_: None),
     **dict.fromkeys(_ADMISSIONS, add_admission),
     **dict.fromkeys((f"MDM^T{each:02}" for each in range(1, 12)), add_document),
     "ORU^R01": add_reports,
@@ -64,7 +67,7 @@ def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
     if continued := message.all("ADD", "DSC"):
         text = "a segment or the message is continued, so a value would be cut; send it whole"
         raise Rejected(continued[0].problem("hl7v2.malformed", text))
-    for segment in message.segments:
+    for segment in () if event in _ONLY_GOODS else message.segments:
         for position, known in codes.STATUS_FIELDS.get(segment.name, {}).items():
             known_code(segment, position, known)
     message = with_joined_files(message)

@@ -1,4 +1,4 @@
-"""Keeps the barcodes and device identifiers of an HL7 v2 message, so that a recall finds them.
+"""Keeps the barcodes, lots and devices of an HL7 v2 message, so that a recall finds them.
 
 A message rarely says whether a device is an implant or an analyzer, so none becomes a Device.
 """
@@ -11,17 +11,22 @@ from gateway.hl7v2.datatypes import Element, identity, words
 from gateway.hl7v2.message import Segment
 
 BARCODE_FIELDS: Final = {"OBX": 18, "PRT": 10, "RXA": 25}
-_DETAILS: Final = {"PRT": {"identifier": 16, "lot": 19, "serial": 20}, "RXA": {"lot": 15}}
+_DETAILS: Final = {
+    "PRT": {"identifier": 16, "lot": 19, "serial": 20},
+    "RXA": {"lot": 15},
+    "RXD": {"lot": 18},
+}
 
 
 def unread_goods(segments: Iterable[Segment]) -> Iterator[Element]:
     """Yields a `GOODS_USED` extension for each barcode or device in `segments` that has not been
     read yet. The details in a segment's other fields describe its first one."""
-    for segment in (each for each in segments if each.name in BARCODE_FIELDS):
-        position, details = BARCODE_FIELDS[segment.name], _DETAILS.get(segment.name, {})
-        if not any(map(segment.is_unread, (position, *details.values()))):
+    for segment in segments:
+        position, details = BARCODE_FIELDS.get(segment.name), _DETAILS.get(segment.name, {})
+        if not any(map(segment.is_unread, filter(None, (position, *details.values())))):
             continue
-        goods = [[("identifier", identity(it))] for it in segment.repetitions(position)] or [[]]
+        barcodes = segment.repetitions(position) if position else []
+        goods = [[("identifier", identity(it))] for it in barcodes] or [[]]
         for name, at in details.items():
             read = identity if name == "identifier" else words
             goods[0] += [(name, read(it)) for it in segment.repetitions(at)]

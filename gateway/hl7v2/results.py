@@ -26,6 +26,7 @@ _COMPARATORS: Final = ("", "=", "<", "<=", ">", ">=")
 _WITHDRAWN: Final = ("D", "W")
 _AMENDING: Final = frozenset("ABCDMNUWX")
 """The statuses (OBR-25, OBX-11) that refer to an earlier report or result."""
+_DRUG_FIELDS: Final = {"RXA": 5, "RXD": 2}
 _DOCUMENT_CHANGES: Final = ("T03", "T04", "T07", "T08", "T11")
 _DEFAULTS: Final = {"status": "unknown", "code": {"text": UNNAMED}}
 _DOCUMENT_DEFAULTS: Final = {"status": "current", "content": NO_CONTENT}
@@ -175,27 +176,34 @@ def add_observations(
 
 
 def add_other_goods(builder: Builder, message: Message) -> None:
-    """Adds an Observation for each device that belongs to no result or vaccination."""
+    """Adds an Observation for each device or drug that belongs to no result or vaccination."""
     options = {"per_patient": True, "is_restricted": is_restricted(message.segments)}
-    for segment in message.all("OBX", "PRT"):
+    for segment in message.all("OBX", "PRT", *_DRUG_FIELDS):
+        if segment.name == "RXA" and not _may_be_given(segment):
+            continue
         for used in unread_goods([segment]):
             text = ", ".join(f"{it['url']} {it['valueString']}" for it in used["extension"])
+            if drug := _DRUG_FIELDS.get(segment.name):
+                text = f"{datatypes.label(segment.field(drug)) or UNNAMED}, {text}"
             elements: Element = {
                 "extension": [used],
                 "status": "final",
-                "code": {"text": "Device named in a message"},
+                "code": {"text": f"{'Drug' if drug else 'Device'} named in a message"},
                 "subject": builder.patient,
                 "valueString": text,
             }
             if any(goods_in(elements)):
                 builder.add(Message([segment]), "Observation", text, elements, **options)
-            else:
-                position = BARCODE_FIELDS[segment.name]
+            elif position := BARCODE_FIELDS.get(segment.name):
                 warning = (
                     f"no resource has the device in {segment.name}-{position}; "
                     "send its GS1 UDI, lot or serial number"
                 )
                 builder.warn(segment, position, "hl7v2.left_out", warning)
+
+
+def _may_be_given(rxa: Segment) -> bool:
+    return codes.VACCINATION_STATUSES.get(rxa.value(20)) != "not-done" and rxa.value(21) != "D"
 
 
 def _results(group: Message) -> Iterator[Message]:

@@ -257,6 +257,9 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
         obx = f"OBX|1|NM|RATE||{at}||||||{status}|||||||{equipment}"
         return "ORU^R01", at, "OBR|1||NUMBER|PANEL", obx, *more
 
+    def administration(lot: str, status: str = "CP", kind: str = "RAS^O17") -> Any:
+        return kind, 1, "ORC|RE|1", f"RXA|0|1|20230201||7^Heparin{'|' * 10}{lot}|||||{status}"
+
     bad, good, prt = f"(01){PRODUCT}(10)L1", f"(01){PRODUCT}(10)L2", "PRT|1|AD||EQUIP||||||"
     feeds = {
         "Scanned": ("", dose(bad)),
@@ -281,6 +284,11 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
         "Parts": ("", result("", f"{prt}||||||{PRODUCT}|||L1|S")),
         "Lot": (NO_PRODUCT, result("", f"{prt}|||||||||L1")),
         "Admitted": ("", ("ADT^A08", 1, prt + bad), ("ADT^A08", 2, prt + bad, prt + good)),
+        "Administered": (NO_PRODUCT, administration("L2~L1"), administration("L2")),
+        "Charted": ("", administration(bad, "Given")),
+        "Refused": (None, administration("L1", "RE")),
+        "Visited": (NO_PRODUCT, administration("L1", kind="ADT^A08")),
+        "Dispensed": (NO_PRODUCT, ("RDS^O13", 1, "ORC|RE|1", f"RXD|1|7^Heparin{'|' * 16}L1")),
     }
     for family, (_, *sent) in feeds.items():
         for kind, at, *segments in sent:
