@@ -81,6 +81,8 @@ RETRY_S_MIN: Final = 0.2
 RETRY_S_MAX: Final = 10.0
 TOGETHER_MAX: Final = 56
 """How many woken events are sent together. By default, that many fit in one transaction."""
+RESENT_RETRIES_MAX: Final = 8
+"""How many of a job's batches a repeated request tries again before it is answered."""
 UNSAVED_WAIT_MS_MAX: Final = 600_000
 """A retry saves a job that has waited this much longer, so that a restart does not start over."""
 
@@ -225,11 +227,11 @@ class Captures:
         return Progress(job, self._uptime.now_ms() - job.waited_ms)
 
     async def _resent(self, job: Job) -> Job | None:
-        """Returns the waiting job that `job` repeats, unless that job can now finish or has
+        """Returns the waiting job that `job` repeats, unless that job can finish at once or has
         rejected events, which deserve another attempt."""
         for progress in {it.progress for each in job.to_do for it in self.waiting.with_id(each.id)}:
             if progress.job.digest == job.digest and progress.is_tried:
-                await self.retry(list(progress.waiting))
+                await self.retry(list(progress.waiting)[:RESENT_RETRIES_MAX])
                 if progress.waiting and not progress.job.errors:
                     return progress.snapshot(job.created_ms)
         return None

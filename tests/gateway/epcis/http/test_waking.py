@@ -160,3 +160,15 @@ async def test_rejections_among_woken_events_concern_only_their_own(market: Mark
     assert [each["things"] for each in alerts.document["attempts"]] == [[recalled]]
     listed = await market.patients(await market.recall(f"01/{PRODUCT}"), packs)
     assert sorted(each["patient"] for each in listed) == sorted(packs)
+
+
+async def test_resending_a_large_job_does_not_wait_for_all_of_it(market: Market) -> None:
+    await make(market)
+    await stop_watching()
+    receipts = [events.receiving(B, [each], AT_MS + 3) for each in OTHERS[:20]]
+    first = await market.b.capture(*receipts, behaviour="proceed")
+    await market.a.captured(events.shipping("manufacturer", OTHERS, B, AT_MS + 1))
+    again = await market.b.capture(*receipts, behaviour="proceed")
+    assert (again["captureID"], again["running"]) == (first["captureID"], True)
+    await run_pass(market)
+    assert {market.item(each).custodian for each in OTHERS[:20]} == {B}
