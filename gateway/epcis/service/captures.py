@@ -231,6 +231,9 @@ class Captures:
         rejected events, which deserve another attempt."""
         for progress in {it.progress for each in job.to_do for it in self.waiting.with_id(each.id)}:
             if progress.job.digest == job.digest and progress.is_tried:
+                for batch in progress.waiting:  # The background task takes the rest at once.
+                    batch.not_before_s = 0.0
+                self._schedule(*progress.waiting)
                 await self.retry(list(progress.waiting)[:RESENT_RETRIES_MAX])
                 if progress.waiting and not progress.job.errors:
                     return progress.snapshot(job.created_ms)
@@ -361,7 +364,9 @@ class Captures:
         if len(batches := list(takewhile(may_wait, self.waiting.in_a_row(due)))) < 2:
             return []
         async with self._claims.claimed(name for each in batches for name in each.names):
-            batches = list(self.waiting.in_a_row(batches))  # A request may have come between.
+            # While this waited for the claims, a request may have come or a caller been blocked.
+            if not (batches := list(takewhile(may_wait, self.waiting.in_a_row(batches)))):
+                return []
             try:
                 outcomes = await capture_each(self._ledger, [it.events[0] for it in batches])
                 for batch, outcome in zip(batches, outcomes, strict=False):
@@ -369,7 +374,8 @@ class Captures:
                     await self._conclude(batch, batch.events, outcome)
             except (NoQuorum, Busy):
                 raise
-            except Exception:  # noqa: BLE001 - `_advance` reports it in the job that causes it
+            except Exception as unexpected:  # noqa: BLE001 - `_advance` finds the job to blame
+                _LOG.error("woken events failed together: %s", type(unexpected).__name__)
                 return batches
         return batches[: len(outcomes)]
 

@@ -6,7 +6,9 @@ from pathlib import Path
 import pytest
 
 from gateway.epcis.service.supply import EpcisSettings
+from ledger.schema.identity import PrincipalBlock
 from testnet.goods import events, names
+from tests.gateway.epcis.epcis_client import document
 from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, B, Market
 from tests.gateway.http.harness import hospital
 from tests.support.calls import counting_calls
@@ -172,3 +174,45 @@ async def test_resending_a_large_job_does_not_wait_for_all_of_it(market: Market)
     assert (again["captureID"], again["running"]) == (first["captureID"], True)
     await run_pass(market)
     assert {market.item(each).custodian for each in OTHERS[:20]} == {B}
+
+
+async def test_resending_a_job_ends_the_backoff_of_all_its_events(market: Market) -> None:
+    async def deliver(units: int) -> None:
+        shipping = events.shipping_of_amount("manufacturer", lot, str(units), "", B, AT_MS + units)
+        await market.a.captured(shipping)
+
+    await make(market)
+    await stop_watching()
+    lot, headers = names.lot(PRODUCT, "BULK"), {"Medlock-Patient": "Ann"}
+    await market.a.captured(events.making("manufacturer", lot, "9000", "", "2031-06-30", AT_MS))
+    amount = {"quantityList": [{"epcClass": names.link(lot), "quantity": 200}]}
+    doses = [events.dispensing(B, [], AT_MS + 9_000 + at) | amount for at in range(10)]
+    await market.b.capture(*doses, behaviour="proceed", **headers)
+    for units in range(1, 15):
+        await deliver(units)
+        await market.retried()
+    await deliver(5_000)
+    await market.b.capture(*doses, behaviour="proceed", **headers)
+    await run_pass(market)
+    assert not market.b.hospital.gateway.supply.captures.waiting
+
+
+async def test_caller_is_blocked_while_its_events_wait_for_a_request(market: Market) -> None:
+    await make(market)
+    await stop_watching()
+    packs, staff = OTHERS[:3], market.b.hospital.staff
+    for each in packs:
+        receipt = document(events.receiving(B, [each], AT_MS + 3))
+        assert (await market.b.post("/events", receipt, who="clinician")).status == 202
+    await market.retried()
+    await market.a.captured(events.shipping("manufacturer", packs, B, AT_MS + 1))
+    captures = market.b.hospital.gateway.supply.captures
+    # A request claims the ID of its event like this, for as long as it waits for its block.
+    async with captures._claims.claimed(captures.waiting.in_order()[1].names):
+        running = asyncio.create_task(run_pass(market))
+        for _ in range(1_000):
+            await asyncio.sleep(0)
+        block = PrincipalBlock(staff["clinician"].principal, blocked=True)
+        await market.harness.submit(staff["administrator"], block)
+    await running
+    assert [market.item(each).custodian == B for each in packs] == [True, False, False]
