@@ -12,7 +12,13 @@ from gateway.hl7v2.coverage import unmapped
 from gateway.hl7v2.medications import add_prescriptions, add_vaccinations
 from gateway.hl7v2.message import Message, Rejected
 from gateway.hl7v2.resources import Conversion, Person
-from gateway.hl7v2.results import add_document, add_other_goods, add_reports, with_joined_files
+from gateway.hl7v2.results import (
+    add_document,
+    add_other_goods,
+    add_reports,
+    warn_of_doses,
+    with_joined_files,
+)
 from node.operator.hl7_senders import NEVER_IGNORED, Sender
 
 MERGES: Final = ("ADT^A34", "ADT^A40", "ADT^A47")
@@ -21,7 +27,7 @@ _ADMISSIONS: Final = [f"ADT^A{each:02}" for each in (*range(1, 9), 11, 12, 13, 2
 _ONLY_GOODS: Final = ("RAS^O01", "RAS^O17", "RDS^O01", "RDS^O13")
 """Administrations and dispensings, of which only the lots and barcodes are kept, for recalls."""
 _MAPPERS: Final = {
-    **dict.fromkeys(_ONLY_GOODS, lambda *_: None),
+    **dict.fromkeys(_ONLY_GOODS, warn_of_doses),
     **dict.fromkeys(_ADMISSIONS, add_admission),
     **dict.fromkeys((f"MDM^T{each:02}" for each in range(1, 12)), add_document),
     "ORU^R01": add_reports,

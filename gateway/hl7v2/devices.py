@@ -11,20 +11,23 @@ from gateway.hl7v2.datatypes import Element, identity, words
 from gateway.hl7v2.message import Segment
 
 BARCODE_FIELDS: Final = {"OBX": 18, "PRT": 10, "RXA": 25}
+LOT_FIELDS: Final = {"RXA": 15, "RXD": 18}
 _DETAILS: Final = {
     "PRT": {"identifier": 16, "lot": 19, "serial": 20},
-    "RXA": {"lot": 15},
-    "RXD": {"lot": 18},
+    **{name: {"lot": position} for name, position in LOT_FIELDS.items()},
 }
+
+
+def has_unread_goods(segment: Segment) -> bool:
+    positions = BARCODE_FIELDS.get(segment.name), *_DETAILS.get(segment.name, {}).values()
+    return any(map(segment.is_unread, filter(None, positions)))
 
 
 def unread_goods(segments: Iterable[Segment]) -> Iterator[Element]:
     """Yields a `GOODS_USED` extension for each barcode or device in `segments` that has not been
     read yet. The details in a segment's other fields describe its first one."""
-    for segment in segments:
+    for segment in filter(has_unread_goods, segments):
         position, details = BARCODE_FIELDS.get(segment.name), _DETAILS.get(segment.name, {})
-        if not any(map(segment.is_unread, filter(None, (position, *details.values())))):
-            continue
         barcodes = segment.repetitions(position) if position else []
         goods = [[("identifier", identity(it))] for it in barcodes] or [[]]
         for name, at in details.items():

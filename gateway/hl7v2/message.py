@@ -26,7 +26,7 @@ NULL: Final = '""'
 _HEADER: Final = re.compile(r"MSH([!#-/:-@\[-`{-~])([!#-/:-@\[-`{-~]{4,5}?)\1")
 _SEGMENT_NAME: Final = re.compile(r"[A-Z][A-Z0-9]{2}")
 _MAPPED: Final = (
-    "MSH|EVN|PID|PD1|MRG|ARV|PV[12]|AL1|IAM|DG1|ORC|OB[RX]|NTE|PRT|TXA|RX[ACEOR]|SPM|TQ1"
+    "MSH|EVN|PID|PD1|MRG|ARV|PV[12]|AL1|IAM|DG1|ORC|OB[RX]|NTE|PRT|TXA|RX[ACDEOR]|SPM|TQ1"
 )
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
 

@@ -15,7 +15,7 @@ from gateway.fhir.goods import goods_in
 from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import DELETED, Builder, comment, is_restricted, key_of, required
 from gateway.hl7v2.datatypes import Element, coded, identity, quantity
-from gateway.hl7v2.devices import BARCODE_FIELDS, unread_goods
+from gateway.hl7v2.devices import BARCODE_FIELDS, LOT_FIELDS, has_unread_goods, unread_goods
 from gateway.hl7v2.message import SEGMENTS_MAX, Field, Message, Rejected, Segment
 from gateway.hl7v2.report_context import ReportContext
 from gateway.hl7v2.resources import ADDENDUM, NO_CONTENT, UNNAMED, Fact, placeholder_of
@@ -175,25 +175,40 @@ def add_observations(
             files.add_document(each, elements, **options)
 
 
+def warn_of_doses(builder: Builder, message: Message) -> None:
+    """Tells the sender of an administration (RAS) or dispensing (RDS) how little is stored."""
+    text = "doses are not stored, only lots and barcodes for recalls; use the FHIR API for doses"
+    builder.warn(message.header, 9, "hl7v2.left_out", text)
+    for segment in filter(_may_be_given, message.all(*_DRUG_FIELDS)):
+        if not has_unread_goods(segment):
+            text = "the drug has no lot or barcode, so no recall can find the patient; send its lot"
+            builder.warn(segment, LOT_FIELDS[segment.name], "hl7v2.left_out", text)
+
+
 def add_other_goods(builder: Builder, message: Message) -> None:
     """Adds an Observation for each device or drug that belongs to no result or vaccination."""
     options = {"per_patient": True, "is_restricted": is_restricted(message.segments)}
-    for segment in message.all("OBX", "PRT", *_DRUG_FIELDS):
-        if segment.name == "RXA" and not _may_be_given(segment):
-            continue
+    for segment in filter(_may_be_given, message.all("OBX", "PRT", *_DRUG_FIELDS)):
         for used in unread_goods([segment]):
             text = ", ".join(f"{it['url']} {it['valueString']}" for it in used["extension"])
+            key, time, goods = text, None, [used]
             if drug := _DRUG_FIELDS.get(segment.name):
                 text = f"{datatypes.label(segment.field(drug)) or UNNAMED}, {text}"
+                # Another dose of a lot is new care, even after an erasure or an acknowledgment.
+                key, time = key_of(text, segment.value(3)), builder.time(segment, 3)
+                lots = [it for it in used["extension"] if it["url"] == "lot"]
+                if 1 < len(lots) < len(used["extension"]):  # The barcode is only one ingredient's.
+                    goods.append({**used, "extension": lots})
             elements: Element = {
-                "extension": [used],
+                "extension": goods,
                 "status": "final",
                 "code": {"text": f"{'Drug' if drug else 'Device'} named in a message"},
                 "subject": builder.patient,
+                "effectiveDateTime": time,
                 "valueString": text,
             }
             if any(goods_in(elements)):
-                builder.add(Message([segment]), "Observation", text, elements, **options)
+                builder.add(Message([segment]), "Observation", key, elements, **options)
             elif position := BARCODE_FIELDS.get(segment.name):
                 warning = (
                     f"no resource has the device in {segment.name}-{position}; "
@@ -202,8 +217,11 @@ def add_other_goods(builder: Builder, message: Message) -> None:
                 builder.warn(segment, position, "hl7v2.left_out", warning)
 
 
-def _may_be_given(rxa: Segment) -> bool:
-    return codes.VACCINATION_STATUSES.get(rxa.value(20)) != "not-done" and rxa.value(21) != "D"
+def _may_be_given(segment: Segment) -> bool:
+    if segment.name != "RXA":
+        return True
+    status = codes.VACCINATION_STATUSES.get(segment.value(20))
+    return status != "not-done" and segment.value(21) != "D"
 
 
 def _results(group: Message) -> Iterator[Message]:

@@ -268,6 +268,22 @@ def test_the_reply_names_all_that_is_not_mapped() -> None:
     assert ", ".join(("NTE-3", "PR1", "NK1", *local, "AL1-3")) in reply
 
 
+@pytest.mark.parametrize(
+    ("event", "drug", "places"),
+    [
+        ("RAS^O17", segment("RXA", f5="7", f15="L1"), ["MSH-9"]),
+        ("RAS^O17", segment("RXA", f5="7", f25="09521141012345"), ["MSH-9"]),
+        ("RAS^O17", segment("RXA", f5="7", f20="RE"), ["MSH-9"]),
+        ("RAS^O17", segment("RXA", f5="7"), ["MSH-9", "RXA-15"]),
+        ("RDS^O13", segment("RXD", f2="7", f18="L1"), ["MSH-9"]),
+        ("RDS^O13", segment("RXD", f2="7", f18='""'), ["MSH-9", "RXD-18"]),
+    ],
+)
+def test_the_reply_says_that_doses_are_left_out(event: str, drug: str, places: list[str]) -> None:
+    warnings = converted(frame(event, drug)).warnings
+    assert [each.place for each in warnings if each.code == "hl7v2.left_out"] == places
+
+
 CLINICAL = {
     "AL1": (3, 5),
     "DG1": (3, 4),

@@ -22,7 +22,7 @@ from ledger.supply.queries.alerts import alerts
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import document
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, B, Market, commissioning
-from tests.gateway.hl7v2.feeds import ADT, merge, message, pid
+from tests.gateway.hl7v2.feeds import ADT, MRN, merge, message, pid
 from tests.gateway.http.harness import patient, transaction
 from tests.gateway.http.helpers import erase
 from tests.ledger.supply.harness import COLD, GTIN, SupplyHarness
@@ -288,6 +288,8 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
         "Charted": ("", administration(bad, "Given")),
         "Refused": (None, administration("L1", "RE")),
         "Visited": (NO_PRODUCT, administration("L1", kind="ADT^A08")),
+        "Compounded": (NO_PRODUCT, administration("L2~L1", f"CP|||||{OTHER}")),
+        "Wrapped": (NO_PRODUCT, ("RDS^O13", 1, f"ORC|RE|1\nRXD|1|7^Heparin{'|' * 16}L1")),
         "Dispensed": (NO_PRODUCT, ("RDS^O13", 1, "ORC|RE|1", f"RXD|1|7^Heparin{'|' * 16}L1")),
     }
     for family, (_, *sent) in feeds.items():
@@ -298,6 +300,31 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
     found, _ = await listed(market, await recalled_lot(market))
     cautions = {family: " ".join(record["cautions"]) for family, (record,) in found.items()}
     assert cautions == {family: it[0] for family, it in feeds.items() if it[0] is not None}
+
+
+async def test_another_dose_of_a_lot_is_new_care(market: Market) -> None:
+    async def give(day: str) -> list[str]:
+        data = message("RAS^O17", 1, pid(), f"RXA|0|1|20230301||7^Heparin{'|' * 10}L1")
+        data = data.replace(b"20230301", day.encode())
+        await harness.b.gateway.intake.accept(ADT, data, parse(data))
+        found, _ = await listed(market, recall)
+        return [it["reference"] for it in found.get("Ames", ()) if it["is_new"]]
+
+    harness, recall = market.harness, await recalled_lot(market)
+    await harness.b.post("/Patient", patient("Ames", identifier=[{"system": MRN, "value": "1"}]))
+    await give("20230301")
+    answer = RecallAcknowledge(bytes.fromhex(recall), (), (), 1, 1)
+    harness.clock.now_s += 1
+    await harness.submit(harness.b.staff["service"], answer)
+    harness.clock.now_s += 1
+    (second,) = await give("20230302")
+    record = bytes.fromhex(second.partition("/")[2])
+    harness.a, harness.b = harness.b, harness.a  # `erase` acts for hospital A.
+    await erase(harness, record[:16], record)
+    harness.a, harness.b = harness.b, harness.a
+    await harness.settled()
+    assert not await give("20230302")
+    assert await give("20230303")
 
 
 async def test_reads_are_logged_and_unread_records_are_counted(market: Market) -> None:
