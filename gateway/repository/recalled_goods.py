@@ -109,6 +109,7 @@ class RecalledGoods:
                 if self._match(gtin, ("", "", serial)) is not None:
                     yield "serial", fold_code(serial)
             yield from ((LOT_READING, each) for each in part.bare_lots | part.item_lots)
+            yield from (("lot", each) for each in part.lots if not bare(each))  # It has no reading.
             name = "gtin" if part.is_whole or part.is_any_lot or part.items else WITHOUT_LOT
             for each in packaging_levels(product_name(gtin)):
                 yield name, each.removeprefix("01/")

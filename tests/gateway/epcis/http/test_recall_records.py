@@ -663,6 +663,14 @@ async def test_serial_numbers_without_a_gtin_are_read_once_for_all_recalls(marke
     assert alerted() == (expected, 51 + len(expected))
 
 
+async def test_a_lot_number_may_have_only_punctuation(market: Market) -> None:
+    await market.register(PRODUCT)
+    await write(market, "Ames", device(lotNumber="-", serialNumber="7"))
+    await write(market, "Bell", shot("-", PRODUCT))
+    found, _ = await listed(market, await market.recall(names.lot(PRODUCT, "-")))
+    assert set(found) == {"Ames", "Bell"}
+
+
 async def test_a_kit_without_a_known_lot_may_be_in_any_record(market: Market) -> None:
     await market.register(PRODUCT)
     await market.register(OTHER)
