@@ -453,7 +453,9 @@ class Timeline:
             found = [EMPTIED.get(self._state, container, each) for each in generations]
             numbers = [each.event for each in found if each is not None]
             numbers += [it.number for it in moves if self._is_late_emptying(it.number, container)]
-            reported = [it for it in moves if it.number in numbers and not it.is_filling]
+            # Any late event can have the ledger open a case on a ward, without reporting that.
+            listed = set(numbers) - {it.event for it in found if it and it.status == "dispensed"}
+            reported = [it for it in moves if it.number in listed and not it.is_filling]
             # Two containers may each have been in the other, so `follow` can come back here.
             self._emptyings[container], self._refills[container] = reported, {}
             self._depth += 1

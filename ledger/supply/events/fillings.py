@@ -164,15 +164,16 @@ def empty_late(context: EventContext, container: str, emptying: Filling) -> None
 
 
 def restock(context: EventContext, container: str, ending: Move) -> None:
-    """Puts back the amounts that were assumed to have stayed where `ending` took `container`."""
+    """Puts back the amounts that were assumed to have stayed where `ending` took `container`. If
+    that is a ward, `ledger.supply.events.wards` decides that instead."""
     source = ended(ending.member, ending.status)
     for lot in lots_at(context, container, ending.at_ms):
         if is_forgotten(context, container, lot, ending.at_ms):
             raise overtaken()
-        if left_at(context, container, lot, ending) <= loose_at(context.state, lot, source):
+        if ending.status != "dispensed":
+            if left_at(context, container, lot, ending) > loose_at(context.state, lot, source):
+                raise overtaken()
             bring_back(context, container, lot, ending, context.at_ms)
-        elif ending.status != "dispensed":  # A ward may have returned the goods unpacked.
-            raise overtaken()
 
 
 def left_at(context: EventContext, container: str, lot: str, ending: Move) -> int:

@@ -42,8 +42,8 @@ def rearrange(context: EventContext) -> None:
 
 
 def _close_again(context: EventContext, case: str) -> None:
-    """Refills a case that the event returns from a ward, if a later return of unpacked goods was
-    assumed to have come out of it."""
+    """Puts the items back into a case that the event returns from a ward, if the ledger has opened
+    it for a later return."""
     for opening in context.timeline.openings(case, context.at_ms):
         ending, _ = context.timeline_before.locate(case, opening.at_ms)
         is_back = ending and ending.status == "dispensed" and ending.at_ms < context.at_ms
@@ -132,6 +132,7 @@ def _bring_back(context: EventContext, tote: str, ending: Move, refill: Move) ->
             context.unsettled[item] = None
     add_contents(context, tote, context.at_ms, items, Tally())
     fillings.restock(context, tote, ending)
+    context.unsettled[tote] = None
 
 
 def _emptied_by(context: EventContext, tote: str, refill: Move) -> list[tuple[int, EmptiedEntry]]:

@@ -67,6 +67,8 @@ def review_wards(context: EventContext, member: str, lot: str, since_ms: int) ->
     lines = context.card(member, lot).lines
     if any(it.issued < 0 and it.at_ms >= since_ms for it in lines) or _may_refill(context):
         _Wards(context, lot).replay()
+    elif _is_return(context) and context.is_late:
+        _Wards(context, lot).replay(only_own=True)
 
 
 def _may_refill(context: EventContext) -> bool:
@@ -101,15 +103,20 @@ class _Wards:
             there, _ = context.moves.after(context.state, self._lot, self._place)
             self._reclaim(wanted + then.drawn - there, at_ms)
 
-    def replay(self, pending: CardLine | None = None) -> None:
-        """Empties or refills the cases that came back. `pending` is the event's own return."""
-        card = self._context.card(self._member, self._lot)
+    def replay(self, pending: CardLine | None = None, *, only_own: bool = False) -> None:
+        """Empties or refills the cases that came back. `pending` is the event's own return. If the
+        search is beyond the limits, or for `only_own`, only the event's cases can be refilled."""
+        context, card = self._context, self._context.card(self._member, self._lot)
         lines = {it.at_ms: it for it in (with_line(card, pending) if pending else card).lines}
         since_ms, loose, shut = card.opening.at_ms, card.opening.ward, list[_Stay]()
+        returned = context.unsettled if _is_return(context) else ()
+        own = [it for it in returned if fillings.fillings_of(context, it, self._lot)]
+        cases = None if only_own or (own and context.at_ms <= since_ms) else self._cases(since_ms)
         # Without its older lines, a card cannot show that the wards ran short.
         may_empty = bool(pending) or not since_ms or any(it.awaited for it in card.lines)
         begun, over = defaultdict[int, list[_Stay]](list), defaultdict[int, list[_Stay]](list)
-        for stay in self._stays(since_ms):
+        stays = (it for each in (own if cases is None else cases) for it in self._stays_of(each))
+        for stay in [it for it in stays if it.back_ms > since_ms or it.back_ms == context.at_ms]:
             begun[stay.ending.at_ms].append(stay)
             over[stay.back_ms].append(stay)
         for at_ms in sorted({*lines, *begun, *over} - {NEVER}):
@@ -128,11 +135,12 @@ class _Wards:
                 if stay in shut:
                     shut.remove(stay)
                     self._refill(stay)
-                elif may_empty:
+                elif may_empty and cases is not None:
                     self._empty(stay)
 
-    def _stays(self, since_ms: int) -> list[_Stay]:
-        """Returns the stays that had not ended by `since_ms`, or none if no case has come back."""
+    def _cases(self, since_ms: int) -> list[str] | None:
+        """Returns the cases that may have been on a ward since `since_ms`, unless none has come
+        back. Returns None if there are too many."""
         context, rows = self._context, containers_of(self._context, self._lot)
         cases = [
             it
@@ -140,13 +148,12 @@ class _Wards:
             if (it.custodian, it.shipment) == (self._member, None) and it.outer.dated_ms > since_ms
             if it.status == "dispensed" or _is_used(it) or context.container(it.item).generation
         ]
-        if not any(map(_is_used, cases)):
-            return []
-        if len(rows) > CONTAINERS_MAX or len(cases) > MOVED_MAX:
-            if context.is_late or context.precedes(self._member, self._lot):
-                ask_for_count(context.state, self._member, self._lot, context.now_ms - 1)
-            return []
-        return [it for each in cases for it in self._stays_of(each.item) if it.back_ms > since_ms]
+        is_back = any(map(_is_used, cases))
+        if len(rows) <= CONTAINERS_MAX and len(cases) <= MOVED_MAX:
+            return [it.item for it in cases if is_back]
+        if is_back and (context.is_late or context.precedes(self._member, self._lot)):
+            ask_for_count(context.state, self._member, self._lot, context.now_ms - 1)
+        return None
 
     def _stays_of(self, case: str) -> Iterator[_Stay]:
         timeline, ending = self._context.timeline, None
