@@ -201,9 +201,10 @@ def hold_logs(state: Overlay, lot: str) -> dict[str, HoldLog]:
     return logs
 
 
-def trim_holds(state: Overlay, lot: str, member: str, needed: dict[int, int]) -> None:
+def trim_holds(state: Overlay, lot: str, member: str, needed: dict[int, int]) -> list[str]:
     """Reduces the provisional holds that events of `member` have caused, wherever their goods are
-    now, to the amount that is `needed` for each cause."""
+    now, to the amount that is `needed` for each cause. Returns the locations that hold less."""
+    freed = []
     for location, log in sorted(hold_logs(state, lot).items(), key=lambda it: it[0] == member):
         for line, count in log.spare():
             if line.caused_by in needed:
@@ -212,6 +213,8 @@ def trim_holds(state: Overlay, lot: str, member: str, needed: dict[int, int]) ->
                 # Goods that another hold covers too do not count.
                 needed[line.caused_by] -= min(kept, log.held() - log.held(replace(line, change=0)))
                 save_held(state, lot, location, log)
+                freed += [location] if kept < count else []
+    return freed
 
 
 def ask_for_count(state: Overlay, member: str, lot: str, at_ms: int) -> None:

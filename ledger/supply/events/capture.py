@@ -215,11 +215,11 @@ def apply_event(context: EventContext) -> int | None:
         draws.yield_to_voiding(context)
         receiving.reopen_substitutes(context)
         wards.supply_return(context)
+        defer_holds(context)
         late = Late(context)
         late.arrange()
         implied.imply(context)
         late.add_absent()
-        defer_holds(context)
         if effect in _REMOVING:
             apply_verdict(context)
         if not implied.is_repeat(context):

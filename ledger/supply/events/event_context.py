@@ -629,9 +629,10 @@ class EventContext:
 
     def _review_route(self, sender: str, receiver: str, lot: str) -> None:
         """Has cards checked if the goods that set out may have been used or voided already."""
-        if self.precedes(receiver, lot) or self.card(receiver, lot).substituted:
+        card = self.card(receiver, lot)
+        if self.precedes(receiver, lot) or card.substituted or any(it.awaited for it in card.lines):
             self.review(receiver, lot, self.at_ms)
-        for voiding in (*self.card(sender, lot).voidings, *self.card(receiver, lot).voidings):
+        for voiding in (*self.card(sender, lot).voidings, *card.voidings):
             self.review(voiding.sender, lot, self.at_ms)
 
     def _post(self, member: str, lot: str, *, is_correction: bool) -> bool:

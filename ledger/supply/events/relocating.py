@@ -228,6 +228,7 @@ def note_corrections(context: EventContext) -> None:
                 change < 0
                 and member == context.organization
                 and has_quarantined(context.state, member, lot)
+                and not _passes_reports(context, lot)
             ):
                 raise overtaken()
             if change and member != context.organization:
@@ -236,6 +237,14 @@ def note_corrections(context: EventContext) -> None:
     for lot in [it for it, count in context.revived.pieces.items() if count > 0]:
         for told in filter(None, (context.organization, manufacturer_of_class(context.state, lot))):
             alert_corrected(context, told, lot, is_loss=False)
+
+
+def _passes_reports(context: EventContext, lot: str) -> bool:
+    """Returns True if the member's quarantine only stands in for reports that the event may pass,
+    and no other member gets the goods, which would arrive without a hold."""
+    onsets = context.onsets
+    gains = (it.amounts.get(lot, 0) > 0 for it in context.corrected.values())
+    return lot in onsets.deferred and not any(gains) and onsets.passes(lot, "quarantined")
 
 
 def alert_corrected(

@@ -119,12 +119,15 @@ class _Review:
                 self._past.read()
 
     def _give_back_inside(self) -> None:
-        """Like `_give_back`, for the member's own containers, which its quarantine covers too."""
+        """Like `_give_back`, for the member's own containers, which its quarantine covers too.
+        Those on its wards count if the event may pass that quarantine."""
         context, member = self._context, self._member
         for draw in self._past.card.draws[::-1]:
             if draw.container is not None and custody(context, draw.container).custodian == member:
                 last, _ = context.timeline.locate(draw.container, context.now_ms)
-                if last and (last.member, last.holder, last.status) == (member, member, "active"):
+                is_deferred = self._lot in context.onsets.deferred and draw.at_ms <= context.at_ms
+                statuses = {"active", "dispensed"} if is_deferred else {"active"}
+                if last and last.member == last.holder == member and last.status in statuses:
                     self._put_back(draw, self._spare(draw))
 
     def _spare(self, draw: Draw) -> int:

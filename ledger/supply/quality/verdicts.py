@@ -26,6 +26,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.quality import QUARANTINE
 from ledger.schema.stock import (
+    DRAWN,
     DRAWS_MAX,
     HOLD_LINES_MAX,
     UNMATCHED,
@@ -116,8 +117,10 @@ def defer_holds(context: EventContext) -> None:
         return
     if action.vouched or action.despite_hold:
         return
-    inside = (it for item in context.named() for it in context.container(item).contents)
-    lots = dict.fromkeys(it.item_class for it in inside if it.amount) if is_dispensing else {}
+    lots: dict[str, None] = {}
+    for item in context.named() if is_dispensing else ():
+        lots |= dict.fromkeys(it.item_class for it in context.container(item).contents if it.amount)
+        lots |= dict.fromkeys(drawn.lots if (drawn := DRAWN.get(context.state, item)) else ())
     taken = action.quantities if action.parent is None or effect == "pack" else ()
     for lot, quantity in (lots | {it.item_class: it for it in taken}).items():
         _defer(context, lot, quantity)
@@ -142,7 +145,9 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
         return
     for line in lines:
         log.drop(line.caused_by)  # The quarantine covers the goods that have brought these back.
-    staying = max(-context.lack(quantity), 0) if quantity else log.held()
+    # A container that is dispensed gets back what later events were assumed to have taken from it.
+    drawn = sum([it.count for it in card.draws if it.container and it.at_ms > context.at_ms])
+    staying = max(-context.lack(quantity) if quantity else loose_at(state, lot, member) - drawn, 0)
     passed = context.passed_voidings(card)
     for line in [it for it in log.reports_after(card.opening.at_ms) if it.at_ms not in passed]:
         if log.held() - log.held_for(passed) > staying and len(lines) < HOLD_LINES_MAX:
@@ -165,18 +170,14 @@ def match_reports(context: EventContext) -> None:
     if not context.action.binding:
         return
     sender = context.action.shipper if context.rule.effect == "void" else None
-    named = (each.item_class for each in context.action.quantities)
+    named = [*(it.item_class for it in context.action.quantities), *context.onsets.deferred]
     lots = [it for it in dict.fromkeys([*named, *context.posted]) if is_class(it)]
     for member, lot in product(dict.fromkeys(filter(None, (context.organization, sender))), lots):
         # A hold on a surplus would vanish with it, and leave the real goods free.
         if lot not in context.unmatched and not context.card(member, lot).unverified:
             _match(context, member, lot)
-        elif _has_only_stand_ins(context, member, lot) and _trim(context, member, lot, 0):
-            # Posting the card ends the stand-ins that have lost their hold.
-            context.cards[member, lot] = context.card(member, lot)
-            context.settle(is_correction=True)
-        if sender or context.verdict == "release":
-            _review_receivers(context, member, lot)
+        elif _has_only_stand_ins(context, member, lot):
+            _trim(context, member, lot, 0)
 
 
 def _has_only_stand_ins(context: EventContext, member: str, lot: str) -> bool:
@@ -186,12 +187,18 @@ def _has_only_stand_ins(context: EventContext, member: str, lot: str) -> bool:
     return is_whole and not has_quarantined(state, member, lot)
 
 
-def _review_receivers(context: EventContext, sender: str, lot: str) -> None:
-    """Has receipts checked that may await goods whose provisional hold has ended."""
-    routes = routes_from(context.state, lot, sender)
-    for receiver in filter(None, (parts_of(it)[1] for it in routes)):
-        if any(it.awaited for it in context.card(receiver, lot).lines):
-            context.review(receiver, lot, context.now_ms)
+def _review_freed(context: EventContext, lot: str, locations: list[str]) -> None:
+    """Resumes the corrections that holds at `locations` may have blocked."""
+    for sender, receiver, status in map(parts_of, dict.fromkeys(locations)):
+        member = receiver or sender
+        if status != "active":
+            continue
+        if stand_ins(context.state, member, lot):  # Posting the card ends those without a hold.
+            context.cards[member, lot] = context.card(member, lot)
+            context.settle(is_correction=True)
+        card = context.card(member, lot)
+        if card.draws or card.loans or any(it.awaited for it in card.lines):
+            context.review(member, lot, 0 if member == context.organization else context.now_ms)
 
 
 def _match(context: EventContext, member: str, lot: str) -> None:
@@ -202,7 +209,9 @@ def _match(context: EventContext, member: str, lot: str) -> None:
     if known and _are_matched(context, member, lot, known.lines):
         withdraw(context.request, lot, member)
         if not has_quarantined(context.state, member, lot):
-            trim_holds(context.state, lot, member, {it.caused_by or 0: 0 for it in known.lines})
+            needed = {it.caused_by or 0: 0 for it in known.lines}
+            freed = trim_holds(context.state, lot, member, needed)
+            _review_freed(context, lot, freed + routes_from(context.state, lot, member))
         for line in known.lines:
             HoldLog(context.state, lot, member).drop(line.caused_by)
             _hold_as_of(context, member, context.goods(lot, line.change), line.at_ms)
@@ -232,7 +241,7 @@ def _raise_limits(context: EventContext, member: str, lot: str) -> bool:
 def _trim(context: EventContext, member: str, lot: str, since_ms: int, *reports: HoldLine) -> bool:
     """Returns True if any provisional holds had to be checked."""
     if needed := HoldLog(context.state, lot, member).uncovered(since_ms, *reports):
-        trim_holds(context.state, lot, member, needed)
+        _review_freed(context, lot, trim_holds(context.state, lot, member, needed))
     return bool(needed)
 
 
@@ -251,7 +260,8 @@ def _drop_unfounded(context: EventContext, lot: str) -> None:
     while unfounded:
         state.meter.spend(HOLD_LINES_MAX * len(logs))
         if not (founded := {it for log in logs.values() for it in log.founded(unfounded)}):
-            trim_holds(state, lot, context.organization, dict.fromkeys(unfounded, 0))
+            needed = dict.fromkeys(unfounded, 0)
+            _review_freed(context, lot, trim_holds(state, lot, context.organization, needed))
             break
         unfounded -= founded
 
@@ -326,13 +336,9 @@ def _hold_as_of(context: EventContext, member: str, amounts: Tally, at_ms: int) 
 def _release(context: EventContext, amounts: Tally) -> None:
     member = context.organization
     context.moves.report(amounts, member, context.at_ms, -1)
+    context.settle()
     for lot in amounts.amounts:
-        if stand_ins(context.state, member, lot):  # Posting the card ends those without a hold.
-            context.settle()
-            context.cards[member, lot] = context.card(member, lot)
-        card = context.card(member, lot)
-        if card.draws or card.loans:  # The hold may have kept one from going back.
-            context.review(member, lot, 0)
+        _review_freed(context, lot, [member])
 
 
 def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
