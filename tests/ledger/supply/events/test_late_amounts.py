@@ -36,6 +36,7 @@ from ledger.supply.amounts import millionths
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events import delivering, draws, fillings, recounting, sources
 from ledger.supply.holdings import Moves
+from ledger.supply.naming import product_name
 from ledger.supply.quality.conditions import DISPOSITIONS
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
@@ -1478,6 +1479,44 @@ def test_a_later_dispensing_does_not_refill_a_case(chain: SupplyHarness) -> None
     assert usable(chain, "hospital") == 3
 
 
+@pytest.mark.parametrize("is_busy", [False, True], ids=["large lot", "busy card"])
+def test_a_late_return_refills_its_case_beyond_the_limits(
+    chain: SupplyHarness, is_busy: bool
+) -> None:
+    text = "H packing case 6, H dispensing case, H receiving case returned ward, H packing case 1"
+    packing, use, back, refill, dose = begin(chain, f"{text}, H administering 1")
+    assert all(chain.capture(*each).ok for each in (packing, use, refill))
+    if is_busy:
+        fill_card(chain, dose[0], replace(dose[1], step="dispensing"))
+    else:
+        bag, count = quantities((lot(), 1, 0, "")), recounting.CONTAINERS_MAX
+        assert chain.commission("manufacturer", quantities=quantities((lot(), count, 0, ""))).ok
+        for number in range(count):
+            assert chain.pack("manufacturer", f"urn:box:{number}", quantities=bag).ok
+    before = usable(chain, "hospital")
+    assert chain.capture(*back) == OK
+    assert usable(chain, "hospital") == pytest.approx(before + 6)
+
+
+@pytest.mark.parametrize(
+    ("trip", "is_quarantined", "expected"),
+    [
+        ("dispensing case", False, ("ok", ["hospital"])),
+        ("dispensing case", True, ("supply.overtaken", [])),
+        ("shipping case P", False, ("supply.overtaken", [])),
+    ],
+)
+def test_a_backdated_packing_frees_no_held_goods_unnoticed(
+    chain: SupplyHarness, trip: str, is_quarantined: bool, expected: tuple[str, list[str]]
+) -> None:
+    text = f"H packing case 1, H packing case 9, H {trip}, H inspecting 9 damaged"
+    first, late, *rest = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (first, *rest))
+    if is_quarantined:
+        assert chain.submit("hospital-admin", quarantine(product_name(GTIN))) == OK
+    assert (chain.capture(*late).code, debtors(chain)) == expected
+
+
 def test_a_case_that_comes_back_late_frees_no_held_return(chain: SupplyHarness) -> None:
     text = "H packing case 10, H dispensing case, H receiving case ward returned"
     story = begin(chain, f"{text}, H receiving 8 ward returned, H inspecting 8 damaged")
@@ -1695,6 +1734,17 @@ def test_goods_come_back_once_if_both_members_void_them(chain: SupplyHarness, ma
     shipping, (who, refusal), voiding = begin(chain, f"{REFUSED}, H void_shipping 10 {mark}P")
     assert chain.capture(*shipping) == chain.capture(*voiding) == OK
     assert chain.capture(who, replace(refusal, may_wait=False)).code == "supply.not_in_transit"
+
+
+def test_a_backdated_receipt_takes_no_refused_goods(chain: SupplyHarness) -> None:
+    text = "H shipping 10 P, P receiving 10 from H, P void_shipping 10 from H, P dispensing 1"
+    shipping, (who, receipt), refusal, use = begin(chain, text)
+    assert chain.capture(*shipping) == chain.capture(*refusal) == OK
+    assert chain.capture(who, receipt).code == "supply.not_in_transit"
+    assert chain.capture(who, replace(receipt, may_wait=False)) == OK
+    stock = Moves().after(decoded(chain.state), lot(), "hospital")[0] // 10**6
+    assert (stock, usable(chain, "hospital"), uncertain(chain)) == (10, 0, "P")
+    assert chain.capture(*use).code == "supply.not_enough"
 
 
 def test_a_repeated_refusal_can_be_reversed(chain: SupplyHarness) -> None:
