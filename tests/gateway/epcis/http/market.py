@@ -65,6 +65,7 @@ class Market:
             tip = store.tip()
             for each in (self.a, self.b, self.third):
                 captures = each.hospital.gateway.supply.captures
+                await captures.retry_due()  # Only this sends events in shared transactions.
                 await captures.retry(captures.waiting.in_order())
 
     async def pass_grace_period(self) -> None:
