@@ -333,12 +333,14 @@ class _Tracer:
         if history is not None and self._was_emptied(container, history):
             first, last = sorted((stay.start.number, stay.end.number))
             events = [(_moment(*it), it[1]) for it in self._events(container, history, first, last)]
-            is_away = False
+            is_away, start = False, stay.start
+            if any(moment.late for moment, _ in events):  # Only their times count.
+                stay = replace(stay, start=start._replace(late=True))
             for moment, event in sorted(events, key=lambda it: it[0]):
                 if not (is_effective(event) and stay.covers(moment)):
                     continue
                 rule, is_parent = rule_of(event), event.parent == container
-                if is_parent and is_away and rule.effect == "pack" and moment != stay.start:
+                if is_parent and is_away and rule.effect == "pack" and moment != start:
                     return replace(stay, end=moment)  # The container came back empty.
                 if is_parent and event.action == "DELETE" and not event.only_devices:
                     action = self.action_at(event.transaction, event.action_index)

@@ -778,6 +778,9 @@ HISTORIES = {
     "a pack turns out to have left with the first of two sales of its tote": """
         4 M packing K b, 5 M shipping K a b outside, 6 M receiving a returned, 2 M packing K a,
         0 M shipping K a outside, 1 M receiving a returned, 3 M packing K a""",
+    "a refill overtakes the returns of a pack and its tote": """
+        0 M packing K b, 1 M shipping K outside, 3 M receiving b returned, 4 M receiving K returned,
+        2 M packing K a""",
 }
 """Each line starts with its place in the order of arrival."""
 
