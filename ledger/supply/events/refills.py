@@ -60,7 +60,7 @@ def recount_uses(context: EventContext) -> None:
     items = dict.fromkeys((*context.unsettled, *context.passed))
     is_return = context.rule.effect == "receive" and context.action.disposition == RETURNED
     may_add = is_return or context.action.declares_error or context.rule.status == "dispensed"
-    later = (it for item in context.passed for it in timeline.after(item, context.at_ms))
+    later = (it for item in items for it in timeline.after(item, context.at_ms))
     may_add = may_add or (context.rule.effect == "pack" and any(it.is_return for it in later))
     if not (may_add or any(custody(context, it).outer.uses for it in items)):
         return
@@ -125,7 +125,7 @@ def _bring_back(context: EventContext, tote: str, ending: Move, refill: Move) ->
     for item in items:
         entry, later = context.known(item), context.timeline.after(item, context.at_ms)
         is_gone = (entry.custodian, entry.status) == (member, ending.status)
-        if is_gone and not any(each.is_applied for each in later):
+        if is_gone and not any(each.is_applied and not each.is_filling for each in later):
             relocate(context, item, Place(member, status=ending.status), Place(member))
             settle_item(context, item)
         elif context.is_named(item):  # The event has restocked it beside the tote.

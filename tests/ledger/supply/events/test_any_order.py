@@ -781,6 +781,12 @@ HISTORIES = {
     "a refill overtakes the returns of a pack and its tote": """
         0 M packing K b, 1 M shipping K outside, 3 M receiving b returned, 4 M receiving K returned,
         2 M packing K a""",
+    "a ward's return seems to deliver a pack whose packing is late": """
+        0 M packing K b, 1 M shipping K a H, 5 H receiving K a, 4 H packing K a, 3 H dispensing K,
+        2 H receiving a returned""",
+    "a case is topped up before its sale on a pallet arrives": """
+        0 M packing K b, 3 M packing P K, 2 M shipping P outside, 5 M receiving P returned,
+        6 M unpacking P K, 1 M packing K a, 4 M packing P c""",
 }
 """Each line starts with its place in the order of arrival."""
 
