@@ -303,9 +303,14 @@ class Timeline:
                 return move.status in HANDED_OVER
         return False
 
-    def is_observed(self, item: str, at_ms: int) -> bool:
-        """Returns True if `item` was, or may have been, observed after `at_ms`."""
-        return self.has_later(item, at_ms, lambda it: rule_of(it).effect == "observe")
+    def is_observed(self, item: str, at_ms: int, *, by_name: bool = False) -> bool:
+        """Returns True if `item` was, or may have been, observed after `at_ms`. With `by_name`,
+        an observation of its contents does not count, even if that implied its arrival."""
+        openings = self.openings(item, at_ms) if by_name else ()
+        implied = [self._events[it.number] for it in openings]
+        return self.has_later(
+            item, at_ms, lambda it: rule_of(it).effect == "observe" and it not in implied
+        )
 
     def is_stored(self, item: str, member: str, from_ms: int, until_ms: int) -> bool:
         """Returns True if `member` saw, or may have seen, `item` in its stock during a period."""
@@ -332,14 +337,16 @@ class Timeline:
 
     def is_named_by_others(self, item: str, member: str, at_ms: int) -> bool:
         """Returns True if anyone but `member` has, or may have, named `item` after `at_ms`. So that
-        postdating hides no scan, its later holders' events since its last move count too."""
+        postdating hides no scan, its later holders' events since its last move count too. Events
+        that only implied a step, and observations that count as receipts, do not."""
         entry, (start, _) = ITEM.get(self._state, item), self.since_applied(item)
         if entry is None or start is None or item in self._cut:
             return True
         holders, first = self.holders(item, at_ms), start.number + bool(start.container)
         for number in latest(self._state, item, entry.history, LOOK_BACK_MAX):
             event, remark = EVENT.get(self._state, number), REMARK.get(self._state, number, item)
-            if event and event.organization != member and not (remark and remark.kind == "unnamed"):
+            kind = remark.kind if remark else None
+            if event and event.organization != member and kind not in {"unnamed", "stocked"}:
                 is_since = number >= first and event.organization in holders
                 if is_since or time_of(event) > at_ms:
                     return True

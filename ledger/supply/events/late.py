@@ -8,6 +8,7 @@ traveled on inside a container was never seen there, so the event takes it back.
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import cached_property
 from typing import Final
 
 from msgspec.structs import replace
@@ -45,7 +46,7 @@ from ledger.supply.events.relocating import (
     quarantine_left,
     relocate,
 )
-from ledger.supply.events.settling import course_of, note_arrival, settle_missing
+from ledger.supply.events.settling import course_of, note_arrival, note_finds, settle_missing
 from ledger.supply.events.steps import IN_STOCK, RETURNED, is_export
 from ledger.supply.naming import ANY_GOODS, names_in
 from ledger.supply.products import check_prefix
@@ -104,21 +105,28 @@ class Late:
         """Adds a late observation to the histories of the items that the member had then. A report
         of a problem is left out, because it must not be accepted without placing its hold."""
         context = self._context
-        if not (context.is_report or context.action.readings or context.action.vouched):
-            for item in filter(self._is_late, dict.fromkeys(context.named())):
-                if self._had(item):
-                    self._pass_over(item)
-                elif context.action.step in IN_STOCK and custody(context, item).shipment:
-                    self._check_order(item)  # Like a receipt, it must not end a later trip.
-                self._note_arrival(item)
+        if context.is_report or context.action.readings or context.action.vouched:
+            return
+        for item in dict.fromkeys(context.named()):
+            is_late = self._is_late(item)
+            if is_late and self._had(item):
+                self._pass_over(item)
+            if context.action.step in IN_STOCK:
+                self._arrange_storing(item, is_late=is_late)
 
-    def _note_arrival(self, item: str) -> None:
-        """Lets a late observation of an incoming item in stock count as its receipt."""
-        context = self._context
-        is_stored = context.action.step in IN_STOCK
-        if is_stored and note_arrival(context, item, context.number, self._member, context.at_ms):
+    def _arrange_storing(self, item: str, *, is_late: bool) -> None:
+        """Treats the observation of an item in stock like a receipt, if the item was incoming."""
+        context, entry = self._context, item_of(self._context.state, item)
+        if entry is None or entry.status == "undone" or not (is_late or entry.contains):
+            return
+        found = custody(context, item)
+        if is_late and item not in context.skipped and (found.shipment or found.containers):
+            self._check_order(item)  # It must not concern a later trip.
+        if is_late and note_arrival(context, item, context.number, self._member, context.at_ms):
             context.watch(item)
-            self._touch_scanned(item, NESTED_LEVELS_MAX)
+        elif not found.shipment:
+            return
+        self._touch_scanned(item, NESTED_LEVELS_MAX)
 
     def add_absent(self) -> None:
         """Has recalls list what the event sold or used inside containers, if later events have
@@ -150,7 +158,7 @@ class Late:
             self._remark(item, RemarkEntry("repeated"))
         elif not self._leads_to(item, later):
             self._bridge_gap(item, later)
-        elif later:
+        elif later or (has_left and self._turned_up(item)):
             self._pass_over(item)
             self._note_receipt(item)
             if has_left:
@@ -467,7 +475,8 @@ class Late:
         context.state.meter.spend(ITEM_COST * len(items))
         for item in items:
             self._touch(item)
-            if not (self._later(item) or self._timeline.carried(item, context.at_ms)):
+            has_moves = self._later(item) or self._timeline.carried(item, context.at_ms)
+            if not (has_moves or self._turned_up(item)):
                 self._take_back(item)
         empty_late(context, parent, Filling(context.at_ms, self._member, None))
         context.skipped[parent] = None
@@ -514,8 +523,12 @@ class Late:
             last, around = self._timeline.locate(item, at_ms)
             if self._context.keepers(around) and not self._ends_goods:
                 return later  # The event only lists the item, so it cannot end another trip.
-            if self._effect == "observe" and last is not None and not last.is_underway:
-                return later  # The member had the item, and has no delivery to book.
+            if last is not None and last.holder != member and self._may_be_listed(item):
+                return later  # It may have come in that container, whose packing is missing.
+            if self._effect == "observe" and last is not None:
+                shipment = custody(self._context, item).shipment
+                if not last.is_underway or any(it.number == shipment for it in later):
+                    return later  # The member has no delivery to book, or not the present one.
             receipts = [it for it in later if it.member == member]
             if is_export(self._context.action):
                 # A receipt that changed nothing may belong to an intake that waits for this sale.
@@ -523,6 +536,19 @@ class Late:
             if last is not None and len(receipts) <= last.is_underway:
                 return []
         return later
+
+    def _may_be_listed(self, item: str) -> bool:
+        """Returns True if the event can wait, and `item` may be among the contents that it lists
+        beside one of its containers."""
+        return self._context.action.may_wait and any(it != item for it in self._containers)
+
+    @cached_property
+    def _containers(self) -> list[str]:
+        """The containers that the event acts on, and that the member had at its time."""
+        context = self._context
+        named = (it for it in context.subjects if CONTAINER.get(context.state, it))
+        lasts = ((it, self._timeline.locate(it, context.at_ms)[0]) for it in named)
+        return [it for it, last in lasts if last and last.holder == self._member]
 
     def _has(self, item: str) -> bool:
         """Returns True if the ledger now has the item with the member, or on its way there."""
@@ -706,7 +732,9 @@ class Late:
         may_fill = self._effect == "pack" and last is not None and last.status == "active"
         later = [it for it in self._later(item) if not (it.is_filling and may_fill)]
         found = custody(context, item)
-        later += [it for it in self._later(found.outermost) if it.holder != self._member]
+        # A slow clock does not explain a sighting of goods that were on another trip.
+        is_away = self._effect == "observe" and last is not None and last.is_underway
+        later += [it for it in self._later(found.outermost) if is_away or it.holder != self._member]
         return bool(later) and may_hold(context.state, found.outer, self._member)
 
     def _pass_over(self, item: str) -> None:
@@ -748,12 +776,23 @@ class Late:
         context.write(item, replace(entry, uses=max(entry.uses - trips, 0)))
         self._remark(item, RemarkEntry("taken", found.custodian, found.entry.packed))
 
+    def _turned_up(self, item: str) -> bool:
+        """Returns True if another member has since stored a pack apart from its container, so that
+        there is nothing to take back."""
+        context = self._context
+        if custody(context, item).custodian == self._member or not note_finds(context, item):
+            return False
+        self.check_unseen(item)
+        context.watch(item)
+        return True
+
     def check_unseen(self, item: str) -> None:
         """Rejects taking back an item that another member has scanned or observed."""
         context = self._context
         self._spare_seen(item)
-        is_away = custody(context, item).custodian != self._member
-        if is_away and self._timeline.is_observed(item, context.at_ms) and self._is_named(item):
+        if custody(context, item).custodian == self._member:
+            return
+        if self._timeline.is_observed(item, context.at_ms, by_name=True) and self._is_named(item):
             raise overtaken()
 
     def _spare_seen(self, item: str) -> None:
@@ -788,6 +827,7 @@ class Late:
         holders = {holder_of(context, custody(context, outer))}
         holders = holders.union(self._timeline.holders(outer, context.at_ms)) - {self._member}
         for found in inside:
+            note_finds(context, found.item)
             item, later = found.item, self._timeline.after(found.item, context.at_ms)
             if any(each.is_receipt and each.member in holders for each in later):
                 there = place_of(context, outer)

@@ -20,6 +20,7 @@ from ledger.schema.goods import (
     SETTLED,
     SHIPMENT,
     ContradictionEntry,
+    EventEntry,
     ImpliedEntry,
     Receipt,
     RemarkEntry,
@@ -28,7 +29,7 @@ from ledger.schema.goods import (
 from ledger.schema.identity import ORGANIZATION
 from ledger.schema.stock import DRAWN
 from ledger.supply.contradictions import is_doubtful, possible_parties
-from ledger.supply.custody import item_of
+from ledger.supply.custody import Custody, item_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.handovers import add_contents
 from ledger.supply.events.picking import custody, is_untouched
@@ -46,8 +47,9 @@ from ledger.supply.events.steps import IN_STOCK, RETURNED, rule_of
 from ledger.supply.histories import latest
 from ledger.supply.inquiries import contradiction_kinds, has_inquiry, open_inquiry
 from ledger.supply.naming import names_in
+from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import HANDED_OVER, LATE_MS, LOOK_BACK_MAX, Move, time_of
+from ledger.supply.timeline import HANDED_OVER, LATE_MS, LOOK_BACK_MAX, Move, is_effective, time_of
 
 
 class Course(NamedTuple):
@@ -176,8 +178,7 @@ def _retract_openings(context: EventContext, case: str) -> None:
             is_open = context.now_ms <= opening.recorded_ms + LATE_MS
             if not (is_open and _stayed_shut(context, inner, opening)):
                 break
-            REMARK.put(context.state, opening.number, inner, entry=RemarkEntry("retracted"))
-            timeline.forget(inner)
+            _reinterpret(context, inner, opening.number, RemarkEntry("retracted"))
             add_contents(context, outer, opening.at_ms, [inner], Tally())
             if was := settle_item(context, inner):
                 SETTLED.put(context.state, context.number, inner, entry=was)
@@ -215,15 +216,13 @@ def _retract_picks(context: EventContext, item: str) -> None:
     state, entry = context.state, context.known(item)
     if entry.dated_ms <= context.at_ms:
         return
-    events = {it: EVENT.get(state, it) for it in latest(state, item, entry.history, LOOK_BACK_MAX)}
-    # What a scan means depends on the earlier ones.
-    for at_ms, number, event in sorted((time_of(it), key, it) for key, it in events.items() if it):
+    for at_ms, number, event in _events_of(context, item):  # A scan depends on the earlier ones.
         if (effect := rule_of(event).effect) not in {"receive", "accept", "observe"}:
             continue
         implied, remark = IMPLIED.get(state, number, item), REMARK.get(state, number, item)
         if remark == RemarkEntry("repeated") and event.disposition == RETURNED:
             _restore_return(context, item, number, at_ms)
-        if event.step in IN_STOCK and remark in (None, RemarkEntry("passed")):
+        if event.step in IN_STOCK and (remark is None or remark.kind in {"passed", "repeated"}):
             note_arrival(context, item, number, event.organization, at_ms)
         if remark and remark.kind not in {"passed", "arrived", "stocked"}:
             continue
@@ -237,9 +236,47 @@ def _retract_picks(context: EventContext, item: str) -> None:
             # Unlike `Timeline.has_arrived_packed`, this includes a tote that the member filled.
             if around and last and last.effect != "ship" and last.member == event.organization:
                 IMPLIED.put(state, number, item, entry=ImpliedEntry(None, 0))
-                REMARK.put(state, number, item, entry=RemarkEntry("repeated"))
-                context.timeline.forget(item)
+                _reinterpret(context, item, number, RemarkEntry("repeated"))
                 add_contents(context, around[0], at_ms, [item], Tally())
+
+
+def _events_of(context: EventContext, item: str) -> list[tuple[int, int, EventEntry]]:
+    """Returns the time, number and entry of an item's latest events, oldest first."""
+    numbers = latest(context.state, item, context.known(item).history, LOOK_BACK_MAX)
+    events = {it: EVENT.get(context.state, it) for it in numbers}
+    return sorted((time_of(it), key, it) for key, it in events.items() if it)
+
+
+def note_finds(context: EventContext, item: str) -> bool:
+    """Lets other members' later observations of a pack in their stock count as its receipts, unless
+    they may have seen it inside its container. Returns True if there are any."""
+    found, apart = custody(context, item), dict[str, bool]()
+    if found.entry.contains or found.entry.dated_ms <= context.at_ms:
+        return False
+    for at_ms, number, event in _events_of(context, item):
+        member, remark = event.organization, REMARK.get(context.state, number, item)
+        is_plain = event.min_mc is None and not event.vouched and verdict_of(event) != "hold"
+        is_new = at_ms > context.at_ms and (not remark or remark.kind in {"passed", "repeated"})
+        if event.step in IN_STOCK and is_plain and is_new and is_effective(event):
+            if member not in apart:
+                apart[member] = _was_apart(context, found, member, at_ms)
+            if apart[member]:
+                _reinterpret(context, item, number, RemarkEntry("stocked"))
+    return any(apart.values())
+
+
+def _was_apart(context: EventContext, found: Custody, member: str, at_ms: int) -> bool:
+    """Returns True if a member has not had a pack's containers since `at_ms`. Only its own events
+    count, because a sender can forge or misdate the others."""
+    timeline = context.timeline
+    around = (it for each in (context.at_ms, at_ms) for it in timeline.locate(found.item, each)[1])
+    for container in dict.fromkeys((*found.containers, *around)):
+        moves = (*timeline.after(container, -1), *timeline.openings(container, -1))
+        last = max((it for it in moves if it.member == member and it.at_ms != at_ms), default=None)
+        has = last and (last.at_ms > at_ms or (last.holder, last.status) == (member, "active"))
+        if has or timeline.is_cut(container):
+            return False
+    return member != context.organization
 
 
 def note_arrival(context: EventContext, item: str, number: int, member: str, at_ms: int) -> bool:
@@ -248,9 +285,15 @@ def note_arrival(context: EventContext, item: str, number: int, member: str, at_
     last, around = context.timeline.locate(item, at_ms - 1)
     if around or not (last and last.is_underway and last.holder == member):
         return False
-    REMARK.put(context.state, number, item, entry=RemarkEntry("stocked"))
-    context.timeline.forget(item)
+    _reinterpret(context, item, number, RemarkEntry("stocked"))
     return True
+
+
+def _reinterpret(context: EventContext, item: str, number: int, remark: RemarkEntry) -> None:
+    """Changes what event `number` means for an item."""
+    context.timeline_before.after(item, 0)  # That timeline must keep the old meaning.
+    REMARK.put(context.state, number, item, entry=remark)
+    context.timeline.forget(item)
 
 
 def _restore_return(context: EventContext, item: str, number: int, at_ms: int) -> None:
@@ -260,8 +303,7 @@ def _restore_return(context: EventContext, item: str, number: int, at_ms: int) -
     last, around = context.timeline.locate(item, at_ms - 1)
     is_gone = around and last and last.status in {"exported", "dispensed"}
     if last and is_gone and any(it.is_return and last.allows(it) for it in moves):
-        REMARK.put(context.state, number, item, entry=RemarkEntry("passed"))
-        context.timeline.forget(item)
+        _reinterpret(context, item, number, RemarkEntry("passed"))
 
 
 def _retract_moves(context: EventContext, item: str) -> None:

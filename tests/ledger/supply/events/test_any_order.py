@@ -787,6 +787,44 @@ HISTORIES = {
     "a case is topped up before its sale on a pallet arrives": """
         0 M packing K b, 3 M packing P K, 2 M shipping P outside, 5 M receiving P returned,
         6 M unpacking P K, 1 M packing K a, 4 M packing P c""",
+    "a pack is stored after its old tote has gone to a ward": """
+        0 M packing K b, 6 M unpacking K b, 5 M shipping b W, 4 W receiving b, 2 M shipping K H,
+        8 H storing K, 3 H dispensing K, 7 W shipping b H, 1 H storing b""",
+    "a pack is stored while its old tote is on its way back": """
+        7 M packing K b, 4 M packing K c, 5 M shipping K H, 9 H storing K, 0 H unpacking K b,
+        3 H shipping b M, 1 H shipping K W, 8 W receiving K, 2 W shipping K M, 6 M storing b""",
+    "a stored pack seems to have been seen with its voided tote": """
+        0 M packing K b, 6 M packing P K, 2 M unpacking P K, 4 M shipping K H, 10 H storing K,
+        3 H shipping K M, 9 H void_shipping K M, 1 H unpacking K b, 8 H packing L b,
+        11 H shipping L M, 7 M receiving L, 5 M storing b""",
+    "an inspection seems to confirm a voided tote's delivery": """
+        0 M packing K b, 5 M inspecting K, 3 M shipping K H, 9 H storing K, 2 H shipping K M,
+        10 H void_shipping K M, 1 H unpacking K b, 8 H packing L b, 6 H shipping L M, 7 M storing L,
+        4 M storing b""",
+    "a stored pack missed its tote's trip to a ward": """
+        0 M packing K b, 5 M shipping K H, 1 H storing K, 6 H unpacking K b, 8 H shipping b M,
+        2 M storing b, 4 H dispensing K, 7 H receiving K returned, 3 M shipping b H""",
+    "an observation after a voiding seems to end its tote's later trip": """
+        8 M packing K a, 0 M packing K b, 4 M shipping K a H, 9 M void_shipping K H, 7 M storing a,
+        1 M shipping K W, 6 W storing K, 5 W shipping K H, 3 H storing K, 2 H shipping K a M""",
+    "an observation seems to end the trip of a pack that came back in a tote": """
+        8 M packing K a, 0 M shipping K H, 9 H receiving K, 1 H storing a, 5 H shipping K M,
+        4 M receiving K, 3 M packing P K, 2 M unpacking P K, 7 M unpacking K, 6 M shipping a H""",
+    "an observation seems to be inside a tote that the pack has left": """
+        0 M shipping a W, 6 W receiving a, 3 W shipping a H, 1 W void_shipping a H, 7 W packing L a,
+        8 W unpacking L a, 9 W shipping a M, 5 M receiving a, 4 M shipping a W, 2 W storing a""",
+    "a pack is stored before its old tote is shipped to the same member": """
+        0 M packing K b, 6 M unpacking K b, 7 M shipping b H, 5 H storing b, 9 H shipping b W,
+        2 W storing b, 8 M packing L K, 1 M unpacking L K, 4 M shipping K W, 3 W receiving K""",
+    "a tote is stored after one of its packs": """
+        0 M packing K a b, 1 M shipping K H, 3 H storing K, 2 H storing a, 4 H dispensing K""",
+    "a listed pack's packing seems to end its later delivery": """
+        0 M packing K a, 8 M packing K b, 6 M shipping K H, 1 H receiving K, 2 H packing P K b,
+        5 H unpacking P K, 7 H shipping K M, 9 M receiving K, 3 M unpacking K, 4 M shipping b H""",
+    "a listed pack's shipping seems to end its later delivery": """
+        0 M packing K a, 10 M packing K b, 7 M shipping K W, 5 W storing K, 8 W shipping K b H,
+        6 H receiving K, 4 H shipping K W, 3 W storing K, 1 W unpacking K, 9 W shipping b M,
+        11 M receiving b, 2 M shipping b W""",
 }
 """Each line starts with its place in the order of arrival."""
 

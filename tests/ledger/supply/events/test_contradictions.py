@@ -189,6 +189,20 @@ def test_a_postdated_shipping_cannot_be_voided_after_its_receipt() -> None:
     assert ledger.custody(pack("a")).custodian == "hospital"
 
 
+@pytest.mark.parametrize("shipped_at", [3, 7])
+@pytest.mark.parametrize(
+    "story", ["6 H receiving K, 5 H storing a", "8 H packing P K, 5 H storing a, 9 H dispensing P"]
+)
+@pytest.mark.parametrize("lie", ["1 M unpacking K a", "1 M shipping a H"])
+def test_no_sender_takes_a_stored_pack_out_of_its_tote(
+    shipped_at: int, story: str, lie: str
+) -> None:
+    ledger = Ledger()
+    assert ledger.play(parse(f"0 M packing K a b, {shipped_at} M shipping K H")) == []
+    assert [it for row in parse(story) for it in ledger.play([row])] == []
+    assert ledger.play(parse(lie)) == parse(lie)
+
+
 @pytest.mark.parametrize("flood", ["1 M inspecting K", "1 M inspecting a", "4 M receiving a"])
 @pytest.mark.parametrize("place", [2, 3, 4])
 def test_a_flood_of_events_hides_no_gap(flood: str, place: int) -> None:
