@@ -151,9 +151,7 @@ class Late:
             self._note_receipt(item)
         elif keepers and self._is_listing_safe(item, keepers, later):
             self._keep_inside(item)
-        elif self._effect in _RECEIPTS and self._timeline.has_arrived_packed(
-            item, self._member, self._context.at_ms
-        ):
+        elif self._effect in _RECEIPTS and self._is_second_scan(item, later):
             self._pass_over(item)
             self._remark(item, RemarkEntry("repeated"))
         elif not self._leads_to(item, later):
@@ -170,6 +168,15 @@ class Late:
             self._pass_over(item)  # The repeat must not imply the arrival of a later shipment.
         elif self._is_return:
             self._arrange_return(item)
+
+    def _is_second_scan(self, item: str, later: list[Move]) -> bool:
+        """Returns True if the member had already received `item` in its container. A return waits
+        instead, like a timely one, because the container's sale or dispensing may be missing."""
+        context = self._context
+        last, _ = self._timeline.locate(item, context.at_ms - 1)
+        if self._is_return and context.action.may_wait and not (later or (last and last.is_return)):
+            return False
+        return self._timeline.has_arrived_packed(item, self._member, context.at_ms)
 
     def _keep_inside(self, item: str) -> None:
         """Notes that the event only lists an item among the contents of a container."""

@@ -825,6 +825,9 @@ HISTORIES = {
         0 M packing K a, 10 M packing K b, 7 M shipping K W, 5 W storing K, 8 W shipping K b H,
         6 H receiving K, 4 H shipping K W, 3 W storing K, 1 W unpacking K, 9 W shipping b M,
         11 M receiving b, 2 M shipping b W""",
+    "the returns of a pack and its tote overtake the dispensing": """
+        0 M packing K b, 1 M shipping K H, 2 H receiving K, 5 H dispensing K,
+        4 H receiving b returned, 3 H receiving K returned""",
 }
 """Each line starts with its place in the order of arrival."""
 
