@@ -203,17 +203,14 @@ class HoldLog:
         self._save(sorted([*self._lines, line], key=lambda it: it.at_ms))
 
     def inherit(self, line: HoldLine) -> int:
-        """Adds the hold of goods that come in. It follows every limit, which would cut it off. If
-        it is provisional, it also follows the known releases, which cannot have been meant for it.
-        Returns how much of it later releases and write-offs can have ended."""
+        """Adds the hold of goods that come in. It follows every limit, which would cut it off.
+        Returns how much of it later releases and write-offs have ended."""
         expected = self.held() + line.change
         if any(it.limit is not None and it.at_ms >= line.at_ms for it in self._lines):
             self.append(line)
-            return expected - self.held()
-        ended = expected - _total(sorted([*self._lines, line], key=lambda it: it.at_ms))
-        releases = (it.at_ms for it in self._lines if it.change < 0 and line.caused_by is not None)
-        self.insert(replace(line, at_ms=max([line.at_ms, *releases])))
-        return ended
+        else:
+            self.insert(line)
+        return expected - self.held()
 
     def append(self, line: HoldLine) -> None:
         """Adds a line that comes after all the others, whatever its time."""

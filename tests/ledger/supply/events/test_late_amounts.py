@@ -1176,6 +1176,31 @@ def test_a_guessed_hold_has_an_alert_until_it_is_released(
         assert (usable(chain, "pharmacy"), [it.kind for it in found]) == expected
 
 
+@pytest.mark.parametrize(
+    ("text", "order", "free"),
+    [
+        ("H shipping 2 P, H inspecting 6 damaged", "013254", 6),
+        (
+            (
+                "P inspecting 2 damaged, H packing case 4, H unpacking case, H shipping 2 P, "
+                "H inspecting 3 damaged"
+            ),
+            "012365874",
+            4,
+        ),
+    ],
+    ids=["guess stands", "guess is withdrawn"],
+)
+def test_a_release_that_arrives_before_its_receipt_can_mean_a_guessed_hold(
+    chain: SupplyHarness, text: str, order: str, free: int
+) -> None:
+    """The receiver can see the guess on its delivery before the ledger has the receipt."""
+    ending = "P receiving 2, P inspecting 2 conformant"
+    story = begin(chain, f"H shipping 4 P, P receiving 4, {text}, {ending}")
+    assert all(chain.capture(*story[int(at)]).ok for at in order)
+    assert usable(chain, "pharmacy") == free
+
+
 def test_a_damaged_receipt_leaves_the_hold_of_the_next_delivery(chain: SupplyHarness) -> None:
     story = begin(chain, f"H shipping 3 P, P receiving 3 damaged, {DAMAGED}, P receiving 3")
     assert all(chain.capture(*story[at]).ok for at in (0, 2, 1, 3))
