@@ -115,6 +115,7 @@ class EventContext:
         "reassigned",
         "refilled",
         "request",
+        "returned",
         "revived",
         "rule",
         "shipment",
@@ -192,6 +193,8 @@ class EventContext:
         """The time from which the event has changed the past of each card, by (member, lot)."""
         self.refilled: dict[str, None] = {}
         """The containers into which the event has put back a draw."""
+        self.returned: dict[str, list[str]] = {}
+        """The cases that the event returns from a ward, by each lot assumed to have stayed."""
         self.is_held = False
         """Whether an event that is marked `despite_hold` has met a quality hold."""
         self.is_report = False

@@ -170,10 +170,14 @@ def restock(context: EventContext, container: str, ending: Move) -> None:
     for lot in lots_at(context, container, ending.at_ms):
         if is_forgotten(context, container, lot, ending.at_ms):
             raise overtaken()
+        count = left_at(context, container, lot, ending)
         if ending.status != "dispensed":
-            if left_at(context, container, lot, ending) > loose_at(context.state, lot, source):
+            if count > loose_at(context.state, lot, source):
                 raise overtaken()
             bring_back(context, container, lot, ending, context.at_ms)
+        elif count:
+            context.returned.setdefault(lot, []).append(container)
+            context.review(ending.member, lot, ending.at_ms)
 
 
 def left_at(context: EventContext, container: str, lot: str, ending: Move) -> int:

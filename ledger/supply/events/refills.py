@@ -132,7 +132,6 @@ def _bring_back(context: EventContext, tote: str, ending: Move, refill: Move) ->
             context.unsettled[item] = None
     add_contents(context, tote, context.at_ms, items, Tally())
     fillings.restock(context, tote, ending)
-    context.unsettled[tote] = None
 
 
 def _emptied_by(context: EventContext, tote: str, refill: Move) -> list[tuple[int, EmptiedEntry]]:

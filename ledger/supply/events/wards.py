@@ -67,7 +67,7 @@ def review_wards(context: EventContext, member: str, lot: str, since_ms: int) ->
     lines = context.card(member, lot).lines
     if any(it.issued < 0 and it.at_ms >= since_ms for it in lines) or _may_refill(context):
         _Wards(context, lot).replay()
-    elif _is_return(context) and context.is_late:
+    elif lot in context.returned:
         _Wards(context, lot).replay(only_own=True)
 
 
@@ -109,8 +109,7 @@ class _Wards:
         context, card = self._context, self._context.card(self._member, self._lot)
         lines = {it.at_ms: it for it in (with_line(card, pending) if pending else card).lines}
         since_ms, loose, shut = card.opening.at_ms, card.opening.ward, list[_Stay]()
-        returned = context.unsettled if _is_return(context) else ()
-        own = [it for it in returned if fillings.fillings_of(context, it, self._lot)]
+        own = list(dict.fromkeys(context.returned.get(self._lot, ())))
         cases = None if only_own or (own and context.at_ms <= since_ms) else self._cases(since_ms)
         # Without its older lines, a card cannot show that the wards ran short.
         may_empty = bool(pending) or not since_ms or any(it.awaited for it in card.lines)

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from functools import partial
 from itertools import pairwise
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -147,6 +148,30 @@ def test_the_work_of_a_late_event_is_bounded_by_its_weight(
         if result.code == "supply.heavy_event":
             result = chain.capture("manufacturer", replace(event, heavy=True))
         assert result == OK
+
+
+def test_a_late_return_from_a_ward_does_not_check_each_item_for_each_lot() -> None:
+    def calls(packs: int, lots: int) -> int:
+        chain, names = SupplyHarness(), [pack(f"p{number}") for number in range(packs)]
+        bags = quantities(*((lot(f"A{number}"), 1, 0, "") for number in range(lots)))
+        early: dict[str, Any] = {"quantities": bags, "event_time_ms": 0, "heavy": True}
+        assert chain.commission("manufacturer", *names, event_time_ms=0) == OK
+        assert chain.commission("manufacturer", lot=None, **early) == OK
+        assert chain.ship("manufacturer", "hospital", *names, **early) == OK
+        assert chain.receive("hospital", *names, **early) == OK
+        assert chain.pack("hospital", PALLET, **early) == OK
+        use = partial(chain.dispense, "hospital", PALLET, *names, heavy=True)
+        back = partial(
+            chain.receive, "hospital", PALLET, *names, disposition="returned", heavy=True
+        )
+        at_ms = chain.timestamp_ms - 100
+        for step, offset in ((use, 0), (back, 3), (use, 4)):
+            assert step(event_time_ms=at_ms + offset) == OK
+        result, count = count_calls(partial(back, event_time_ms=at_ms + 1))
+        assert result == OK
+        return count
+
+    assert calls(101, 21) - calls(101, 1) - calls(1, 21) + calls(1, 1) < 100 * 20 * 8
 
 
 def test_a_pallet_of_12000_packs_takes_late_events(chain: SupplyHarness) -> None:
