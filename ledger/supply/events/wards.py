@@ -136,6 +136,8 @@ class _Wards:
                     self._refill(stay)
                 elif may_empty and cases is not None:
                     self._empty(stay)
+                else:
+                    self._refill_if_spare(stay)
 
     def _cases(self, since_ms: int) -> list[str] | None:
         """Returns the cases that may have been on a ward since `since_ms`, unless none has come
@@ -187,12 +189,23 @@ class _Wards:
         context.moves.move_loose(context.goods(lot, count), member, self._place)
         fillings.change(context, stay.case, lot, Filling(at_ms, member, None, status="dispensed"))
 
+    def _refill_if_spare(self, stay: _Stay) -> None:
+        """Refills a case that the event returns if the wards still have its amount. Goods that a
+        limit hides may have supplied the returns, and a recall must find its next patient."""
+        context, lot = self._context, self._lot
+        is_own = stay.back_ms == context.at_ms and stay.case in context.returned.get(lot, ())
+        count = fillings.left_at(context, stay.case, lot, stay.ending)
+        if is_own and count <= loose_at(context.state, lot, self._place):
+            self._refill(stay)
+
     def _refill(self, stay: _Stay) -> None:
         """Books that the amount in a case came back with it."""
         context, member, lot = self._context, self._member, self._lot
         count = fillings.left_at(context, stay.case, lot, stay.ending)
-        # A hold does not matter, because it covers whatever goes into the case.
+        # A hold does not matter, because it covers whatever goes into the case. If the case has
+        # been used in spite of one, only its own return can add to that use.
         is_open = custody(context, stay.case).status == "active"
+        is_open = is_open or stay.case in context.returned.get(lot, ())
         if count <= 0 or not (is_open or is_changeable(context, stay.case)):
             return
         update_index(context.state)  # The event itself may have dispensed a container.

@@ -1,10 +1,14 @@
 """Finding a recall's patients, for every way of tracking goods, excluding reversed events."""
 
+from typing import Any
+
 import pytest
+from msgspec.structs import replace
 
 from chain.block import OK
 from ledger.schema.goods import DISPENSING
 from ledger.schema.supply_fields import Amount, EventAction
+from ledger.supply.events.recounting import CONTAINERS_MAX
 from ledger.supply.queries import recalled
 from ledger.supply.queries.recalled import (
     BEGINNING,
@@ -164,6 +168,35 @@ def test_finds_the_patient_of_a_whole_container(chain: SupplyHarness) -> None:
         (lot(), 2, None),
         (lot("L2"), 0, Amount(7, 0, "")),
     ]
+
+
+@pytest.mark.parametrize("is_held", [False, True], ids=["large lot", "held tote"])
+def test_finds_the_next_patient_of_a_tote_whose_return_is_late(
+    chain: SupplyHarness, is_held: bool
+) -> None:
+    def bags(count: int, name: str = lot()) -> dict[str, Any]:
+        return {"quantities": quantities((name, count, 0, ""))}
+
+    boxes, tote = 0 if is_held else CONTAINERS_MAX, "urn:tote"
+    for name, count in ((lot(), 8), (SALINE, 1)):
+        assert chain.commission("manufacturer", lot=None, **bags(count + boxes, name)).ok
+        assert chain.ship("manufacturer", "hospital", **bags(count, name)).ok
+        assert chain.receive("hospital", **bags(count, name)).ok
+    for number in range(boxes):
+        assert chain.pack("manufacturer", f"urn:box:{number}", **bags(1)).ok
+    for container in ("urn:case", tote):
+        assert chain.pack("hospital", container, **bags(4)).ok
+        assert chain.dispense("hospital", container).ok
+    assert chain.receive("hospital", disposition="returned", **bags(3)).ok
+    back = chain.event("object", "OBSERVE", "receiving", [tote], disposition="returned")
+    chain.pass_time(3_600_000)
+    assert chain.pack("hospital", tote, **bags(1, SALINE)).ok
+    if is_held:
+        assert chain.observe("hospital", "inspecting", tote, disposition="damaged").ok
+    assert chain.dispense("hospital", tote, despite_hold=is_held).ok
+    assert chain.capture("hospital", replace(back, heavy=True)) == OK
+    assert chain.submit("manufacturer-admin", recall(lot())) == OK
+    assert [each.amount for each in found(chain, "hospital")] == [Amount(4, 0, "")] * 3
 
 
 def test_finds_every_patient_of_a_partially_dispensed_pack(

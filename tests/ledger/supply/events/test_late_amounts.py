@@ -1523,6 +1523,21 @@ def test_a_late_return_refills_its_case_beyond_the_limits(
     assert usable(chain, "hospital") == pytest.approx(before + 6)
 
 
+def test_a_late_return_refills_its_case_if_the_card_has_lost_the_sale(chain: SupplyHarness) -> None:
+    text = "H packing case 4, H retail_selling case, H receiving case returned, H packing case 1"
+    story = begin(chain, f"{text}, H receiving 1 returned, H retail_selling 1")
+    packing, sale, (who, back), *later, dose = story
+    assert chain.capture(*packing) == chain.capture(*sale) == OK
+    fill_card(chain, *dose)
+    back = replace(back, event_time_ms=chain.timestamp_ms)
+    chain.pass_time(60_000)
+    for _, event in later:
+        assert chain.capture(who, replace(event, event_time_ms=chain.timestamp_ms)) == OK
+    before = usable(chain, who)
+    assert chain.capture(who, back) == OK
+    assert usable(chain, who) == pytest.approx(before + 4)
+
+
 @pytest.mark.parametrize(
     ("trip", "is_quarantined", "expected"),
     [
