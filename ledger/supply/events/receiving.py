@@ -264,20 +264,19 @@ class Arrivals:
         """Takes `wanted` from later receipts, which then await their own shippings, or returns
         False. That is needed only if the ledger made up for this receipt from a container that has
         gone to another member, because those shippings may then depend on it. Once its wait has
-        ended, the same applies if a hold may be blocking them, or a later voiding has the goods."""
+        ended, the same applies if a hold may be blocking them."""
         context, member = self._context, self._context.organization
-        if self._returning or context.action.disposition == RETURNED:
-            return False
         card, at_ms = context.card(member, lot), context.action.event_time_ms
-        later, is_final = underway(card, at_ms), not context.action.may_wait
-        if is_final and self._shipper and sum(later.values()) < wanted:
-            later, is_needed = self._own_takers(self._shipper, lot, wanted), True
-        else:
-            drawn = (it.container for it in card.draws if it.container and it.at_ms > at_ms)
-            is_needed = (is_final and _has_doubtful_holds(context, lot)) or any(
-                context.timeline.holders(it, at_ms) != [member] for it in drawn
-            )
-        if not is_needed or sum(later.values()) < wanted:
+        later = underway(card, at_ms)
+        if (
+            self._returning
+            or context.action.disposition == RETURNED
+            or sum(later.values()) < wanted
+        ):
+            return False
+        drawn = (it.container for it in card.draws if it.container and it.at_ms > at_ms)
+        is_held = not context.action.may_wait and _has_doubtful_holds(context, lot)
+        if not is_held and all(context.timeline.holders(it, at_ms) == [member] for it in drawn):
             return False
         shipped_ms = min(it.shipped_ms or 0 for it in card.lines if it.at_ms in later)
         context.note(member, lot, CardLine(at_ms, wanted, shipped_ms=shipped_ms))
@@ -290,10 +289,21 @@ class Arrivals:
         needed only if the sender's next shipping depends on the voiding. Once its wait has ended,
         the receiver's later voidings give way too. The sender's do not, as they may repeat it."""
         context, member = self._context, self._context.organization
-        action = context.action
+        action, card = context.action, context.card(member, lot)
         is_needed = not action.may_wait or free_at(context.state, lot, sender) < missing
-        later = self._own_takers(sender, lot, wanted)
-        if action.items or not is_needed or later.total() < missing:
+        kinds = {"received"} if action.may_wait else {"received", "marked"}
+        own = Counter({it.at_ms: it.awaited for it in card.lines})
+        # The goods of the next shipping went to the last takers.
+        last, later = _later_takers(context, sender, member, lot)[::-1], Counter[int]()
+        for taker in takewhile(lambda it: it.kind in kinds and it.at_ms in own, last):
+            later[taker.at_ms] += taker.count
+        later -= own
+        if (
+            action.items
+            or not is_needed
+            or later.total() < missing
+            or context.sent_before(lot, member, sender) < wanted
+        ):
             return False
         goods = context.goods(lot, missing)
         _note_arrival(context, sender, member, lot, missing)
@@ -305,20 +315,6 @@ class Arrivals:
         log_route(context, sender, member, goods, -1)
         context.settle()
         return True
-
-    def _own_takers(self, sender: str, lot: str, wanted: int) -> Counter[int]:
-        """Returns what the member's last receipts have taken from `sender` after the event, by
-        time, if `wanted` was shipped before it. Once the wait has ended, its voidings count too."""
-        context, member = self._context, self._context.organization
-        if context.sent_before(lot, member, sender) < wanted:
-            return Counter()
-        kinds = {"received"} if context.action.may_wait else {"received", "marked"}
-        own = Counter({it.at_ms: it.awaited for it in context.card(member, lot).lines})
-        # The goods of the next shipping went to the last takers.
-        last, later = _later_takers(context, sender, member, lot)[::-1], Counter[int]()
-        for taker in takewhile(lambda it: it.kind in kinds and it.at_ms in own, last):
-            later[taker.at_ms] += taker.count
-        return later - own
 
     def _give_up(self, lot: str, receipts: dict[int, int], wanted: int) -> None:
         """Has the latest of the member's `receipts` await `wanted` in all."""

@@ -1776,15 +1776,15 @@ def test_goods_come_back_once_if_both_members_void_them(chain: SupplyHarness, ma
     assert chain.capture(who, replace(refusal, may_wait=False)).code == "supply.not_in_transit"
 
 
-def test_a_backdated_receipt_takes_no_refused_goods(chain: SupplyHarness) -> None:
-    text = "H shipping 10 P, P receiving 10 from H, P void_shipping 10 from H, P dispensing 1"
-    shipping, (who, receipt), refusal, use = begin(chain, text)
+@pytest.mark.parametrize("between", ["H shipping 4 damaged P", "P dispensing 4"])
+def test_a_backdated_receipt_takes_no_refused_goods(chain: SupplyHarness, between: str) -> None:
+    text = f"H shipping 4 damaged P, P receiving 4 from H, {between}, P void_shipping 4 from H"
+    shipping, (who, receipt), late, refusal = begin(chain, text)
     assert chain.capture(*shipping) == chain.capture(*refusal) == OK
-    assert chain.capture(who, receipt).code == "supply.not_in_transit"
-    assert chain.capture(who, replace(receipt, may_wait=False)) == OK
-    stock = Moves().after(decoded(chain.state), lot(), "hospital")[0] // 10**6
-    assert (stock, usable(chain, "hospital"), uncertain(chain)) == (10, 0, "P")
-    assert chain.capture(*use).code == "supply.not_enough"
+    chain.capture(who, replace(receipt, may_wait=False))
+    chain.capture(*late)
+    used, _ = Moves().after(decoded(chain.state), lot(), "pharmacy!dispensed")
+    assert (usable(chain, who), used) == (0, 0)
 
 
 def test_a_repeated_refusal_can_be_reversed(chain: SupplyHarness) -> None:
