@@ -554,7 +554,8 @@ class RemarkEntry(Record, frozen=True):
 
     - `made`: the event is a transformation, and the item is an output instead of an input
     - `arrived`: the event only observed it in stock, which implied its receipt
-    - `stocked`: like `arrived`, but the ledger learned that too late for the event to move it
+    - `stocked`: like `arrived`, but it came in a container that the event names too, or the ledger
+      learned of its arrival too late for the event to move it
     - `unnamed`: the event only implied a step for it, such as opening it
     - `retracted`: a late event has shown that such a step did not happen
     - `repeated`: the event said what the ledger already knew, or named it together with a

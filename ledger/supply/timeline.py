@@ -445,6 +445,16 @@ class Timeline:
                 if move.container is not None and move.container not in names:
                     names.append(move.container)
 
+    def handlings(self, container: str) -> list[Move] | None:
+        """Returns the moves and openings of `container`, and the emptyings of the pallets that it
+        has been on, which do not name it. Returns None if some may be out of sight."""
+        moves = self._moves_of(container)
+        pallets = dict.fromkeys(it.container for it in moves if it.container)
+        emptyings = [it for each in pallets for it in self.emptyings(each)]
+        found = [*moves, *self.openings(container, -1), *emptyings]
+        self._count_reads(len(found) // _STEPS_PER_READ)
+        return None if any(map(self.is_cut, (container, *pallets))) else found
+
     def openings(self, container: str, at_ms: int) -> list[Move]:
         """Returns the implied openings of `container` after `at_ms`."""
         self._moves_of(container)

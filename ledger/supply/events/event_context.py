@@ -153,8 +153,8 @@ class EventContext:
         """The container that a late event fills or empties, if it has moved on since."""
         self.corrected: dict[str, Tally] = {}
         """What each member gains or loses because the event is late."""
-        self.revived = Tally()
-        """The goods that the event shows not to have been sold, used or destroyed after all."""
+        self.revived: defaultdict[str, Tally] = defaultdict(Tally)
+        """Each member's goods that turn out not to have been sold, used or destroyed."""
         self.net_gains = Counter[tuple[str, str]]()
         """The amounts that the event brings, less what its corrections take, by (member, lot)."""
         self.handed: defaultdict[Move, Tally] = defaultdict(Tally)

@@ -184,12 +184,23 @@ class _Steps:
                 context.skipped[each.item] = None
                 self._date_arrival(each)
                 self._note(each, is_inside=is_inside)
-            elif effect not in {"commission", "unpack"}:
+            elif effect not in {"commission", "unpack"} and not self._stores_inside(each):
                 self._plan(each)
         if parent is not None and parent != context.borrowed:
             self._plan_parent(parent)
         self._pick(subjects)
         self._receive()
+
+    def _stores_inside(self, found: Custody) -> bool:
+        """Notes the arrival of an incoming item that the event observes beside its container. As in
+        a receipt, it stays packed. Returns False for any other item."""
+        context = self._context
+        is_listed = any(it in context.subjects for it in found.containers)
+        if self._effect != "observe" or not is_listed or context.action.vouched:
+            return False
+        if is_incoming := self._receiver(found) == context.organization:
+            REMARK.put(context.state, context.number, found.item, entry=RemarkEntry("stocked"))
+        return is_incoming
 
     def _plan_parent(self, parent: str) -> None:
         """Plans the steps for the container that the event fills or empties."""

@@ -173,10 +173,12 @@ class Late:
         """Returns True if the member had already received `item` in its container. A return waits
         instead, like a timely one, because the container's sale or dispensing may be missing."""
         context = self._context
+        if not self._timeline.has_arrived_packed(item, self._member, context.at_ms):
+            return False
         last, _ = self._timeline.locate(item, context.at_ms - 1)
         if self._is_return and context.action.may_wait and not (later or (last and last.is_return)):
-            return False
-        return self._timeline.has_arrived_packed(item, self._member, context.at_ms)
+            raise overtaken()
+        return True
 
     def _keep_inside(self, item: str) -> None:
         """Notes that the event only lists an item among the contents of a container."""
@@ -325,15 +327,14 @@ class Late:
         # Unlike in `_later_receivers`, the container may have been sold or used since.
         receivers = [it.member for it in inside.receipts if it.at_ms > context.at_ms]
         if levels and (is_scanned or self._member in receivers):
-            for item in self._timeline.contents(container, context.at_ms) or ():
+            items = self._timeline.contents(container, context.at_ms, self._may_have_moved)
+            for item in items or ():
                 if len(context.unsettled) < _REPACKED_MAX:
                     if context.known(item).dated_ms > context.at_ms:
                         self._touch(item)
                     self._touch_scanned(item, levels - 1)
-                elif context.is_named(item):
-                    continue  # `_find_unsettled` touches it anyway.
-                elif (entry := context.known(item)).contains or entry.dated_ms > context.at_ms:
-                    for lot in classes_in(context.state, item, entry):
+                elif not context.is_named(item):  # `_find_unsettled` touches the named ones.
+                    for lot in classes_in(context.state, item, context.known(item)):
                         alert_corrected(context, self._member, lot, is_loss=False)
 
     def _touch_contents(self, container: str, levels: int) -> None:
@@ -779,7 +780,7 @@ class Late:
         entry, uses = context.known(item), self._timeline.uses
         trips = uses(item, context.now_ms) - uses(item, context.at_ms) if entry.uses else 0
         if trips:
-            context.tally(item, entry, context.revived)
+            context.tally(item, entry, context.revived[found.custodian])
         context.write(item, replace(entry, uses=max(entry.uses - trips, 0)))
         self._remark(item, RemarkEntry("taken", found.custodian, found.entry.packed))
 

@@ -77,7 +77,7 @@ def recount_uses(context: EventContext) -> None:
             dated_ms = max(entry.dated_ms, last.at_ms if last and uses else 0)
             ITEM.put(context.state, item, entry=replace(entry, uses=uses, dated_ms=dated_ms))
             if not uses:
-                context.tally(item, entry, context.revived)
+                context.tally(item, entry, context.revived[custody(context, item).custodian])
         if entry.contains and (real or refuted):
             inside = [it for it in timeline.contents_since(item, context.at_ms) if it not in items]
             items |= dict.fromkeys(inside)

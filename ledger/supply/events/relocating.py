@@ -233,10 +233,11 @@ def note_corrections(context: EventContext) -> None:
                 raise overtaken()
             if change and member != context.organization:
                 alert_corrected(context, member, lot, is_loss=change < 0)
-    # No other member can object to such a pack, which may be a copy of the one that was used.
-    for lot in [it for it, count in context.revived.pieces.items() if count > 0]:
-        for told in filter(None, (context.organization, manufacturer_of_class(context.state, lot))):
-            alert_corrected(context, told, lot, is_loss=False)
+    # Such a pack may be a copy of the one that was used, even if it stays with the same member.
+    for member, goods in context.revived.items():
+        for lot in [it for it, count in goods.pieces.items() if count > 0]:
+            for told in filter(None, (member, manufacturer_of_class(context.state, lot))):
+                alert_corrected(context, told, lot, is_loss=False)
 
 
 def _passes_reports(context: EventContext, lot: str) -> bool:
@@ -292,7 +293,7 @@ def _count(context: EventContext, place: Place, goods: Tally, sign: int, items: 
         context.corrected.setdefault(it.receiver, Tally()).add(moved, sign)
         it = replace(it, shipped=changed(it.shipped, moved), open=changed(it.open, moved))
         write_shipment(state, place.shipment, replace(it, items=it.items + sign * items))
-    if place.custodian == context.organization and (place.ending or place.status == "destroyed"):
-        context.revived.add(moved, -sign)
+    if place.ending or place.status == "destroyed":
+        context.revived[place.custodian].add(moved, -sign)
     if place.ending is not None:
         context.hand_over(place.ending, moved, sign)

@@ -259,22 +259,23 @@ def note_finds(context: EventContext, item: str) -> bool:
         is_new = at_ms > context.at_ms and (not remark or remark.kind in {"passed", "repeated"})
         if event.step in IN_STOCK and is_plain and is_new and is_effective(event):
             if member not in apart:
-                apart[member] = _was_apart(context, found, member, at_ms)
+                apart[member] = _was_apart(context, found, number, event)
             if apart[member]:
                 _reinterpret(context, item, number, RemarkEntry("stocked"))
     return any(apart.values())
 
 
-def _was_apart(context: EventContext, found: Custody, member: str, at_ms: int) -> bool:
-    """Returns True if a member has not had a pack's containers since `at_ms`. Only its own events
-    count, because a sender can forge or misdate the others."""
-    timeline = context.timeline
+def _was_apart(context: EventContext, found: Custody, number: int, event: EventEntry) -> bool:
+    """Returns True if the member that observed a pack in `event` has not had its containers since.
+    Only its own events count, because a sender can forge or misdate the others."""
+    timeline, member, at_ms = context.timeline, event.organization, time_of(event)
     around = (it for each in (context.at_ms, at_ms) for it in timeline.locate(found.item, each)[1])
     for container in dict.fromkeys((*found.containers, *around)):
-        moves = (*timeline.after(container, -1), *timeline.openings(container, -1))
-        last = max((it for it in moves if it.member == member and it.at_ms != at_ms), default=None)
-        has = last and (last.at_ms > at_ms or (last.holder, last.status) == (member, "active"))
-        if has or timeline.is_cut(container):
+        if (moves := timeline.handlings(container)) is None:
+            return False
+        own = (it for it in moves if it.member == member)
+        last = max((it for it in own if not (it.is_guess and it.number == number)), default=None)
+        if last and (last.at_ms >= at_ms or (last.holder, last.status) == (member, "active")):
             return False
     return member != context.organization
 

@@ -490,7 +490,8 @@ class WriteOffs:
         for item, before in self._contents.items():
             place_hold(context.state, item, HELD_BY_WRITE_OFF)
             left = set(context.container(item).contents)
-            context.revived.add(tuple([it for it in before if it not in left]))
+            changed = tuple([it for it in before if it not in left])
+            context.revived[context.organization].add(changed)
 
 
 def apply_verdict(context: EventContext) -> None:

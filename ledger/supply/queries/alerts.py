@@ -154,8 +154,8 @@ SupplyAlertKind = Literal[
 - `intake.…`: an open claim, shown to both members and to regulators. The details are the claimant,
   the members that took the goods in first, and the first item or lot in conflict.
 - `shipment.corrected`: in the last 30 days, a late event of the sender in the details changed how
-  much of a lot the member has, expects, or has exported or destroyed. A sender that got back
-  its own used, sold or destroyed packs sees it too, and so does their manufacturer. If the subject
+  much of a lot the member has, expects, or has exported or destroyed. If it brought back the
+  member's used, sold or destroyed packs, their manufacturer sees the alert too. If the subject
   is a container, it had too many packs to search for copies.
 - `shipment.unbacked`: the members in the details shipped more of a lot than they got. They, the
   members that have or expect those goods, the manufacturer and regulators see the alert. If the

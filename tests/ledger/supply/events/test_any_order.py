@@ -150,6 +150,24 @@ def test_packs_stay_in_a_received_tote_if_they_are_received_too(start: str, shuf
         check(lines, [*range(known), *order])
 
 
+@pytest.mark.parametrize("picking", [[], ["M unpacking K a", "M shipping a H"]])
+def test_storing_a_pack_beside_its_tote_does_not_unpack_it(picking: list[str]) -> None:
+    lines = ["M packing K a b", *picking, "M shipping K H", "H storing K a", "H dispensing K"]
+    last = len(lines) - 1
+    for order in permutations(range(1, last)):
+        gateways = Gateways([*lines, "H dispensing a"])
+        gateways.deliver([0, *order, last])
+        assert gateways.refuses(last + 1) == (not picking), order
+
+
+def test_a_late_scan_that_is_marked_as_a_return_does_not_void_a_later_trip() -> None:
+    lines = ["M packing K a b", "M shipping K H", "H receiving K", "H receiving a returned"]
+    gateways = Gateways([*lines, "H shipping K W", "W receiving K"])
+    gateways.deliver([0, 1, 2, 4, 3, 5])
+    place, tote = gateways.result("a")
+    assert (place[0], tote) == ("wholesaler", (ITEMS["K"],))
+
+
 @pytest.mark.parametrize(
     "text",
     [
@@ -306,6 +324,24 @@ def test_a_pallet_that_is_too_large_to_search_can_be_emptied_late(chain: SupplyH
     for member in ("manufacturer", "hospital"):
         found = alerts(chain.state, member, chain.timestamp_ms, 99).alerts
         assert ("shipment.corrected", pallet) in {(it.kind, it.subject) for it in found}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("step", ["storing", "receiving"])
+def test_a_large_pallet_can_arrive_after_scans_of_its_packs(
+    chain: SupplyHarness, step: str
+) -> None:
+    cases = {f"urn:{case}": [pack(f"{case}-{it}") for it in range(1_000)] for case in range(12)}
+    pallet, at_ms = ITEMS["P"], chain.timestamp_ms - 9
+    for case, packs in cases.items():
+        assert chain.commission("manufacturer", *packs, event_time_ms=at_ms).ok
+        assert chain.pack("manufacturer", case, *packs, event_time_ms=at_ms + 1).ok
+    assert chain.pack("manufacturer", pallet, *cases, event_time_ms=at_ms + 2).ok
+    assert chain.ship("manufacturer", "hospital", pallet, event_time_ms=at_ms + 3).ok
+    scanned = [packs[0] for packs in cases.values()]
+    assert chain.receive("hospital", *scanned, event_time_ms=at_ms + 5).ok
+    assert chain.observe("hospital", step, pallet, event_time_ms=at_ms + 4, heavy=True).ok
+    assert {chain.custody(it).outermost for it in scanned} == {pallet}
 
 
 @pytest.mark.slow

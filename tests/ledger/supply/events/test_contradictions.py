@@ -191,7 +191,12 @@ def test_a_postdated_shipping_cannot_be_voided_after_its_receipt() -> None:
 
 @pytest.mark.parametrize("shipped_at", [3, 7])
 @pytest.mark.parametrize(
-    "story", ["6 H receiving K, 5 H storing a", "8 H packing P K, 5 H storing a, 9 H dispensing P"]
+    "story",
+    [
+        "6 H receiving K, 5 H storing a",
+        "8 H packing P K, 5 H storing a, 9 H dispensing P",
+        "5 H receiving K, 5 H storing a",
+    ],
 )
 @pytest.mark.parametrize("lie", ["1 M unpacking K a", "1 M shipping a H"])
 def test_no_sender_takes_a_stored_pack_out_of_its_tote(
@@ -201,6 +206,36 @@ def test_no_sender_takes_a_stored_pack_out_of_its_tote(
     assert ledger.play(parse(f"0 M packing K a b, {shipped_at} M shipping K H")) == []
     assert [it for row in parse(story) for it in ledger.play([row])] == []
     assert ledger.play(parse(lie)) == parse(lie)
+
+
+@pytest.mark.parametrize("packed_at", [2, 9])
+@pytest.mark.parametrize("then", ["7 H storing a", "6 H shipping P W, 7 H storing a"])
+def test_no_sender_takes_a_stored_pack_out_of_a_case_from_an_emptied_pallet(
+    packed_at: int, then: str
+) -> None:
+    ledger, lie = Ledger(), parse("1 M shipping a H")
+    story = f"0 M packing K a b, {packed_at} M packing P K, 3 M shipping P H, 4 H receiving P"
+    for row in parse(f"{story}, 5 H unpacking P, {then}"):
+        assert ledger.play([row]) == []
+    assert ledger.play(lie) == lie
+
+
+@pytest.mark.parametrize("lie", ["1 M shipping a H", "1 M unpacking K a, 2 M shipping a H"])
+@pytest.mark.parametrize(
+    "use",
+    [
+        "6 H dispensing K",
+        "6 H shipping K outside",
+        "6 H destroying K",
+        "6 H dispensing K, 7 H receiving K returned",
+    ],
+)
+def test_no_sender_makes_a_used_pack_new_again_unnoticed(use: str, lie: str) -> None:
+    ledger = Ledger()
+    story = f"0 M packing K a b, 3 M shipping K H, 4 H receiving K, 5 H receiving a, {use}"
+    assert ledger.play(parse(f"{story}, {lie}")) == []
+    for member in ("hospital", "manufacturer"):
+        assert "shipment.corrected" in ledger.warnings(member), member
 
 
 @pytest.mark.parametrize("flood", ["1 M inspecting K", "1 M inspecting a", "4 M receiving a"])

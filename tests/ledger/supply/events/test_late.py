@@ -365,6 +365,8 @@ def test_a_correction_alerts_those_whose_goods_it_changes(
 ) -> None:
     late, *rest = begin(chain, f"M {lie}, {text}")
     assert all(chain.capture(*each).ok for each in (*rest, late))
+    if text.endswith(("destroying case", "outside")) and not lie.endswith((" 2", " c")):
+        told = f"M{told}"  # The manufacturer learns of packs that come back from such a case.
     for wait_ms, members in ((0, told), (CORRECTED_MS, "")):
         assert [
             (letter, it.subject, it.details)
