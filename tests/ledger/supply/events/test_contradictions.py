@@ -238,6 +238,19 @@ def test_no_sender_makes_a_used_pack_new_again_unnoticed(use: str, lie: str) -> 
         assert "shipment.corrected" in ledger.warnings(member), member
 
 
+@pytest.mark.parametrize(
+    "lies",
+    [
+        "3 M shipping K a W, 1 M packing L a, 6 M void_shipping a W",
+        "0 M packing L c, 3 M shipping L W, 1 M packing L a, 6 M void_shipping L W",
+    ],
+)
+def test_no_sender_puts_a_delivered_pack_back_in_transit_unnoticed(lies: str) -> None:
+    ledger = Ledger()
+    assert ledger.play(parse(f"0 M packing K a b, 2 M shipping K W, 4 W receiving K, {lies}")) == []
+    assert ledger.warnings("wholesaler")
+
+
 @pytest.mark.parametrize("flood", ["1 M inspecting K", "1 M inspecting a", "4 M receiving a"])
 @pytest.mark.parametrize("place", [2, 3, 4])
 def test_a_flood_of_events_hides_no_gap(flood: str, place: int) -> None:
