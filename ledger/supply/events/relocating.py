@@ -148,7 +148,7 @@ def relocate(
     is_foreign = source.custodian not in {context.organization, target.custodian}
     if is_foreign and source.shipment is None and item != context.borrowed:
         # Expecting the goods again does not make up for this, as their sender can void that.
-        for lot in goods.pieces:
+        for lot in goods.classes():
             alert_corrected(context, source.custodian, lot, is_loss=False)
     context.moves.carry(goods, _location(context, source), _location(context, target))
     if settles:

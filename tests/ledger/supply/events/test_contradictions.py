@@ -14,7 +14,7 @@ from ledger.supply.queries.alerts import CORRECTED_MS, alerts
 from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Timeline
 from tests.ledger.supply.events.stories import Ledger, Row, parse
 from tests.ledger.supply.events.totes import ITEMS, MEMBERS, PACKS, World, event_of
-from tests.ledger.supply.harness import SupplyHarness, pack
+from tests.ledger.supply.harness import SupplyHarness, lot, pack, quantities
 from tests.support.campaign import rounds, seed
 
 DELIVERED = "0 M packing K a b, 1 M shipping K H, 2 H receiving K"
@@ -248,6 +248,15 @@ def test_no_sender_makes_a_used_pack_new_again_unnoticed(use: str, lie: str) -> 
 def test_no_sender_puts_a_delivered_pack_back_in_transit_unnoticed(lies: str) -> None:
     ledger = Ledger()
     assert ledger.play(parse(f"0 M packing K a b, 2 M shipping K W, 4 W receiving K, {lies}")) == []
+    assert ledger.warnings("wholesaler")
+
+
+def test_no_sender_puts_a_delivered_case_of_bags_back_in_transit_unnoticed() -> None:
+    ledger, bags = Ledger(), quantities((lot("bags"), 10, 0, ""))
+    assert ledger.commission("manufacturer", lot="bags", quantities=bags, event_time_ms=0).ok
+    assert ledger.pack("manufacturer", ITEMS["K"], quantities=bags, event_time_ms=1).ok
+    story = "0 M packing P K, 2 M shipping P W, 4 W receiving P, 3 M shipping P K W"
+    assert ledger.play(parse(f"{story}, 1 M packing L K")) == []
     assert ledger.warnings("wholesaler")
 
 
