@@ -30,7 +30,7 @@ ALERTS: Final = {
     "intake.upheld": "a regulator upheld the first member's claim: it must capture its file again",
     "recall.unclear": "the node cannot check all of this recall: check your stock and patients",
     "shipment.overdue": "the shipment was not received in time",
-    "shipment.corrected": "a late event changed what a shipped or used container held; check it",
+    "shipment.corrected": "a late event changed or held goods that you got or used; check them",
     "shipment.unbacked": "reports do not add up; ask for missing events, and check for copies",
     "shipment.incomplete": "the shipment was only partly received",
     "lot.expired": "you have stock of this lot, and it has expired",

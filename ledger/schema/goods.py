@@ -9,6 +9,7 @@ from chain.codec import Record
 from chain.types import CategoryId, Hash, MemberId, Milliseconds, PrincipalId, Unsigned
 from ledger.schema.fields import KeyCommitment
 from ledger.schema.supply_fields import (
+    ATTACHMENTS_MAX,
     CONDITIONS_MAX,
     DEVICES_MAX,
     EARLIER_DATES_MAX,
@@ -269,7 +270,9 @@ HELD_BY_MANUFACTURER: Final = 8
 HELD_BY_REGULATOR: Final = 16
 HELD_BY_WRITE_OFF: Final = 128
 """The part of `HELD_BY_EVENT` that is set if the only problem is a reported destruction."""
-HELD_BY_EVENT: Final = 32 | HELD_BY_WRITE_OFF
+HELD_BY_LATE_REPORT: Final = 256
+"""The part of `HELD_BY_EVENT` that is set if the only report came after the item had moved on."""
+HELD_BY_EVENT: Final = 32 | HELD_BY_WRITE_OFF | HELD_BY_LATE_REPORT
 HELD_RECALLED: Final = 64
 HELD_QUARANTINED: Final = (
     HELD_BY_CUSTODIAN | HELD_BY_MANUFACTURER | HELD_BY_REGULATOR | HELD_BY_EVENT
@@ -507,6 +510,8 @@ class ContainerEntry(Record, frozen=True):
     - `receipts`: each member's latest receipt of an item inside, newest first
     - `ahead_ms`: until this event time, it may have had items that `contents` lacks, although its
       own history shows no unpacking
+    - `changed_ms`: the latest event time at which `contents` changed
+    - `former_mc`: the strictest temperature range among the lots that have ever left it
     """
 
     generation: Unsigned
@@ -525,6 +530,8 @@ class ContainerEntry(Record, frozen=True):
     scanned_ms: Milliseconds = 0
     receipts: Annotated[tuple[Receipt, ...], Meta(max_length=RECEIVERS_MAX)] = ()
     ahead_ms: Milliseconds = 0
+    changed_ms: Milliseconds = 0
+    former_mc: MilliCelsiusRange | None = None
 
     @property
     def first_lot(self) -> str:
@@ -629,6 +636,7 @@ class EmptiedEntry(Record, frozen=True):
     status: Status = "active"
     uses: Unsigned = 0
     is_refuted: bool = False
+    at_ms: Milliseconds = 0
 
 
 class HoldingEntry(Record, frozen=True):
@@ -693,7 +701,8 @@ class EventEntry(Record, frozen=True):
     dispensed, or took them back into stock, `before` is their previous status. `error` is the
     number of the event that reversed this one or, if `declares_error` is set, of the event that
     this one reverses. `holds_stock` is true if it quarantined its organization's whole stock of a
-    lot. `excursion` is true if it revealed a temperature excursion.
+    lot. `excursion` is true if it revealed a temperature excursion, and `reports_problem` if its
+    terms or manual readings mark its goods as unusable.
     `late` is true if it was put before events that had arrived first, and `only_devices` if it
     lists measuring devices but no goods.
     """
@@ -727,6 +736,7 @@ class EventEntry(Record, frozen=True):
     late: bool = False
     excursion: bool = False
     only_devices: bool = False
+    reports_problem: bool = False
 
 
 class LinksEntry(Record, frozen=True):
@@ -748,11 +758,23 @@ class PageEntry(Record, frozen=True):
     events: Annotated[tuple[EventNumber, ...], Meta(max_length=RECENT_EVENTS_MAX)]
 
 
-class AttachedEntry(Record, frozen=True):
-    """The item that a measuring device is attached to, and since when."""
+class Attachment(Record, frozen=True):
+    """A measuring device was on the item `container` from `since_ms` to `until_ms`, which is None
+    while it still is. Its latest reading of that item ended at `reported_ms`."""
 
     container: Item
     since_ms: Milliseconds
+    until_ms: Milliseconds | None
+    reported_ms: Milliseconds
+
+    def is_same(self, other: "Attachment") -> bool:
+        return (self.container, self.since_ms) == (other.container, other.since_ms)
+
+
+class AttachedEntry(Record, frozen=True):
+    """The latest attachments of a measuring device, oldest first."""
+
+    attachments: Annotated[tuple[Attachment, ...], Meta(max_length=ATTACHMENTS_MAX)]
 
 
 class LooseEntry(Record, frozen=True):

@@ -21,6 +21,7 @@ GROUPS_MAX: Final = 256
 QUANTITIES_MAX: Final = 64
 READINGS_MAX: Final = 64
 DEVICES_MAX: Final = 16
+ATTACHMENTS_MAX: Final = 32
 RECALLED_MAX: Final = 25
 """The most names in one recall action. It then fits the smallest permitted transaction."""
 RECALLS_MAX: Final = 64

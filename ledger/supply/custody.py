@@ -123,6 +123,7 @@ def resolve_emptied(state: EntryReader, entry: ItemEntry, packed: Packed) -> Ite
         holds=entry.holds | emptied.holds,
         exposure_ms=exposure_inside(entry, packed, emptied.exposure_ms, emptied.cleared_ms),
         uses=max(entry.uses, emptied.uses),
+        dated_ms=max(entry.dated_ms, emptied.at_ms),
     )
 
 

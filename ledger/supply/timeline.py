@@ -108,6 +108,14 @@ def is_effective(event: EventEntry) -> bool:
     return event.binding and event.error is None and not event.declares_error
 
 
+def events_of(state: EntryReader, item: str) -> list[EventEntry] | None:
+    """Returns the effective events in an item's history, or None if it has too many to read."""
+    entry = ITEM.get(state, item)
+    numbers = latest(state, item, entry.history, LOOK_BACK_MAX) if entry else ()
+    events = filter(None, (EVENT.get(state, it) for it in numbers))
+    return list(filter(is_effective, events)) if len(numbers) < LOOK_BACK_MAX else None
+
+
 def _repeats(move: Move, number: int, event: EventEntry) -> bool:
     """Returns True if `move` only repeated the event `number`, and so was reversed with it."""
     if move.is_applied or not number < move.number < (event.error or 0):

@@ -2,22 +2,28 @@
 
 Associated goods follow the rules for packing. A device is a principal that signs its readings, and
 is attached to one item at a time. Its own organization can detach it even after another member has
-received the item.
+received the item. The ledger remembers when it was where, because readings often arrive later.
 """
 
 from msgspec.structs import replace
 
 from chain.errors import Rejected
 from chain.types import PrincipalId
-from ledger.schema.goods import ATTACHED_DEVICE, CONTAINER, AttachedEntry
+from ledger.schema.goods import CONTAINER, Attachment
 from ledger.schema.identity import PRINCIPAL
 from ledger.schema.supply_fields import DEVICES_MAX
-from ledger.supply.devices import device_to_attach, device_to_detach
+from ledger.supply.devices import (
+    attachments_of,
+    device_to_attach,
+    device_to_detach,
+    save_attachment,
+)
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.packing import parent_of, take_out
 from ledger.supply.events.picking import custody
 from ledger.supply.events.relocating import overtaken
 from ledger.supply.quality.cold_chain import check_reporting_gap
+from ledger.supply.quality.stays import NEVER
 
 
 def update_devices(context: EventContext) -> None:
@@ -35,70 +41,81 @@ def update_devices(context: EventContext) -> None:
 
 
 def attach(context: EventContext) -> None:
-    """Attaches the event's measuring devices, if any, to its parent item."""
+    """Attaches the event's measuring devices, if any, to its parent item. If a device has been
+    attached to something else since, it must have come off by then."""
     if not context.action.devices:
         return
-    parent, state = parent_of(context), context.state
-    if custody(context, parent).custodian != context.organization:
-        raise overtaken()  # A backdated sensor could put another member's goods on hold.
+    parent, state, at_ms = parent_of(context), context.state, context.at_ms
     container = context.container(parent)
-    devices = list(container.devices)
     for index, name in enumerate(context.action.devices):
         device = device_to_attach(state, context.organization, name)
         field = f"devices[{index}]"
         principal = PRINCIPAL.get(state, device)
         if principal is None or principal.kind != "device":
             raise Rejected("supply.unknown_device", field)
-        if ATTACHED_DEVICE.get(state, device) is not None:
+        known = attachments_of(state, device)
+        until_ms = min((it.since_ms for it in known if it.since_ms > at_ms), default=None)
+        if any(it.until_ms is None and it.since_ms <= at_ms for it in known):
             raise Rejected("supply.device_attached", field)
-        since_ms = context.action.event_time_ms
-        ATTACHED_DEVICE.put(state, device, entry=AttachedEntry(parent, since_ms))
-        devices.append(device)
-    if len(devices) > DEVICES_MAX:
-        raise Rejected("supply.too_many_devices", "devices")
-    if container.reported_ms is None:
-        container = replace(container, reported_ms=context.action.event_time_ms)
-    container = replace(container, devices=tuple(sorted(devices)))
+        save_attachment(state, device, Attachment(parent, at_ms, until_ms, at_ms))
+        if until_ms is None:
+            if len(container.devices) == DEVICES_MAX:
+                raise Rejected("supply.too_many_devices", "devices")
+            devices, reported_ms = (
+                tuple(sorted((*container.devices, device))),
+                container.reported_ms,
+            )
+            container = replace(container, devices=devices, reported_ms=reported_ms or at_ms)
     CONTAINER.put(state, parent, entry=container)
 
 
 def open_parent(context: EventContext) -> None:
     """Checks that the member may detach the event's devices: it must own them or have the item."""
-    if _owns(context, context.action.devices):
-        context.at("parent", lambda item: _release(context, item), parent_of(context))
+    parent = parent_of(context)
+    if parent in context.passed:
+        check_reporting_gap(context, parent)
+    elif all(_owns(context, _device(context, it)) for it in context.action.devices):
+        context.at("parent", lambda item: _release(context, item), parent)
     else:
         take_out(context)
 
 
-def detach_devices(context: EventContext, devices: tuple[PrincipalId, ...]) -> None:
-    """Detaches the measuring `devices` from the event's parent item. If no device remains, the
-    item's temperature is no longer monitored."""
-    if not devices:
-        return
-    parent = parent_of(context)
-    state, container = context.state, context.container(parent)
-    devices = tuple(device_to_detach(container.devices, context.organization, it) for it in devices)
-    if context.is_late:  # A device that was attached after the event stays.
-        attached = {it: ATTACHED_DEVICE.get(state, it) for it in container.devices}
-        later = [it for it, entry in attached.items() if entry and entry.since_ms > context.at_ms]
-        devices = tuple(it for it in devices if it not in later)
-        found = custody(context, parent)
-        has_left = (found.custodian, found.shipment, found.status) != (
-            context.organization,
-            None,
-            "active",
-        )
-        if has_left and not _owns(context, devices):
-            raise overtaken()  # A former holder could otherwise hide an excursion.
-    for index, device in enumerate(devices):
-        if device not in container.devices:
+def detach_devices(context: EventContext, names: tuple[PrincipalId, ...]) -> None:
+    """Detaches the measuring devices `names` from the event's parent item. If no device remains,
+    the item's temperature is no longer monitored."""
+    for index, name in enumerate(names):
+        state, parent, device = context.state, parent_of(context), _device(context, name)
+        here = [it for it in attachments_of(state, device) if it.container == parent]
+        begun = [it for it in here if it.since_ms <= context.at_ms <= (it.until_ms or NEVER)]
+        if not begun and here and here[-1].until_ms is None:
+            if context.action.may_wait and context.action.devices:
+                raise overtaken()  # Either an earlier attachment is missing, or a clock is wrong.
+            if context.is_late:
+                continue  # A device that was attached after the event stays.
+            begun = here
+        if not begun:
             raise Rejected("supply.device_not_attached", f"devices[{index}]")
-        ATTACHED_DEVICE.put(state, device, entry=None)
-    left = tuple(each for each in container.devices if each not in devices)
-    container = replace(container, devices=left)
-    if not left:
-        container = replace(container, reported_ms=None, outside=())
-    CONTAINER.put(state, parent, entry=container)
+        _end(context, device, begun[-1])
+
+
+def _end(context: EventContext, device: bytes, attachment: Attachment) -> None:
+    parent, until_ms = attachment.container, context.at_ms
+    if not (_owns(context, device) and attachment.since_ms <= until_ms):
+        # Backdating must not hide what another member's device has measured, or has yet to report.
+        last, found = context.timeline.locate(parent, until_ms)[0], custody(context, parent)
+        has_left = (found.custodian, found.shipment) != (context.organization, None)
+        if has_left and attachment.reported_ms > until_ms:
+            raise overtaken()
+        if has_left or not last or last.is_underway or last.holder != context.organization:
+            until_ms = context.now_ms
+    until_ms = min(until_ms, attachment.until_ms or NEVER)
+    save_attachment(context.state, device, replace(attachment, until_ms=until_ms))
+    if attachment.until_ms is None:
+        container = context.container(parent)
+        left = tuple(each for each in container.devices if each != device)
+        reported_ms = container.reported_ms if left else None
+        container = replace(container, devices=left, reported_ms=reported_ms)
+        CONTAINER.put(context.state, parent, entry=container)
 
 
 def _release(context: EventContext, parent: str) -> None:
@@ -108,11 +125,11 @@ def _release(context: EventContext, parent: str) -> None:
     context.write(parent, context.known(parent))
 
 
-def _owns(context: EventContext, devices: tuple[PrincipalId, ...]) -> bool:
-    """Returns True if all of the measuring `devices` belong to the event's organization."""
+def _device(context: EventContext, name: PrincipalId) -> bytes:
     attached = context.container(parent_of(context)).devices
-    found = [
-        PRINCIPAL.get(context.state, device_to_detach(attached, context.organization, name))
-        for name in devices
-    ]
-    return all(each is not None and each.organization == context.organization for each in found)
+    return device_to_detach(context.state, attached, context.organization, name)
+
+
+def _owns(context: EventContext, device: bytes) -> bool:
+    principal = PRINCIPAL.get(context.state, device)
+    return principal is not None and principal.organization == context.organization

@@ -55,7 +55,8 @@ from ledger.supply.events.relocating import note_corrections
 from ledger.supply.events.steps import is_count, is_given, is_packing, rule_of
 from ledger.supply.histories import next_event
 from ledger.supply.naming import subjects_at
-from ledger.supply.quality.cold_chain import measure
+from ledger.supply.quality.late_reports import follow_readings, follow_verdict
+from ledger.supply.quality.readings import measure
 from ledger.supply.quality.verdicts import (
     WriteOffs,
     apply_verdict,
@@ -235,6 +236,8 @@ def apply_event(context: EventContext) -> int | None:
             measure(context)
         if effect not in _REMOVING:
             apply_verdict(context)
+        follow_verdict(context)
+        follow_readings(context)
     elif context.rule.effect == "transform":
         transforming.record(context)
     finishing.index_stated(context)
@@ -308,6 +311,7 @@ def _record(context: EventContext, error: int | None) -> None:
         late=context.is_late,
         excursion=context.excursion,
         only_devices=action.only_devices,
+        reports_problem=context.verdict == "hold",
     )
     number = NumberEntry(context.number)
     EVENT.put(state, context.number, entry=entry)

@@ -53,6 +53,7 @@ from ledger.supply.custody import (
     lot_of,
     origin_at,
     origin_of,
+    product_of,
     resolve_emptied,
 )
 from ledger.supply.debts import Debts
@@ -98,6 +99,7 @@ class EventContext:
         "enclosed",
         "excursion",
         "foreign_prefixes",
+        "found_ms",
         "guard",
         "handed",
         "is_held",
@@ -143,6 +145,8 @@ class EventContext:
         self.now_ms = request.block.timestamp_ms
         self.at_ms = min(action.event_time_ms, self.now_ms)
         """When the event happened, which cannot be in the future."""
+        self.found_ms = self.at_ms
+        """When the problem began that the event reports. Its readings can be earlier than it."""
         self.timeline = Timeline(self.state)
         self.timeline_before = Timeline(self.state, before=number)
         """The histories without this event, even once it is stored."""
@@ -428,9 +432,24 @@ class EventContext:
         before = self.container(item)
         if container.generation != before.generation:
             keep_filling(self.state, item, before)
+        if container.contents != before.contents:
+            container = replace(
+                container,
+                changed_ms=max(before.changed_ms, self.at_ms),
+                former_mc=self._former_range(before, container),
+            )
         CONTAINER.put(self.state, item, entry=container)
         if container.first_lot != before.first_lot:
             refile(self.state, item)
+
+    def _former_range(
+        self, before: ContainerEntry, after: ContainerEntry
+    ) -> tuple[int, int] | None:
+        """Narrows a container's `former_mc` to the ranges of the lots that it is losing."""
+        gone = {it.item_class for it in before.contents} - {it.item_class for it in after.contents}
+        products = filter(None, [product_of(self.state, it) for it in sorted(gone)])
+        ranges = [it for it in (before.former_mc, *(it.range_mc for it in products)) if it]
+        return (max(it[0] for it in ranges), min(it[1] for it in ranges)) if ranges else None
 
     def tally(self, item: str, entry: ItemEntry, tally: Tally) -> None:
         """Adds an item and its contents to the running per-lot totals in `tally`."""

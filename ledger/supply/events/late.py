@@ -32,6 +32,8 @@ from ledger.supply.events.draws import drawn_from, is_drawn_later
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.fillings import empty_late, level_at
 from ledger.supply.events.handovers import goods_at
+from ledger.supply.events.observing import Observer
+from ledger.supply.events.packing import parent_of
 from ledger.supply.events.picking import custody, is_untouched, pick
 from ledger.supply.events.relocating import (
     ITEM_COST,
@@ -83,6 +85,8 @@ class Late:
         action = self._context.action
         if self._effect == "observe":
             self._arrange_sighting()
+        elif self._effect == "detach" and self._was_at_hand(parent := parent_of(self._context)):
+            self._pass_over(parent)
         if self._effect not in _ORDERED:
             return
         is_intake = action.vouched and self._effect != "receive"
@@ -102,10 +106,16 @@ class Late:
                 self._arrange_item(item)
 
     def _arrange_sighting(self) -> None:
-        """Adds a late observation to the histories of the items that the member had then. A report
-        of a problem is left out, because it must not be accepted without placing its hold."""
+        """Adds a late observation to the histories of the items that the member had then. If it
+        reports a problem, `ledger.supply.quality.late_reports` places the hold."""
         context = self._context
-        if context.is_report or context.action.readings or context.action.vouched:
+        if context.action.vouched:
+            return
+        if context.is_report or context.action.readings:
+            observer = Observer(context)
+            for item in dict.fromkeys(context.named()):
+                if not observer.may_see(item) and self._was_at_hand(item):
+                    self._pass_over(item)
             return
         for item in dict.fromkeys(context.named()):
             is_late = self._is_late(item)
@@ -575,6 +585,9 @@ class Late:
             item = entry.packed.container
         return False
 
+    def _was_at_hand(self, item: str) -> bool:
+        return self._is_late(item) and self._had(item)
+
     def _had(self, item: str) -> bool:
         """Returns True if the member had the item at the event's time, and may still say so."""
         context = self._context
@@ -596,7 +609,7 @@ class Late:
         if is_repeat and containers:  # A repeat must not take an item out of its container.
             exits = (it for it in self._later(item)[:1] if not it.stays_in(containers[0]))
             is_repeat = any(it.member == move.holder for it in exits)
-        is_sender = is_repeat or context.rule.who in {"sender", "party"}
+        is_sender = is_repeat or context.is_report or context.rule.who in {"sender", "party"}
         if move.holder != self._member and not (is_sender and self._is_sending(item)):
             return False
         if any(context.now_ms > each.recorded_ms + LATE_MS for each in later):

@@ -12,16 +12,15 @@ from typing import Final
 from chain.errors import Rejected
 from chain.types import Role
 from ledger.authority import organization_of
-from ledger.schema.goods import ATTACHED_DEVICE, HOLDING, SHIPMENT, ItemEntry
+from ledger.schema.goods import HOLDING, SHIPMENT, ItemEntry
 from ledger.schema.stock import UNMATCHED, HoldLine
 from ledger.supply.amounts import millionths
 from ledger.supply.cards import balance_at
 from ledger.supply.custody import custody_of
-from ledger.supply.devices import reporting_device
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import has_goods, loose_at, routes_from
-from ledger.supply.quality.cold_chain import is_outside, is_signed
+from ledger.supply.quality.cold_chain import is_outside, measured
 from ledger.supply.quality.losses import Losses
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.quality.suspects import mark_suspect
@@ -140,7 +139,7 @@ class Observer:
         self._party = context.rule.who == "party"
         role = organization_of(context.state, context.organization).role
         self._anywhere = self._party and role in OBSERVER_ROLES
-        self._measured = _measured(context)
+        self._measured = measured(context)
 
     def see(self, item: str) -> None:
         """Adds the event to an item's history, if the organization may observe that item."""
@@ -154,7 +153,12 @@ class Observer:
         return True
 
     def _find(self, item: str) -> ItemEntry:
-        entry = self._context.find(item)
+        context = self._context
+        if item in self._measured:
+            first_ms = min(it.from_ms for it in context.action.readings)
+            if (entry := context.known(item)).status != "active" and entry.dated_ms > first_ms:
+                return entry  # A container is often thrown away before its logger is read.
+        entry = context.find(item)
         outer = entry if entry.packed is None else self._outer(entry.packed.container)
         if outer.status != "active":
             raise Rejected("supply.final")
@@ -195,16 +199,3 @@ class Observer:
         assert shipment is not None, "an item in transit has no shipment"
         if context.organization not in {shipment.sender, shipment.receiver}:
             raise Rejected("supply.not_custodian")
-
-
-def _measured(context: EventContext) -> dict[str, None]:
-    """Returns the items whose attached devices took the event's signed readings."""
-    found: dict[str, None] = {}
-    for reading in context.action.readings:
-        if reading.device is None:
-            continue
-        device = reporting_device(context.state, context.organization, reading.device)
-        attached = ATTACHED_DEVICE.get(context.state, device)
-        if attached is not None and is_signed(context, device):
-            found[attached.container] = None
-    return found

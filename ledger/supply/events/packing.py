@@ -351,6 +351,7 @@ class Unpacker:
             container.cleared_ms,
             context.number,
             uses=self._entry.uses,
+            at_ms=context.at_ms,
         )
         EMPTIED.put(context.state, self._parent, container.generation, entry=emptied)
         self._write(container.emptied())

@@ -11,17 +11,17 @@ from typing import Final
 
 from chain.types import MINUTE_MS
 from ledger.request import Request
-from ledger.schema.goods import SupplyCapture
+from ledger.schema.goods import HELD_BY_EVENT, SupplyCapture
 from ledger.schema.quality import EXCURSION, QUARANTINE, RECALL, SUSPECT_HOLD, SUSPICION
 from ledger.schema.stock import UNMATCHED
 from ledger.schema.supply_fields import Hold
 from ledger.state import Overlay
 from ledger.supply.cards import balance_at, card_of
-from ledger.supply.custody import active_recalls, class_holds, origin_at
+from ledger.supply.custody import active_recalls, class_holds, item_of, origin_at
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.naming import is_class, wider_class
 from ledger.supply.quality.classes import recalls_on
-from ledger.supply.timeline import LATE_MS
+from ledger.supply.timeline import LATE_MS, events_of, time_of
 
 _QUARANTINED_MAX: Final = 4
 """How many quarantined items and lots one event can pass. Each of them costs a scan."""
@@ -114,7 +114,14 @@ class Onsets:
     def _starts(self, name: str, hold: Hold) -> list[int]:
         state, member = self._request.state, self._request.member
         names = (name, wider_class(name)) if is_class(name) else (name,)
-        return [at_ms for each in names for at_ms in held_since(state, member, each, hold)]
+        starts = [at_ms for each in names for at_ms in held_since(state, member, each, hold)]
+        if (
+            hold == "quarantined"
+            and (entry := item_of(state, name))
+            and entry.holds & HELD_BY_EVENT
+        ):
+            starts += [time_of(it) for it in events_of(state, name) or () if it.reports_problem]
+        return starts
 
     def _recalls_follow(self, name: str) -> bool:
         state = self._request.state

@@ -59,7 +59,7 @@ from ledger.supply.holdings import (
 from ledger.supply.naming import is_class, names_in
 from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.quality.cold_chain import is_outside_for_lots
-from ledger.supply.quality.conditions import adverse_term, verdict_of
+from ledger.supply.quality.conditions import adverse_term
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.quarantines import impose, withdraw
 from ledger.supply.quality.roles import classes_in, may_hold
@@ -523,9 +523,7 @@ def _apply(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:
             continue
         if is_held and found.shipment is not None:
             continue  # Neither side of a shipment may lift what the other has reported.
-        if is_held and context.timeline.has_later(
-            item, context.at_ms, lambda it: verdict_of(it) == "hold"
-        ):
+        if is_held and has_later_problem(context, item):
             continue  # The release is late, and says nothing about what was found after it.
         if lots and not any(each in lots for each in classes_in(context.state, item, found.entry)):
             continue
@@ -534,6 +532,11 @@ def _apply(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:
             lift_hold(context.state, item, bit)
         else:
             place_hold(context.state, item, bit)
+
+
+def has_later_problem(context: EventContext, item: str) -> bool:
+    """Returns True if a problem with `item` was, or may have been, found after the event."""
+    return context.timeline.has_later(item, context.at_ms, lambda it: it.reports_problem)
 
 
 def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:

@@ -154,9 +154,9 @@ SupplyAlertKind = Literal[
 - `intake.…`: an open claim, shown to both members and to regulators. The details are the claimant,
   the members that took the goods in first, and the first item or lot in conflict.
 - `shipment.corrected`: in the last 30 days, a late event of the sender in the details changed how
-  much of a lot the member has, expects, or has exported or destroyed. If it brought back the
-  member's used, sold or destroyed packs, their manufacturer sees the alert too. If the subject
-  is a container, it had too many packs to search for copies.
+  much of a lot the member has, expects, or has exported or destroyed, or reported a problem with
+  it. If it brought back the member's used, sold or destroyed packs, their manufacturer sees the
+  alert too. If the subject is a container, it had too many packs to search.
 - `shipment.unbacked`: the members in the details shipped more of a lot than they got. They, the
   members that have or expect those goods, the manufacturer and regulators see the alert. If the
   details end with an item, the member shipped or used it, and no events lead to its next use.

@@ -293,3 +293,24 @@ async def test_a_late_unpacking_alerts_the_member_that_loses_the_pack(market: Ma
     assert [it["kind"] for it in page["attempts"]] == ["rejected.disputed"]
     rows = await market.patients(await market.recall(LOT), ["ann"])
     assert [it["patient"] for it in rows] == ["ann"]
+
+
+async def test_a_late_logger_file_holds_the_packs_of_an_emptied_case(market: Market) -> None:
+    product = ProductRegister(PRODUCT, (2_000, 8_000), 0, None, False, None, None)
+    await market.harness.submit(market.harness.a.staff["service"], product)
+    # The search for this many packs needs a heavy event.
+    case, packs = names.sscc(1), [names.pack(PRODUCT, str(it)) for it in range(600)]
+    await market.a.captured(
+        events.commissioning("manufacturer", packs, "L1", "2031-06-30", AT_MS - 9),
+        events.packing("manufacturer", case, packs, AT_MS - 8),
+        events.shipping("manufacturer", [case], "hospital-b", AT_MS - 7),
+    )
+    await market.b.captured(
+        events.receiving("hospital-b", [case], AT_MS - 4),
+        events.unpacking("hospital-b", case, AT_MS - 3),
+    )
+    warm = ("25", "25"), (AT_MS - 6, AT_MS - 5)
+    await market.a.captured(events.measuring("manufacturer", case, names.asset(1), *warm))
+    assert all(market.item(it).holds for it in packs)
+    page = (await market.b.get(market.b.hospital.runner.url + "/v1/supply/alerts")).document
+    assert [(it["kind"], it["subject"]) for it in page["alerts"]] == [("shipment.corrected", LOT)]

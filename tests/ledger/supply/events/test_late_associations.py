@@ -5,10 +5,10 @@ from itertools import permutations
 import pytest
 from msgspec.structs import replace
 
-from ledger.schema.goods import ATTACHED_DEVICE
 from ledger.state import decoded
+from ledger.supply.devices import attachments_of
 from tests.ledger.harness import person
-from tests.ledger.supply.harness import SupplyHarness, pack
+from tests.ledger.supply.harness import SupplyHarness, pack, reading
 
 MAKER, CASE, PALLET, SENSOR = "manufacturer", "urn:case", "urn:pallet", "manufacturer-logger"
 KEPT, PART = pack("a"), pack("b")
@@ -23,7 +23,7 @@ def fill_case(chain: SupplyHarness) -> int:
 
 
 def is_attached(chain: SupplyHarness) -> bool:
-    return ATTACHED_DEVICE.get(decoded(chain.state), person(SENSOR)) is not None
+    return any(it.until_ms is None for it in attachments_of(decoded(chain.state), person(SENSOR)))
 
 
 @pytest.mark.parametrize("is_removed", [False, True])
@@ -52,11 +52,12 @@ def test_a_case_stays_on_its_pallet(parts: list[str], sensors: list[str], is_rem
         assert is_attached(chain) == bool(sensors and not is_removed), order
 
 
-def test_backdating_attaches_no_sensor_to_delivered_goods(chain: SupplyHarness) -> None:
+def test_backdating_attaches_no_sensor_to_goods_that_had_left(chain: SupplyHarness) -> None:
     at_ms = fill_case(chain)
     assert chain.ship(MAKER, "hospital", CASE, event_time_ms=at_ms + 1).ok
     assert chain.receive("hospital", CASE, event_time_ms=at_ms + 2).ok
-    assert not chain.attach(MAKER, CASE, SENSOR, event_time_ms=at_ms).ok
+    assert not chain.attach(MAKER, CASE, SENSOR, event_time_ms=at_ms + 1).ok
+    assert not chain.attach("wholesaler", CASE, SENSOR, event_time_ms=at_ms).ok
     assert not is_attached(chain)
 
 
@@ -73,7 +74,7 @@ def test_a_late_removal_leaves_a_later_sensor(chain: SupplyHarness, sensors: lis
 
 @pytest.mark.parametrize("is_received", [False, True])
 @pytest.mark.parametrize("sensors", [[], [SENSOR]])
-def test_backdating_removes_no_sensor_of_another_member(
+def test_backdating_removes_no_sensor_that_has_reported_since(
     chain: SupplyHarness, sensors: list[str], is_received: bool
 ) -> None:
     at_ms = fill_case(chain)
@@ -82,6 +83,8 @@ def test_backdating_removes_no_sensor_of_another_member(
     assert chain.receive("wholesaler", CASE, PART, event_time_ms=at_ms + 2).ok
     assert chain.ship("wholesaler", "hospital", CASE, event_time_ms=at_ms + 4).ok
     assert not is_received or chain.receive("hospital", CASE, event_time_ms=at_ms + 5).ok
+    readings = (reading(SENSOR, at_ms + 3, at_ms + 4),)
+    assert chain.observe(MAKER, "sensor_reporting", CASE, readings=readings).ok
     items, devices = [PART] * len(sensors), tuple(map(person, sensors))
     late = chain.event("association", "DELETE", "removing", items, parent=CASE, devices=devices)
     assert not chain.capture("wholesaler", replace(late, event_time_ms=at_ms + 3)).ok

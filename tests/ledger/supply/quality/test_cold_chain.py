@@ -7,9 +7,11 @@ from msgspec.structs import replace
 
 from chain.block import OK, Result
 from ledger.ids import device_name, device_of
-from ledger.schema.goods import ATTACHED_DEVICE, HELD_BY_EVENT, HELD_EXCURSION, Span
+from ledger.schema.goods import HELD_BY_EVENT, HELD_EXCURSION, Span
 from ledger.schema.identity import ORGANIZATION, PrincipalEnroll
 from ledger.schema.quality import EXCURSION, ExcursionEntry
+from ledger.state import decoded
+from ledger.supply.devices import attachments_of
 from ledger.supply.quality.cold_chain import merge_period
 from tests.ledger.harness import ENCRYPTION, START_MS, key, person
 from tests.ledger.supply.harness import (
@@ -206,7 +208,8 @@ def test_device_owner_reports_regardless_of_custody(cold: SupplyHarness) -> None
     assert report(cold, 20, 21, PALLET, "urn:theirs").code == "supply.not_custodian"
     assert cold.detach("rival", PALLET, LOGGER).code == "supply.not_custodian"
     assert cold.detach("manufacturer", PALLET, LOGGER) == OK
-    assert report(cold, 21, 22).code == "supply.device_not_attached"
+    assert report(cold, 21, 22) == OK
+    assert report(cold, 601, 602).code == "supply.device_not_attached"
 
 
 def test_dispensing_applies_its_own_readings_first(cold: SupplyHarness) -> None:
@@ -233,10 +236,10 @@ def test_devices_must_be_enrolled_and_attached_only_once(cold: SupplyHarness) ->
         "supply.device_not_attached", field
     )
     assert cold.detach("manufacturer", PALLET) == OK
-    assert ATTACHED_DEVICE.key(person(LOGGER)) not in cold.state.entries
     assert cold.attach("manufacturer", "urn:box", LOGGER, event_time_ms=at(9)) == OK
-    attached = ATTACHED_DEVICE.decode(cold.state.entries[ATTACHED_DEVICE.key(person(LOGGER))])
-    assert (attached.container, attached.since_ms) == ("urn:box", at(9))
+    ended, attached = attachments_of(decoded(cold.state), person(LOGGER))
+    assert (ended.container, ended.until_ms is None) == (PALLET, False)
+    assert (attached.container, attached.since_ms, attached.until_ms) == ("urn:box", at(9), None)
 
 
 def test_ignores_readings_from_before_the_attachment(cold: SupplyHarness) -> None:
@@ -334,8 +337,8 @@ def test_enrolling_anothers_asset_number_gains_nothing(
         )
         return cold.submit(f"{member}-service", event).code
 
-    def measure(member: str) -> bool:
-        readings = (replace(reading(LOGGER, at(0), at(1)), device=name),)
+    def measure(member: str, minute: int = 0) -> bool:
+        readings = (replace(reading(LOGGER, at(minute), at(minute + 1)), device=name),)
         event = cold.event("object", "OBSERVE", "sensor_reporting", [PALLET], readings=readings)
         return cold.submit(f"{member}-service", event).ok
 
@@ -350,4 +353,4 @@ def test_enrolling_anothers_asset_number_gains_nothing(
     assert [each for each in ("rival", *members) if measure(each)] == [owner]
     assert associate("rival", "DELETE") == "supply.not_custodian"
     assert associate(owner if detacher == "owner" else "wholesaler", "DELETE") == "ok"
-    assert not measure(owner)
+    assert not measure(owner, 601)

@@ -1,0 +1,266 @@
+"""Readings and reports of problems reach the goods that they concern, in any order of arrival.
+
+A history lists events such as "M shipping K H", which are 25 minutes apart. Goods may be warm for
+an hour. `logging` reports the manufacturer's logger, and `measuring` a thermometer. Both cover the
+last 25 minutes for each `warm` or `cool`, and `pause` skips that much time.
+"""
+
+from collections.abc import Iterable
+from itertools import permutations
+from random import Random
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from chain.types import DAY_MS, MINUTE_MS
+from ledger.schema.goods import ProductRegister, SupplyCapture
+from ledger.schema.supply_fields import Reading
+from ledger.state import decoded
+from ledger.supply.custody import holds_in
+from ledger.supply.holdings import free_at
+from ledger.supply.queries.alerts import alerts
+from ledger.supply.usage import PIECE
+from tests.ledger.harness import digest, person
+from tests.ledger.supply.events.totes import MEMBERS, World
+from tests.ledger.supply.harness import COLD, GTIN, TAG, SupplyHarness, pack, quantities
+from tests.support.campaign import budget
+
+STEP_MS = 25 * MINUTE_MS
+VACCINE = "09521141012369"
+"""Has a temperature range, but may go unmonitored. `m` may not, and `x` needs no cooling."""
+BAGS = f"01/{VACCINE}/10/B1"
+PACKS = {it: pack(it, VACCINE) for it in "abc"} | {"m": pack("m", COLD), "x": pack("x", GTIN)}
+ITEMS = PACKS | {it: f"urn:{it}" for it in "KLP"}
+LOGGER = person("manufacturer-logger")
+_CELSIUS = {"warm": 12_000, "cool": 5_000, "pause": None}
+_NESTING = {"packing": "ADD", "attaching": "ADD", "unpacking": "DELETE", "detaching": "DELETE"}
+_DISPOSITIONS = ("damaged", "conformant", "returned")
+
+
+class Trip(SupplyHarness):
+    """A ledger on which the events of a `history` have happened, but have not been reported."""
+
+    def __init__(self, history: str) -> None:
+        super().__init__()
+        product = ProductRegister(
+            VACCINE, (2_000, 8_000), 3_600_000, None, False, 10**9, digest("")
+        )
+        assert self.submit("manufacturer-service", product).ok
+        for each in PACKS.values():
+            assert self.commission("manufacturer", each).ok
+        assert self.commission("manufacturer", quantities=_bags(10), lot=None).ok
+        self.lines, self._at_ms = history.split(", "), self.timestamp_ms
+        self._actions = [self._action(*it.split()[1:]) for it in self.lines]
+        self.pass_time(self._at_ms - self.timestamp_ms + 2 * STEP_MS)
+
+    def _action(self, step: str, *words: str) -> SupplyCapture:
+        temperatures = [_CELSIUS[it] for it in words if it in _CELSIUS]
+        start_ms, device = self._at_ms, LOGGER if step == "logging" else None
+        self._at_ms += STEP_MS * max(len(temperatures), 1)
+        times = range(self._at_ms, start_ms, -STEP_MS)
+        fields: dict[str, Any] = {
+            "event_time_ms": self._at_ms,
+            "receiver": MEMBERS.get(words[-1]),
+            "disposition": next((it for it in words if it in _DISPOSITIONS), None),
+            "tag": TAG if step in {"dispensing", "administering"} else None,
+            "quantities": _bags(int(words[-1])) if words[-1].isdigit() else (),
+            "devices": (LOGGER,) if step.endswith("taching") else (),
+            "readings": tuple(
+                Reading(device, to_ms - STEP_MS, to_ms, it, it)
+                for to_ms, it in zip(reversed(times), temperatures, strict=False)
+                if it is not None
+            ),
+        }
+        named = [ITEMS[it] for it in words if it in ITEMS]
+        if step not in _NESTING:
+            return self.event("object", "OBSERVE", step, named, **fields)
+        kind: Any = "association" if fields["devices"] else "aggregation"
+        action: Any = _NESTING[step]
+        return self.event(kind, action, step, named[1:], parent=named[0], **fields)
+
+    def accepts(self, index: int, *, may_wait: bool = True, heavy: bool = False) -> bool:
+        action = replace(self._actions[index], may_wait=may_wait, heavy=heavy)
+        return self.capture(MEMBERS[self.lines[index][0]], action).ok
+
+    def play(self, order: Iterable[int]) -> list[str]:
+        """Captures events in `order`, retries those that wait, and returns the rejected ones."""
+        waiting = list[int]()
+        for index in order:
+            waiting = sorted([*waiting, index])
+            while accepted := [it for it in waiting if self.accepts(it)]:
+                waiting = [it for it in waiting if it not in accepted]
+        return [self.lines[it] for it in waiting if not self.accepts(it, may_wait=False)]
+
+    def held(self) -> str:
+        """Returns the packs that are on hold, and then the number of bags if the hospital has any
+        that it can use. Packs that had an excursion are in upper case."""
+        holds = {it: holds_in(self.custody(name).holds) for it, name in PACKS.items()}
+        found = [it.upper() if "excursion" in holds[it] else it for it in PACKS if holds[it]]
+        return "".join(found) + str(free_at(decoded(self.state), BAGS, "hospital") // PIECE or "")
+
+    def alerted(self, member: str) -> set[str]:
+        return {it.kind for it in alerts(self.state, member, self.timestamp_ms, 10**6).alerts}
+
+
+def _bags(count: int) -> Any:
+    return quantities((BAGS, count, 0, ""))
+
+
+SENT = "M packing K a b, M attaching K, M shipping K H"
+BULK = "M packing K 10, M attaching K, M shipping K H"
+PALLET = "M packing K a b, M packing L c, M packing P K L, M attaching P, M shipping P H"
+WARM = "warm warm warm"
+
+# Each row has the events that arrive in order, those that arrive in any order, and what is held.
+HISTORIES = [
+    (SENT, f"M logging K {WARM}, H receiving K, H unpacking K, H detaching K", "AB"),
+    (SENT, f"M logging K {WARM}, H receiving K, H detaching K, H unpacking K a", "AB"),
+    (SENT, "M logging K warm warm cool, H receiving K, H unpacking K, H detaching K", ""),
+    (SENT, f"M logging K {WARM}, H receiving K, H unpacking K, H decommissioning K", "AB"),
+    (SENT, f"M logging K {WARM}, H receiving K, H packing L K, H unpacking K a", "AB"),
+    (PALLET, f"M logging P {WARM}, H receiving P, H unpacking P, H unpacking K a", "ABC"),
+    (PALLET, f"M logging P {WARM}, H receiving P, H unpacking K a, H packing L a", "ABC"),
+    (
+        "M packing K a x, M attaching K, M shipping K H",
+        f"M logging K {WARM}, H receiving K, H unpacking K a",
+        "AX",
+    ),
+    ("M packing K a b", f"M attaching K, M shipping K H, M logging K {WARM}, H receiving K", "AB"),
+    (
+        "M packing K a b, M attaching K, M shipping K W, W receiving K",
+        "W detaching K, W shipping K H, H receiving K, M attaching c",
+        "",
+    ),
+    (
+        "M packing K a, M packing L b",
+        "M attaching K, M detaching K, M attaching L, M logging L warm warm warm",
+        "B",
+    ),
+    ("M packing K a b, M shipping K H", "M measuring K warm, H receiving K, H unpacking K", "ab"),
+    ("M packing K a b, M shipping K H", "H receiving K warm, H unpacking K a, H storing K", "ab"),
+    ("M packing K a b, M shipping K H", "H receiving K damaged, H unpacking K", "ab"),
+    ("M packing K a b, M shipping K H", "M transporting K cool, H receiving K, H unpacking K", ""),
+    ("M shipping a b W, W receiving a b", "W inspecting a damaged, W shipping a b returned H", "a"),
+    ("M packing K a b", "M inspecting K damaged, M shipping K returned H, H receiving K", "ab"),
+    ("M packing K 10, M shipping K H", "H receiving K damaged, H unpacking K 4", ""),
+    ("M packing K 10, M shipping K H", "M measuring K warm, H receiving K, H unpacking K", ""),
+    (BULK, "M logging K warm warm, H receiving K, H unpacking K", "10"),
+]
+
+
+@pytest.mark.parametrize(("start", "shuffled", "held"), HISTORIES)
+def test_any_order_holds_the_same_goods(start: str, shuffled: str, held: str) -> None:
+    known, count = len(start.split(", ")), len(shuffled.split(", "))
+    for order in permutations(range(known, known + count)):
+        trip = Trip(f"{start}, {shuffled}")
+        assert trip.play([*range(known), *order]) == [], order
+        # Without its attachment, a warm logger counts as the custodian's own report.
+        is_exact = "attaching" not in shuffled or list(order) == sorted(order)
+        assert (trip.held() if is_exact else trip.held().upper()) == held, order
+
+
+DELIVERED = "M packing K a b, M shipping K W, W receiving K"
+PASSED_ON = "W shipping K H, H receiving K, H unpacking K a"
+REFILLED = "H receiving K, H unpacking K, H shipping K M, M receiving K, M packing K c"
+
+
+# The events that begin with "*" arrive last.
+@pytest.mark.parametrize(
+    ("history", "held"),
+    [
+        (f"{SENT}, *M logging K {WARM}, {REFILLED}", "AB"),
+        (f"{SENT}, *M logging K {WARM}, {REFILLED}, M detaching K, M attaching L", "AB"),
+        (f"M packing K a b, M shipping K H, *M measuring K warm, {REFILLED}", "abc"),
+        (f"{SENT}, *M logging K warm warm, H receiving K, H unpacking K a, *M logging K warm", "B"),
+        (f"{SENT}, H receiving K, H unpacking K, *M logging K {WARM}", ""),
+        (f"{SENT}, H receiving K, H detaching K, *M logging K cool {WARM}", None),
+        (f"{SENT}, *M logging K {WARM}, H receiving K, H dispensing a", "AB"),
+        (f"{BULK}, *M logging K {WARM}, H unpacking K", ""),
+        (f"*M packing K a x, M attaching K, M shipping K H, M logging K {WARM}", "ax"),
+        ("*M packing K a, M attaching K, M shipping K H, M logging K cool cool", ""),
+        (f"M attaching K, M logging K {WARM}, *M packing K a", ""),
+        ("M packing K a, M attaching K, *M packing K b, M logging K warm", ""),
+        (f"M packing K x, *M packing K a, M packing P K, M attaching P, M logging P {WARM}", "a"),
+        (f"{BULK}, M logging K warm warm, *M logging K warm, H unpacking K 6", ""),
+        ("M packing K m, M attaching K, *M unpacking K, M inspecting a, M inspecting a", ""),
+        ("M packing K m, M attaching K, M inspecting a, *M unpacking K", "M"),
+        (f"{DELIVERED}, *W inspecting K damaged, {PASSED_ON}", "ab"),
+        (f"{DELIVERED}, *W inspecting K damaged, *W inspecting K conformant, {PASSED_ON}", ""),
+        (f"{DELIVERED}, *W inspecting K damaged, W inspecting K conformant, {PASSED_ON}", ""),
+        (f"{DELIVERED}, *W inspecting K damaged, {PASSED_ON}, H inspecting a conformant", "ab"),
+        (f"{DELIVERED}, *W inspecting a damaged, *W inspecting K conformant, {PASSED_ON}", "a"),
+        (f"{DELIVERED}, *W inspecting a conformant, {PASSED_ON}, H inspecting a damaged", "a"),
+        (f"{DELIVERED}, *W inspecting K conformant, W measuring K warm", "ab"),
+        (f"{DELIVERED}, {PASSED_ON}, *W inspecting K damaged", None),
+        (f"{DELIVERED}, *H inspecting K damaged, {PASSED_ON}", "ab"),
+        (f"{DELIVERED}, *M inspecting K damaged, {PASSED_ON}", None),
+    ],
+)
+def test_a_late_report_concerns_the_goods_of_its_time(history: str, held: str | None) -> None:
+    trip, lines = Trip(history.replace("*", "")), history.split(", ")
+    order = sorted(range(len(lines)), key=lambda it: "*" in lines[it])
+    assert (bool(trip.play(order)), trip.held()) == (held is None, held or "")
+
+
+def test_an_earlier_holder_cannot_lift_a_late_hold() -> None:
+    trip = Trip(
+        "M packing K a b, M inspecting a damaged, M inspecting a conformant, M shipping K W, "
+        "W receiving K, W inspecting K damaged, W shipping K H, H receiving K, H unpacking K"
+    )
+    assert (trip.play([0, 3, 4, 6, 7, 5, 8, 1, 2]), trip.held()) == ([], "ab")
+    assert "shipment.corrected" in trip.alerted("hospital")
+
+
+@pytest.mark.parametrize("report", [f"M logging K {WARM}", "M measuring K warm"])
+def test_a_former_holder_can_report_for_three_days(report: str) -> None:
+    trip = Trip(f"{SENT}, {report}, H receiving K, H detaching K, H unpacking K a")
+    assert trip.play([0, 1, 2, 4, 5, 6]) == []
+    trip.pass_time(3 * DAY_MS + 1)
+    assert (trip.play([3]), trip.held()) == ([report], "")
+
+
+@pytest.mark.parametrize("is_logged", [False, True])
+@budget(20)
+@given(seed=st.integers(0, 2**32))
+def test_a_late_report_holds_what_its_tote_contained(is_logged: bool, seed: int) -> None:
+    random = Random(seed)
+    lines = World(random, 12).lines
+    position = random.randrange(1, len(lines))
+    before = Trip(", ".join(lines[:position]))
+    assert before.play(range(position)) == []
+    found = [before.custody(PACKS[it]) for it in "abc"]
+    tote = next((it for it in reversed(found) if it.containers and it.status == "active"), None)
+    if tote is None or tote.shipment is not None:
+        return
+    member, name = tote.custodian[0].upper(), tote.outermost[-1]
+    report = f"M logging {name} {WARM}" if is_logged else f"{member} inspecting {name} damaged"
+    trip = Trip(
+        ", ".join([*lines[:position], f"{member} attaching {name}", report, *lines[position:]])
+    )
+    order = sorted(range(len(trip.lines)), key=lambda it: it == position + 1)
+    assert trip.play(order) == [], trip.lines
+    for each in found:
+        now = trip.custody(each.item)
+        if each.outermost == tote.outermost and now.status == "active":
+            assert now.holds, (each.item, trip.lines)
+        elif now.status == "active" and not now.containers:
+            assert not now.holds, (each.item, trip.lines)
+
+
+@pytest.mark.parametrize(("cases", "is_reached"), [(4, True), (80, False)])
+def test_a_large_pallet_loses_no_report(cases: int, is_reached: bool) -> None:
+    trip = Trip(f"M attaching P, M shipping P H, M logging P {WARM}, H receiving P, H unpacking P")
+    names = {f"urn:{it}": [pack(f"{it}-{n}", VACCINE) for n in range(250)] for it in range(cases)}
+    for case, packs in names.items():
+        assert trip.commission("manufacturer", *packs, event_time_ms=0).ok
+        assert trip.pack("manufacturer", case, *packs, event_time_ms=1).ok
+    assert trip.pack("manufacturer", ITEMS["P"], *names, event_time_ms=2).ok
+    assert trip.play([0, 1, 3, 4]) == []
+    assert all(trip.unpack("hospital", it).ok for it in names)
+    assert not trip.accepts(2)
+    assert trip.accepts(2, heavy=True)
+    assert all(trip.custody(it).holds for each in names.values() for it in each) == is_reached
+    assert ("shipment.corrected" in trip.alerted("hospital")) != is_reached
