@@ -65,6 +65,9 @@ from gateway.epcis.service.waiting import (
 )
 from gateway.epcis.service.watches import Subject
 from ledger import queries
+from ledger.schema.goods import EVENT_COUNT
+from ledger.state import decoded
+from ledger.supply.queries import items
 from ledger.supply.queries.evidence import may_await_release
 from limits.budget import FairBudget
 from limits.usage import Producer, Usage
@@ -219,9 +222,9 @@ class Captures:
         for each in events:
             digest.update(b"".join((each.document, *each.tags[-1:])))
         name, now_ms = self._chain.random(JOB_ID_BYTES), self._chain.clock.wall_ms()
-        return Job(
-            name, caller, now_ms, None, behaviour, events, 0, (), term=term, digest=digest.digest()
-        )
+        job = Job(name, caller, now_ms, None, behaviour, events, 0, (), term=term)
+        last = EVENT_COUNT.get(decoded(self._chain.state))
+        return replace(job, digest=digest.digest(), after_event=last.number if last else 0)
 
     def _progress(self, job: Job) -> Progress:
         return Progress(job, self._uptime.now_ms() - job.waited_ms)
@@ -476,8 +479,9 @@ class Captures:
     ) -> None:
         """Lets `batch` wait, or adds the `outcome` of an attempt at its `events` to its job."""
         progress, failure = batch.progress, outcome.failure
+        refused = await self._refused(batch, outcome)
         progress.has_changed |= bool(outcome.captured)
-        progress.job = progress.job.with_outcome(outcome)
+        progress.job = progress.job.with_outcome(outcome, refused)
         for each in outcome.captured:
             if each.is_new:  # A waiting event with its ID was corrected, or sent twice.
                 self._wake_now(self.waiting.with_id(each.event.id))
@@ -493,6 +497,23 @@ class Captures:
         self.waiting.discard(batch)
         if outcome.failure is not None:
             progress.job = progress.job.with_error(_error_of(outcome.failure, events))
+
+    async def _refused(self, batch: Batch, outcome: Outcome) -> list[int]:
+        """Returns the positions of the doses in `outcome` that are on the chain only because they
+        were refused since their job was accepted. A crash or timeout can lose that attempt's error,
+        so this asks the ledger."""
+        doses = [it for it in outcome.captured if not it.is_new and it.event.index in batch.doses]
+
+        def is_refused(key: bytes) -> bool:
+            state = self._chain.state
+            number = items.event_number(state, key, self._chain.member, binding=True) or 0
+            entry = items.event(state, number) if number > batch.progress.job.after_event else None
+            return entry is not None and entry.despite_hold
+
+        def look() -> list[int]:
+            return [each.event.index for each in doses if is_refused(each.key)]
+
+        return await self._chain.in_thread(look) if doses else []
 
     async def _wait(self, batch: Batch, failure: CaptureFailed, event: PlannedEvent) -> bool:
         """Lets `batch` wait because of the `failure` of `event`. Returns False if it lacks room."""

@@ -1,5 +1,6 @@
 """Capture jobs: their API representation (EPCIS 2.0 §12.6.1) and their encrypted storage."""
 
+from collections.abc import Sequence
 from typing import Annotated, Final, Literal
 
 from msgspec import Meta
@@ -102,7 +103,8 @@ class Job(Redacted, frozen=True):
     consortium, `record` is the ID of the record that stores the file. The job stops if the `term`
     of its `caller` ends. Once all events have been tried, `waits` has one entry for each of the
     remaining `batches`. `digest` identifies the request, so that a repeat is recognized.
-    `waited_ms` is how much of the grace period the job had used when it was saved."""
+    `waited_ms` is how much of the grace period the job had used when it was saved. The events on
+    the chain up to the number `after_event` were there before the job was accepted."""
 
     id: JobId
     caller: PrincipalId
@@ -118,6 +120,7 @@ class Job(Redacted, frozen=True):
     waits: Annotated[tuple[Wait, ...], Meta(max_length=EVENTS_MAX)] = ()
     digest: Annotated[bytes, Meta(max_length=32)] = b""
     waited_ms: Unsigned = 0
+    after_event: Unsigned = 0
 
     @property
     def running(self) -> bool:
@@ -133,16 +136,21 @@ class Job(Redacted, frozen=True):
         """The events to do, in the groups that succeed, fail or wait together."""
         return [self.to_do] if self.behaviour == "rollback" else [(each,) for each in self.to_do]
 
-    def with_outcome(self, outcome: Outcome) -> "Job":
-        """Adds what an attempt has captured. An attempt at a `rollback` document also reports the
-        events that earlier attempts captured."""
-        captured = len(outcome.captured)
+    def with_outcome(self, outcome: Outcome, refused: Sequence[int]) -> "Job":
+        """Adds what an attempt has found on the chain. Of that, the events at the positions
+        `refused` are errors instead. An attempt at a `rollback` document also reports the events
+        that earlier attempts captured."""
+        unreported = {*refused}.difference(it.index for it in self.errors) if refused else ()
+        errors = (*self.errors, *(replace(_REFUSED, index=it) for it in sorted(unreported)))
+        captured = len(outcome.captured) - len(refused)
         exported = sum(it.event.is_export for it in outcome.captured)
         if self.behaviour == "proceed":
             captured, exported = captured + self.captured, exported + self.exported
         elif captured < self.captured:
-            return self
-        return replace(self, captured=captured, exported=exported, record=outcome.record)
+            return replace(self, errors=errors)
+        return replace(
+            self, captured=captured, errors=errors, exported=exported, record=outcome.record
+        )
 
     def with_error(self, error: JobError) -> "Job":
         is_repeat = self.errors[-1:] == (error,)
@@ -180,6 +188,17 @@ _DAMAGED: Final = JobError(
     index=None,
     field="",
     fix="query the events, and capture the missing ones again",
+)
+_REFUSED: Final = JobError(
+    "ValidationException",
+    "epcis.refused",
+    "Event rejected",
+    "the goods were on a quality hold, but they have left the stock because they were given out",
+    status=422,
+    index=None,
+    field="",
+    fix="scan the goods to see the hold, and check on the patient",
+    recorded=True,
 )
 
 

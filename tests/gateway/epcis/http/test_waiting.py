@@ -370,6 +370,39 @@ async def test_only_a_dose_given_after_a_hold_is_published(market: Market, hold:
         assert (market.item(pack).status, await published(market)) == ("dispensed", attempts)
 
 
+@pytest.mark.parametrize("has_waited", [False, True])
+@pytest.mark.parametrize("behaviour", ["rollback", "proceed"])
+async def test_job_reports_a_dose_that_was_refused_just_before_a_crash(
+    market: Market, tmp_path: Path, behaviour: str, has_waited: bool
+) -> None:
+    await make(market)
+    harness, solo = market.harness, market.harness.solo
+    headers = {"Medlock-Patient": "Ann", "GS1-Capture-Error-Behaviour": behaviour}
+    await ship(market, TWO)
+    await give(market, "Bob", given(TWO))  # The hospital's first event also commits its key.
+    harness.b.solo.is_ready = has_waited
+    job = await market.b.post("/capture", document(given(ONE)), headers=headers)
+    if has_waited:
+        await market.b.finished(job.headers["Location"])
+    harness.b.solo.is_ready = False
+    await ship(market, ONE)
+    await market.recall(LOT)
+    harness.b.solo.autocommit, harness.b.solo.is_ready = False, True
+    await async_until(lambda: solo._pool)
+    await harness.b.stop()
+    solo.commit()
+    assert market.item(ONE).status == "dispensed"
+
+    async with hospital(
+        harness.hospitals, tmp_path, solo, B, harness.b.session, EpcisSettings()
+    ) as harness.b:
+        assert await errors(market, job) == ["epcis.refused"]
+        found = (await market.b.get(f"/capture/{job.document['captureID']}")).document
+        assert (found["eventsCaptured"], found["errors"][0]["recorded"]) == (0, True)
+        again = await market.b.capture(given(ONE), **{"Medlock-Patient": "Ann"})
+        assert (again["eventsCaptured"], again["errors"]) == (1, [])
+
+
 @pytest.mark.parametrize("is_shipped", [False, True])
 async def test_error_declaration_waits_for_its_event(market: Market, is_shipped: bool) -> None:
     await make(market)
