@@ -358,17 +358,12 @@ class Captures:
     async def _try_together(self, due: Sequence[Batch]) -> list[Batch]:
         """Tries the first few of the `due` batches in shared transactions, because each transaction
         waits for a block. Returns those that it has tried, which may be none."""
-
-        def may_wait(batch: Batch) -> bool:
-            job = batch.progress.job
-            is_active = queries.is_active(self._chain.state, job.caller, job.term)
-            return is_active and not self._is_overdue(batch)
-
-        if len(batches := list(takewhile(may_wait, self.waiting.in_a_row(due)))) < 2:
+        if len(batches := list(self.waiting.in_a_row(due))) < 2:
             return []
         async with self._claims.claimed(name for each in batches for name in each.names):
             # While this waited for the claims, a request may have come or a caller been blocked.
-            if not (batches := list(takewhile(may_wait, self.waiting.in_a_row(batches)))):
+            row = self.waiting.in_a_row(batches)
+            if not (batches := list(takewhile(self._is_ordinary, row))):
                 return []
             try:
                 outcomes = await capture_each(self._ledger, [it.events[0] for it in batches])
@@ -389,7 +384,7 @@ class Captures:
             if progress.is_tried and not batch.is_waiting:
                 return
             try:
-                if not queries.is_active(self._chain.state, progress.job.caller, progress.job.term):
+                if self._is_blocked(batch):
                     error = _BLOCKED
                 elif batch.is_waiting and not await self._is_due(batch):
                     return
@@ -405,6 +400,14 @@ class Captures:
             if error is not None:
                 self.waiting.discard(batch)
                 progress.job = progress.job.with_error(error)
+
+    def _is_blocked(self, batch: Batch) -> bool:
+        job = batch.progress.job
+        return not queries.is_active(self._chain.state, job.caller, job.term)
+
+    def _is_ordinary(self, batch: Batch) -> bool:
+        """Returns whether `batch` is to be sent as it is, with no reason to end its wait."""
+        return not (self._is_blocked(batch) or self._is_overdue(batch))
 
     def _waited_ms(self, progress: Progress) -> int:
         return self._uptime.now_ms() - progress.since_ms

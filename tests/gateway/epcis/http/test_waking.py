@@ -200,19 +200,27 @@ async def test_resending_a_job_ends_the_backoff_of_all_its_events(market: Market
 async def test_caller_is_blocked_while_its_events_wait_for_a_request(market: Market) -> None:
     await make(market)
     await stop_watching()
-    packs, staff = OTHERS[:3], market.b.hospital.staff
-    for each in packs:
-        receipt = document(events.receiving(B, [each], AT_MS + 3))
-        assert (await market.b.post("/events", receipt, who="clinician")).status == 202
+    packs, staff, solo = OTHERS[:3], market.b.hospital.staff, market.b.hospital.solo
+    receipts = [document(events.receiving(B, [each], AT_MS + 3)) for each in packs]
+    for each in receipts:
+        assert (await market.b.post("/events", each, who="clinician")).status == 202
     await market.retried()
     await market.a.captured(events.shipping("manufacturer", packs, B, AT_MS + 1))
-    captures = market.b.hospital.gateway.supply.captures
-    # A request claims the ID of its event like this, for as long as it waits for its block.
-    async with captures._claims.claimed(captures.waiting.in_order()[1].names):
-        running = asyncio.create_task(run_pass(market))
-        for _ in range(1_000):
-            await asyncio.sleep(0)
-        block = PrincipalBlock(staff["clinician"].principal, blocked=True)
-        await market.harness.submit(staff["administrator"], block)
-    await running
-    assert [market.item(each).custodian == B for each in packs] == [True, False, False]
+    # Another system reports the first receipt, and its request for the second awaits a block.
+    await market.b.post("/events", receipts[0])
+    solo.autocommit = False
+    request = asyncio.create_task(market.b.post("/events", receipts[1]))
+    await async_until(lambda: solo._pool)
+
+    async def has_ended_a_job() -> bool:
+        jobs = (await market.b.get("/capture", who="clinician")).document
+        return not all(each["running"] for each in jobs)
+
+    # The pass ends the first job, and then the other two wait together for the request.
+    running = asyncio.create_task(run_pass(market))
+    await async_until(has_ended_a_job)
+    solo.autocommit = True
+    block = PrincipalBlock(staff["clinician"].principal, blocked=True)
+    await market.harness.submit(staff["administrator"], block)
+    await asyncio.gather(request, running)
+    assert [market.item(each).custodian == B for each in packs] == [True, True, False]
