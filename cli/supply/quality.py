@@ -57,8 +57,9 @@ from ledger.schema.supply_fields import (
     SuspectReason,
     Verdict,
 )
+from ledger.supply.naming import gtin_of
 from ledger.supply.quality.recalls import RELEASED_MAX
-from node.operator.errors import InvalidArgument
+from node.operator.errors import InvalidArgument, NotFound
 
 _COUNT: Final = click.IntRange(0, 10**12)
 _PROGRESS: Final = (
@@ -156,7 +157,7 @@ async def _confirm_reach(
         except ApiError as error:
             if error.status != 404:
                 raise
-            return True  # The product is not registered, so the ledger will reject the recall.
+            raise _unregistered(each) from None
         named.append(found | {"source": "-", "manufacturer": "-"})
         if outcomes is not False:
             derived |= {lot["id"]: lot for lot in found["outcomes"] if lot["id"] not in scope}
@@ -183,6 +184,23 @@ async def _confirm_reach(
         if not _ask(f"{cause.capitalize()}. Open it anyway?", cause, fix, default=False):
             raise click.Abort
     return outcomes is not False
+
+
+def _unregistered(name: str) -> NotFound:
+    """Returns the error for goods that the ledger cannot recall, although records may name them."""
+    identifier, value = name.split("/")[-2:]
+    parameter = {"10": "lot", "21": "serial"}.get(identifier)
+    search = f"{parameter}={value}" if parameter else f"gtin={gtin_of(name)}"
+    return NotFound(
+        f"no recall was opened, because the product of {name} is not registered",
+        why="the ledger knows only the products of members, and those from an intake",
+        fix=(
+            "check the GTIN, and have its manufacturer register it or capture your supplier's file "
+            "as an intake. To find the patients in your records without a recall, use the FHIR "
+            f"search `Device?{search}&_include=Device:patient`, and repeat it for "
+            "Immunization, Observation and the other types that may name the goods"
+        ),
+    )
 
 
 def _ask(question: str, cause: str, fix: str, *, default: bool) -> bool:

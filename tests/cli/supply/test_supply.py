@@ -707,6 +707,21 @@ def test_recall_shows_its_reach_and_asks_if_that_is_nothing(
     assert "packaging" in cli.output("supply", "locate", cases, "--as", "regulator")
 
 
+@pytest.mark.parametrize(
+    ("goods", "search"), [("", "gtin={}"), ("/10/A1", "lot=A1"), ("/21/A%2F1", "serial=A%2F1")]
+)
+def test_recall_of_an_unregistered_product_names_the_search_for_its_patients(
+    cli: SupplyCommands, goods: str, search: str
+) -> None:
+    implant, lots = names.gtin(10_998), [names.lot(PRODUCT, f"BESIDE{it}") for it in range(25)]
+    error = cli.fails(
+        *("supply", "recall", "open", *lots, f"01/{implant}{goods}", "--class", "I", "--yes"),
+        *("--no-outcomes", "--as", "manufacturer-administrator"),
+    )
+    assert f"Device?{search.format(implant)}&_include=Device:patient" in error["fix"]
+    assert "BESIDE" not in cli.output("supply", "recall", "list", "--as", "regulator")
+
+
 @pytest.mark.guarantee("P69", "P70", "P72", "P73")
 def test_another_member_sees_the_facts_of_parties_only_events(cli: SupplyCommands) -> None:
     (pack,) = cli.fresh(1)
