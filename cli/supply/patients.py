@@ -194,8 +194,14 @@ class _Search:
         """Returns a row for each dispensing of a recall's goods, with one of `names` or why the
         patient is unknown, and the list's gaps."""
         dispensings, gaps = await list_dispensings(self.session, recall, "patients")
-        for number, entry in {each.number: each.event for each in dispensings}.items():
-            self.errors[number] = await self._read(number, entry)
+        entries = {each.number: each.event for each in dispensings}
+        try:
+            for number, entry in entries.items():
+                self.errors[number] = await self._read(number, entry)
+        except ApiError as error:
+            # The patients found so far must be listed, and each further read could time out too.
+            self.errors = dict.fromkeys(entries, error.code) | self.errors
+            gaps.append(f"your dispensing events were not read in full ({error.code}); try again")
         found = patients_of(keys, self.tags, names)
         return [self._row(to_document(each), found.get(each.number)) for each in dispensings], gaps
 

@@ -5,6 +5,8 @@ from typing import Any
 
 import pytest
 
+from client.errors import ApiError
+from client.transport import Transport
 from testnet.goods import events, names
 from tests.cli.supply_commands import PRODUCT, SupplyCommands
 
@@ -163,6 +165,38 @@ def test_another_site_cannot_link_a_tag_to_a_patient(cli: SupplyCommands) -> Non
     assert "no dispensing event of hospital-b names the recalled goods" in text
     assert "your medical records were not searched" in text, "this node has no gateway"
     assert "--held 0 --dispensed 0 --resolved 0" in text
+
+
+def test_dispensings_are_listed_if_the_records_cannot_be_searched(cli: SupplyCommands) -> None:
+    give(cli, sold(cli, "PF", 1, "hospital-b"), "anna", "hospital-b")
+    result = ask(cli, recalled(cli, "PF"), "anna", member="hospital-b")
+    assert [each["patient"] for each in result["given"]] == ["anna"]
+    (gap,) = result["gaps"]
+    assert "your medical records were not searched" in gap
+
+
+def test_other_patients_are_listed_if_an_event_cannot_be_downloaded(
+    cli: SupplyCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    patients, packs = ("anna", "bert", "carl"), sold(cli, "PG", 3)
+    for patient, pack in zip(patients, packs, strict=True):
+        give(cli, [pack], patient)
+    recall, download = recalled(cli, "PG"), Transport.download
+    lost = cli.locate(packs[1])["events"][0]["event"]["content"]["ciphertext"]
+
+    async def without_one(transport: Transport, path: str, *more: Any, **named: Any) -> bytes:
+        if path.endswith(lost):
+            raise ApiError("attachment.missing", "the content has not arrived", status=503)
+        return await download(transport, path, *more, **named)
+
+    monkeypatch.setattr(Transport, "download", without_one)
+    result = ask(cli, recall, *patients)
+    assert [each["patient"] or each["why"] for each in result["given"]] == [
+        "anna",
+        *["attachment.missing"] * 2,
+    ]
+    (gap,) = result["gaps"]
+    assert "your dispensing events were not read in full (attachment.missing)" in gap
 
 
 def test_reversed_dispensing_is_not_counted(cli: SupplyCommands) -> None:
