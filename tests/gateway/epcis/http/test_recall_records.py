@@ -1,7 +1,9 @@
 """A recall finds the patients whose FHIR records or HL7 v2 messages name the goods."""
 
 import cProfile
+import itertools
 from base64 import b64encode
+from datetime import UTC
 from typing import Any
 
 import pytest
@@ -12,13 +14,17 @@ from client.endpoints import SUPPLY_ALERTS
 from client.epcis.facts import hidden_serial
 from gateway.core.failures import FailurePosition
 from gateway.epcis.service.supply import EpcisSettings
+from gateway.fhir.search.extract import Extractor
 from gateway.hl7v2.message import parse
 from gateway.index.search.index import Index
 from gateway.index.search.tables import CURSOR
+from gateway.repository.recalled_goods import RecalledGoods, Serials
 from gateway.repository.recalled_patients import recall_alerts
-from ledger.schema.quality import RecallAcknowledge
+from ledger.schema.quality import RECALL, RecallAcknowledge
 from ledger.schema.record import RecordRetract
+from ledger.state import decoded
 from ledger.supply.queries.alerts import alerts
+from ledger.supply.queries.given import RecordedPackings
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import document
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, B, Market, commissioning
@@ -29,6 +35,7 @@ from tests.ledger.supply.harness import COLD, GTIN, SupplyHarness
 
 LOT, SERIAL, OTHER = names.lot(PRODUCT, "L1"), PACK.rpartition("/")[2], names.gtin(20_999)
 CASE = f"1{PRODUCT[1:13]}{(int(PRODUCT[13]) - 3) % 10}"
+KIT = names.gtin(20_998)
 SUBJECT, FIRST, SECOND = (
     {"reference": f"urn:uuid:00000000-0000-4000-8000-{number:012}"} for number in range(3)
 )
@@ -681,3 +688,28 @@ async def test_a_kit_without_a_known_lot_may_be_in_any_record(market: Market) ->
     await write(market, "Unaffected", shot("K1", names.gtin(20_998)))
     found, _ = await listed(market, await market.recall(LOT))
     assert {it: record["cautions"] for it, (record,) in found.items()} == {"Lot": [NO_LOT]}
+
+
+@pytest.mark.parametrize("scope", ["", "/10/L1", "/10/-", "/10/L9", "/21/S1", "/21/S9", "/21/s1"])
+def test_the_index_terms_find_every_record_that_matches(scope: str) -> None:
+    chain, kit = SupplyHarness(), names.pack(KIT, "K")
+    assert chain.commission("wholesaler", names.pack(PRODUCT, "S1"), vouched=True).ok
+    assert chain.commission("wholesaler", names.pack(PRODUCT, "S2"), lot="-", vouched=True).ok
+    assert chain.commission("wholesaler", kit, lot="K1", vouched=True).ok
+    assert chain.pack("wholesaler", kit, names.pack(PRODUCT, "S1")).ok
+    chain.recall(f"01/{PRODUCT}{scope}")
+    state = decoded(chain.state)
+    ((recall, _),) = RECALL.scan(state)
+    recalled = RecalledGoods(state, lambda _: None)
+    for kits in recalled.add_recall(recall, RecordedPackings(state, "hospital")):
+        recalled.add_kits(kits)
+    gtins, serials = ("", PRODUCT, CASE, KIT, OTHER), ("", "S1", "s1", "S2", "S9", "K", "ä")
+    lots, matched = ("", "L1", "l-1", "Lot# L1/D7", "L9", "K1", "-", "#"), 0
+    for gtin, lot, serial in itertools.product(gtins, lots, serials):
+        stated = device(lotNumber=lot, serialNumber=serial, type=coded(gtin))
+        entry = Extractor(UTC).entry(stated)
+        if any(True for it in entry.goods for _ in recalled.matches(it)):
+            indexed = {(name, code) for name, it in entry.tokens.items() for _, code in it}
+            assert indexed & set(recalled.terms(Serials(entry.goods))), (gtin, lot, serial)
+            matched += 1
+    assert matched
