@@ -4,7 +4,7 @@ An event is a line such as `H shipping 4 P`: a member, a business step, containe
 bags, and a receiver or the words `returned`, `intake` or `outside`. A count that is `short` finds
 that an unpacked bag has been lost. A receipt may end with `from` and its sender, which the ledger
 is not told if `unnamed` follows. An inspection may find bags `damaged`, or `conformant` again.
-Damaged bags are the first to be destroyed.
+Damaged bags are the first to be destroyed, and to be shipped as `returned`.
 """
 
 from collections import Counter
@@ -66,7 +66,7 @@ class Bags:
         self.places: dict[str, str] = {}
         """The place of each container. `>H` means on the way to H."""
         self.damaged = Counter[str]()
-        """How many of each member's unpacked bags are set aside."""
+        """How many of the unpacked bags in each place are set aside."""
         self._sent = Counter[tuple[str, str, str]]()
         """What is surely underway, by sender, receiver, and container or kind of shipping."""
         self._counted: set[str] = set()
@@ -137,11 +137,7 @@ class Bags:
             self._used |= {kind, *(it for it, place in self.places.items() if place == kind)}
         if step == "unpacking" and words[0] in self._used:
             self._used.update(it for it in words if it in CONTAINERS)
-        if is_void and "from" in words:
-            self.damaged[route[0]] += count
-        if step == "destroying":
-            self.damaged -= Counter({who: count})
-        elif is_void or "from" in words:
+        if is_void or "from" in words:
             self._sent[route] -= count or 1
         elif step == "shipping" and words[-1] in MEMBERS:
             self._sent[route] += count or 1
@@ -185,15 +181,27 @@ class Bags:
             "packing": (who, parent),
             "unpacking": (parent, who),
         }[step]
-        there = self.bags[source] - (0 if step == "destroying" else self.damaged[source])
         if named and self.places.get(named[0]) == source:
             self.places[named[0]] = target
-        elif not named and 0 < (count := count or there) <= there:
-            self.bags.update({source: -count, target: count})
-        else:
+        elif named or not self._carry(step, words, source, target, count or self.bags[source]):
             return False
         if parent:
             self.places[parent] = who
+        return True
+
+    def _carry(self, step: str, words: list[str], source: str, target: str, count: int) -> bool:
+        """Moves unpacked bags, unless no one could tell how many of them are damaged."""
+        there, damaged, is_arrival = self.bags[source], self.damaged[source], source[0] == ">"
+        if is_arrival and 0 < damaged < there != count:
+            return False
+        takes_damaged = step == "destroying" or (step == "shipping" and "returned" in words)
+        taken = min(count, damaged) if takes_damaged or is_arrival else 0
+        if not 0 < count <= there - damaged + taken:
+            return False
+        self.bags.update({source: -count, target: count})
+        is_refusal = step == "void_shipping" and "from" in words
+        self.damaged[source] -= taken
+        self.damaged[target] += count if is_refusal else taken * (target != "used")
         return True
 
 

@@ -802,6 +802,12 @@ def test_no_order_frees_damaged_goods(chain: SupplyHarness, seed: int) -> None:
             assert usable(chain, member) <= real.total(who) - real.damaged[who], lines
 
 
+@pytest.mark.parametrize("seed", range(campaign.examples(6)))
+def test_a_timely_return_takes_damaged_goods_first(chain: SupplyHarness, seed: int) -> None:
+    lines, real = history(Random(seed), RETURNS + VOIDS + HOLDS * 2, 12)
+    assert not faults(chain, lines, list(range(len(lines))), real), lines
+
+
 TRIPS = [
     "H shipping 10 outside, H receiving 10 returned intake",
     "H dispensing 10, H receiving 10 returned",
