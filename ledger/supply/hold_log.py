@@ -238,14 +238,20 @@ class HoldLog:
             self._save(lines)
         return is_raised
 
-    def forget_releases(self) -> None:
-        """Keeps the past releases and write-offs from ending any hold that has yet to arrive."""
-        if self._lines:
-            self._save(self._lines, kept=1)
+    def forget_releases(self, at_ms: int | None = None, *, is_false: bool = False) -> None:
+        """Keeps the releases and write-offs at `at_ms`, or else all past ones, from ending any hold
+        that has yet to arrive. With `is_false`, they end none at all."""
+        lines = list(self._lines)
+        for index, line in enumerate(lines):
+            if line.change < 0 and at_ms in {None, line.at_ms}:
+                ended = 0 if is_false else min(-line.change, _total(lines[:index]))
+                lines[index] = replace(line, change=-ended)
+        if lines != self._lines:
+            self._save(lines)
 
-    def _save(self, lines: list[HoldLine], kept: int = HOLD_LINES_MAX) -> None:
-        if len(lines) > kept or kept == 1:
-            old = lines[: len(lines) - kept + 1]
+    def _save(self, lines: list[HoldLine]) -> None:
+        if len(lines) > HOLD_LINES_MAX:
+            old = lines[: len(lines) - HOLD_LINES_MAX + 1]
             lines = [HoldLine(old[-1].at_ms, _total(old)), *lines[len(old) :]]
         self._lines = lines
         HOLD_LOG.put(*self._key, entry=HoldLogEntry(tuple(lines)))

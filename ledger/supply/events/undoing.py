@@ -63,8 +63,8 @@ def undo(context: EventContext) -> int | None:
     _check(context, entry)
     EVENT.put(context.state, number.number, entry=replace(entry, error=context.number))
     reverse_stated(context, number.number)
-    for each in action.quantities:
-        HoldLog(context.state, each.item_class, context.organization).forget_releases()
+    for each in action.quantities if entry.binding else ():
+        _restore_holds(context, each.item_class, time_of(entry))
     if entry.holds_stock:
         if context.rule.effect != "observe":
             raise Rejected("supply.not_undoable", "event")
@@ -76,6 +76,17 @@ def undo(context: EventContext) -> int | None:
     elif context.rule.effect == "transform":
         reverse_recording(context, number.number)
     return number.number
+
+
+def _restore_holds(context: EventContext, lot: str, at_ms: int) -> None:
+    """Takes back what the event at `at_ms` has released. The goods of a write-off or shipping bring
+    their holds back themselves."""
+    log = HoldLog(context.state, lot, context.organization)
+    before = log.held()
+    log.forget_releases(at_ms, is_false=context.verdict == "release")
+    if log.held() > before:  # This updates the stock, which may now be too small for the holds.
+        context.moves.report(context.goods(lot, 0), context.organization, at_ms, 1)
+        context.settle()
 
 
 def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:

@@ -896,6 +896,28 @@ def test_a_withdrawn_late_use_restores_the_hold(chain: SupplyHarness, trip: str)
     assert (usable(chain, "hospital"), debtors(chain)) == (7, [])
 
 
+@pytest.mark.parametrize(
+    ("text", "order", "left"),
+    [
+        ("H packing case 1, H holding 5, H inspecting 2 conformant, H dispensing 7", "23100", 0),
+        ("H dispensing 1, H holding 5, H inspecting 5 conformant", "2001", 10),
+        ("H holding 8, H inspecting 6 conformant", "011", 2),
+        ("H holding 8, H inspecting 6 conformant", "110", 2),
+        ("H holding 8, H inspecting 6 conformant, H dispensing 5", "0121", 0),
+        ("H holding 8, H destroying 6", "110", 2),
+    ],
+)
+def test_an_error_declaration_takes_back_only_its_own_release(
+    chain: SupplyHarness, text: str, order: str, left: int
+) -> None:
+    """The second time that an event is in `order`, it is declared an error."""
+    story = begin(chain, text)
+    for turn, at in enumerate(order):
+        assert (chain.declare if at in order[:turn] else chain.capture)(*story[int(at)]) == OK
+    assert not has_quarantined(decoded(chain.state), "hospital", lot())
+    assert (usable(chain, "hospital"), debtors(chain)) == (left, [])
+
+
 @pytest.mark.parametrize("trip", TRIPS)
 @pytest.mark.parametrize("cause", ["hospital", "manufacturer", "regulator", "final", "old"])
 def test_no_late_use_passes_other_holds(chain: SupplyHarness, trip: str, cause: str) -> None:
