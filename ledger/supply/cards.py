@@ -19,6 +19,7 @@ from ledger.schema.goods import LOT
 from ledger.schema.stock import (
     CARD,
     CARD_LINES_MAX,
+    HOLD_LOG,
     Balance,
     CardEntry,
     CardLine,
@@ -232,14 +233,13 @@ def voided_after(card: CardEntry, at_ms: int) -> list[int]:
 def stand_ins(state: EntryReader, member: str, lot: str) -> int:
     """Returns how much of a member's unpacked stock its card does not show. Those goods only carry
     the hold of a voiding, because an earlier event has taken the real ones."""
-    card = card_of(state, member, lot)
-    if not card.unverified:
+    if HOLD_LOG.get(state, lot, member) is None:
         return 0
-    count, loose = Moves().after(state, lot, member)
+    card, (count, loose) = card_of(state, member, lot), Moves().after(state, lot, member)
     return max(min(count - balance_of(card.opening, card.lines).stock, loose), 0)
 
 
-def post(
+def post(  # noqa: PLR0913 - the options are keywords
     state: Overlay,
     moves: Moves,
     member: str,
@@ -248,11 +248,12 @@ def post(
     *,
     may_overdraw: bool,
     passed: Collection[int],
+    may_refill: bool,
 ) -> int:
     """Saves a changed `card`, and adds to `moves` whatever brings the stock to its balance. If the
     moves `may_overdraw` the unpacked stock, the shortfall is unverified until goods come in. So are
     the goods that they take from the voidings at the times `passed`, whose holds stay in place.
-    Returns the member's unverified amount."""
+    With `may_refill`, so are any stand-ins. Returns the member's unverified amount."""
     old, entry = card_of(state, member, lot), LOT.get(state, lot)
     assert entry is not None, "a stocked lot is missing from the state"
     balance, unit = balance_of(card.opening, card.lines), entry.unit or ""
@@ -266,8 +267,8 @@ def post(
         gain = max(gain, -loose)
     left, standing = max(loose + gain, 0), stand_ins(state, member, lot)
     if (standing or passed) and (log := HoldLog(state, lot, member)).held() > left:
-        taken = min(max(loose_at(state, lot, member) - loose, 0), log.held_for(passed))
-        if (kept := min(log.held() - left, taken + min(standing, max(loose - left, 0)))) > 0:
+        stay = standing if may_refill else min(standing, max(loose - left, 0))
+        if (kept := min(log.held() - left, log.held_for(passed) + stay)) > 0:
             gain, standing = left + kept - loose, 0
     if gain > 0:
         there = min(loose_at(state, lot, written_off), moves.after(state, lot, written_off)[1])

@@ -121,7 +121,8 @@ class Debts:
     def _balance(self, member: str, *, may_borrow: bool, must_give: bool) -> None:
         """Makes a member's debt equal to what it has passed on without having got it."""
         card = card_of(self._state, member, self._lot)
-        if not (self._debts or card.unverified or card.barred):
+        lacking = stand_ins(self._state, member, self._lot)
+        if not (self._debts or card.unverified or card.barred or lacking):
             return
         # Unbacked goods that come back to their debtor are no longer owed to anyone.
         back = {it: n for it, n in self._debts.items() if it[0] == member == _owner(it[1])}
@@ -130,7 +131,7 @@ class Debts:
         owed = [key for key in self._debts if key[0] == member]
         own = kept_by(self._state, Moves(), member, self._lot) - self._total(held)
         short = card.unverified + card.barred - own
-        if lacking := stand_ins(self._state, member, self._lot):
+        if lacking:
             # The real goods have no hold, so they must be unbacked unless they are still packed.
             count, loose = Moves().after(self._state, self._lot, member)
             short = max(short + lacking, lacking - count + loose)

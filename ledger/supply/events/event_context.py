@@ -668,8 +668,11 @@ class EventContext:
             or self._may_replace_shipping(lot, card)
         )
         passed = self.passed_voidings(card, is_reported=is_reported) if may_overdraw else []
+        # A correction may take stand-ins, unless the event would then use or export them.
+        may_refill = may_overdraw and is_correction and not self.hands_over
+        args = state, self.moves, member, lot, card
         unverified = cards.post(
-            state, self.moves, member, lot, card, may_overdraw=may_overdraw, passed=passed
+            *args, may_overdraw=may_overdraw, passed=passed, may_refill=may_refill
         )
         if is_reported and unverified > card.unverified:
             cards.check_surplus(state, self.moves, member, lot, self.at_ms, is_late=may_overdraw)
@@ -683,7 +686,8 @@ class EventContext:
         """Returns the times of the voidings on a card whose holds come too late to concern the
         event. A use or write-off passes none, because no debt could mark its goods."""
         is_plain_shipping = self.rule.effect == "ship" and not (self.hands_over or self.ships_held)
-        may_pass = not is_reported or is_plain_shipping or self.rule.effect in {"pack", "void"}
+        keeps_goods = self.rule.effect in {"pack", "void", "receive"}
+        may_pass = not is_reported or is_plain_shipping or keeps_goods
         is_recent = self.now_ms <= self.at_ms + LATE_MS
         return cards.voided_after(card, self.at_ms) if may_pass and is_recent else []
 

@@ -497,7 +497,10 @@ class Arrivals:
             context.moves.carry(arrival.carried, way, custodian)
             context.moves.move_loose(arrival.loose, way, custodian)
             if custodian != context.organization:
-                context.moves.report(arrival.loose, custodian, context.at_ms, 1)
+                # A marked shipping ends earlier holds, so a slow clock must not put this one first.
+                shipping = shipping_of(context.state, number)
+                since_ms = time_of(shipping) if is_unsellable(shipping) else 0
+                context.moves.report(arrival.loose, custodian, max(context.at_ms, since_ms), 1)
             for name in (*arrival.carried.classes(), *arrival.loose.classes()):
                 _pass_on_expiry(context, name, shipment.sender, custodian)
             for lot in arrival.loose.amounts:

@@ -416,7 +416,7 @@ def _await_match(context: EventContext, sender: str, reports: tuple[HoldLine, ..
     for item in context.named() if may_wait else ():
         last, _ = context.timeline.locate(item, context.at_ms)
         if last and last.is_underway and last.member == sender and not context.known(item).holds:
-            is_late = any(it.at_ms < last.at_ms for it in reports)
+            is_late = any(not last.at_ms <= it.at_ms <= context.at_ms for it in reports)
             if is_late or _are_deferred(context, reports):
                 raise Rejected("supply.overtaken", "event_time_ms")
 

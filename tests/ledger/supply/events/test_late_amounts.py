@@ -1790,6 +1790,20 @@ def test_a_backdated_shipping_frees_no_refused_goods(
     assert debtors(chain) == ["hospital"]
 
 
+def test_lost_goods_do_not_back_a_shipping_of_refused_ones(chain: SupplyHarness) -> None:
+    text = "H stock_taking 6, H shipping 4 P, H shipping 4 W, P void_shipping 2 from H"
+    story = begin(chain, f"{text}, H inspecting 2 conformant")
+    assert all(chain.capture(*story[int(at)]).ok for at in "0132")
+    assert debtors(chain) == ["hospital"]
+    assert (chain.capture(*story[4]), debtors(chain), usable(chain, "hospital")) == (OK, [], 0)
+
+
+def test_a_refusal_from_a_slow_clock_frees_no_damaged_goods(chain: SupplyHarness) -> None:
+    (who, refusal), shipping = begin(chain, "P void_shipping 4 from H, H shipping 4 damaged P")
+    assert chain.capture(*shipping) == chain.capture(who, replace(refusal, may_wait=False)) == OK
+    assert usable(chain, "hospital") == 6
+
+
 def test_a_lifted_refusal_doubles_no_goods(chain: SupplyHarness) -> None:
     late, *refusal, use = begin(chain, f"H shipping 10 W, {REFUSED}, H dispensing 10")
     assert all(chain.capture(*each).ok for each in (*refusal, late))
