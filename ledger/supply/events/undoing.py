@@ -98,6 +98,8 @@ def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
     return_by_lot(context)
     late = Late(context)
     late.load(number)
+    if context.rule.effect == "detach":
+        context.skipped.clear()  # Even after a late removal, attaching needs the item at hand.
     if not is_repeat(context):
         with late.borrowing():
             _reverse(context, number, entry)

@@ -53,7 +53,7 @@ class Trip(SupplyHarness):
             assert self.commission("manufacturer", each).ok
         assert self.commission("manufacturer", quantities=_bags(10), lot=None).ok
         self.lines, self._at_ms = history.split(", "), self.timestamp_ms
-        self._actions = [self._action(*it.split()[1:]) for it in self.lines]
+        self.actions = [self._action(*it.split()[1:]) for it in self.lines]
         self.pass_time(self._at_ms - self.timestamp_ms + 2 * STEP_MS)
 
     def _action(self, step: str, *words: str) -> SupplyCapture:
@@ -82,7 +82,7 @@ class Trip(SupplyHarness):
         return self.event(kind, action, step, named[1:], parent=named[0], **fields)
 
     def accepts(self, index: int, *, may_wait: bool = True, heavy: bool = False) -> bool:
-        action = replace(self._actions[index], may_wait=may_wait, heavy=heavy)
+        action = replace(self.actions[index], may_wait=may_wait, heavy=heavy)
         return self.capture(MEMBERS[self.lines[index][0]], action).ok
 
     def play(self, order: Iterable[int]) -> list[str]:
@@ -212,6 +212,13 @@ def test_an_earlier_holder_cannot_lift_a_late_hold() -> None:
     )
     assert (trip.play([0, 3, 4, 6, 7, 5, 8, 1, 2]), trip.held()) == ([], "ab")
     assert "shipment.corrected" in trip.alerted("hospital")
+
+
+@pytest.mark.parametrize(("then", "is_undone"), [("M storing K", True), ("M shipping K H", False)])
+def test_only_the_holder_can_reverse_a_late_removal(then: str, is_undone: bool) -> None:
+    trip = Trip(f"M packing K a, M attaching K, M detaching K, M packing K b, {then}")
+    assert trip.play([0, 1, 3, 4, 2]) == []
+    assert trip.declare("manufacturer", trip.actions[2]).ok == is_undone
 
 
 @pytest.mark.parametrize("report", [f"M logging K {WARM}", "M measuring K warm"])
