@@ -511,7 +511,7 @@ class ContainerEntry(Record, frozen=True):
     - `ahead_ms`: until this event time, it may have had items that `contents` lacks, although its
       own history shows no unpacking
     - `changed_ms`: the latest event time at which `contents` changed
-    - `former_mc`: the strictest temperature range among the lots that have ever left it
+    - `former_mc`: the strictest temperature range among the lots that may ever have left it
     """
 
     generation: Unsigned
@@ -758,6 +758,10 @@ class PageEntry(Record, frozen=True):
     events: Annotated[tuple[EventNumber, ...], Meta(max_length=RECENT_EVENTS_MAX)]
 
 
+NEVER: Final = (1 << 63) - 1
+"""The end of a period that still lasts."""
+
+
 class Attachment(Record, frozen=True):
     """A measuring device was on the item `container` from `since_ms` to `until_ms`, which is None
     while it still is. Its latest reading of that item ended at `reported_ms`."""
@@ -766,6 +770,10 @@ class Attachment(Record, frozen=True):
     since_ms: Milliseconds
     until_ms: Milliseconds | None
     reported_ms: Milliseconds
+
+    @property
+    def end_ms(self) -> int:
+        return NEVER if self.until_ms is None else self.until_ms
 
     def is_same(self, other: "Attachment") -> bool:
         return (self.container, self.since_ms) == (other.container, other.since_ms)

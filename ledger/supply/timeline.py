@@ -284,10 +284,11 @@ class Timeline:
 
     def _emptying_after(self, packing: Move, until_ms: int) -> Move | None:
         """Returns the emptying that undid `packing`, or the move that left the goods behind."""
-        for each in self.emptyings(container := packing.container or ""):
-            if packing[:2] < each[:2] and each.at_ms <= until_ms:
-                return self.refills(container).get(each, each)
-        return None
+        emptyings = self.emptyings(container := packing.container or "")
+        index = bisect_left(emptyings, (packing.at_ms, packing.number + 1))
+        if index == len(emptyings) or (first := emptyings[index]).at_ms > until_ms:
+            return None
+        return self.refills(container).get(first, first)
 
     def since_applied(self, item: str) -> tuple[Move | None, list[Move]]:
         """Returns the move of `item` that the ledger carried out last, and those dated after it,

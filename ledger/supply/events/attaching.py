@@ -12,6 +12,7 @@ from chain.types import PrincipalId
 from ledger.schema.goods import CONTAINER, Attachment
 from ledger.schema.identity import PRINCIPAL
 from ledger.schema.supply_fields import DEVICES_MAX
+from ledger.supply.contradictions import long_timeline
 from ledger.supply.devices import (
     attachments_of,
     device_to_attach,
@@ -23,7 +24,6 @@ from ledger.supply.events.packing import parent_of, take_out
 from ledger.supply.events.picking import custody
 from ledger.supply.events.relocating import overtaken
 from ledger.supply.quality.cold_chain import check_reporting_gap
-from ledger.supply.quality.stays import NEVER
 
 
 def update_devices(context: EventContext) -> None:
@@ -45,8 +45,8 @@ def attach(context: EventContext) -> None:
     attached to something else since, it must have come off by then."""
     if not context.action.devices:
         return
-    parent, state, at_ms = parent_of(context), context.state, context.at_ms
-    container = context.container(parent)
+    parent, state = parent_of(context), context.state
+    container, at_ms = context.container(parent), _attached_ms(context, parent)
     for index, name in enumerate(context.action.devices):
         device = device_to_attach(state, context.organization, name)
         field = f"devices[{index}]"
@@ -61,12 +61,20 @@ def attach(context: EventContext) -> None:
         if until_ms is None:
             if len(container.devices) == DEVICES_MAX:
                 raise Rejected("supply.too_many_devices", "devices")
-            devices, reported_ms = (
-                tuple(sorted((*container.devices, device))),
-                container.reported_ms,
-            )
-            container = replace(container, devices=devices, reported_ms=reported_ms or at_ms)
+            devices = tuple(sorted((*container.devices, device)))
+            reported_ms = container.reported_ms or at_ms
+            container = replace(container, devices=devices, reported_ms=reported_ms)
     CONTAINER.put(state, parent, entry=container)
+
+
+def _attached_ms(context: EventContext, parent: str) -> int:
+    """Returns the event's time, unless that is before the member got `parent`. Its device could
+    otherwise hold the goods of the container's earlier trips."""
+    at_ms = context.at_ms
+    if context.borrowed or context.known(parent).dated_ms <= at_ms:
+        return at_ms
+    later = long_timeline(context.state).moves_since(parent, at_ms)
+    return max([at_ms, *(it.at_ms for it in later if it.member != context.organization)])
 
 
 def open_parent(context: EventContext) -> None:
@@ -86,7 +94,7 @@ def detach_devices(context: EventContext, names: tuple[PrincipalId, ...]) -> Non
     for index, name in enumerate(names):
         state, parent, device = context.state, parent_of(context), _device(context, name)
         here = [it for it in attachments_of(state, device) if it.container == parent]
-        begun = [it for it in here if it.since_ms <= context.at_ms <= (it.until_ms or NEVER)]
+        begun = [it for it in here if it.since_ms <= context.at_ms <= it.end_ms]
         if not begun and here and here[-1].until_ms is None:
             if context.action.may_wait and context.action.devices:
                 raise overtaken()  # Either an earlier attachment is missing, or a clock is wrong.
@@ -100,7 +108,9 @@ def detach_devices(context: EventContext, names: tuple[PrincipalId, ...]) -> Non
 
 def _end(context: EventContext, device: bytes, attachment: Attachment) -> None:
     parent, until_ms = attachment.container, context.at_ms
-    if not (_owns(context, device) and attachment.since_ms <= until_ms):
+    if until_ms < attachment.since_ms:
+        until_ms = context.now_ms  # A clock is wrong.
+    elif not _owns(context, device):
         # Backdating must not hide what another member's device has measured, or has yet to report.
         last, found = context.timeline.locate(parent, until_ms)[0], custody(context, parent)
         has_left = (found.custodian, found.shipment) != (context.organization, None)
@@ -108,7 +118,7 @@ def _end(context: EventContext, device: bytes, attachment: Attachment) -> None:
             raise overtaken()
         if has_left or not last or last.is_underway or last.holder != context.organization:
             until_ms = context.now_ms
-    until_ms = min(until_ms, attachment.until_ms or NEVER)
+    until_ms = min(until_ms, attachment.end_ms)
     save_attachment(context.state, device, replace(attachment, until_ms=until_ms))
     if attachment.until_ms is None:
         container = context.container(parent)

@@ -55,7 +55,7 @@ from ledger.supply.events.relocating import note_corrections
 from ledger.supply.events.steps import is_count, is_given, is_packing, rule_of
 from ledger.supply.histories import next_event
 from ledger.supply.naming import subjects_at
-from ledger.supply.quality.late_reports import follow_readings, follow_verdict
+from ledger.supply.quality.late_reports import follow_packing, follow_verdict
 from ledger.supply.quality.readings import measure
 from ledger.supply.quality.verdicts import (
     WriteOffs,
@@ -237,7 +237,7 @@ def apply_event(context: EventContext) -> int | None:
         if effect not in _REMOVING:
             apply_verdict(context)
         follow_verdict(context)
-        follow_readings(context)
+        follow_packing(context)
     elif context.rule.effect == "transform":
         transforming.record(context)
     finishing.index_stated(context)

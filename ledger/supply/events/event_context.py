@@ -368,7 +368,7 @@ class EventContext:
         if item not in self._named:
             REMARK.put(self.state, self.number, item, entry=RemarkEntry("unnamed"))
         elif entry.packed is not None and self.rule.effect in {"receive", "accept", "observe"}:
-            at_ms = self._scan_time(entry.packed.container)
+            at_ms = self.scan_time(entry.packed.container)
             is_receipt = self.rule.effect != "observe" and at_ms == self.at_ms
             receipts = (Receipt(at_ms, self.organization),) if is_receipt else ()
             self.note_inside(entry.packed.container, at_ms, receipts)
@@ -379,7 +379,7 @@ class EventContext:
         """Has the history of `item` checked for gaps after this event (`ContradictionEntry`)."""
         self.watched[item] = is_trip or self.watched.get(item, False)
 
-    def _scan_time(self, container: str) -> int:
+    def scan_time(self, container: str) -> int:
         """Returns when the event saw goods in `container`. That was not before they were shipped
         here, or a sender could postdate its shipping and then take scanned goods back."""
         if container not in self._scan_times:
@@ -387,7 +387,7 @@ class EventContext:
             later = self.timeline.after(container, at_ms) if entry.dated_ms > at_ms else []
             trips = [it for it in later if it.effect == "ship"]
             if entry.packed is not None:
-                at_ms = self._scan_time(entry.packed.container)
+                at_ms = self.scan_time(entry.packed.container)
             if all(it.member != member for it in trips):
                 at_ms = max([at_ms, *(it.at_ms for it in trips if it.holder == member)])
             self._scan_times[container] = at_ms

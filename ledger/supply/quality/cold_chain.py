@@ -60,7 +60,7 @@ def attachments_for(
     device = reporting_device(context.state, context.organization, reading.device)
     from_ms = max(min(it.from_ms for it in context.action.readings), context.now_ms - LATE_MS)
     found = attachments_of(context.state, device)
-    return device, [it for it in found if it.until_ms is None or it.until_ms > from_ms]
+    return device, [it for it in found if it.end_ms > from_ms]
 
 
 def is_signed(context: EventContext, device: bytes) -> bool:
@@ -210,13 +210,15 @@ def place_excursion(context: EventContext, item: str, excursion: ExcursionEntry)
 
 def check_reporting_gap(context: EventContext, item: str) -> None:
     """Puts an item on quality hold if its sensors had not reported for too long when the event
-    happened. An event's time is believed for three days."""
-    state, at_ms = context.state, max(context.at_ms, context.now_ms - LATE_MS)
+    happened. An event's time is believed for three days, and back to the item's shipping."""
+    state = context.state
     entry, container = item_of(state, item), CONTAINER.get(state, item)
     if entry is None or container is None or not container.devices:
         return
-    limits = limits_of(state, entry, container)
-    if limits is not None and is_gap(limits, since_ms := container.reported_ms, at_ms):
+    limits, since_ms = limits_of(state, entry, container), container.reported_ms
+    if limits is None or not is_gap(limits, since_ms, context.now_ms):
+        return
+    if is_gap(limits, since_ms, at_ms := max(context.scan_time(item), context.now_ms - LATE_MS)):
         assert since_ms is not None, "a monitored container must have a report time"
         silent = Reading(container.devices[0], since_ms, at_ms, limits.low_mc, limits.high_mc)
         hold_if_exceeded(context, item, silent, limits, gap=True)

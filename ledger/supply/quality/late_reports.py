@@ -4,28 +4,44 @@ The hold has a flag of its own. The member's late release can then lift it again
 what the goods' later holders have reported.
 """
 
+from collections.abc import Iterator
 from typing import Final
 
-from ledger.schema.goods import EVENT, HELD_BY_LATE_REPORT, REMARK, EventEntry, RemarkEntry
-from ledger.supply.custody import item_of
+from msgspec.structs import replace
+
+from ledger.schema.goods import (
+    CONTAINER,
+    EVENT,
+    HELD_BY_EVENT,
+    HELD_BY_LATE_REPORT,
+    NEVER,
+    REMARK,
+    EventEntry,
+    RemarkEntry,
+)
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Reading
+from ledger.supply.contradictions import long_timeline
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
+from ledger.supply.events.steps import rule_of
 from ledger.supply.histories import latest
 from ledger.supply.naming import names_in
-from ledger.supply.quality.cold_chain import Limits, limits_of_classes, was_outside
+from ledger.supply.quality.cold_chain import Limits, limits_of_classes, strictest, was_outside
 from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.quality.holds import lift_hold, place_hold
-from ledger.supply.quality.roles import classes_in, may_hold
+from ledger.supply.quality.readings import expose, limits_ever, limits_of_stays
+from ledger.supply.quality.roles import may_hold
 from ledger.supply.quality.stays import (
-    NEVER,
     Stay,
     alert_holder,
     has_changed,
     hold_portion,
+    left_ms,
+    placements,
     stays_in,
 )
 from ledger.supply.quality.verdicts import has_later_problem
-from ledger.supply.timeline import READS_MAX, events_of, is_effective, time_of
+from ledger.supply.timeline import LATE_MS, READS_MAX, Timeline, events_of, is_effective, time_of
 
 _REPORTING: Final = ("observe", "receive", "accept")
 
@@ -35,70 +51,130 @@ def follow_verdict(context: EventContext) -> None:
     if they have since gone to another member or come out of the event's containers."""
     if context.verdict is None or context.rule.effect not in _REPORTING or context.action.vouched:
         return
-    passed = set(context.passed)
+    passed, timeline = set(context.passed), long_timeline(context.state)
+    is_recent = context.now_ms <= context.at_ms + LATE_MS
     for item in dict.fromkeys(context.named()):
-        if item in passed or has_changed(context, item, context.found_ms):
-            stays = stays_in(context, item, context.found_ms, context.at_ms)
+        if item in passed or (is_recent and has_changed(context, item, context.found_ms)):
+            stays = stays_in(context, Stay(item, context.found_ms, NEVER), context.at_ms)
             events, released_ms = events_of(context.state, item) or [], _released_ms(context, item)
-            for stay in (it for it in stays if _concerns(context, item, it)):
+            for stay in (it for it in stays if _concerns(context, timeline, item, it)):
                 if context.verdict == "hold" and stay.until_ms <= released_ms:
                     _hold(context, stay)
                 elif context.verdict == "release" and not stay.amount:
                     _release(context, stay.goods, events)
 
 
-def follow_readings(context: EventContext) -> None:
-    """Puts the goods of a late packing on hold if their containers have been out of range for them
-    since, while the ledger knew of nothing inside to which that mattered."""
-    state, action, at_ms = context.state, context.action, context.at_ms
+def follow_packing(context: EventContext) -> None:
+    """Applies to the goods of a late packing what has been reported of their containers since."""
+    action, at_ms = context.action, context.at_ms
     if context.rule.effect != "pack" or (parent := action.parent) is None:
         return
     if custody(context, parent).outer.dated_ms <= at_ms and not context.is_late:
         return
-    items = [it for it in names_in(action.items) if item_of(state, it)]
-    classes = [lot for it in items for lot in classes_in(state, it, context.known(it))]
-    limits = limits_of_classes(state, [*classes, *(it.item_class for it in action.quantities)])
-    if limits and any(
-        _was_outside(context, it, limits) for it in (parent, *_around(context, parent))
-    ):
-        for item in [*items, parent] if action.quantities else items:
-            _hold(context, Stay(item, at_ms, NEVER))
+    lots = [it.item_class for it in action.quantities]
+    items = [it for it in names_in(action.items) if _is_new(context, it)]
+    limits = strictest(
+        [limits_of_classes(context.state, lots), *(limits_ever(context, it) for it in items)]
+    )
+    containers = list(_enclosing(context, Stay(parent, at_ms, NEVER)))
+    events = {it: list(_events_since(context, it)) for it in {it.goods: None for it in containers}}
+    for name in events if limits else ():
+        _note_range(context, name, limits)
+    problem_ms = min(_problem_ms(context, it, events[it.goods], limits) for it in containers)
+    outside = [
+        Reading(None, max(span.from_ms, it.since_ms), min(span.to_ms, it.until_ms), 0, 0)
+        for it in (containers if limits else ())
+        for span in context.container(it.goods).outside
+        if span.from_ms < it.until_ms and span.to_ms > it.since_ms
+    ]
+    if problem_ms == NEVER and not outside:
+        return
+    stays = list[Stay]()
+    for item in items:
+        whole = Stay(item, at_ms, left_ms(context.timeline, item, parent, at_ms))
+        stays += stays_in(context, whole, whole.until_ms)
+    if lots:
+        found = stays_in(context, Stay(parent, at_ms, NEVER), at_ms)
+        stays += [it._replace(since_ms=at_ms) for it in found if it.goods in {parent, *lots}]
+    for stay in (it for it in stays if it.until_ms > problem_ms):
+        if stay.amount or not custody(context, stay.goods).holds & HELD_BY_EVENT:
+            _hold(context, stay)
+    if outside and (limits := limits_of_stays(context, stays)):
+        # The parent has the time of its own readings, and passes on that of the other containers.
+        around = custody(context, parent)
+        gained = {parent: around.exposure_ms - around.entry.exposure_ms}
+        expose(context, [it for it in stays if it.goods != parent], limits, outside, gained)
 
 
-def _was_outside(context: EventContext, container: str, limits: Limits) -> bool:
-    """Returns True if `container` has readings after the event that are outside `limits`, and that
-    have not counted as time out of range."""
-    state, at_ms = context.state, context.at_ms
-    if any(it.to_ms > at_ms for it in context.container(container).outside):
-        return False
+def _note_range(context: EventContext, container: str, limits: Limits | None) -> None:
+    """Lets later readings find goods that had left `container` before the ledger had them in it."""
+    if found := strictest([limits, limits_ever(context, container)]):
+        noted = replace(context.container(container), former_mc=(found.low_mc, found.high_mc))
+        CONTAINER.put(context.state, container, entry=noted)
+
+
+def _is_new(context: EventContext, item: str) -> bool:
+    """Returns False if a packing only lists an item that was already inside."""
+    remark = REMARK.get(context.state, context.number, item)
+    return remark is None or remark.kind != "repeated"
+
+
+def _enclosing(
+    context: EventContext, stay: Stay, levels: int = NESTED_LEVELS_MAX
+) -> Iterator[Stay]:
+    """Yields the `stay` of an item, and the containers that it was in with their parts of that."""
+    yield stay
+    for container, part in placements(context.timeline, stay) if levels else ():
+        yield from _enclosing(context, part._replace(goods=container), levels - 1)
+
+
+def _events_since(context: EventContext, item: str) -> Iterator[EventEntry]:
+    """Yields an item's effective events that happened after the current one."""
+    state = context.state
     assert state.history_meter is not None, "only events pack goods"
-    for number in latest(state, container, context.known(container).history, READS_MAX):
+    for number in latest(state, item, context.known(item).history, READS_MAX):
         state.history_meter.spend(1)
-        if (event := EVENT.get(state, number)) is None:
-            continue
-        if event.recorded_ms <= at_ms:
+        if (event := EVENT.get(state, number)) and event.recorded_ms <= context.at_ms:
             break
-        if is_effective(event) and time_of(event) > at_ms and was_outside(event, limits):
-            return True
-    return False
+        if event and is_effective(event) and time_of(event) > context.at_ms:
+            yield event
 
 
-def _around(context: EventContext, item: str) -> list[str]:
-    """Returns the containers that `item` has been in since the event."""
-    timeline, at_ms = context.timeline, context.at_ms
-    later = (it.container for it in timeline.moves_since(item, at_ms) if it.container)
-    return list(dict.fromkeys([*timeline.locate(item, at_ms)[1], *later]))
+def _problem_ms(
+    context: EventContext, stay: Stay, events: list[EventEntry], limits: Limits | None
+) -> int:
+    """Returns when goods became unusable in a container that had `events`, or `NEVER`. A reading
+    outside `limits` suffices if it has not counted, because nothing known inside had that range."""
+    assert context.state.history_meter is not None, "only events pack goods"
+    context.state.history_meter.spend(len(events))
+    container = context.container(stay.goods)
+    warm = [time_of(it) for it in events if limits and was_outside(it, limits)]
+    for from_ms in (stay.since_ms, max(stay.since_ms, container.changed_ms)):
+        counted = (it.from_ms for it in container.outside if it.to_ms > from_ms)
+        counted_ms = min(counted, default=NEVER)
+        if from_ms < stay.until_ms and any(from_ms < it <= counted_ms for it in warm):
+            return from_ms
+    during = [it for it in events if stay.since_ms <= time_of(it) <= stay.until_ms]
+    released_ms = max(map(time_of, filter(_is_release, during)), default=0)
+    reports = (it for it in during if it.reports_problem and rule_of(it).effect in _REPORTING)
+    return min((it for it in map(time_of, reports) if it >= released_ms), default=NEVER)
 
 
-def _concerns(context: EventContext, named: str, stay: Stay) -> bool:
+def _is_release(event: EventEntry) -> bool:
+    return verdict_of(event) == "release" and not event.reports_problem
+
+
+def _concerns(context: EventContext, timeline: Timeline, named: str, stay: Stay) -> bool:
     """Returns True if the member had the item `named` while it contained the goods of `stay`, and
     the event's ordinary verdict does not reach them."""
     state, member = context.state, context.organization
     if stay.goods == named and may_hold(state, custody(context, named).outer, member):
         return False
     for at_ms in (min(stay.until_ms, context.at_ms), min(stay.until_ms, context.now_ms)):
-        last, _ = context.timeline.locate(named, at_ms)
-        if last and member in {last.holder, last.is_underway and last.member}:
+        last, _ = timeline.locate(named, at_ms)
+        # A sender must not lift what its receiver has reported.
+        may_report = last and last.is_underway and context.verdict == "hold"
+        if last and member in {last.holder, may_report and last.member}:
             return True
     return False
 
@@ -121,10 +197,8 @@ def _hold(context: EventContext, stay: Stay) -> None:
 def _released_ms(context: EventContext, item: str) -> int:
     """Returns when the member first released `item` after the event, or `NEVER`. Another member's
     release does not count, because that member did not know of the problem."""
-    own = (
-        it for it in events_of(context.state, item) or () if it.organization == context.organization
-    )
-    releases = (it for it in own if verdict_of(it) == "release" and not it.reports_problem)
+    events, member = events_of(context.state, item) or (), context.organization
+    releases = (it for it in events if it.organization == member and _is_release(it))
     return min((it for it in map(time_of, releases) if it > context.at_ms), default=NEVER)
 
 
@@ -135,5 +209,6 @@ def _release(context: EventContext, item: str, answered: list[EventEntry]) -> No
     own = events_of(context.state, item)
     if own is None or any(it.reports_problem and it not in answered for it in own):
         return
-    if not any(has_later_problem(context, it) for it in (item, *_around(context, item))):
+    around = _enclosing(context, Stay(item, context.at_ms, NEVER))
+    if not any(has_later_problem(context, it.goods) for it in around):
         lift_hold(context.state, item, HELD_BY_LATE_REPORT)

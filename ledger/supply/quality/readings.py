@@ -4,14 +4,16 @@ A device's readings apply to the item that it was attached to at their time, and
 item contained (`ledger.supply.quality.stays`). `ledger.supply.quality.cold_chain` has the limits.
 """
 
-from collections.abc import Iterable
-from functools import cached_property
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
+from typing import Final
 
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import CONTAINER, HELD_EXCURSION, Attachment, Span
-from ledger.schema.supply_fields import Reading
+from chain.types import MINUTE_MS
+from ledger.schema.goods import CONTAINER, HELD_EXCURSION, NEVER, Attachment, Span
+from ledger.schema.supply_fields import OUTSIDE_MAX, Reading
 from ledger.supply.devices import save_attachment
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.picking import custody
@@ -30,14 +32,10 @@ from ledger.supply.quality.cold_chain import (
     merge_period,
     strictest,
 )
-from ledger.supply.quality.stays import (
-    NEVER,
-    Stay,
-    alert_holder,
-    has_changed,
-    hold_portion,
-    stays_in,
-)
+from ledger.supply.quality.stays import Stay, alert_holder, hold_portion, stays_in
+
+_INTERVAL_MS: Final = 30 * MINUTE_MS
+"""The longest time that a logger is assumed to wait between two readings."""
 
 
 def measure(context: EventContext) -> None:
@@ -50,9 +48,8 @@ def measure(context: EventContext) -> None:
     if not context.action.readings:
         return
     moves, around = is_movement(context.action), _around(context)
-    first_ms = min(it.from_ms for it in context.action.readings)
-    opened = [it for it in context.named() if has_changed(context, it, first_ms)]
-    cargoes = {it: _Cargo(context, it, first_ms) for it in opened}
+    logs = defaultdict[str, list[tuple[Reading, Attachment]]](list)
+    others: dict[Reading, Rejected | None] = {}
     for index, reading in enumerate(context.action.readings):
         field = f"readings[{index}]"
         is_future = reading.to_ms > context.now_ms + FUTURE_MS
@@ -62,46 +59,31 @@ def measure(context: EventContext) -> None:
         present = [it for it in attachments if it.container in around]
         if device and present and not is_future and is_signed(context, device):
             for each in present:
-                _take(context, each, replace(reading, device=device), cargoes)
-        elif is_outside_for_goods(context, reading) or any(
-            cargoes[it].is_outside(reading) for it in opened
-        ):
+                logs[each.container].append((replace(reading, device=device), each))
+        elif present:
+            others[reading] = Rejected("supply.foreign_device", f"{field}.device")
+        elif device:
+            others[reading] = Rejected("supply.device_not_attached", f"{field}.device")
+        else:
+            others[reading] = None
+    for container, log in logs.items():
+        _apply(context, container, _periods(context, log))
+    if others:
+        _report(context, others)
+
+
+def _report(context: EventContext, readings: dict[Reading, Rejected | None]) -> None:
+    """Makes the event a report of unusable goods if any of the `readings`, which prove nothing, is
+    out of range. Each comes with its error for being in range."""
+    named = dict.fromkeys(context.named())
+    opened = (it for it in named if context.container(it).former_mc)
+    limits = strictest(_at_risk(context, it, readings)[1] for it in opened)
+    for reading, error in readings.items():
+        if exceeds(reading, limits) or is_outside_for_goods(context, reading):
             context.verdict, context.is_report = "hold", context.rule.effect == "observe"
             context.found_ms = min(context.found_ms, reading.from_ms)
-        elif device is not None and not (moves or context.is_report):
-            if present:
-                raise Rejected("supply.foreign_device", f"{field}.device")
-            raise Rejected("supply.device_not_attached", f"{field}.device")
-    for cargo in cargoes.values():
-        cargo.follow()
-
-
-def _take(
-    context: EventContext,
-    attachment: Attachment,
-    reading: Reading,
-    cargoes: dict[str, "_Cargo"],
-) -> None:
-    """Applies the part of a reading that falls into its device's `attachment`. A reading for a
-    single instant stands for the time since the previous one."""
-    state, item, until_ms = context.state, attachment.container, attachment.until_ms or NEVER
-    from_ms = since_ms = max(reading.from_ms, attachment.since_ms)
-    if reading.from_ms == reading.to_ms:
-        since_ms = min(from_ms, attachment.reported_ms)
-    if reading.to_ms <= attachment.since_ms or since_ms >= until_ms:
-        return
-    assert reading.device is not None, "only devices are attached"
-    reported_ms = max(attachment.reported_ms, reading.to_ms)
-    save_attachment(state, reading.device, replace(attachment, reported_ms=reported_ms))
-    container, gap = context.container(item), False
-    if attachment.until_ms is None:  # Otherwise, the device's removal has checked for a gap.
-        gap = is_gap(limits_of_item(context, item), container.reported_ms, from_ms)
-        reported_ms = max(container.reported_ms or 0, reading.to_ms)
-        CONTAINER.put(state, item, entry=replace(container, reported_ms=reported_ms))
-    span = replace(reading, from_ms=since_ms, to_ms=min(reading.to_ms, until_ms))
-    cargo = cargoes.setdefault(item, _Cargo(context, item, since_ms))
-    cargo.from_ms = min(cargo.from_ms, since_ms)
-    cargo.take(span, gap=gap)
+        elif error and not (is_movement(context.action) or context.is_report):
+            raise error
 
 
 def _around(context: EventContext) -> dict[str, None]:
@@ -122,88 +104,142 @@ def _around(context: EventContext) -> dict[str, None]:
     return found
 
 
-class _Cargo:
-    """The goods that a `container` had during the readings of one event, from `from_ms` on."""
+def _periods(
+    context: EventContext, log: list[tuple[Reading, Attachment]]
+) -> list[tuple[Reading, int | None]]:
+    """Notes that devices have reported, and returns the parts of their readings that fall into
+    their attachments. Each comes with the time at which it ended a pause, or None if the device's
+    removal has checked for gaps. A reading for an instant stands for the time since the last."""
+    found, previous = [], dict[tuple[bytes, Attachment], int]()
+    for reading, attachment in log:
+        assert reading.device is not None, "only devices are attached"
+        key, is_instant = (reading.device, attachment), reading.from_ms == reading.to_ms
+        from_ms, to_ms = reading.from_ms, reading.to_ms
+        if is_instant and to_ms > attachment.reported_ms:
+            from_ms = min(from_ms, max(previous.get(key, 0), attachment.reported_ms))
+        elif is_instant and key in previous:
+            from_ms = min(from_ms, previous[key])
+        elif is_instant:
+            from_ms, to_ms = _bridged(context.container(attachment.container).outside, to_ms)
+        if reading.to_ms > attachment.since_ms and from_ms < attachment.end_ms:
+            previous[key] = max(previous.get(key, 0), reading.to_ms)
+            from_ms, to_ms = max(from_ms, attachment.since_ms), min(to_ms, attachment.end_ms)
+            resumed_ms = reading.from_ms if attachment.until_ms is None else None
+            found.append((replace(reading, from_ms=from_ms, to_ms=to_ms), resumed_ms))
+    for (device, attachment), to_ms in previous.items():
+        reported = replace(attachment, reported_ms=max(attachment.reported_ms, to_ms))
+        save_attachment(context.state, device, reported)
+    return found
 
-    def __init__(self, context: EventContext, container: str, from_ms: int) -> None:
-        self._context = context
-        self._container = container
-        self.from_ms = from_ms
-        self._known = context.container(container).outside
-        self._exposure_ms = context.known(container).exposure_ms
-        self._excursions: list[Reading] = []
 
-    @cached_property
-    def _stays(self) -> list[Stay]:
-        to_ms = max(it.to_ms for it in self._context.action.readings)
-        return stays_in(self._context, self._container, self.from_ms, to_ms)
+def _bridged(outside: tuple[Span, ...], at_ms: int) -> tuple[int, int]:
+    """Returns the period that an instant stands for if later readings have overtaken it. The one
+    before it is unknown, so it joins the nearby periods that were out of range."""
+    if any(it.from_ms <= at_ms <= it.to_ms for it in outside):
+        return at_ms, at_ms
+    edges = (edge for it in outside for edge in (it.from_ms, it.to_ms))
+    near = [it for it in edges if abs(it - at_ms) <= _INTERVAL_MS]
+    from_ms = max((it for it in near if it < at_ms), default=at_ms)
+    return from_ms, min((it for it in near if it > at_ms), default=at_ms)
 
-    @cached_property
-    def _limits(self) -> Limits | None:
-        context = self._context
-        lots = limits_of_classes(context.state, [it.goods for it in self._stays if it.amount])
-        items = (limits_of_item(context, it.goods) for it in self._stays if not it.amount)
-        return strictest([lots, *items])
 
-    def is_outside(self, reading: Reading) -> bool:
-        """Returns True if a reading is out of range for any of the goods."""
-        former_mc = self._context.container(self._container).former_mc
-        former = None if former_mc is None else Limits(*former_mc, 0, None)
-        present = limits_of_item(self._context, self._container)
-        # Most readings are in range, and those must not cost a search.
-        return exceeds(reading, strictest([former, present])) and exceeds(reading, self._limits)
+def limits_ever(context: EventContext, item: str) -> Limits | None:
+    """Returns limits whose range suits an item and all that it has ever contained."""
+    former_mc = context.container(item).former_mc
+    return strictest([former_mc and Limits(*former_mc, NEVER, None), limits_of_item(context, item)])
 
-    def take(self, reading: Reading, *, gap: bool) -> None:
-        """Applies a reading to the container and its present contents. `gap` means that it came
-        too long after the previous one."""
-        context, item = self._context, self._container
-        limits, is_exposed = limits_of_item(context, item), False
-        if self.is_outside(reading):
-            self._excursions.append(reading)
-            container, exposure_ms = context.container(item), context.known(item).exposure_ms
+
+def limits_of_stays(context: EventContext, stays: Sequence[Stay]) -> Limits | None:
+    lots = limits_of_classes(context.state, [it.goods for it in stays if it.amount])
+    return strictest([lots, *(limits_of_item(context, it.goods) for it in stays if not it.amount)])
+
+
+def _at_risk(
+    context: EventContext, container: str, readings: Iterable[Reading]
+) -> tuple[list[Stay], Limits | None]:
+    """Returns the goods that a container had while `readings` may have been out of their range, and
+    their limits. Most readings are in range, and those must not cost a search."""
+    limits = limits_ever(context, container)
+    if not (outside := [it for it in readings if exceeds(it, limits)]):
+        return [], None
+    whole = Stay(container, min(it.from_ms for it in outside), NEVER)
+    stays = stays_in(context, whole, max(it.to_ms for it in outside))
+    return stays, limits_of_stays(context, stays)
+
+
+def _apply(context: EventContext, item: str, periods: list[tuple[Reading, int | None]]) -> None:
+    """Applies the `_periods` of its devices to an item, its contents and its former contents."""
+    stays, limits = _at_risk(context, item, [it for it, _ in periods])
+    before_ms, known = context.known(item).exposure_ms, context.container(item).outside
+    present = limits_of_item(context, item)
+    filled_ms = min((it.since_ms for it in stays if it.goods == item), default=NEVER)
+    for reading, resumed_ms in periods:
+        container, more_ms = context.container(item), 0
+        gap = resumed_ms is not None and is_gap(present, container.reported_ms, resumed_ms)
+        if resumed_ms is not None:
+            reported_ms = max(container.reported_ms or 0, reading.to_ms)
+            container = replace(container, reported_ms=reported_ms)
+        if is_outside := exceeds(reading, limits):
+            exposure_ms = context.known(item).exposure_ms
             spans, more_ms = merge_period(
                 container.outside, reading.from_ms, reading.to_ms, exposure_ms
             )
-            CONTAINER.put(context.state, item, entry=replace(container, outside=spans))
-            if is_exposed := any(it.goods == item for it in self._stays[:1]):
-                add_exposure(context.state, item, more_ms)
-        if (gap or is_exposed) and (limits := self._limits if is_exposed else limits):
-            hold_if_exceeded(context, item, reading, limits, gap=gap)
-
-    def follow(self) -> None:
-        """Applies the readings that were out of range to the goods that have left the container."""
-        if not self._excursions or (limits := self._limits) is None:
-            return
-        context, first = self._context, self._excursions[0]
-        spans = [*self._known, *(Span(it.from_ms, it.to_ms) for it in self._excursions)]
-        added = {self._container: context.known(self._container).exposure_ms - self._exposure_ms}
-        is_cleared = bool(context.container(self._container).cleared_ms)
-        for stay in (it for it in self._stays if it.goods != self._container):
-            before_ms = _covered_ms(self._known, stay.since_ms, stay.until_ms)
-            after_ms = _covered_ms(spans, stay.since_ms, stay.until_ms)
-            if before_ms == after_ms:
-                continue
-            if stay.amount:
-                # An amount keeps no time of its own, and only the first excursion may hold it.
-                was_free = before_ms <= limits.excursion_ms_max or is_cleared
-                if was_free and after_ms > limits.excursion_ms_max:
-                    hold_portion(context, stay)
-            else:
-                found = custody(context, stay.goods)
-                # The stays are outermost first, and an item inherits what its containers gain.
-                more_ms = after_ms - before_ms - sum([added.get(it, 0) for it in found.containers])
-                added[stay.goods] = max(more_ms, 0)
-                add_exposure(context.state, stay.goods, added[stay.goods])
-                is_new = not found.holds & HELD_EXCURSION
-                is_held = is_new and hold_if_exceeded(context, stay.goods, first, limits, gap=False)
-                if is_held and found.status != "active":
-                    alert_holder(context, stay.goods)
+            container = replace(container, outside=spans)
+        CONTAINER.put(context.state, item, entry=container)
+        if limits and is_outside and (reading.from_ms >= filled_ms or reading.to_ms > filled_ms):
+            add_exposure(context.state, item, more_ms)
+            _hold(context, item, reading, limits, gap=gap)
+        elif present and gap:
+            _hold(context, item, reading, present, gap=True)
+    if limits and (outside := [it for it, _ in periods if exceeds(it, limits)]):
+        gained = {item: context.known(item).exposure_ms - before_ms}
+        expose(context, [it for it in stays if it.goods != item], limits, outside, gained, known)
 
 
-def _covered_ms(spans: Iterable[Span], from_ms: int, to_ms: int) -> int:
-    """Returns how much of a period `spans` cover. They may overlap."""
-    total_ms = 0
-    for start_ms, end_ms in sorted((it.from_ms, min(it.to_ms, to_ms)) for it in spans):
-        total_ms += max(end_ms - max(start_ms, from_ms), 0)
-        from_ms = max(from_ms, end_ms)
+def expose(
+    context: EventContext,
+    stays: Sequence[Stay],
+    limits: Limits,
+    outside: Sequence[Reading],
+    gained: dict[str, int],
+    known: tuple[Span, ...] = (),
+) -> None:
+    """Adds the time that goods spent in the periods `outside`, beyond those already `known`, and
+    holds them if it is too long. `gained` has the part that their containers have got already."""
+    added = (Span(it.from_ms, it.to_ms) for it in outside)
+    spans = sorted([*known, *added], key=lambda it: it.from_ms)
+    assert context.state.history_meter is not None, "only events have readings"
+    context.state.history_meter.spend(len(stays) * len(spans) // OUTSIDE_MAX)
+    gains = Counter[str]()
+    for stay in stays:
+        before_ms, after_ms = (_covered_ms(it, stay) for it in (known, spans))
+        if not stay.amount:
+            gains[stay.goods] += after_ms - before_ms
+        elif after_ms > max(before_ms, limits.excursion_ms_max):
+            # An amount keeps no time of its own, and only the first excursion may hold it.
+            is_cleared = any(context.container(it).cleared_ms for it in gained)
+            if before_ms <= limits.excursion_ms_max or is_cleared:
+                hold_portion(context, stay)
+    # An item inherits what its containers gain, so those go first.
+    for found in sorted((custody(context, it) for it in +gains), key=lambda it: len(it.containers)):
+        inherited_ms = sum([gained.get(it, 0) for it in found.containers])
+        gained[found.item] = max(gains[found.item] - inherited_ms, 0)
+        add_exposure(context.state, found.item, gained[found.item])
+        if not custody(context, found.item).holds & HELD_EXCURSION:
+            _hold(context, found.item, outside[0], limits, gap=False)
+
+
+def _hold(context: EventContext, item: str, reading: Reading, limits: Limits, *, gap: bool) -> None:
+    is_held = hold_if_exceeded(context, item, reading, limits, gap=gap)
+    if is_held and custody(context, item).status != "active":
+        alert_holder(context, item)  # Used goods have no alert for their excursion.
+
+
+def _covered_ms(spans: Iterable[Span], stay: Stay) -> int:
+    """Returns how much of a stay `spans` cover. They are sorted, and may overlap."""
+    total_ms, from_ms = 0, stay.since_ms
+    for span in spans:
+        if span.to_ms > from_ms and span.from_ms < stay.until_ms:
+            start_ms, from_ms = max(span.from_ms, from_ms), min(span.to_ms, stay.until_ms)
+            total_ms += max(from_ms - start_ms, 0)
     return total_ms

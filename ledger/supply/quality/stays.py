@@ -4,23 +4,25 @@ A logger's file or a damage report often arrives after the container has been un
 the container alone would then leave its former contents usable (ADR 0076).
 """
 
+from bisect import bisect_left
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from itertools import islice
+from typing import NamedTuple
 
 from chain.errors import Rejected
-from ledger.schema.goods import ItemEntry
+from ledger.schema.goods import ITEM, NEVER, PACKED_ITEMS, ItemEntry
+from ledger.schema.stock import Filling
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.contradictions import long_timeline
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.events.fillings import fillings_of, level_at, lots_at
+from ledger.supply.events.fillings import fillings_of, lots_at
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
 from ledger.supply.events.relocating import ITEM_COST, alert_corrected, holder_of, overtaken
 from ledger.supply.holdings import free_at
 from ledger.supply.quality.roles import classes_in
-from ledger.supply.timeline import LATE_MS, READS_MAX
-
-NEVER: Final = (1 << 63) - 1
+from ledger.supply.tallies import Tally
+from ledger.supply.timeline import LATE_MS, READS_MAX, Timeline
 
 
 class Stay(NamedTuple):
@@ -40,26 +42,47 @@ def has_changed(context: EventContext, container: str, since_ms: int) -> bool:
     return max(inside.changed_ms, inside.ahead_ms) > max(since_ms, context.now_ms - LATE_MS)
 
 
-def stays_in(context: EventContext, container: str, from_ms: int, to_ms: int) -> list[Stay]:
-    """Returns `container` and the goods that have left it, as far as they were inside during a
-    period of the last three days. A container that all of them have left is omitted, because it may
-    have been refilled. If they are too many to find, their holders get `shipment.corrected`."""
-    whole = Stay(container, 0, NEVER)
-    if not has_changed(context, container, from_ms):
+def stays_in(context: EventContext, whole: Stay, to_ms: int) -> list[Stay]:
+    """Returns the stay of a container, and those of the goods that have left it in the last three
+    days, as far as they were inside between its start and `to_ms`. A container that has none of
+    them now is omitted, because it may have been refilled. If they are too many to find, their
+    holders get `shipment.corrected`."""
+    if not has_changed(context, whole.goods, whole.since_ms):
         return [whole]
-    found, from_ms = list[Stay](), max(from_ms, context.now_ms - LATE_MS)
+    found = list[Stay]()
     try:
         _check_budget(context)
-        for stay in _Search(context, to_ms).visit(whole._replace(since_ms=from_ms)):
-            found.append(stay)
+        for stay in _Search(context, to_ms).visit(whole):
+            if stay.until_ms > context.now_ms - LATE_MS:
+                found.append(stay)
             _check_budget(context)
     except Rejected as rejection:
         if rejection.code != "supply.overtaken":
             raise
-        for member in context.timeline.holders(container, from_ms):
-            alert_corrected(context, member, container, is_loss=False)
-        found = [whole, *(it for it in found if it.goods != container)]
+        for member in context.timeline.holders(whole.goods, whole.since_ms):
+            alert_corrected(context, member, whole.goods, is_loss=False)
+        found = [whole, *(it for it in found if it.goods != whole.goods)]
     return found
+
+
+def placements(timeline: Timeline, stay: Stay) -> Iterator[tuple[str, Stay]]:
+    """Yields the containers that an item was directly in during a `stay`, each with its part."""
+    item, end_ms = stay.goods, -1
+    packings = (it.at_ms for it in timeline.after(item, stay.since_ms) if it.container)
+    for at_ms in (stay.since_ms, *packings):
+        for container in timeline.locate(item, at_ms)[1][:1] if end_ms <= at_ms else ():
+            if at_ms <= stay.until_ms:
+                end_ms = left_ms(timeline, item, container, at_ms)
+                yield container, Stay(item, at_ms, min(end_ms, stay.until_ms))
+
+
+def left_ms(timeline: Timeline, item: str, container: str, since_ms: int) -> int:
+    """Returns when `item` first left `container` after `since_ms`, or `NEVER`."""
+    emptyings = timeline.emptyings(container)
+    first = bisect_left(emptyings, (since_ms + 1,))
+    moves = (it for it in timeline.after(item, since_ms) if not it.stays_in(container))
+    exits = (*islice(moves, 1), *timeline.openings(item, since_ms), *emptyings[first : first + 1])
+    return min((it.at_ms for it in exits), default=NEVER)
 
 
 def _check_budget(context: EventContext) -> None:
@@ -84,63 +107,73 @@ class _Search:
         if not (levels and has_changed(context, item, stay.since_ms)):
             yield stay
             return
-        entered = self._entered(item, stay.since_ms, to_ms)
-        portions = list(self._portions(stay, to_ms))
-        kept = {it for it in entered if _is_in(context.known(it), item)}
-        is_vacated = (entered or portions) and not (kept or self._keeps_amounts(item, to_ms))
-        if context.known(item).lot or not is_vacated:
+        inner = list(self._inner(item, stay.since_ms, to_ms))
+        kept = {it.goods for it in inner if _is_in(context.known(it.goods), item)}
+        loose = Tally(context.container(item).loose).amounts
+        lots = {it: fillings_of(context, item, it) for it in lots_at(context, item, stay.since_ms)}
+        keeps_amounts = any(_keeps(lots.get(it, ()), loose[it], to_ms) for it in loose)
+        # The packing of a new container's goods may have been booked after they went in.
+        is_new = not (inner or lots or context.container(item).former_mc)
+        if keeps_amounts or is_new or context.known(item).lot:
             yield stay
-        yield from portions
-        for each, since_ms in entered.items():
-            if each not in kept or has_changed(context, each, since_ms):
-                until_ms = min(stay.until_ms, self._left_ms(each, item, since_ms))
+        elif kept:
+            yield stay._replace(since_ms=min(it.since_ms for it in inner if it.goods in kept))
+        for lot, lines in lots.items():
+            yield from _portions(stay._replace(goods=lot), lines, loose.get(lot, 0), to_ms)
+        for each in inner:
+            if each.goods not in kept or has_changed(context, each.goods, each.since_ms):
                 assert context.state.meter is not None, "only events report problems"
                 context.state.meter.spend(ITEM_COST)
-                yield from self.visit(Stay(each, since_ms, until_ms), levels - 1)
+                until_ms = min(stay.until_ms, each.until_ms)
+                yield from self.visit(each._replace(until_ms=until_ms), levels - 1)
 
-    def _entered(self, container: str, from_ms: int, to_ms: int) -> dict[str, int]:
-        """Maps the items that were directly in `container` during a period to when that began."""
-        fillings = (it.at_ms for it in self._timeline.after(container, from_ms) if it.is_filling)
-        found = dict[str, int]()
-        for at_ms in (from_ms, *(it for it in fillings if it <= to_ms)):
-            if (items := self._timeline.contents(container, at_ms)) is None:
-                raise overtaken()
-            found = dict.fromkeys(items, at_ms) | found
-        return found
+    def _inner(self, container: str, from_ms: int, to_ms: int) -> Iterator[Stay]:
+        """Yields the stays of the items that were directly in `container` during a period."""
+        context, timeline = self._context, self._timeline
+        assert context.state.history_meter is not None, "only events report problems"
+        items = dict.fromkeys(timeline.packed_before(container, from_ms))
+        later = timeline.after(container, from_ms)
+        if timeline.is_cut(container) and later == timeline.after(container, -1):
+            items |= dict.fromkeys(timeline.packed_before(container, to_ms))
+        for move in later:
+            listed = PACKED_ITEMS.get(context.state, move.number) if move.is_filling else None
+            if listed and move.at_ms <= to_ms:
+                context.state.history_meter.spend(len(listed.items))
+                _check_budget(context)
+                items |= dict.fromkeys(listed.items)
+        for item in items:
+            # Most goods in a refrigerator stay or left long ago, so skip their histories.
+            if (entry := ITEM.get(context.state, item)) is None or entry.status == "undone":
+                continue
+            if entry.dated_ms <= from_ms and _is_in(context.known(item), container):
+                yield Stay(item, from_ms, NEVER)
+            elif entry.dated_ms > from_ms or entry.packed:
+                for place, stay in placements(timeline, Stay(item, from_ms, NEVER)):
+                    if place == container and stay.since_ms <= to_ms:
+                        yield stay
 
-    def _left_ms(self, item: str, container: str, since_ms: int) -> int:
-        """Returns when `item` first left `container` after `since_ms`, or `NEVER`."""
-        timeline = self._timeline
-        exits = [it for it in timeline.after(item, since_ms) if not it.stays_in(container)]
-        exits += [*timeline.openings(item, since_ms), *timeline.emptyings(container)]
-        return min((it.at_ms for it in exits if it.at_ms > since_ms), default=NEVER)
 
-    def _portions(self, stay: Stay, to_ms: int) -> Iterator[Stay]:
-        """Yields the unpackings of the amounts that a container had during its `stay`."""
-        context, container = self._context, stay.goods
-        for lot in lots_at(context, container, stay.since_ms):
-            lines = fillings_of(context, container, lot)
-            left = level_at(context, container, lot, stay.since_ms)
-            starts = (it.at_ms for it in lines if it.change > 0 and it.at_ms <= stay.since_ms)
-            firsts = (it for it in starts if level_at(context, container, lot, it - 1) <= 0)
-            since_ms = max(firsts, default=0) if left > 0 else stay.since_ms
-            for line in lines:
-                if line.at_ms <= stay.since_ms or (line.change > 0 and line.at_ms > to_ms):
-                    continue
-                count = min(-line.change, left)
-                left -= count
-                if count > 0 and line.status == "active":
-                    until_ms = min(stay.until_ms, line.at_ms)
-                    yield Stay(lot, since_ms, until_ms, count, line.member)
+def _portions(stay: Stay, lines: tuple[Filling, ...], level: int, to_ms: int) -> Iterator[Stay]:
+    """Yields the unpackings of what a container had of a lot from the start of `stay` to `to_ms`.
+    `lines` are its fillings with that lot, which have left it with the amount `level`."""
+    left, since_ms = level - sum([it.change for it in lines]), 0
+    for line in lines:
+        if line.change > 0:
+            if line.at_ms <= to_ms:
+                since_ms, left = since_ms if left > 0 else line.at_ms, left + line.change
+            continue
+        count = min(-line.change, left)
+        left -= count
+        if count > 0 and line.at_ms > stay.since_ms and line.status == "active":
+            yield Stay(stay.goods, since_ms, min(stay.until_ms, line.at_ms), count, line.member)
 
-    def _keeps_amounts(self, container: str, at_ms: int) -> bool:
-        """Returns True if `container` may still have amounts that it had at `at_ms`."""
-        context = self._context
-        for lot in (it.item_class for it in context.container(container).loose):
-            times = (it.at_ms for it in fillings_of(context, container, lot) if it.at_ms > at_ms)
-            if all(level_at(context, container, lot, it) > 0 for it in (at_ms, *times)):
-                return True
-        return False
+
+def _keeps(lines: tuple[Filling, ...], level: int, at_ms: int) -> bool:
+    """Returns True if a container has had some of a lot ever since `at_ms`. See `_portions`."""
+    for line in reversed(lines):
+        if line.at_ms > at_ms and (level := level - line.change) <= 0:
+            return False
+    return True
 
 
 def _is_in(entry: ItemEntry, container: str) -> bool:

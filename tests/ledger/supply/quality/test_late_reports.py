@@ -22,6 +22,7 @@ from ledger.state import decoded
 from ledger.supply.custody import holds_in
 from ledger.supply.holdings import free_at
 from ledger.supply.queries.alerts import alerts
+from ledger.supply.timeline import LOOK_BACK_MAX
 from ledger.supply.usage import PIECE
 from tests.ledger.harness import digest, person
 from tests.ledger.supply.events.totes import MEMBERS, World
@@ -165,6 +166,9 @@ def test_any_order_holds_the_same_goods(start: str, shuffled: str, held: str) ->
 DELIVERED = "M packing K a b, M shipping K W, W receiving K"
 PASSED_ON = "W shipping K H, H receiving K, H unpacking K a"
 REFILLED = "H receiving K, H unpacking K, H shipping K M, M receiving K, M packing K c"
+LOADED, ARRIVED = "M packing K a b, M shipping K W", f"W receiving K, {PASSED_ON}"
+REUSED = "M packing K b, M logging K warm"
+FILLED, EMPTIED = "M packing K a, M packing P b, *M packing P K", "M unpacking K"
 
 
 # The events that begin with "*" arrive last.
@@ -197,6 +201,19 @@ REFILLED = "H receiving K, H unpacking K, H shipping K M, M receiving K, M packi
         (f"{DELIVERED}, {PASSED_ON}, *W inspecting K damaged", None),
         (f"{DELIVERED}, *H inspecting K damaged, {PASSED_ON}", "ab"),
         (f"{DELIVERED}, *M inspecting K damaged, {PASSED_ON}", None),
+        (f"{LOADED}, *W unloading K damaged, *M unloading K conformant, {ARRIVED}", "ab"),
+        (f"{SENT}, H unpacking K, *M logging K {WARM}, H packing K a", ""),
+        (f"{PALLET}, *M logging P warm warm, H unpacking P, H unpacking K a, H packing L a", ""),
+        (f"M packing K a, *M packing K b, M attaching K, M logging K {WARM}, {EMPTIED}", "AB"),
+        (f"M packing K a, *M packing K b, M attaching K, M logging K warm warm, {EMPTIED}", ""),
+        (f"{FILLED}, M attaching P, M logging P {WARM}, M unpacking P, {EMPTIED}", "AB"),
+        (f"{FILLED}, M attaching P, M logging P warm, M unpacking P b, M logging P {WARM}", "a"),
+        (f"*M packing K a, M attaching K, *M logging K {WARM}, M shipping a H", "A"),
+        (f"*M packing K a, M attaching K, M logging K {WARM}, {EMPTIED}, {REUSED}", "a"),
+        (f"{FILLED}, M inspecting P damaged, M unpacking P, {EMPTIED}", "ab"),
+        (f"{FILLED}, M inspecting P damaged, M inspecting P conformant, M unpacking P", ""),
+        (f"{FILLED}, M unpacking P K, M attaching P, M logging P {WARM}", "B"),
+        (f"M packing K a, *{BULK}, M logging K {WARM}, H unpacking K", "A"),
     ],
 )
 def test_a_late_report_concerns_the_goods_of_its_time(history: str, held: str | None) -> None:
@@ -214,11 +231,80 @@ def test_an_earlier_holder_cannot_lift_a_late_hold() -> None:
     assert "shipment.corrected" in trip.alerted("hospital")
 
 
+def test_a_backdated_logger_holds_no_goods_of_a_totes_earlier_trip() -> None:
+    trip = Trip(
+        f"M packing K a b, W attaching K, M logging K {WARM}, M unpacking K, M shipping K W, "
+        "W receiving K"
+    )
+    assert trip.play([0, 3, 4, 5, 1]) == []
+    trip.play([2])
+    assert trip.held() == ""
+
+
+def test_a_removal_dated_before_the_shipping_hides_no_gap() -> None:
+    trip = Trip("M packing K m, M attaching K, H detaching K, M shipping K H, H receiving K")
+    assert (trip.play([0, 1, 3, 4, 2]), trip.held()) == ([], "M")
+
+
 @pytest.mark.parametrize(("then", "is_undone"), [("M storing K", True), ("M shipping K H", False)])
 def test_only_the_holder_can_reverse_a_late_removal(then: str, is_undone: bool) -> None:
     trip = Trip(f"M packing K a, M attaching K, M detaching K, M packing K b, {then}")
     assert trip.play([0, 1, 3, 4, 2]) == []
     assert trip.declare("manufacturer", trip.actions[2]).ok == is_undone
+
+
+def test_a_busy_logger_hides_no_report() -> None:
+    logged = ", ".join(["M logging K cool"] * LOOK_BACK_MAX)
+    trip = Trip(f"{SENT}, H receiving K, H inspecting K damaged, H unpacking K, {logged}")
+    order = sorted(range(len(trip.lines)), key=lambda it: it == 4)
+    assert (trip.play(order), trip.held()) == ([], "ab")
+
+
+def test_a_member_learns_that_a_tote_was_warm_before_its_use() -> None:
+    trip = Trip(f"{SENT}, M logging K {WARM}, H receiving K, H dispensing K")
+    assert trip.play([0, 1, 2, 4, 5, 3]) == []
+    assert "shipment.corrected" in trip.alerted("hospital")
+
+
+def test_a_file_follows_a_pack_that_was_inside_twice() -> None:
+    trip = Trip(
+        "M packing K a, M attaching K, M logging K warm, M unpacking K a, M packing K a, "
+        "M logging K warm warm, M unpacking K a, M packing K b, M logging K warm"
+    )
+    assert trip.play([0, 1, 3, 4, 6, 7]) == []
+    readings = tuple(it for index in (2, 5, 8) for it in trip.actions[index].readings)
+    assert trip.capture("manufacturer", replace(trip.actions[8], readings=readings)).ok
+    assert trip.held() == "A"
+
+
+def test_a_file_reaches_back_to_the_start_of_a_long_trip() -> None:
+    rest = " pause" * (4 * DAY_MS // STEP_MS)
+    trip = Trip(f"{SENT}, M logging K {WARM}{rest}, H receiving K, H unpacking K a")
+    assert (trip.play([0, 1, 2, 4, 5, 3]), trip.held()) == ([], "AB")
+
+
+def test_an_old_report_holds_only_the_members_own_goods() -> None:
+    trip = Trip(
+        "M packing K a, M inspecting K x damaged, M shipping K H, H unpacking K, H packing K a"
+    )
+    assert trip.play([0, 2, 3, 4]) == []
+    trip.pass_time(3 * DAY_MS + 1)
+    assert trip.unpack("hospital", ITEMS["K"]).ok
+    assert (trip.play([1]), trip.held()) == ([], "x")
+
+
+@pytest.mark.parametrize("order", [[[1, 2, 3, 4]], [[1], [2], [3], [4]], [[4], [3], [2], [1]]])
+@pytest.mark.parametrize(("rest", "held"), [("warm warm", "AB"), ("cool cool", "")])
+def test_a_backlog_counts_after_a_later_reading(
+    order: list[list[int]], rest: str, held: str
+) -> None:
+    trip = Trip(f"{SENT}, M logging K cool warm warm {rest} cool")
+    assert trip.play(range(3)) == []
+    instants = [replace(it, from_ms=it.to_ms) for it in trip.actions[3].readings]
+    for indexes in ([0], [5], *order, *order):
+        readings = tuple(instants[it] for it in indexes)
+        assert trip.observe("manufacturer", "sensor_reporting", ITEMS["K"], readings=readings).ok
+    assert trip.held() == held
 
 
 @pytest.mark.parametrize("report", [f"M logging K {WARM}", "M measuring K warm"])
