@@ -188,7 +188,7 @@ def _is_bridged(timeline: Timeline, item: str, number: int) -> bool:
     sent = next((it for it in moves if it.number == number), None)
     if sent is None:
         return timeline.is_listing(item, number)  # Its container made the trip.
-    for move in moves:
+    for move in sorted(moves + timeline.listings(item)):
         is_own = move.member == sent.member and sent.effect == "ship"
         if move > sent and (is_own or move.number < number):
             last, _ = timeline.locate(item, move.at_ms - 1)

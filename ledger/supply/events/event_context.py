@@ -114,7 +114,6 @@ class EventContext:
         "passed",
         "passed_goods",
         "posted",
-        "reassigned",
         "refilled",
         "request",
         "returned",
@@ -165,8 +164,6 @@ class EventContext:
         """How the event changes the goods that other events sold or used inside containers."""
         self.enclosed: defaultdict[Move, Tally] = defaultdict(Tally)
         """What those events gain at least, even if their containers have come back."""
-        self.reassigned: dict[str, None] = {}
-        """The items that the event has moved from one sale or use to another."""
         self._redated: defaultdict[str, Tally] = defaultdict(Tally)
         """The part of `moves` that has the times of such events, by location."""
         self.passed: list[str] = []

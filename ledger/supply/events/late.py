@@ -326,8 +326,15 @@ class Late:
                 self._touch(item)
             if self._is_emptying or (self._effect == "ship" and item in context.unsettled):
                 self._touch_contents(item, NESTED_LEVELS_MAX)
-            elif self._effect in _RECEIPTS:
+            if self._effect in _RECEIPTS or (item in context.unsettled and self._is_stored(item)):
                 self._touch_scanned(item, NESTED_LEVELS_MAX)
+
+    def _is_stored(self, item: str) -> bool:
+        """Returns True if the event ships a container that its receiver has stored since."""
+        context, receiver = self._context, self._context.action.receiver
+        if self._effect != "ship" or receiver is None or not context.known(item).contains:
+            return False
+        return self._timeline.is_stored(item, receiver, context.at_ms, context.now_ms)
 
     def _touch_scanned(self, container: str, levels: int) -> None:
         """Touches the contents that seemed to have arrived alone, because they were scanned

@@ -5,7 +5,7 @@ reads the moves in the order of their times, so their order of arrival does not 
 """
 
 from functools import cache
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -118,11 +118,11 @@ def settle(context: EventContext) -> None:
         _retract_picks(context, item)
     # These go first, because the place of a container can depend on whether it is empty.
     for item in filter(context.timeline.listings, context.unsettled):
-        _settle_and_note(context, item)
+        settle_item(context, item)
     for item in context.unsettled:
         _retract_moves(context, item)
         _retract_openings(context, item)
-        _settle_and_note(context, item)
+        settle_item(context, item)
         later = context.timeline.after(item, context.at_ms)
         if not (context.is_late or later) and context.known(item).contains:
             # A trace must not give goods the observations of a container that they had left.
@@ -131,15 +131,19 @@ def settle(context: EventContext) -> None:
             own = [Receipt(each.at_ms, each.member) for each in later if each.is_receipt]
             context.note_inside(packed.container, 0, (*own, *context.container(item).receipts))
             # What seemed to be a delivery may be the return from the container's customer or ward.
-            if returns := [each.at_ms for each in later if each.is_return]:
+            moves = context.timeline.after(item, context.at_ms - 1)
+            if returns := [each.at_ms for each in moves if each.is_return]:
                 context.note_ahead(custody(context, item).containers, max(returns))
     if context.rule.effect == "pack" and context.is_late and not context.action.declares_error:
         _note_packed(context)
 
 
-def _settle_and_note(context: EventContext, item: str) -> None:
-    if was := settle_item(context, item):
-        known = SETTLED.get(context.state, context.number, item)
+def settle_item(context: EventContext, item: str) -> None:
+    """Moves an item to the end of its course, and notes where it was for the event's reversal."""
+    known = SETTLED.get(context.state, context.number, item)
+    if known and known.rearranged and context.known(item).status != "active":
+        return  # `_left_behind` goes by the history before the event, so it would repeat itself.
+    if was := _catch_up(context, item):
         was = known if known and known.rearranged else was
         SETTLED.put(context.state, context.number, item, entry=was)
         context.is_late = True
@@ -180,8 +184,7 @@ def _retract_openings(context: EventContext, case: str) -> None:
                 break
             _reinterpret(context, inner, opening.number, RemarkEntry("retracted"))
             add_contents(context, outer, opening.at_ms, [inner], Tally())
-            if was := settle_item(context, inner):
-                SETTLED.put(context.state, context.number, inner, entry=was)
+            settle_item(context, inner)
 
 
 def is_drawn(context: EventContext, member: str, container: str, since_ms: int) -> bool:
@@ -220,24 +223,25 @@ def _retract_picks(context: EventContext, item: str) -> None:
         if (effect := rule_of(event).effect) not in {"receive", "accept", "observe"}:
             continue
         implied, remark = IMPLIED.get(state, number, item), REMARK.get(state, number, item)
-        if remark == RemarkEntry("repeated") and event.disposition == RETURNED:
+        is_return = event.disposition == RETURNED
+        if remark == RemarkEntry("repeated") and is_return:
             _restore_return(context, item, number, at_ms)
-        if event.step in IN_STOCK and (remark is None or remark.kind in {"passed", "repeated"}):
+        if _is_storing(context, item, number, event):
             note_arrival(context, item, number, event.organization, at_ms)
-        if remark and remark.kind not in {"passed", "arrived", "stocked"}:
-            continue
-        is_receipt = effect in {"receive", "accept"} and event.before is None
-        is_pick = effect == "observe" and (remark or (implied and implied.packed))
-        if (is_receipt or is_pick) and context.now_ms <= event.recorded_ms + LATE_MS:
+        is_pick = effect != "observe" or remark or (implied and implied.packed)
+        is_open = remark is None or remark.kind in {"passed", "arrived", "stocked"}
+        if is_pick and is_open and context.now_ms <= event.recorded_ms + LATE_MS:
             last, around = context.timeline.locate(item, at_ms - 1)
             last = _arrival(context, last, around, at_ms)
-            if last and last.status != "active" and event.disposition == RETURNED:
-                continue  # The item came back without its container.
+            if not (around and last) or (last.status != "active" and (event.before or is_return)):
+                continue  # The item came, or came back, without its container.
             # Unlike `Timeline.has_arrived_packed`, this includes a tote that the member filled.
-            if around and last and last.effect != "ship" and last.member == event.organization:
+            if last.effect != "ship" and last.member == event.organization:
                 IMPLIED.put(state, number, item, entry=ImpliedEntry(None, 0))
                 _reinterpret(context, item, number, RemarkEntry("repeated"))
                 add_contents(context, around[0], at_ms, [item], Tally())
+                if event.before:  # Its return is moot now, so no reversal may take it out again.
+                    _catch_up(context, item)
 
 
 def _events_of(context: EventContext, item: str) -> list[tuple[int, int, EventEntry]]:
@@ -254,25 +258,33 @@ def note_finds(context: EventContext, item: str) -> bool:
     if found.entry.contains or found.entry.dated_ms <= context.at_ms:
         return False
     for at_ms, number, event in _events_of(context, item):
-        member, remark = event.organization, REMARK.get(context.state, number, item)
+        member, is_new = event.organization, at_ms > context.at_ms
         is_plain = event.min_mc is None and not event.vouched and verdict_of(event) != "hold"
-        is_new = at_ms > context.at_ms and (not remark or remark.kind in {"passed", "repeated"})
-        if event.step in IN_STOCK and is_plain and is_new and is_effective(event):
-            if member not in apart:
+        if is_new and is_plain and _is_storing(context, item, number, event):
+            if member not in apart:  # Its first observation shows how the member got the pack.
                 apart[member] = _was_apart(context, found, number, event)
             if apart[member]:
                 _reinterpret(context, item, number, RemarkEntry("stocked"))
     return any(apart.values())
 
 
+def _is_storing(context: EventContext, item: str, number: int, event: EventEntry) -> bool:
+    """Returns True if an event observed an item in stock, and does not count as its receipt yet."""
+    remark = REMARK.get(context.state, number, item)
+    is_open = remark is None or remark.kind in {"passed", "repeated"}
+    return is_open and event.step in IN_STOCK and is_effective(event)
+
+
 def _was_apart(context: EventContext, found: Custody, number: int, event: EventEntry) -> bool:
-    """Returns True if the member that observed a pack in `event` has not had its containers since.
-    Only its own events count, because a sender can forge or misdate the others."""
+    """Returns True if the member that observed a pack in `event` has not had its containers since,
+    or received them in that event. Only its own events count, as a sender can forge the others."""
     timeline, member, at_ms = context.timeline, event.organization, time_of(event)
     around = (it for each in (context.at_ms, at_ms) for it in timeline.locate(found.item, each)[1])
     for container in dict.fromkeys((*found.containers, *around)):
         if (moves := timeline.handlings(container)) is None:
             return False
+        if any(it.number == number and it.is_receipt for it in moves):
+            break
         own = (it for it in moves if it.member == member)
         last = max((it for it in own if not (it.is_guess and it.number == number)), default=None)
         if last and (last.at_ms >= at_ms or (last.holder, last.status) == (member, "active")):
@@ -332,9 +344,9 @@ def _note_packed(context: EventContext) -> None:
     if times:
         context.note_ahead((parent, *custody(context, parent).containers), max(times))
     for item in context.passed:  # The container's receipt may show that this was a second scan.
-        for move in context.timeline.after(item, context.at_ms)[:1]:
-            if move.is_receipt:
-                context.note_inside(parent, move.at_ms, ())
+        later = context.timeline.after(item, context.at_ms)
+        for move in takewhile(lambda it: it.is_receipt, later):
+            context.note_inside(parent, move.at_ms, ())
 
 
 def settle_missing(context: EventContext) -> None:
@@ -348,7 +360,7 @@ def settle_missing(context: EventContext) -> None:
         if entry is not None and entry.shipment is None and entry.custodian != context.organization:
             course = course_of(context, item)
             if course is not None and course.end != course.start:
-                settle_item(context, item)
+                _catch_up(context, item)
                 found, goods = custody(context, item), Tally()
                 if found.shipment is not None and found.custodian == entry.custodian:
                     # The sender keeps custody of a shipment, but its stock has lost the goods.
@@ -356,11 +368,8 @@ def settle_missing(context: EventContext) -> None:
                     context.corrected.setdefault(found.custodian, Tally()).add(goods.contents(), -1)
 
 
-def settle_item(context: EventContext, item: str) -> SettledEntry | None:
+def _catch_up(context: EventContext, item: str) -> SettledEntry | None:
     """Moves an item to the end of its course. Returns where it was, or None if it stays."""
-    # `_left_behind` goes by the history before the event, so it would correct the item again.
-    if item in context.reassigned:
-        return None
     found, later = custody(context, item), context.timeline.after(item, context.at_ms)
     is_closed = any(context.now_ms > each.recorded_ms + LATE_MS for each in later)
     is_ended = found.entry.status != "active"
@@ -373,8 +382,6 @@ def settle_item(context: EventContext, item: str) -> SettledEntry | None:
     context.note_ahead(found.containers, found.entry.dated_ms)
     if assumed:
         relocate(context, item, assumed, target)
-        if target.ending and not target.packed:
-            context.reassigned[item] = None
     else:
         move_to(context, item, target, shipment=None if found.containers else found.shipment)
     if context.rule.effect == "pack" and found.containers[:1] == (context.borrowed,):
@@ -407,11 +414,24 @@ def _left_behind(context: EventContext, item: str) -> Place | None:
             return _place_after(last)
     carried = context.timeline.carried(item, -1)
     moves = (*carried, *context.timeline.after(item, -1))
+    if start and start.container and all(it.status == "active" for it in moves):
+        return _left_at_ending(context, item, start.container)
     endings = [it for it in moves if (it.member, it.status) == (entry.custodian, entry.status)]
     course = course_of(context, item) if endings and max(endings) in carried else None
     # A gap in the history must not bring the item back to where it was before its packing.
     is_followed = course and (course.end.container or course.end > max(endings))
     return _place_after(max(endings)) if is_followed else None
+
+
+def _left_at_ending(context: EventContext, item: str, container: str) -> Place | None:
+    """Returns where a late emptying has left an item that a member received beside a `container`
+    which it has ended since, once the item's history shows that it came by itself."""
+    entry, course = context.known(item), course_of(context, item)
+    ending, _ = context.timeline.locate(container, context.now_ms)
+    if not (ending and course and course.end.is_receipt and course.end.member == ending.member):
+        return None
+    is_there = (ending.member, ending.status) == (entry.custodian, entry.status)
+    return _place_after(ending) if is_there else None
 
 
 def _place_after(ending: Move) -> Place:
@@ -471,15 +491,19 @@ def _loose_destination(
 
 
 def _is_unreceived(context: EventContext, item: str) -> bool:
-    """Returns True if an item's last shipment was closed by a second scan from an earlier trip."""
+    """Returns True if an item's last shipment was closed by a second scan from an earlier trip, or
+    by an earlier event that only seemed to take the last of its contents."""
     start, _ = context.timeline.since_applied(item)
     if start is None or start.effect != "ship":
         return False
     scans = (it for it in context.timeline.after(item, -1) if it.is_rescan and it < start)
     events = filter(None, (EVENT.get(context.state, it.number) for it in scans))
+    is_opened = any(it.number > start.number for it in context.timeline.openings(item, -1))
+    has_more = context.container(item).children and not DRAWN.get(context.state, item)
+    is_closed = (is_opened and has_more) or start.number in (it.shipment for it in events)
     # Unless the item came back in between, its sender may have postdated the shipping.
     before, _ = context.timeline.locate(item, start.at_ms - 1)
-    return bool(before and before.allows(start)) and start.number in (it.shipment for it in events)
+    return bool(before and before.allows(start) and is_closed)
 
 
 def _is_misdated(context: EventContext, move: Move) -> bool:

@@ -247,6 +247,20 @@ def test_reversals_put_back_a_pack_that_was_beside_its_case(step: str) -> None:
     assert (place[:3], tote) == (("hospital", None, "active"), (ITEMS["K"],))
 
 
+@pytest.mark.parametrize("order", [(3, 4), (4, 3)])
+@pytest.mark.parametrize("use", ["H dispensing K", "H shipping K outside"])
+def test_reversing_the_returns_of_a_tote_and_its_pack_restocks_nothing(
+    use: str, order: tuple[int, int]
+) -> None:
+    returns = ["H receiving K returned", "H receiving a returned"]
+    gateways = Gateways(["M packing K a b", "M shipping K H", use, *returns])
+    gateways.deliver([0, 1, 2, 4, 3])
+    for index in order:
+        gateways.reverse(index)
+    (scanned, _), (other, _) = gateways.result("a"), gateways.result("b")
+    assert scanned[:3] == other[:3] != ("hospital", None, "active")
+
+
 @pytest.mark.parametrize("step", ["shipping K b W", "packing P K b"])
 def test_a_pack_goes_beside_its_case_if_its_late_packing_is_reversed(step: str) -> None:
     lines = ["M packing K a", "M packing K b", f"M {step}"]
@@ -307,17 +321,22 @@ def test_using_a_pack_that_was_not_in_its_case_raises_an_alert(delivery: str, us
         assert gateways.unbacked(member) == gateways.unbacked("manufacturer"), member
 
 
-@pytest.mark.long
-def test_a_pallet_that_is_too_large_to_search_can_be_emptied_late(chain: SupplyHarness) -> None:
-    cases = {f"urn:{case}": [pack(f"{case}-{it}") for it in range(1_000)] for case in range(66)}
-    pallet, at_ms = ITEMS["P"], chain.timestamp_ms - 9
+def ship_large_pallet(chain: SupplyHarness, count: int, at_ms: int) -> list[str]:
+    """Ships `count` full cases to the hospital at `at_ms + 4`. Returns one pack of each."""
+    cases = {f"urn:{case}": [pack(f"{case}-{it}") for it in range(1_000)] for case in range(count)}
     for case, packs in cases.items():
         assert chain.commission("manufacturer", *packs, event_time_ms=at_ms).ok
         assert chain.pack("manufacturer", case, *packs, event_time_ms=at_ms + 1).ok
-    assert chain.pack("manufacturer", pallet, *cases, event_time_ms=at_ms + 2).ok
-    assert chain.ship("manufacturer", "hospital", pallet, event_time_ms=at_ms + 4).ok
-    for packs in cases.values():
-        assert chain.ship("hospital", "wholesaler", packs[0], event_time_ms=at_ms + 5).ok
+    assert chain.pack("manufacturer", ITEMS["P"], *cases, event_time_ms=at_ms + 2).ok
+    assert chain.ship("manufacturer", "hospital", ITEMS["P"], event_time_ms=at_ms + 4).ok
+    return [packs[0] for packs in cases.values()]
+
+
+@pytest.mark.long
+def test_a_pallet_that_is_too_large_to_search_can_be_emptied_late(chain: SupplyHarness) -> None:
+    pallet, at_ms = ITEMS["P"], chain.timestamp_ms - 9
+    for first in ship_large_pallet(chain, 66, at_ms):
+        assert chain.ship("hospital", "wholesaler", first, event_time_ms=at_ms + 5).ok
     assert chain.unpack("manufacturer", pallet, event_time_ms=at_ms + 3, heavy=True).ok
     found = alerts(chain.state, "hospital", chain.timestamp_ms, 99).alerts
     assert "shipment.unbacked" in {each.kind for each in found}
@@ -331,16 +350,10 @@ def test_a_pallet_that_is_too_large_to_search_can_be_emptied_late(chain: SupplyH
 def test_a_large_pallet_can_arrive_after_scans_of_its_packs(
     chain: SupplyHarness, step: str
 ) -> None:
-    cases = {f"urn:{case}": [pack(f"{case}-{it}") for it in range(1_000)] for case in range(12)}
     pallet, at_ms = ITEMS["P"], chain.timestamp_ms - 9
-    for case, packs in cases.items():
-        assert chain.commission("manufacturer", *packs, event_time_ms=at_ms).ok
-        assert chain.pack("manufacturer", case, *packs, event_time_ms=at_ms + 1).ok
-    assert chain.pack("manufacturer", pallet, *cases, event_time_ms=at_ms + 2).ok
-    assert chain.ship("manufacturer", "hospital", pallet, event_time_ms=at_ms + 3).ok
-    scanned = [packs[0] for packs in cases.values()]
-    assert chain.receive("hospital", *scanned, event_time_ms=at_ms + 5).ok
-    assert chain.observe("hospital", step, pallet, event_time_ms=at_ms + 4, heavy=True).ok
+    scanned = ship_large_pallet(chain, 12, at_ms)
+    assert chain.receive("hospital", *scanned, event_time_ms=at_ms + 6).ok
+    assert chain.observe("hospital", step, pallet, event_time_ms=at_ms + 5, heavy=True).ok
     assert {chain.custody(it).outermost for it in scanned} == {pallet}
 
 
@@ -864,6 +877,37 @@ HISTORIES = {
     "the returns of a pack and its tote overtake the dispensing": """
         0 M packing K b, 1 M shipping K H, 2 H receiving K, 5 H dispensing K,
         4 H receiving b returned, 3 H receiving K returned""",
+    "a pack is stored beside a tote that has been dispensed since": """
+        0 M packing K a b, 5 M unpacking K a, 4 M shipping a H, 1 M shipping K H, 3 H storing K a,
+        2 H dispensing K""",
+    "a pack that was sent ahead seems to deliver its tote": """
+        0 M packing K a, 3 M packing K b, 6 M unpacking K a, 5 M shipping a W, 1 W receiving a,
+        4 M storing K, 2 M shipping K W""",
+    "a pack's receipt seems to end the later trip of its old pallet": """
+        0 M packing K b, 1 M packing P K, 11 M unpacking P K, 10 M shipping K W, 4 W storing K,
+        12 W shipping K H, 9 H receiving b, 5 H shipping b M, 6 M receiving b, 7 M packing P b,
+        2 M shipping P W, 8 W storing P, 3 W shipping P M""",
+    "a stored pack seems to end its tote's second trip": """
+        0 M packing K a, 6 M shipping K W, 1 W storing K, 2 W storing a, 5 W shipping K M,
+        4 M storing K, 3 M shipping K W""",
+    "a pack's second scan follows an earlier one that lists it": """
+        6 M packing K a, 12 M packing K b, 7 M shipping K H, 11 H receiving K, 2 H shipping K M,
+        0 M receiving K b, 4 M shipping K H, 8 H storing K, 1 H shipping K W, 9 W storing K,
+        10 W shipping K b M, 3 M receiving K, 5 M receiving b""",
+    "a pack's second scan overtakes its tote's return": """
+        0 M packing P c, 1 M shipping P outside, 3 M receiving P returned,
+        2 M receiving c returned""",
+    "a late voiding leads to a shipping that only lists the pack": """
+        0 M packing P c, 1 M shipping b W, 2 W storing b, 3 W shipping b M, 5 W void_shipping b M,
+        8 W shipping b M, 7 M storing b, 6 M packing P b, 4 M shipping P b H""",
+    "a pack's return and repacking overtake its tote's sale in reverse": """
+        0 M shipping b H, 1 H storing b, 2 H packing L b, 5 H shipping L outside,
+        4 H receiving b returned, 3 H packing L b""",
+    "a pack was received beside a tote that went to a ward empty": """
+        0 M packing K a b, 5 M unpacking K, 1 M shipping K H, 4 M shipping a H, 2 H receiving K a,
+        3 H dispensing K""",
+    "a case from a pallet is stored with its pack after its dispensing": """
+        0 M packing K a b, 1 M packing P K, 2 M shipping P H, 4 H storing K a, 3 H dispensing K""",
 }
 """Each line starts with its place in the order of arrival."""
 
