@@ -570,7 +570,7 @@ class RemarkEntry(Record, frozen=True):
     - `passed`: the item had a later event, so this one only completed its history
     - `borrowed`: the event filled or emptied it after it had moved on
     - `emptied`: the event took out its old contents after it had been refilled
-    - `held`: the event could not write it off, and put it on hold instead
+    - `held`: the event only put it on hold, because it could not write it off or did not name it
     - `taken`: the event took it back from `custodian`, where the ledger had it `packed`
     """
 

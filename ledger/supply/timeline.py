@@ -20,7 +20,15 @@ from ledger.schema.goods import (
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
 from ledger.state import EntryReader, Overlay
-from ledger.supply.events.steps import IN_STOCK, RETURNED, Effect, is_export, keeps_packed, rule_of
+from ledger.supply.events.steps import (
+    IN_STOCK,
+    RETURNED,
+    Effect,
+    is_ending,
+    is_export,
+    keeps_packed,
+    rule_of,
+)
 from ledger.supply.histories import NO_HISTORY, latest
 
 LATE_MS: Final = 3 * DAY_MS
@@ -355,6 +363,8 @@ class Timeline:
         for number in latest(self._state, item, entry.history, LOOK_BACK_MAX):
             event, remark = EVENT.get(self._state, number), REMARK.get(self._state, number, item)
             kind = remark.kind if remark else None
+            if event and kind == "held" and not is_ending(event):
+                continue  # The event reported a problem with a container that the item had been in.
             if event and event.organization != member and kind not in {"unnamed", "stocked"}:
                 is_since = number >= first and event.organization in holders
                 if is_since or time_of(event) > at_ms:
@@ -604,7 +614,7 @@ class Timeline:
         effect, is_guess = rule.effect, kind == "unnamed"
         if not is_effective(event) or effect in ("observe", "detach") or kind == "retracted":
             return None
-        if kind == "held" and rule.status == "decommissioned":
+        if kind == "held" and rule.status != "destroyed":
             return None
         if is_child and effect not in ("pack", "unpack") and not is_guess:
             return None

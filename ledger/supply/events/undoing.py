@@ -166,6 +166,8 @@ class _Guard:
                 return
             remark = REMARK.get(self._context.state, number, item)
             is_moot = remark is not None and remark.kind in {"repeated", "passed", "stocked"}
+            if remark is not None and remark.kind == "held":
+                is_moot = not ((it := EVENT.get(self._context.state, number)) and is_ending(it))
             if not (is_moot or number == self._context.number or self._is_reversed(number)):
                 break
         raise Rejected("supply.not_undoable")

@@ -190,7 +190,7 @@ def _hold(context: EventContext, stay: Stay) -> None:
         place_hold(context.state, item, HELD_BY_LATE_REPORT)
     if not context.is_named(item):  # Its history has to show why it is on hold.
         context.write(item, context.known(item))
-        REMARK.put(context.state, context.number, item, entry=RemarkEntry("passed"))
+        REMARK.put(context.state, context.number, item, entry=RemarkEntry("held"))
     alert_holder(context, item)
 
 

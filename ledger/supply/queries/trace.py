@@ -450,6 +450,9 @@ def _stayed(state: StateReader, item: str, number: int, event: EventEntry) -> bo
     implied, effect = IMPLIED.get(decoded(state), number, item), rule_of(event).effect
     if implied is not None and implied.packed is not None:
         return False
+    is_placing = effect == "receive" or (effect == "pack" and event.parent != item)
+    if is_placing and _remark(state, item, number) == "held":
+        return True
     if effect == "pack" and _is_listing(state, item, number):
         return True
     if effect in PACKING:

@@ -231,6 +231,29 @@ def test_an_earlier_holder_cannot_lift_a_late_hold() -> None:
     assert "shipment.corrected" in trip.alerted("hospital")
 
 
+@pytest.mark.parametrize(
+    "rest",
+    [
+        "M shipping K H, H receiving K damaged, H unpacking K",
+        "M shipping K H, H storing K damaged, H unpacking K",
+        "M packing P c, M packing P K, M inspecting P damaged, M unpacking P, M unpacking K",
+    ],
+)
+def test_a_report_is_no_move_of_the_goods_that_it_holds(rest: str) -> None:
+    trip = Trip(f"M packing K a b, M unpacking K a, M packing L a, {rest}")
+    assert trip.play([0, 3, *range(5, len(trip.lines)), 4, 1, 2]) == []
+    assert trip.custody(PACKS["a"]).containers == (ITEMS["L"],)
+    assert "shipment.unbacked" not in trip.alerted("manufacturer")
+
+
+def test_a_late_hold_does_not_keep_a_mistake_from_being_reversed() -> None:
+    trip = Trip(
+        "M packing K a b, M shipping K H, H receiving K damaged, H unpacking K, H packing L a"
+    )
+    assert trip.play([0, 1, 3, 4, 2]) == []
+    assert (trip.declare("hospital", trip.actions[4]).ok, trip.held()) == (True, "ab")
+
+
 def test_a_backdated_logger_holds_no_goods_of_a_totes_earlier_trip() -> None:
     trip = Trip(
         f"M packing K a b, W attaching K, M logging K {WARM}, M unpacking K, M shipping K W, "
