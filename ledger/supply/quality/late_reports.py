@@ -56,10 +56,11 @@ def follow_verdict(context: EventContext) -> None:
     for item in dict.fromkeys(context.named()):
         if item in passed or (is_recent and has_changed(context, item, context.found_ms)):
             stays = stays_in(context, Stay(item, context.found_ms, NEVER), context.at_ms)
-            events, released_ms = events_of(context.state, item) or [], _released_ms(context, item)
+            events = events_of(context.state, item) or []
+            released_ms = _released_ms(context, item, context.at_ms)
             for stay in (it for it in stays if _concerns(context, timeline, item, it)):
                 if context.verdict == "hold" and stay.until_ms <= released_ms:
-                    _hold(context, stay)
+                    _hold(context, stay, context.at_ms)
                 elif context.verdict == "release" and not stay.amount:
                     _release(context, stay.goods, events)
 
@@ -93,12 +94,16 @@ def follow_packing(context: EventContext) -> None:
     for item in items:
         whole = Stay(item, at_ms, left_ms(context.timeline, item, parent, at_ms))
         stays += stays_in(context, whole, whole.until_ms)
+    # A reusable tote may have had goods with other limits on its earlier trips.
+    limits = strictest([limits_of_classes(context.state, lots), limits_of_stays(context, stays)])
+    problem_ms = min(_problem_ms(context, it, events[it.goods], limits) for it in containers)
     if lots:
         found = stays_in(context, Stay(parent, at_ms, NEVER), at_ms)
         stays += [it._replace(since_ms=at_ms) for it in found if it.goods in {parent, *lots}]
     for stay in (it for it in stays if it.until_ms > problem_ms):
         if stay.amount or not custody(context, stay.goods).holds & HELD_BY_EVENT:
-            _hold(context, stay)
+            # Goods that were released inside their container would still have inherited its hold.
+            _hold(context, stay, problem_ms if stay.goods == parent else stay.until_ms)
     if outside and (limits := limits_of_stays(context, stays)):
         # The parent has the time of its own readings, and passes on that of the other containers.
         around = custody(context, parent)
@@ -179,12 +184,13 @@ def _concerns(context: EventContext, timeline: Timeline, named: str, stay: Stay)
     return False
 
 
-def _hold(context: EventContext, stay: Stay) -> None:
+def _hold(context: EventContext, stay: Stay, since_ms: int) -> None:
+    """Holds the goods of a `stay`, unless the member has released them after `since_ms`."""
     if stay.amount:
         hold_portion(context, stay)
         return
     item, found = stay.goods, custody(context, stay.goods)
-    if _released_ms(context, item) < NEVER:
+    if _released_ms(context, item, since_ms) < NEVER:
         return
     if found.status in {"active", "exported"}:  # An exported item can come back.
         place_hold(context.state, item, HELD_BY_LATE_REPORT)
@@ -194,12 +200,12 @@ def _hold(context: EventContext, stay: Stay) -> None:
     alert_holder(context, item)
 
 
-def _released_ms(context: EventContext, item: str) -> int:
-    """Returns when the member first released `item` after the event, or `NEVER`. Another member's
+def _released_ms(context: EventContext, item: str, since_ms: int) -> int:
+    """Returns when the member first released `item` after `since_ms`, or `NEVER`. Another member's
     release does not count, because that member did not know of the problem."""
     events, member = events_of(context.state, item) or (), context.organization
     releases = (it for it in events if it.organization == member and _is_release(it))
-    return min((it for it in map(time_of, releases) if it > context.at_ms), default=NEVER)
+    return min((it for it in map(time_of, releases) if it > since_ms), default=NEVER)
 
 
 def _release(context: EventContext, item: str, answered: list[EventEntry]) -> None:

@@ -169,6 +169,7 @@ REFILLED = "H receiving K, H unpacking K, H shipping K M, M receiving K, M packi
 LOADED, ARRIVED = "M packing K a b, M shipping K W", f"W receiving K, {PASSED_ON}"
 REUSED = "M packing K b, M logging K warm"
 FILLED, EMPTIED = "M packing K a, M packing P b, *M packing P K", "M unpacking K"
+OPENED, WAS_COLD = f"M unpacking P, {EMPTIED}", f"M packing K a, {EMPTIED}"
 
 
 # The events that begin with "*" arrive last.
@@ -214,6 +215,10 @@ FILLED, EMPTIED = "M packing K a, M packing P b, *M packing P K", "M unpacking K
         (f"{FILLED}, M inspecting P damaged, M inspecting P conformant, M unpacking P", ""),
         (f"{FILLED}, M unpacking P K, M attaching P, M logging P {WARM}", "B"),
         (f"M packing K a, *{BULK}, M logging K {WARM}, H unpacking K", "A"),
+        (f"{FILLED}, M inspecting a conformant, M inspecting P damaged, {OPENED}", "ab"),
+        (f"{FILLED}, M inspecting P damaged, {OPENED}, M inspecting a conformant", "b"),
+        ("*M packing K a, M inspecting a conformant, M attaching K, M logging K warm", "a"),
+        (f"{WAS_COLD}, M packing K x, M attaching P, *M packing P K, M logging P warm", ""),
     ],
 )
 def test_a_late_report_concerns_the_goods_of_its_time(history: str, held: str | None) -> None:
