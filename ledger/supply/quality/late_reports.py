@@ -192,7 +192,7 @@ def _hold(context: EventContext, stay: Stay, since_ms: int) -> None:
     item, found = stay.goods, custody(context, stay.goods)
     if _released_ms(context, item, since_ms) < NEVER:
         return
-    if found.status in {"active", "exported"}:  # An exported item can come back.
+    if found.status in {"active", "exported", "dispensed"}:  # These can come back.
         place_hold(context.state, item, HELD_BY_LATE_REPORT)
     if not context.is_named(item):  # Its history has to show why it is on hold.
         context.write(item, context.known(item))

@@ -27,6 +27,7 @@ from ledger.supply.usage import PIECE
 from tests.ledger.harness import digest, person
 from tests.ledger.supply.events.totes import MEMBERS, World
 from tests.ledger.supply.harness import COLD, GTIN, TAG, SupplyHarness, pack, quantities
+from tests.ledger.supply.stock_reference import check_blocked
 from tests.support.campaign import budget
 
 STEP_MS = 25 * MINUTE_MS
@@ -257,6 +258,23 @@ def test_a_late_hold_does_not_keep_a_mistake_from_being_reversed() -> None:
     )
     assert trip.play([0, 1, 3, 4, 2]) == []
     assert (trip.declare("hospital", trip.actions[4]).ok, trip.held()) == (True, "ab")
+
+
+@pytest.mark.parametrize(
+    ("given", "then", "rejected"),
+    [
+        ("H dispensing a", "H administering a", True),
+        ("H dispensing a", "H receiving a returned", False),
+        ("H packing L a, H dispensing L", "H receiving L returned", False),
+    ],
+)
+def test_a_late_report_holds_a_pack_on_a_ward(given: str, then: str, rejected: bool) -> None:
+    trip = Trip(
+        f"M packing K a b, M shipping K H, M measuring K warm, H unpacking K, {given}, {then}"
+    )
+    last = len(trip.lines) - 1
+    assert (trip.play([0, 1, *range(3, last), 2, last]), trip.held()) == ([then] * rejected, "ab")
+    check_blocked(trip)
 
 
 def test_a_backdated_logger_holds_no_goods_of_a_totes_earlier_trip() -> None:
