@@ -118,11 +118,13 @@ class _Search:
             yield stay
         elif kept:
             yield stay._replace(since_ms=min(it.since_ms for it in inner if it.goods in kept))
+        assert context.state.meter is not None, "only events report problems"
         for lot, lines in lots.items():
-            yield from _portions(stay._replace(goods=lot), lines, loose.get(lot, 0), to_ms)
+            for each in _portions(stay._replace(goods=lot), lines, loose.get(lot, 0), to_ms):
+                context.state.meter.spend(ITEM_COST)
+                yield each
         for each in inner:
             if each.goods not in kept or has_changed(context, each.goods, each.since_ms):
-                assert context.state.meter is not None, "only events report problems"
                 context.state.meter.spend(ITEM_COST)
                 until_ms = min(stay.until_ms, each.until_ms)
                 yield from self.visit(each._replace(until_ms=until_ms), levels - 1)

@@ -389,6 +389,17 @@ def test_a_late_report_holds_what_its_tote_contained(is_logged: bool, seed: int)
             assert not now.holds, (each.item, trip.lines)
 
 
+def test_a_report_pays_for_each_unpacked_quantity() -> None:
+    trip = Trip("M packing K a, M inspecting K damaged")
+    full, part = (quantities(*((f"{BAGS}-{it}", n, 0, "") for it in range(32))) for n in (25, 1))
+    assert trip.commission("manufacturer", quantities=full, lot=None, event_time_ms=0).ok
+    assert trip.pack("manufacturer", ITEMS["K"], quantities=full, event_time_ms=1, heavy=True).ok
+    for _ in range(25):
+        trip.pass_time(MINUTE_MS)
+        assert trip.unpack("manufacturer", ITEMS["K"], quantities=part).ok
+    assert (trip.accepts(1), trip.accepts(1, heavy=True)) == (False, True)
+
+
 @pytest.mark.parametrize(("cases", "is_reached"), [(4, True), (80, False)])
 def test_a_large_pallet_loses_no_report(cases: int, is_reached: bool) -> None:
     trip = Trip(f"M attaching P, M shipping P H, M logging P {WARM}, H receiving P, H unpacking P")
