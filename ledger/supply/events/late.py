@@ -831,7 +831,8 @@ class Late:
         inside, seen_ms = context.container(item), entry.dated_ms
         if entry.contains:
             seen_ms = max([inside.scanned_ms, *(it.at_ms for it in inside.receipts)])
-        if not (entry.contains or entry.packed):
+        stored = ITEM.get(context.state, item)
+        if not (entry.contains or entry.packed) and stored and stored.packed:
             # An emptying also dates a pack, but only a scan dates its container too.
             _, containers = self._timeline.locate(item, context.at_ms)
             seen_ms = min([seen_ms, *(context.container(it).scanned_ms for it in containers[:1])])

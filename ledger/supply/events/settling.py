@@ -276,15 +276,13 @@ def _is_storing(context: EventContext, item: str, number: int, event: EventEntry
 
 
 def _was_apart(context: EventContext, found: Custody, number: int, event: EventEntry) -> bool:
-    """Returns True if the member that observed a pack in `event` has not had its containers since,
-    or received them in that event. Only its own events count, as a sender can forge the others."""
+    """Returns True if the member that observed a pack in `event` has not had its containers since.
+    Only its own events count, because a sender can forge or misdate the others."""
     timeline, member, at_ms = context.timeline, event.organization, time_of(event)
     around = (it for each in (context.at_ms, at_ms) for it in timeline.locate(found.item, each)[1])
     for container in dict.fromkeys((*found.containers, *around)):
         if (moves := timeline.handlings(container)) is None:
             return False
-        if any(it.number == number and it.is_receipt for it in moves):
-            break
         own = (it for it in moves if it.member == member)
         last = max((it for it in own if not (it.is_guess and it.number == number)), default=None)
         if last and (last.at_ms >= at_ms or (last.holder, last.status) == (member, "active")):

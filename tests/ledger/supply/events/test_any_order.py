@@ -877,9 +877,6 @@ HISTORIES = {
     "the returns of a pack and its tote overtake the dispensing": """
         0 M packing K b, 1 M shipping K H, 2 H receiving K, 5 H dispensing K,
         4 H receiving b returned, 3 H receiving K returned""",
-    "a pack is stored beside a tote that has been dispensed since": """
-        0 M packing K a b, 5 M unpacking K a, 4 M shipping a H, 1 M shipping K H, 3 H storing K a,
-        2 H dispensing K""",
     "a pack that was sent ahead seems to deliver its tote": """
         0 M packing K a, 3 M packing K b, 6 M unpacking K a, 5 M shipping a W, 1 W receiving a,
         4 M storing K, 2 M shipping K W""",

@@ -208,6 +208,24 @@ def test_no_sender_takes_a_stored_pack_out_of_its_tote(
     assert ledger.play(parse(lie)) == parse(lie)
 
 
+@pytest.mark.parametrize("lie", ["1 M unpacking K", "1 M unpacking K a b, 2 M shipping a b W"])
+@pytest.mark.parametrize("then", ["6 W shipping K H", "6 W packing P K"])
+def test_no_sender_hides_the_patient_of_a_tote_that_was_stored_late(then: str, lie: str) -> None:
+    ledger = Ledger()
+    story = f"0 M packing K a b, 3 M shipping K W, {then}, 5 W storing K a b"
+    assert ledger.play(parse(story)) == []
+    assert ledger.play(parse(lie)) == parse(lie)
+    assert ledger.custody(pack("a")).containers[0] == ITEMS["K"]
+
+
+@pytest.mark.parametrize("lie", ["4 M unpacking K a", "4 M shipping a W"])
+def test_a_postdated_shipping_takes_no_stored_pack_from_an_emptied_tote(lie: str) -> None:
+    ledger = Ledger()
+    story = "0 M packing K a b, 5 M shipping K H, 6 H unpacking K, 3 H storing K a"
+    assert ledger.play(parse(story)) == []
+    assert ledger.play(parse(lie)) == parse(lie)
+
+
 @pytest.mark.parametrize("packed_at", [2, 9])
 @pytest.mark.parametrize("then", ["7 H storing a", "6 H shipping P W, 7 H storing a"])
 def test_no_sender_takes_a_stored_pack_out_of_a_case_from_an_emptied_pallet(
