@@ -389,11 +389,14 @@ def _catch_up(context: EventContext, item: str) -> SettledEntry | None:
 
 
 def _keep_sale(context: EventContext, item: str, source: Place, target: Place) -> None:
-    """Keeps a customer listed for an item that it did get, and that has come back."""
+    """Keeps a customer listed for an item that it did get, and that has come back. The same applies
+    if the seller had received the item, and only another member says that it was outside."""
     sale = source.ending if source.status == "exported" else None
     if sale is not None and not (target.ending and target.ending.number == sale.number):
         last, _ = context.timeline.locate(item, sale.at_ms)
-        if last is not None and last.number == sale.number:
+        is_received = last and last.is_receipt and last.member == sale.member
+        is_disputed = is_received and sale.member != context.organization
+        if is_disputed or (last and last.number == sale.number):
             context.tally(item, context.known(item), context.handed[sale])
 
 

@@ -7,10 +7,11 @@ import pytest
 from msgspec.structs import replace
 
 from chain.types import DAY_MS
-from ledger.schema.goods import SupplyCapture
+from ledger.schema.goods import EXPORT, SupplyCapture
 from ledger.state import decoded
 from ledger.supply.contradictions import is_taken_from
 from ledger.supply.queries.alerts import CORRECTED_MS, alerts
+from ledger.supply.queries.recalled import indexed
 from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Timeline
 from tests.ledger.supply.events.stories import Ledger, Row, parse
 from tests.ledger.supply.events.totes import ITEMS, MEMBERS, PACKS, World, event_of
@@ -224,6 +225,14 @@ def test_a_postdated_shipping_takes_no_stored_pack_from_an_emptied_tote(lie: str
     story = "0 M packing K a b, 5 M shipping K H, 6 H unpacking K, 3 H storing K a"
     assert ledger.play(parse(story)) == []
     assert ledger.play(parse(lie)) == parse(lie)
+
+
+@pytest.mark.parametrize("lie", ["2 M shipping a H", "1 M unpacking K, 2 M shipping a H"])
+def test_no_sender_hides_the_customer_of_a_received_pack(lie: str) -> None:
+    ledger = Ledger()
+    story = "0 M packing K a b, 3 M shipping K H, 4 H receiving K a, 5 H shipping K outside"
+    assert ledger.play(parse(f"{story}, {lie}")) == []
+    assert list(indexed(ledger.state, EXPORT, pack("a"), "hospital"))
 
 
 @pytest.mark.parametrize("packed_at", [2, 9])
