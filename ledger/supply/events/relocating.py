@@ -110,6 +110,7 @@ def move_to(context: EventContext, item: str, target: Place, *, shipment: int | 
     if bit := quarantine_left(context, item, target.custodian):
         place_hold(state, item, bit)
     if source.packed is not None:
+        _warn_if_only_scanned(context, item, source.packed.container, target)
         pick(context, source.packed.container, [item], is_implied=False)
     shipped = () if shipment is None else read_shipment(state, shipment).shipped
     relocate(context, item, source._replace(packed=None), target)
@@ -121,6 +122,20 @@ def move_to(context: EventContext, item: str, target: Place, *, shipment: int | 
         for lot, count in left.amounts.items():
             listed.amounts[lot] = max(count, listed.amounts.get(lot, 0))
         write_shipment(state, shipment, replace(entry, shipped=listed.contents()))
+
+
+def _warn_if_only_scanned(context: EventContext, item: str, container: str, target: Place) -> None:
+    """Alerts the members that have scanned an item, if only another member's event takes it out of
+    its container. Their stock stays the same, but if the item is really still inside, recalls would
+    miss the container's next patient."""
+    if context.action.declares_error or (target.packed and target.packed.container == container):
+        return
+    later, found = context.timeline.after(item, context.at_ms), custody(context, item)
+    if later and all(it.is_receipt for it in later):
+        members = {holder_of(context, found), *(it.member for it in later)}
+        for member in sorted(members - {context.organization}):
+            for lot in classes_in(context.state, item, found.entry):
+                alert_corrected(context, member, lot, is_loss=False)
 
 
 def relocate(

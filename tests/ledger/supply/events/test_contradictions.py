@@ -219,6 +219,20 @@ def test_no_sender_hides_the_patient_of_a_tote_that_was_stored_late(then: str, l
     assert ledger.custody(pack("a")).containers[0] == ITEMS["K"]
 
 
+@pytest.mark.parametrize(
+    "scan", ["storing K a b", "receiving K a b", "receiving K, 5 W receiving a b"]
+)
+@pytest.mark.parametrize("then", ["W shipping K H", "W packing P K", "W inspecting K"])
+@pytest.mark.parametrize("lie", ["1 M unpacking K", "1 M unpacking K a b", "1 M shipping a W"])
+def test_no_sender_takes_scanned_packs_out_of_a_tote_unnoticed(
+    scan: str, then: str, lie: str
+) -> None:
+    ledger = Ledger()
+    assert ledger.play(parse(f"0 M packing K a b, 3 M shipping K W, 4 W {scan}, 6 {then}")) == []
+    ledger.play(parse(lie))
+    assert ITEMS["K"] in ledger.custody(pack("a")).containers or ledger.warnings("wholesaler")
+
+
 @pytest.mark.parametrize("lie", ["4 M unpacking K a", "4 M shipping a W"])
 def test_a_postdated_shipping_takes_no_stored_pack_from_an_emptied_tote(lie: str) -> None:
     ledger = Ledger()
