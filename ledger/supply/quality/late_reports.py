@@ -78,8 +78,9 @@ def follow_packing(context: EventContext) -> None:
         [limits_of_classes(context.state, lots), *(limits_ever(context, it) for it in items)]
     )
     containers = list(_enclosing(context, Stay(parent, at_ms, NEVER)))
-    events = {it: list(_events_since(context, it)) for it in {it.goods: None for it in containers}}
-    for name in events if limits else ():
+    names = dict.fromkeys(it.goods for it in containers)
+    events = {it: list(_events_since(context, it)) for it in names}
+    for name in names:
         _note_range(context, name, limits)
     problem_ms = min(_problem_ms(context, it, events[it.goods], limits) for it in containers)
     outside = [
@@ -113,7 +114,7 @@ def follow_packing(context: EventContext) -> None:
 
 def _note_range(context: EventContext, container: str, limits: Limits | None) -> None:
     """Lets later readings find goods that had left `container` before the ledger had them in it."""
-    if found := strictest([limits, limits_ever(context, container)]):
+    if limits and (found := strictest([limits, limits_ever(context, container)])):
         noted = replace(context.container(container), former_mc=(found.low_mc, found.high_mc))
         CONTAINER.put(context.state, container, entry=noted)
 
@@ -178,8 +179,8 @@ def _concerns(context: EventContext, timeline: Timeline, named: str, stay: Stay)
     for at_ms in (min(stay.until_ms, context.at_ms), min(stay.until_ms, context.now_ms)):
         last, _ = timeline.locate(named, at_ms)
         # A sender must not lift what its receiver has reported.
-        may_report = last and last.is_underway and context.verdict == "hold"
-        if last and member in {last.holder, may_report and last.member}:
+        is_sender = last is not None and last.is_underway and last.member == member
+        if (last and last.holder == member) or (is_sender and context.verdict == "hold"):
             return True
     return False
 
