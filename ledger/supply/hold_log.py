@@ -249,6 +249,11 @@ class HoldLog:
         if lines != self._lines:
             self._save(lines)
 
+    def summarize(self) -> None:
+        """Replaces all lines with their total, so that no late event can change what they did."""
+        if self._lines:
+            self._save([HoldLine(self.last_ms, self.held())])
+
     def _save(self, lines: list[HoldLine]) -> None:
         if len(lines) > HOLD_LINES_MAX:
             old = lines[: len(lines) - HOLD_LINES_MAX + 1]

@@ -64,7 +64,7 @@ def undo(context: EventContext) -> int | None:
     EVENT.put(context.state, number.number, entry=replace(entry, error=context.number))
     reverse_stated(context, number.number)
     for each in action.quantities if entry.binding else ():
-        _restore_holds(context, each.item_class, time_of(entry))
+        _restore_holds(context, each.item_class, entry)
     if entry.holds_stock:
         if context.rule.effect != "observe":
             raise Rejected("supply.not_undoable", "event")
@@ -78,10 +78,12 @@ def undo(context: EventContext) -> int | None:
     return number.number
 
 
-def _restore_holds(context: EventContext, lot: str, at_ms: int) -> None:
-    """Takes back what the event at `at_ms` has released. The goods of a write-off or shipping bring
+def _restore_holds(context: EventContext, lot: str, entry: EventEntry) -> None:
+    """Takes back what the event `entry` has released. The goods of a write-off or shipping bring
     their holds back themselves."""
-    log = HoldLog(context.state, lot, context.organization)
+    log, at_ms = HoldLog(context.state, lot, context.organization), time_of(entry)
+    if entry.despite_hold:
+        log.summarize()  # Raising the event's limit later would count the returning holds twice.
     before = log.held()
     log.forget_releases(at_ms, is_false=context.verdict == "release")
     if log.held() > before:  # This updates the stock, which may now be too small for the holds.
