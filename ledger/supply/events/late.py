@@ -85,7 +85,7 @@ class Late:
         action = self._context.action
         if self._effect == "observe":
             self._arrange_sighting()
-        elif self._effect == "detach" and self._was_at_hand(parent := parent_of(self._context)):
+        elif self._effect == "detach" and self._had_earlier(parent := parent_of(self._context)):
             self._pass_over(parent)
         if self._effect not in _ORDERED:
             return
@@ -114,7 +114,7 @@ class Late:
         if context.is_report or context.action.readings:
             observer = Observer(context)
             for item in dict.fromkeys(context.named()):
-                if not observer.may_see(item) and self._was_at_hand(item):
+                if not observer.may_see(item) and self._had_earlier(item):
                     self._pass_over(item)
             return
         for item in dict.fromkeys(context.named()):
@@ -592,7 +592,8 @@ class Late:
             item = entry.packed.container
         return False
 
-    def _was_at_hand(self, item: str) -> bool:
+    def _had_earlier(self, item: str) -> bool:
+        """Returns True if the item has later events, and the member had it before those."""
         return self._is_late(item) and self._had(item)
 
     def _had(self, item: str) -> bool:

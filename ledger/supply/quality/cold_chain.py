@@ -107,16 +107,11 @@ def is_outside_for_lots(context: EventContext, reading: Reading) -> bool:
     return exceeds(reading, limits)
 
 
-def exceeds(reading: Reading, limits: Limits | None) -> bool:
-    return limits is not None and (
-        reading.min_mc < limits.low_mc or reading.max_mc > limits.high_mc
-    )
-
-
-def was_outside(event: EventEntry, limits: Limits) -> bool:
-    """Returns True if a stored event had a reading that is outside `limits`."""
-    extremes_mc = [it for it in (event.min_mc, event.max_mc) if it is not None]
-    return not all(limits.low_mc <= it <= limits.high_mc for it in extremes_mc)
+def exceeds(report: Reading | EventEntry, limits: Limits | None) -> bool:
+    """Returns True if a reading, or any reading of a stored event, is out of range."""
+    if limits is None or report.min_mc is None or report.max_mc is None:
+        return False
+    return report.min_mc < limits.low_mc or report.max_mc > limits.high_mc
 
 
 def limits_of(

@@ -26,7 +26,7 @@ from ledger.supply.events.picking import custody
 from ledger.supply.events.steps import rule_of
 from ledger.supply.histories import latest
 from ledger.supply.naming import names_in
-from ledger.supply.quality.cold_chain import Limits, limits_of_classes, strictest, was_outside
+from ledger.supply.quality.cold_chain import Limits, exceeds, limits_of_classes, strictest
 from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.readings import expose, limits_ever, limits_of_stays
@@ -43,7 +43,8 @@ from ledger.supply.quality.stays import (
 from ledger.supply.quality.verdicts import has_later_problem
 from ledger.supply.timeline import LATE_MS, READS_MAX, Timeline, events_of, is_effective, time_of
 
-_REPORTING: Final = ("observe", "receive", "accept")
+_REPORTING: Final = ("observe", "receive", "accept", "pack", "unpack")
+"""The events that leave goods with their member, who may have passed them on since."""
 
 
 def follow_verdict(context: EventContext) -> None:
@@ -154,7 +155,7 @@ def _problem_ms(
     assert context.state.history_meter is not None, "only events pack goods"
     context.state.history_meter.spend(len(events))
     container = context.container(stay.goods)
-    warm = [time_of(it) for it in events if limits and was_outside(it, limits)]
+    warm = [time_of(it) for it in events if exceeds(it, limits)]
     for from_ms in (stay.since_ms, max(stay.since_ms, container.changed_ms)):
         counted = (it.from_ms for it in container.outside if it.to_ms > from_ms)
         counted_ms = min(counted, default=NEVER)

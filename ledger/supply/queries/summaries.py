@@ -49,7 +49,7 @@ from ledger.supply.custody import (
 )
 from ledger.supply.histories import latest
 from ledger.supply.quality.classes import recalls_on
-from ledger.supply.quality.cold_chain import limits_of, was_outside
+from ledger.supply.quality.cold_chain import exceeds, limits_of
 from ledger.supply.quality.conditions import adverse_term, verdict_of
 from ledger.supply.quality.quarantines import BITS
 from ledger.supply.quality.suspects import is_open
@@ -224,7 +224,7 @@ def _event_reason(state: DecodedState, item: str) -> Reason | None:
         reason = Reason("quarantined", item, event.organization, event.recorded_ms)
         if term := adverse_term(event):
             return reason._replace(reason=term)
-        if limits and was_outside(event, limits):
+        if exceeds(event, limits):
             reading = reason._replace(reason="temperature")
         elif reading and verdict_of(event) == "release":
             break

@@ -191,6 +191,8 @@ OPENED, WAS_COLD = f"M unpacking P, {EMPTIED}", f"M packing K a, {EMPTIED}"
         ("M packing K a, M attaching K, *M packing K b, M logging K warm", ""),
         (f"M packing K x, *M packing K a, M packing P K, M attaching P, M logging P {WARM}", "a"),
         (f"{BULK}, M logging K warm warm, *M logging K warm, H unpacking K 6", ""),
+        (f"{DELIVERED}, *W unpacking K a damaged, W shipping a returned H, H receiving a", "ab"),
+        ("M shipping a W, *W packing L a damaged, W shipping a returned H, H receiving a", "a"),
         ("M packing K m, M attaching K, *M unpacking K, M inspecting a, M inspecting a", ""),
         ("M packing K m, M attaching K, M inspecting a, *M unpacking K", "M"),
         (f"{DELIVERED}, *W inspecting K damaged, {PASSED_ON}", "ab"),
