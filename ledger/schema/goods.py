@@ -759,7 +759,7 @@ class PageEntry(Record, frozen=True):
 
 
 NEVER: Final = (1 << 63) - 1
-"""The end of a period that still lasts."""
+"""A time after all events, such as the end of a period that still lasts."""
 
 
 class Attachment(Record, frozen=True):

@@ -5,7 +5,7 @@ Packs and amounts without a unit are counted together, with "" as their unit.
 
 from typing import Final
 
-from ledger.schema.goods import HoldingEntry
+from ledger.schema.goods import NEVER, HoldingEntry
 from ledger.schema.quality import RECALL
 from ledger.schema.stock import BlockedEntry
 from ledger.state import EntryReader
@@ -14,7 +14,6 @@ from ledger.supply.custody import class_holds, origin_at
 
 PIECE: Final = 1_000_000
 """The quantity that represents one pack, because quantities are counted in millionths of a unit."""
-COUNT_MAX: Final = (1 << 63) - 1
 
 
 def by_unit(pieces: int, count: int, unit: str) -> dict[str, int]:
@@ -49,10 +48,10 @@ def measures(holding: HoldingEntry, blocked: BlockedEntry | None) -> list[tuple[
 def usable_until(state: EntryReader, member: str, lot: str) -> int:
     """Returns the time (UTC ms) at which a member's stock of a lot expires or was first recalled.
 
-    Returns `COUNT_MAX` for never. Returns 0 if the lot has any other quality hold, because the
+    Returns `NEVER` if neither applies. Returns 0 if the lot has any other quality hold, because the
     lot's entry does not say when that hold began.
     """
     found = class_holds(state, lot, origin_at(state, lot, member), member)
     recalls = [RECALL.get(state, each.recall) for each in found.recalls]
     ends = [each.opened_ms for each in recalls if each is not None]
-    return 0 if found.bits else min([found.expires_ms or COUNT_MAX, *ends])
+    return 0 if found.bits else min([found.expires_ms or NEVER, *ends])

@@ -6,11 +6,10 @@ If an event needs more than the unpacked stock, the ledger *draws* on a containe
 """
 
 from itertools import islice
-from typing import Final
 
 from msgspec.structs import replace
 
-from ledger.schema.goods import ITEM, REMARK, RemarkEntry
+from ledger.schema.goods import ITEM, NEVER, REMARK, RemarkEntry
 from ledger.schema.stock import DRAWN, DRAWS_MAX, FOUND, Draw, DrawnEntry, Filling, FoundEntry, Loan
 from ledger.supply import cards
 from ledger.supply.amounts import millionths
@@ -36,9 +35,6 @@ from ledger.supply.packed_amounts import containers_at, incoming, update_index
 from ledger.supply.quality.roles import classes_in
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, Move
-
-NEVER: Final = 1 << 63
-"""A time after all events."""
 
 
 def note_draw(context: EventContext, member: str, lot: str, draw: Draw) -> None:

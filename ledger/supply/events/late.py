@@ -38,6 +38,7 @@ from ledger.supply.events.picking import custody, is_untouched, pick
 from ledger.supply.events.relocating import (
     ITEM_COST,
     Place,
+    alert_about_lots,
     alert_corrected,
     holder_of,
     move_to,
@@ -53,7 +54,7 @@ from ledger.supply.events.steps import IN_STOCK, RETURNED, is_export
 from ledger.supply.naming import ANY_GOODS, names_in
 from ledger.supply.products import check_prefix
 from ledger.supply.quality.holds import lift_hold, place_hold
-from ledger.supply.quality.roles import classes_in, may_hold
+from ledger.supply.quality.roles import may_hold
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, Move, Timeline
 
@@ -351,8 +352,7 @@ class Late:
                         self._touch(item)
                     self._touch_scanned(item, levels - 1)
                 elif not context.is_named(item):  # `_find_unsettled` touches the named ones.
-                    for lot in classes_in(context.state, item, context.known(item)):
-                        alert_corrected(context, self._member, lot, is_loss=False)
+                    alert_about_lots(context, self._member, item)
 
     def _touch_contents(self, container: str, levels: int) -> None:
         """Touches the contents of a container if some have gone farther than the container."""

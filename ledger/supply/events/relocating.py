@@ -134,8 +134,7 @@ def _warn_if_only_scanned(context: EventContext, item: str, container: str, targ
     if later and all(it.is_receipt for it in later):
         members = {holder_of(context, found), *(it.member for it in later)}
         for member in sorted(members - {context.organization}):
-            for lot in classes_in(context.state, item, found.entry):
-                alert_corrected(context, member, lot, is_loss=False)
+            alert_about_lots(context, member, item)
 
 
 def relocate(
@@ -279,6 +278,12 @@ def alert_corrected(
     if is_loss:
         taken = (taken[0] if taken else context.number), context.number
     CORRECTED.put(context.state, *key, entry=CorrectedEntry(context.now_ms, taken))
+
+
+def alert_about_lots(context: EventContext, member: str, item: str) -> None:
+    """Gives a member the alert `shipment.corrected` for each lot in an item that it keeps."""
+    for lot in classes_in(context.state, item, context.known(item)):
+        alert_corrected(context, member, lot, is_loss=False)
 
 
 def _location(context: EventContext, place: Place) -> str:

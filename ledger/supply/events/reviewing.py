@@ -12,13 +12,13 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from ledger.schema.goods import NEVER
 from ledger.schema.stock import DRAWS_MAX, Draw, Loan
 from ledger.supply import cards
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events import fillings
 from ledger.supply.events.delivering import pass_on_holds
 from ledger.supply.events.draws import (
-    NEVER,
     book_loan,
     close_refilled,
     close_unopened,

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from enum import IntEnum, auto
 from itertools import chain, islice
 
+from ledger.schema.goods import NEVER
 from ledger.schema.stock import COUNTED, DRAWS_MAX, CardLine, Draw, Filling
 from ledger.supply import cards
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events import fillings
 from ledger.supply.events.draws import (
-    NEVER,
     fetch,
     is_changeable,
     next_move_ms,

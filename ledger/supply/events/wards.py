@@ -10,12 +10,13 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from ledger.schema.goods import NEVER
 from ledger.schema.stock import CardLine, Filling
 from ledger.supply.amounts import millionths
 from ledger.supply.cards import balance_at, dispensed_after, with_line
 from ledger.supply.custody import Custody
 from ledger.supply.events import fillings
-from ledger.supply.events.draws import NEVER, is_changeable
+from ledger.supply.events.draws import is_changeable
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
 from ledger.supply.events.recounting import CONTAINERS_MAX, MOVED_MAX, containers_of, lots_in

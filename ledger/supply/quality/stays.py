@@ -18,9 +18,14 @@ from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.fillings import fillings_of, lots_at
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
-from ledger.supply.events.relocating import ITEM_COST, alert_corrected, holder_of, overtaken
+from ledger.supply.events.relocating import (
+    ITEM_COST,
+    alert_about_lots,
+    alert_corrected,
+    holder_of,
+    overtaken,
+)
 from ledger.supply.holdings import free_at
-from ledger.supply.quality.roles import classes_in
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, READS_MAX, Timeline
 
@@ -196,5 +201,4 @@ def alert_holder(context: EventContext, item: str) -> None:
     """Tells the member that has an item, or has used it, that a late report concerns its lots."""
     found = custody(context, item)
     if (holder := holder_of(context, found)) != context.organization or found.status != "active":
-        for lot in classes_in(context.state, item, found.entry):
-            alert_corrected(context, holder, lot, is_loss=False)
+        alert_about_lots(context, holder, item)

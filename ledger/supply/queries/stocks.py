@@ -1,15 +1,14 @@
 """The stock of a lot or a whole product at each location."""
 
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
+from ledger.schema.goods import NEVER
 from ledger.schema.supply_fields import Amount, Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths, total_of
 from ledger.supply.cards import card_of
 from ledger.supply.custody import holds_of_class, lot_for, origin_at
 from ledger.supply.queries.inventory import IN_HAND, Inventory, inventory_of, lots_of
-
-_NEVER_MS: Final = (1 << 63) - 1
 
 
 class Stock(NamedTuple):
@@ -35,7 +34,7 @@ def stocks(state: StateReader, item_class: str, now_ms: int) -> tuple[Stock, ...
         for each in inventory_of(state, lot):
             entry = lot_for(reader, lot, each.member)
             expires_ms = None if entry is None else entry.expires_ms
-            sorted_ms = _NEVER_MS if expires_ms is None else expires_ms
+            sorted_ms = NEVER if expires_ms is None else expires_ms
             origin = origin_at(reader, lot, each.member)
             holds = holds_of_class(reader, lot, now_ms, origin, each.member)
             unit = "" if each.amount is None else each.amount.unit
