@@ -410,8 +410,22 @@ def _in_order(events: Sequence[Event]) -> Iterator[tuple[int, Event]]:
     """Yields each event with its original position, sorted by `eventTime`. Ties keep their order.
 
     An error declaration repeats the time of the event that it corrects, so it is not sorted: it
-    stays in place, and the events before and after it are sorted separately.
+    stays in place, and the events before and after it are sorted separately. If it is listed after
+    one of its corrective events, it moves ahead of that, along with its own event. The corrective
+    event could otherwise wait for it forever.
     """
-    runs = groupby(enumerate(events), lambda each: each[1].error_declaration is None)
+    first = {event.event_id: index for index, event in reversed(list(enumerate(events)))}
+    limits: dict[str, int] = {}
+    for event in events:
+        for name in event.error_declaration.corrective_event_ids if event.error_declaration else ():
+            limit = limits.get(event.event_id, len(events))
+            limits[event.event_id] = min(limit, first.get(name, limit))
+
+    def place(each: tuple[int, Event]) -> tuple[int, bool]:
+        index, event = each
+        return min((index, True), (limits.get(event.event_id, len(events)), False))
+
+    listed = sorted(enumerate(events), key=place)
+    runs = groupby(listed, lambda each: each[1].error_declaration is None)
     for is_sortable, run in runs:
         yield from sorted(run, key=lambda each: each[1].event_time_ms) if is_sortable else run

@@ -109,6 +109,13 @@ class HoldLog:
         holds = (it for it in self._lines[::-1] if it.change > 0 and it.at_ms > at_ms)
         return [it for it in holds if it == HoldLine(it.at_ms, it.change)]
 
+    def brought_at(self, at_ms: int) -> int:
+        """Returns the most that an event at `at_ms` can have put on hold here."""
+        holds = (it for it in self._lines if it.change > 0)
+        return sum(
+            [it.change for it in holds if it.caused_by or at_ms in {it.at_ms, it.delivered_ms}]
+        )
+
     def doubtful(self) -> list[HoldLine]:
         """Returns the provisional holds, if less would be on hold without them."""
         lines = [it for it in self._lines if it.caused_by is not None and it.change]

@@ -28,7 +28,7 @@ from ledger.schema.stock import (
 )
 from ledger.schema.supply_fields import Status
 from ledger.state import EntryReader, Overlay
-from ledger.supply.amounts import amount_of, millionths
+from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.blocked import count_blocked
 from ledger.supply.doses import NO_DOSES, doses_of, is_too_late, with_doses
 from ledger.supply.hold_log import HoldLog
@@ -372,13 +372,13 @@ class Moves:
         *,
         cause: int,
         held_too: bool,
-        held_first: Callable[[str, str], bool] | None,
+        held_first: Callable[[str, str], int] | None,
     ) -> None:
         """Saves the new quantities, or raises `Rejected` if a location has too little stock.
 
         `fields` maps each lot to the field path to report in a rejection. Amounts on quality hold
-        can move only if `held_too` is true, and stay on hold at their destination. They are taken
-        before the other amounts if `held_first(lot, location)` is true, and otherwise after them.
+        can move only if `held_too` is true, and stay on hold at their destination. Up to
+        `held_first(lot, location)` of them is taken before the other amounts, and the rest after.
         `at_ms` is the time of the moves, and `cause` is the number of their event.
         """
         state = request.state
@@ -413,11 +413,12 @@ class Moves:
                 if target and is_found:
                     # Held goods are found first, unless a late event takes them away again.
                     is_first = self.after(state, at[0], target)[1] > loose_at(state, at[0], target)
+                    first = LOT_MILLIONTHS_MAX if is_first else 0
                 else:
-                    is_first = bool(sums.held and held_first and held_first(*at))
-                    is_first = is_first and at not in self.held_last
+                    may_lead = sums.held and at not in self.held_last
+                    first = held_first(*at) if held_first and may_lead else 0
                 limit = _limit(request, at, at_ms, staying, cause)
-                gone = self._log_move(log, at, at_ms, limit, held_first=is_first)
+                gone = self._log_move(log, at, at_ms, limit, held_first=first)
                 sums.held = log.held()
                 if gone and target:
                     gone = [it for it in gone if not self._replaces((at[0], target), it)]
@@ -453,7 +454,7 @@ class Moves:
         return 0 if _is_stock(at[1]) else -1 if count < packed else 1
 
     def _log_move(
-        self, log: HoldLog, at: tuple[str, str], at_ms: int, limit: HoldLine, *, held_first: bool
+        self, log: HoldLog, at: tuple[str, str], at_ms: int, limit: HoldLine, *, held_first: int
     ) -> list[HoldLine]:
         """Updates the holds of a (lot, location). Returns those that leave with the goods."""
         since_ms, staying = max(log.last_ms, at_ms), limit.limit or 0
@@ -465,7 +466,7 @@ class Moves:
             before, taken = log.held(), log.ended_by(self._reports[at])
             log.insert(self._reports[at])
             taken = max(taken, before - log.held())
-        elif held_first and (count := min(log.held(), -gain)) > 0:
+        elif (count := min(held_first, log.held(), -gain)) > 0:
             # Provisional holds leave last, or ending them would free the damaged goods.
             gone = log.detach(count - log.firm(), limit)
             if (taken := count - sum([it.change for it in gone])) > 0:

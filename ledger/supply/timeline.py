@@ -124,14 +124,6 @@ def events_of(state: EntryReader, item: str) -> list[EventEntry] | None:
     return list(filter(is_effective, events)) if len(numbers) < LOOK_BACK_MAX else None
 
 
-def _repeats(move: Move, number: int, event: EventEntry) -> bool:
-    """Returns True if `move` only repeated the event `number`, and so was reversed with it."""
-    if move.is_applied or not number < move.number < (event.error or 0):
-        return False
-    is_same = (move.member, move.effect) == (event.organization, rule_of(event).effect)
-    return is_same and move.at_ms >= time_of(event)
-
-
 def _overrides(move: Move, moves: list[Move]) -> bool:
     """Returns True if the ledger carried out `move` after a later one, as if a clock was wrong. The
     item's place then rests on `move`, so it has to stay in the history."""
@@ -558,10 +550,6 @@ class Timeline:
             if len(numbers) == self._look_back:
                 self._cut.add(item)
             moves = sorted(filter(None, [self._move_of(item, each) for each in numbers]))
-            for number in numbers:
-                event = self._events.get(number)
-                if event is not None and event.error is not None:
-                    moves = [it for it in moves if not _repeats(it, number, event)]
             self._guesses[item] = [each for each in moves if each.is_guess]
             self._moves[item] = _without_paperwork(self._own_moves(item, moves))
         return self._moves[item]

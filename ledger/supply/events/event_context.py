@@ -43,7 +43,7 @@ from ledger.schema.supply_fields import (
 )
 from ledger.state import Overlay
 from ledger.supply import cards
-from ledger.supply.amounts import millionths
+from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.blocked import blocked_in
 from ledger.supply.custody import (
     ORDER,
@@ -626,7 +626,7 @@ class EventContext:
         fields = self.amount_fields
         is_shipping = bool(fields) and self.shipment == self.number
         held_too = self.moves_held or (is_shipping and self.onsets.passes_amounts(fields))
-        held_first = self.takes_held_first if self.moves_held and not is_correction else None
+        held_first = self._held_first if self.moves_held and not is_correction else None
         self.moves.write(
             self.request,
             fields,
@@ -675,7 +675,7 @@ class EventContext:
             cards.check_surplus(state, self.moves, member, lot, self.at_ms, is_late=may_overdraw)
         if since_ms is not None:
             is_latest = is_reported and min(since_ms, self.at_ms) >= card.lines[-1].at_ms
-            if unverified or card.loans or not is_latest:
+            if unverified or card.loans or action.declares_error or not is_latest:
                 self.review(member, lot, since_ms)
         return may_overdraw
 
@@ -733,6 +733,14 @@ class EventContext:
             if self.action.step == "retail_selling":
                 line = DoseLine(at_ms, named_sold=change)
             note_doses(self.state, self.organization, lot, line)
+
+    def _held_first(self, lot: str, location: str) -> int:
+        """Returns the most held goods that the event takes from `location` before any others."""
+        if self.action.declares_error and parts_of(location)[0] == location:
+            # Taking back more holds than the event brought would free the member's damaged goods.
+            brought = HoldLog(self.state, lot, location).brought_at(self.at_ms)
+            return 0 if is_count(self.action) else brought
+        return LOT_MILLIONTHS_MAX if self.takes_held_first(lot, location) else 0
 
     def takes_held_first(self, lot: str, location: str) -> bool:
         """Returns True if the goods that the event takes from `location` are those on hold. A

@@ -98,9 +98,7 @@ class _Review:
         """Gives back what is spare, or else draws what is missing. Either causes a new review."""
         context, member, lot = self._context, self._member, self._lot
         steps = [self._give_back, self._improve_all, self._cover, self._exchange, self._warn]
-        if context.action.declares_error:
-            steps = steps[2:]
-        elif has_quarantined(context.state, member, lot):
+        if has_quarantined(context.state, member, lot):
             steps = [self._give_back_inside, *steps[2:]]
         for step in steps:
             if (member, lot) not in context.unreviewed:

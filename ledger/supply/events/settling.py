@@ -143,9 +143,12 @@ def settle_item(context: EventContext, item: str) -> None:
     known = SETTLED.get(context.state, context.number, item)
     if known and known.rearranged and context.known(item).status != "active":
         return  # `_left_behind` goes by the history before the event, so it would repeat itself.
+    course = course_of(context, item) if context.action.declares_error else None
     if was := _catch_up(context, item):
-        was = known if known and known.rearranged else was
-        SETTLED.put(context.state, context.number, item, entry=was)
+        # A declaration is never reversed, but the repeat that it lets take effect can be.
+        number = course.end.number if course and not course.end.is_applied else context.number
+        known = SETTLED.get(context.state, number, item)
+        SETTLED.put(context.state, number, item, entry=known if known and known.rearranged else was)
         context.is_late = True
 
 
@@ -534,7 +537,7 @@ def unsettle(context: EventContext, number: int) -> None:
         involved = [was.item, *custody(context, was.item).containers]
         if was.packed is not None:
             involved += (was.packed.container, *custody(context, was.packed.container).containers)
-        if all(is_untouched(context, number, each) for each in involved):
+        if all(_has_only_declarations(context, number, each) for each in involved):
             entry = context.known(was.item)
             if entry.status != "active" and context.rule.effect == "pack":
                 # The late packing has left the item with a customer or a ward.
@@ -543,3 +546,10 @@ def unsettle(context: EventContext, number: int) -> None:
             target = Place(was.custodian, was.shipment)
             target = place_in(context, was.packed) if was.packed else target
             move_to(context, was.item, target, shipment=None if was.packed else was.shipment)
+
+
+def _has_only_declarations(context: EventContext, number: int, item: str) -> bool:
+    """Returns True if `item` has had nothing but error declarations since event `number`."""
+    return is_untouched(context, number, item) or all(
+        it.declares_error for _, key, it in _events_of(context, item) if key > number
+    )

@@ -29,7 +29,7 @@ from ledger.supply.events.finishing import (
 from ledger.supply.events.implied import is_repeat, load_steps
 from ledger.supply.events.late import Late
 from ledger.supply.events.packing import link_packaging, pack, take_out
-from ledger.supply.events.picking import put_back
+from ledger.supply.events.picking import is_untouched, put_back
 from ledger.supply.events.receiving import return_all
 from ledger.supply.events.restocking import return_by_lot, reverse_restock
 from ledger.supply.events.settling import unsettle
@@ -94,7 +94,7 @@ def _restore_holds(context: EventContext, lot: str, entry: EventEntry) -> None:
 def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
     """Reverses the binding event `number`, and the unpacking that it implied."""
     unsettle(context, number)
-    _check_unused(context, number)
+    _check_unused(context, number, entry)
     context.guard = guard = _Guard(context, number).check
     picked = load_steps(context, number)
     return_by_lot(context)
@@ -115,6 +115,11 @@ def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
         if last and (last.holder, last.status) != (context.organization, "active"):
             context.unsettled.update(dict.fromkeys(items))
     late.give_back(number, guard)
+    for item in context.named() if context.rule.effect != "commission" else ():
+        # What only repeated the event may be its correction, which now has to take effect.
+        moves = () if is_untouched(context, number, item) else context.timeline.after(item, -1)
+        if any(it.number > number and not it.is_applied for it in moves):
+            context.unsettled[item] = None
 
 
 def _check(context: EventContext, entry: EventEntry) -> None:
@@ -128,25 +133,29 @@ def _check(context: EventContext, entry: EventEntry) -> None:
         raise Rejected("supply.undo_too_late", "event")
 
 
-def _check_unused(context: EventContext, number: int) -> None:
+def _check_unused(context: EventContext, number: int, entry: EventEntry) -> None:
     """Rejects the reversal of event `number` if a late event has used up one of its items since.
     The late event left the item in stock because of its other events, even mere repeats, so the
-    item could be used a second time without them."""
+    item could be used a second time without them. It also rejects the reversal of a write-off or
+    return that has a repeat, because settling cannot carry that out instead."""
     state = context.state
     for item in context.named() if context.rule.effect not in {"observe", "use"} else ():
-        entry = ITEM.get(state, item)
-        history = entry.history if entry else NO_HISTORY
+        known = ITEM.get(state, item)
+        history = known.history if known else NO_HISTORY
         since = numbers_between(state, item, history, number + 1, context.number)
         for each in islice(since, LOOK_BACK_MAX):  # The rest could not see the event.
             remark = REMARK.get(state, each, item)
             late = EVENT.get(state, each) if remark and remark.packed is None else None
-            if not (remark and late and is_effective(late) and is_ending(late)):
+            if not (remark and late and is_effective(late)):
+                continue
+            if entry.before and (late.step, late.disposition) == (entry.step, entry.disposition):
+                raise Rejected("supply.not_undoable", "event")
+            if not is_ending(late):
                 continue
             is_earlier = time_of(late) < context.at_ms
             if is_earlier and late.organization != context.organization:
                 continue  # Only a member's own events can bring back what it has used up.
-            # A repeat is reversed with its event, unless it is dated earlier.
-            if remark.kind == "passed" or (remark.kind == "repeated" and is_earlier):
+            if remark.kind in {"passed", "repeated"}:
                 raise Rejected("supply.not_undoable", "event")
 
 

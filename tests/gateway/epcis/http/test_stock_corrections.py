@@ -124,6 +124,24 @@ async def test_each_step_can_be_declared_an_error(
         assert await stock(market.b) == (level, 0, 0)
 
 
+@pytest.mark.parametrize("behaviour", ["rollback", "proceed"])
+async def test_a_document_lists_a_correction_in_any_order(market: Market, behaviour: str) -> None:
+    await deliver(market)
+    for number, order in enumerate(permutations(range(3))):
+        if order.index(2) < order.index(0):
+            continue  # A declaration that precedes its event is about an earlier capture.
+        left, _, _ = await stock(market.b)
+        wrong, right = (
+            step(f"dispense {count}", number + 1) | {"eventID": f"urn:example:{number}:{count}"}
+            for count in (int(left), 5)
+        )
+        declaration = WRONG["errorDeclaration"] | {"correctiveEventIDs": [right["eventID"]]}
+        listed = [wrong, right, wrong | {"errorDeclaration": declaration}]
+        job = await market.b.capture(*(listed[it] for it in order), behaviour=behaviour, **WARD)
+        assert (job["success"], job["running"]) == (True, False), (order, job)
+        assert await stock(market.b) == (left - 5, 0, 0)
+
+
 async def test_a_surplus_is_unverified_and_cannot_be_sold(market: Market) -> None:
     await deliver(market)
     assert await send(market.b, step("count 104", 5)) == ""

@@ -48,8 +48,8 @@ class Gateways:
             self._retry()
         assert self.unbacked("manufacturer") == list(unbacked), (self._lines, order)
 
-    def reverse(self, index: int) -> None:
-        assert self._chain.declare(MEMBERS[self._lines[index][0]], self._events[index]).ok
+    def reverse(self, index: int, code: str = "ok") -> None:
+        assert self._chain.declare(MEMBERS[self._lines[index][0]], self._events[index]).code == code
 
     def refuses(self, index: int) -> bool:
         return not self._chain.capture(MEMBERS[self._lines[index][0]], self._events[index]).ok

@@ -258,12 +258,6 @@ def test_goods_that_were_unpacked_with_a_slow_clock_stay(
     assert chain.capture(*theft).code == "supply.not_custodian"
 
 
-def test_a_declaration_also_cancels_the_repeats_of_its_event(chain: SupplyHarness) -> None:
-    shipping, repeat, receipt = begin(chain, "M shipping c H, M shipping c H, H receiving c")
-    assert chain.capture(*shipping) == chain.capture(*repeat) == chain.declare(*shipping) == OK
-    assert chain.capture(*receipt).code == "supply.not_in_transit"
-
-
 def test_a_case_that_was_opened_before_its_pallet_left_stays_behind(chain: SupplyHarness) -> None:
     text = "M packing pallet case, M shipping a W, M shipping pallet H, H receiving case"
     *honest, theft = begin(chain, text)

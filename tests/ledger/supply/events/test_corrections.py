@@ -1,0 +1,104 @@
+"""Once a mistake is declared an error, the other events count as if it had never been captured,
+whether they arrived before or after the declaration."""
+
+from random import Random
+
+import pytest
+
+from ledger.supply.queries.alerts import alerts
+from tests.ledger.supply.bags import MEMBERS, Bags
+from tests.ledger.supply.events.test_any_order import Gateways
+from tests.ledger.supply.events.test_late_amounts import begin, usable
+from tests.ledger.supply.events.totes import PACKS, World
+from tests.ledger.supply.harness import SupplyHarness
+from tests.support import campaign
+
+
+def assert_corrected(lines: list[str], mistake: int, declared_after: int) -> None:
+    corrected, truth = Gateways(lines), Gateways(lines)
+    truth.deliver([it for it in range(len(lines)) if it != mistake])
+    assert not any(map(corrected.refuses, range(declared_after + 1)))
+    corrected.reverse(mistake)
+    corrected.deliver(list(range(declared_after + 1, len(lines))))
+    for name in PACKS:
+        (found, tote), (expected, true_tote) = corrected.result(name), truth.result(name)
+        # A trace still shows the mistake, so the moves are not compared.
+        assert (found[:-1], tote) == (expected[:-1], true_tote), lines
+        assert corrected.recalled(name) == truth.recalled(name), lines
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "*M packing K a b, M packing K a !, M shipping K H, H dispensing K",
+        "*M shipping a b H, M shipping a c H !, H receiving a c, H dispensing a",
+        "M shipping a b H, *H receiving a b, H receiving a !",
+        "M shipping a b H, *M void_shipping a b H, M void_shipping a H !, H receiving b",
+        "M packing K a b, *M unpacking K a b, M unpacking K a !, M shipping K W",
+        "M shipping a H, H receiving a, *H shipping a W, H shipping a W, H shipping a W !",
+    ],
+)
+def test_a_corrective_event_can_precede_the_declaration(text: str) -> None:
+    """The mistake is marked `*`, and is declared an error after the event marked `!`."""
+    marked = text.split(", ")
+    mistake, last = (next(at for at, it in enumerate(marked) if mark in it) for mark in "*!")
+    assert_corrected([it.strip("* !") for it in marked], mistake, last)
+
+
+@pytest.mark.parametrize("seed", range(campaign.rounds(12)))
+def test_a_generated_event_counts_if_only_its_first_report_is_withdrawn(seed: int) -> None:
+    random = Random(f"{campaign.seed()} {seed}")
+    lines = World(random, 12, listing=seed % 2).lines
+    moves = [it for it in enumerate(lines) if it[1].split()[1] in {"packing", "shipping"}]
+    at = random.choice([at for at, line in moves if "outside" not in line])
+    assert_corrected([*lines[: at + 1], *lines[at:]], at, at + 1)
+
+
+@pytest.mark.parametrize("order", [(0, 1), (1, 0)])
+@pytest.mark.parametrize("line", ["M shipping a H", "M packing K a"])
+def test_an_event_and_its_repeat_can_both_be_withdrawn(line: str, order: tuple[int, int]) -> None:
+    corrected = Gateways([line, line])
+    corrected.deliver([0, 1])
+    for index in order:
+        corrected.reverse(index)
+    assert corrected.result("a")[0][:3] == ("manufacturer", None, "active")
+    assert corrected.result("a")[1] == ()
+
+
+@pytest.mark.parametrize("text", ["M destroying a", "M shipping a outside, M receiving a returned"])
+def test_a_repeated_write_off_or_return_is_withdrawn_last_to_first(text: str) -> None:
+    lines = text.split(", ")
+    corrected, truth = Gateways([*lines, lines[-1]]), Gateways(lines[:-1])
+    corrected.deliver(list(range(len(lines) + 1)))
+    truth.deliver(list(range(len(lines) - 1)))
+    corrected.reverse(len(lines) - 1, "supply.not_undoable")
+    corrected.reverse(len(lines))
+    corrected.reverse(len(lines) - 1)
+    assert corrected.result("a")[0][:3] == truth.result("a")[0][:3]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "*H dispensing 3, H packing tote 7, H destroying 1 !, H shipping tote P",
+        "*H shipping 5 outside, H packing tote 4, H shipping 2 P !, H dispensing tote",
+        "H packing tote 2, *H dispensing 2, H dispensing 8 !, H shipping tote W, W receiving tote",
+        "H shipping 9 P, P receiving 1, *P destroying 1, P shipping 1 W !",
+        "H packing case 10, *H dispensing 3 !, H shipping case P, P receiving case",
+        "H shipping 3 P, P receiving 1, P inspecting 1 damaged, *P receiving 2 !",
+        "H dispensing 10, *H receiving 9 returned, H receiving 1 returned, H storing 1 damaged !",
+        "H shipping 9 P, P void_shipping 1 from H, *H void_shipping 6 P !",
+    ],
+)
+def test_a_withdrawn_quantity_leaves_no_trace(chain: SupplyHarness, text: str) -> None:
+    marked, real = text.split(", "), Bags()
+    story = begin(chain, ", ".join(it.strip("* !") for it in marked))
+    (mistake,) = (event for line, event in zip(marked, story, strict=True) if "*" in line)
+    for line, event in zip(marked, story, strict=True):
+        assert chain.capture(*event).ok, line
+        assert "*" in line or real.happen(line.strip(" !"))
+        assert "!" not in line or chain.declare(*mistake).ok
+    for who, member in MEMBERS.items():
+        assert usable(chain, member) == real.total(who) - real.damaged[who], who
+        found = alerts(chain.state, member, chain.timestamp_ms, 99).alerts
+        assert {it.kind for it in found} <= {"shipment.incomplete", "shipment.corrected"}
