@@ -173,10 +173,15 @@ class RequestContext:
 
     def _patient(self) -> str | None:
         """Returns the `Medlock-Patient` header: the organization's own ID for the patient."""
-        name = self.request.headers.get(PATIENT_HEADER)
-        if name is not None and not 0 < len(name) <= PATIENT_CHARACTERS_MAX:
+        if (name := self.request.headers.get(PATIENT_HEADER)) is None:
+            return None
+        if not 0 < len(name) <= PATIENT_CHARACTERS_MAX:
             raise _wrong_header(PATIENT_HEADER, f"1 to {PATIENT_CHARACTERS_MAX} characters")
-        return name
+        raw = name.encode(errors="surrogateescape")
+        try:
+            return raw.decode()
+        except UnicodeDecodeError:  # Browsers and many libraries send headers in Latin-1.
+            return raw.decode("latin-1")
 
 
 def served(

@@ -1,8 +1,13 @@
 """Tests the routes that use the gateway's keys for staff: hidden serials, recall notes,
 patients."""
 
+import asyncio
+import json
 import logging
+from contextlib import closing
+from http.client import HTTPConnection
 from typing import Any
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -116,3 +121,21 @@ async def test_matching_recall_patients_requires_patient_search_scope(
     assert (await ask(market.b, path, body=body, scope="system/epcis.query")).status == 403
     for wrong in ([], [""], [7], "bed", ["\ud800"], ["x"] * (CANDIDATES_MAX + 1)):
         assert (await ask(market.b, path, body={"patients": wrong})).status == 400
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "latin-1"])
+async def test_a_patient_is_found_in_either_header_encoding(market: Market, encoding: str) -> None:
+    await deliver(market)
+    there, given = market.harness.b, events.document([events.dispensing(B, [PACK], AT_MS)], AT_MS)
+    headers = {
+        "Authorization": f"Bearer {await there.token('service', None)}",
+        "Content-Type": "application/json",
+        "Medlock-Patient": "Jörg".encode(encoding).decode("latin-1"),
+    }
+    # The asynchronous client can send only UTF-8.
+    with closing(HTTPConnection(urlsplit(there.runner.url).netloc)) as connection:
+        connection.request("POST", "/epcis/events", json.dumps(given), headers)
+        assert (await asyncio.to_thread(connection.getresponse)).status == 201
+    await recall(market)
+    (match,) = await market.patients(recall_id(market).hex(), ["Jörg"])
+    assert match["patient"] == "Jörg"
