@@ -1,6 +1,7 @@
 """Reads the GTINs, lot numbers and serial numbers that a resource states."""
 
 import re
+import unicodedata
 from base64 import b64decode
 from collections.abc import Iterator
 from contextlib import suppress
@@ -12,7 +13,7 @@ from client.bundle import objects_at
 from client.epcis.barcode import read_barcode
 from client.epcis.identifiers import parse_identifier
 from client.epcis.keys import check_digit
-from gateway.fhir.names import GOODS_USED, Resource
+from gateway.fhir.names import GOODS_USED, Resource, part
 
 Goods: TypeAlias = tuple[str, str, str]
 """A 14-digit GTIN, a lot number and a serial number. Each is `""` if it is not stated."""
@@ -42,6 +43,10 @@ _RELATED: Final = tuple(
 """The identifiers of other goods, to which the resource's own lot does not belong."""
 _DATED_LOT: Final = re.compile(r"^(?:\]..)?(?:1[17][0-9]{6})+10")
 """The start of a barcode that has a date and the lot, while another one has the GTIN."""
+_TITLE: Final = re.compile(r"^(?:lot|batch)(?:\W*(?:number|no\b))?", re.IGNORECASE)
+_PRINTED: Final = re.compile(r"\((10|21)\)([^(]+)")
+"""The lot and the serial number in the text below a barcode."""
+_USED_PARTS: Final = ("identifier", "lot", "serial")
 _LOINC_LOT, _LOINC_UDI = "30959-1", "74711-3"
 _ANY_YEAR: Final = 2_000
 
@@ -52,20 +57,27 @@ def goods_in(resource: Resource) -> Iterator[Goods]:
     yield from _combined(*_stated(resource))
     for _, related in objects_at(resource, _RELATED):
         yield from _combined(*_stated({"identifier": related}))
-    for used in goods_used(resource):
+    drugs = (each for _, each in objects_at(resource, ("medicationReference.extension",)))
+    for used in (it for each in (resource, *drugs) for it in goods_used(each)):
         parts = [each for _, each in objects_at(used, ("extension",))]
         codes, lots, serials = (
             [text for it in parts if it.get("url") == name for text in _texts(it, "valueString")]
-            for name in ("identifier", "lot", "serial")
+            for name in _USED_PARTS
         )
         yield from _combined(list(codes), lots, serials, codes)
-    for _, inner in objects_at(resource, ("contained", "entry.resource")):
+    for _, inner in objects_at(resource, ("contained", "entry.resource", "component")):
         yield from goods_in(inner)
 
 
 def goods_used(resource: Resource) -> list[Resource]:
     """Returns the extensions of `resource` that each name one product or device."""
     return [it for _, it in objects_at(resource, ("extension",)) if it.get("url") == GOODS_USED]
+
+
+def as_used(goods: Goods) -> Resource:
+    """Returns the extension that names `goods`."""
+    stated = zip(_USED_PARTS, goods, strict=True)
+    return part(GOODS_USED, extension=[part(name, valueString=it) for name, it in stated if it])
 
 
 def identifiers_used(resource: Resource) -> Iterator[tuple[str, str]]:
@@ -79,7 +91,7 @@ def _combined(
     gtins: list[str], lots: list[str], serials: list[str], barcodes: list[str]
 ) -> Iterator[Goods]:
     # Staff scan a whole barcode into the element for a lot or serial number.
-    for text in (part for it in (*lots, *serials) for part in re.split("[,;]", it)):
+    for text in (each for it in (*lots, *serials) for each in re.split("[,;]", it)):
         if _LEADING_GTIN.match(text := text.strip()) or text.startswith(("http", "urn:")):
             yield from _combined([], [], [], [text])
     for barcode in barcodes:
@@ -89,8 +101,12 @@ def _combined(
         serials.append(serial)
         if gtin and not re.search("[(:\x1d]", barcode) and _NEXT_FIELD.search(lot + serial):
             yield gtin, "", ""  # The scanner may have dropped the separator between two fields.
+        if not _gtin(gtin):  # It may be the second of two barcodes, or have a mistyped GTIN.
+            printed = dict(_PRINTED.findall(barcode.replace(" ", "")))
+            if printed:
+                yield "", printed.get("10", ""), printed.get("21", "")
     # Staff and HL7 v2 messages put the lots of a vaccine and its diluent into one element.
-    lots += [part for each in lots for part in re.split("[,;]", each)]
+    lots += [it for each in lots for it in re.split("[,;]", each)]
     columns = (map(_gtin, gtins), map(str.strip, lots), map(str.strip, serials))
     gtins, lots, serials = (sorted(set(each) - {""}) or [""] for each in columns)
     yield from filter(any, product(gtins, lots, serials))
@@ -103,8 +119,9 @@ def bare(lot: str) -> str:
 
 def readings(lot: str) -> set[str]:
     """Returns the `bare` lot numbers that typed text, such as `Lot# A-1/B2`, may stand for."""
-    words = re.split(r"[\s/#:+&()]+", lot, maxsplit=8)
-    return set(map(bare, (lot, _DATED_LOT.sub("", lot), *words))) - {""}
+    words = re.split(r"[\s/#:+&()|]+", lot, maxsplit=8)
+    whole = lot, _DATED_LOT.sub("", lot), _TITLE.sub("", lot), unicodedata.normalize("NFKC", lot)
+    return set(map(bare, (*whole, *words))) - {""}
 
 
 def _stated(resource: Resource) -> tuple[list[str], list[str], list[str], list[str]]:

@@ -101,11 +101,11 @@ ongoing fact was noted, rather than when care took place."""
 DRUG_TYPES: Final = frozenset({"Medication", "Substance"})
 USING_TYPES: Final = DRUG_TYPES | {
     *("AdverseEvent", "ChargeItem", "Claim", "Device", "DeviceUseStatement"),
-    *("ExplanationOfBenefit", "MedicationAdministration", "MedicationDispense"),
+    *("ExplanationOfBenefit", "Immunization", "MedicationAdministration", "MedicationDispense"),
     *("MedicationStatement", "Procedure", "SupplyDelivery"),
 }
 """The types whose reference to a drug or device means that it was used, and not merely ordered."""
-GOODS_TYPES: Final = USING_TYPES | {"Bundle", "Immunization", "Observation"}
+GOODS_TYPES: Final = USING_TYPES | {"Bundle", "Observation"}
 """The types in which goods are indexed."""
 
 SYSTEM_INTERACTIONS: Final[tuple[SystemInteraction, ...]] = get_args(SystemInteraction)

@@ -2,17 +2,21 @@
 
 Patients cannot decrypt an organization's records, so their prescriptions would name no drug. The
 description is an extension that every write renews. A `display` would keep the old name when a
-client changes only the reference.
+client changes only the reference. The description also has the batch, so that a recall finds the
+patient even after the Medication's author, who may be another member, has changed or deleted it.
 """
 
 from collections.abc import Mapping
+from itertools import islice
 from typing import Final
 
 from client.bundle import objects_at
 from client.fhir_json import Value
+from gateway.fhir.goods import as_used, goods_in
 from gateway.fhir.identity import to_record
 from gateway.fhir.names import Resource, part
 from gateway.fhir.references import relative
+from gateway.fhir.supported import USING_TYPES
 from gateway.records.reading import Opened
 from gateway.repository.context import Context
 from gateway.repository.resources import resource_of, with_drug_description
@@ -25,17 +29,20 @@ _COPIED: Final = {
     "itemCodeableConcept": "valueCodeableConcept",
     "strength": "valueRatio",
 }
+_GOODS_MAX: Final = 16
 
 
 async def with_shared_drug(
     context: Context, resource: Resource, written: Mapping[bytes, Resource | None]
 ) -> Resource:
-    """Returns `resource` with the code, form and ingredients of its shared Medication, if it has
-    one that the caller can read. `written` has the resources of the same transaction, by record."""
+    """Returns `resource` with the description of its shared Medication, if it has one that the
+    caller can read. `written` has the resources of the same transaction, by record."""
     link = resource.get("medicationReference")
     if not isinstance(link, dict):
         return resource
-    return with_drug_description(resource, _parts(await _shared_drug(context, link, written) or {}))
+    drug = await _shared_drug(context, link, written) or {}
+    goods = islice(goods_in(drug), _GOODS_MAX) if resource["resourceType"] in USING_TYPES else ()
+    return with_drug_description(resource, [*_parts(drug), *map(as_used, goods)])
 
 
 async def _shared_drug(

@@ -86,6 +86,8 @@ class _Change:
     """Whether this updates a CarePlan to which the patient may have responded."""
     may_be_unchanged: bool = False
     """Whether this update must be compared with the stored content."""
+    described: Resource | None = None
+    """The resource as stored, if its shared Medication's description differs from the posted."""
 
 
 class Transaction:
@@ -299,7 +301,7 @@ class Transaction:
             posted = each.step.resource
             resource = posted and await with_shared_drug(self._context, posted, written)
             if resource != posted:
-                change = replace(each, content=canonical(resource))
+                change = replace(each, content=canonical(resource), described=resource)
                 if stored := queries.record(self._store.chain.state, each.record):
                     compare = partial(self._compared_by_size, change, stored)
                     change = await self._context.in_thread(compare)
@@ -615,7 +617,7 @@ class Transaction:
             targets = {each.record: target_of(state, each.record) for each in written}
         item: list[IndexItem] = []
         for each in written:
-            target, resource = targets[each.record], each.step.resource
+            target, resource = targets[each.record], each.described or each.step.resource
             assert target is not None, "a committed record is missing from the state"
             assert resource is not None, "a written resource must have content"
             version = each.record, each.version, target.category, target.author, updated_ms

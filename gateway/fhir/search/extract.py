@@ -12,6 +12,7 @@ from functools import cache, lru_cache, partial
 from itertools import islice
 from typing import Final, TypeVar
 
+from client.bundle import objects_at
 from client.fhir_json import Number, Value, compact
 from gateway.fhir.goods import Goods, goods_in, goods_used, identifiers_used, readings
 from gateway.fhir.identity import to_record
@@ -167,6 +168,9 @@ class _Extraction:
         """Collects a Binary's security context, goods, and the values of composite parameters."""
         # Most resources are Observations, which can name goods only in a string or an extension.
         is_measurement = resource_type == "Observation" and "valueString" not in resource
+        if is_measurement and "component" in resource:
+            parts = objects_at(resource, ("component",))
+            is_measurement = not any("valueString" in each for _, each in parts)
         if resource_type in GOODS_TYPES and (not is_measurement or goods_used(resource)):
             self._take_goods(goods_in(resource), identifiers_used(resource))
         if resource_type == "Binary":

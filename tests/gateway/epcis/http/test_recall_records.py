@@ -69,6 +69,11 @@ def given(drug: Any, **more: Any) -> Any:
     return use("MedicationAdministration", **more)
 
 
+def noted(code: str, text: str) -> Any:
+    part = {"code": {"coding": [{"system": "http://loinc.org", "code": code}]}, "valueString": text}
+    return use("Observation", status="final", code={"text": "Dose"}, component=[part])
+
+
 DRUG = {"resourceType": "Medication", "code": coded(PRODUCT), "batch": {"lotNumber": "L1"}}
 RAW_DRUG = {"resourceType": "Medication", "batch": {"lotNumber": f"01{PRODUCT}10L1"}}
 MIXTURE = {"resourceType": "Medication", "ingredient": [{"itemReference": FIRST}]}
@@ -98,6 +103,13 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Dated": ([implant(f"01{PRODUCT}21{SERIAL}17310630")], NO_LOT, "", NO_SERIAL),
     "Hyphenated": ([shot("L-1", PRODUCT)], NO_LOT, "", NO_SERIAL),
     "Labeled": ([shot("Lot# L1/D7")], *(f"{NO_PRODUCT} {NO_LOT}",) * 2, NEITHER),
+    "Titled": ([shot("Lot No.: L 1", PRODUCT)], NO_LOT, "", NO_SERIAL),
+    "Glued": ([shot("BatchL1", PRODUCT)], NO_LOT, "", NO_SERIAL),
+    "Barred": ([shot("L1|D7", PRODUCT)], NO_LOT, "", NO_SERIAL),
+    "Wide": ([shot("\uff2c\uff11", PRODUCT)], NO_LOT, "", NO_SERIAL),
+    "Half": ([implant("(17)400630(10)L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Miscopied": ([implant(f"(01){'1' * 14}(21){SERIAL}")], NO_PRODUCT, NO_PRODUCT, NO_PRODUCT),
+    "Component": ([noted("30959-1", "L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Raw": ([shot(f"01{PRODUCT}1740063010L1")], "", "", NO_SERIAL),
     "Prefixed": ([shot(f"L7, ]d201{PRODUCT}1740063010L1")], "", "", NO_SERIAL),
     "Rival": ([shot(f"01{OTHER}1740063010L1")], None, None, None),
@@ -187,8 +199,32 @@ async def test_follows_references_to_shared_drugs_and_devices(market: Market) ->
         reply = await hospital.get(f"/{kind}?{query}", who="service")
         assert reply.document.get("total") == 1, reply.body
         assert (await hospital.get(f"/{kind}?{query}0", who="service")).document["total"] == 0
+    vaccine = {"url": "https://example.org/administered-product", "valueReference": drug}
+    await write(market, "Extended", shot("unknown", extension=[vaccine]))
     found, _ = await listed(market, await recalled_lot(market))
-    assert set(found) == {each["resourceType"] for each in uses.values()}
+    assert set(found) == {"Extended", *(each["resourceType"] for each in uses.values())}
+
+
+@pytest.mark.parametrize("author", ["a", "b"])
+async def test_a_dose_keeps_its_lot_if_the_shared_drug_changes(market: Market, author: str) -> None:
+    harness = market.harness
+    drug = DRUG | {"meta": {"tag": [{"system": "urn:medlock:category", "code": "public"}]}}
+    hospital, recall = getattr(harness, author), await recalled_lot(market)
+    drug |= {"id": (await hospital.post("/Medication", drug)).document["id"]}
+    path = f"Medication/{drug['id']}"
+    await harness.settled()
+    await write(market, "Before", given({"reference": path}))
+    reply = await hospital.put(f"/{path}", drug | {"batch": {"lotNumber": "L2"}})
+    assert reply.status == 200, reply.body
+    await harness.settled()
+    await write(market, "After", given({"reference": path}))
+    await write(market, "Versioned", given({"reference": f"{path}/_history/1"}))
+    # Only its author's own records prevent the deletion of a Medication.
+    assert (await hospital.delete(f"/{path}")).status == (204 if author == "a" else 409)
+    await harness.settled()
+    assert set((await listed(market, recall))[0]) == {"Before", "Versioned"}
+    await harness.b.gateway.record_index.rebuild()
+    assert set((await listed(market, recall))[0]) == {"Before", "Versioned"}
 
 
 async def test_follows_references_that_have_only_an_identifier(market: Market) -> None:
