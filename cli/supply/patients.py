@@ -7,7 +7,7 @@ leave this machine. The organization's gateway adds the patients whose records n
 
 import asyncio
 import codecs
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from shlex import quote
@@ -85,10 +85,13 @@ async def patients(session: Session, recall: bytes, names: tuple[str, ...]) -> N
         )
     search = _Search(session, session.api.reader(), session.products())
     # Each page of records waits for a block that logs its reads, so read the events meanwhile.
-    (recorded, record_gaps), (given, gaps) = await asyncio.gather(
-        _recorded(session, recall), search.results(recall, keys, names)
+    (recorded, record_gaps), (dispensings, gaps) = await asyncio.gather(
+        _recorded(session, recall), search.read(recall)
     )
     aliases = {it for each in recorded for it in each["aliases"]}
+    # A list of current patients lacks the numbers that they had before a merge.
+    found = patients_of(keys, search.tags, [*names, *aliases])
+    given = [search.row(to_document(each), found.get(each.number)) for each in dispensings]
     progress = to_document(await session.api.get(endpoints.RECALL, recall))["progress"]
     own = [each for each in progress if each["organization"] == member]
     counts = {
@@ -188,11 +191,8 @@ class _Search:
     """The patient tag and event ID of each event that was read, by number."""
     errors: dict[int, str | None] = field(default_factory=dict)
 
-    async def results(
-        self, recall: bytes, keys: Sequence[bytes], names: Sequence[str]
-    ) -> tuple[list[dict[str, Any]], list[str]]:
-        """Returns a row for each dispensing of a recall's goods, with one of `names` or why the
-        patient is unknown, and the list's gaps."""
+    async def read(self, recall: bytes) -> tuple[list[Dispensing], list[str]]:
+        """Reads the dispensings of a recall's goods, and returns them with the list's gaps."""
         dispensings, gaps = await list_dispensings(self.session, recall, "patients")
         entries = {each.number: each.event for each in dispensings}
         try:
@@ -202,10 +202,10 @@ class _Search:
             # The patients found so far must be listed, and each further read could time out too.
             self.errors = dict.fromkeys(entries, error.code) | self.errors
             gaps.append(f"your dispensing events were not read in full ({error.code}); try again")
-        found = patients_of(keys, self.tags, names)
-        return [self._row(to_document(each), found.get(each.number)) for each in dispensings], gaps
+        return dispensings, gaps
 
-    def _row(self, given: dict[str, Any], patient: str | None) -> dict[str, Any]:
+    def row(self, given: dict[str, Any], patient: str | None) -> dict[str, Any]:
+        """Describes a dispensing that was read, with its `patient` or why that is unknown."""
         number, event = int(given["number"]), given["event"]
         return {
             "event": number,
@@ -260,6 +260,8 @@ def _text(result: dict[str, Any]) -> str:
     head += format_gaps(result["gaps"])
     unknown = len({each["event"] for each in given if each["patient"] is None})
     lost = f"; the patients of {unknown} events are unknown" if unknown else ""
+    if any(each["why"] == _NO_MATCH and "no_patient" not in each["cautions"] for each in given):
+        lost += "\nlist all identifiers in --patients, also those that were used before a merge"
     return (
         f"{head}\n{held} held, {dispensed} dispensed, {counts['resolved']} resolved{lost}\nnotify "
         "these patients, then run this with N set to the number you reached:\nmedlock supply "

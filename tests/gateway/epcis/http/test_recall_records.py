@@ -1,9 +1,11 @@
 """A recall finds the patients whose FHIR records or HL7 v2 messages name the goods."""
 
+import asyncio
 import cProfile
 import itertools
 from base64 import b64encode
 from datetime import UTC
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -26,11 +28,14 @@ from ledger.state import decoded
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.given import RecordedPackings
 from testnet.goods import events, names
+from tests.cli.member_commands import settings
+from tests.cli.terminal import Terminal
 from tests.gateway.epcis.epcis_client import document
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, B, Market, commissioning
 from tests.gateway.hl7v2.feeds import ADT, MRN, merge, message, pid
+from tests.gateway.http.decision_table import Person
 from tests.gateway.http.harness import patient, transaction
-from tests.gateway.http.helpers import erase
+from tests.gateway.http.helpers import erase, save_wallets
 from tests.ledger.supply.harness import COLD, GTIN, SupplyHarness
 
 LOT, SERIAL, OTHER = names.lot(PRODUCT, "L1"), PACK.rpartition("/")[2], names.gtin(20_999)
@@ -290,6 +295,26 @@ async def test_finds_the_lots_in_hl7_messages_and_follows_merges(market: Market)
     (merged,) = (it for it in page.document["items"] if it["name"] == "Anna Ames")
     ids = {each["reference"].partition("/")[2][:32] for each in merged["records"]}
     assert set(merged["aliases"]) == {"1", "2", *ids}
+
+
+async def test_the_command_matches_dispensings_under_former_numbers(
+    market: Market, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    harness, recall = market.harness, await recalled_lot(market)
+    dose = f"RXA|0|1|20230201||03^^CVX{'|' * 10}L1"
+    for data in (message("VXU^V04", 1, pid("1"), dose), merge(2, pid("2"), "1")):
+        await harness.b.gateway.intake.accept(ADT, data, parse(data))
+    for at_ms, name in enumerate("13", AT_MS):
+        body = document(events.dispensing(B, [PACK], at_ms))
+        await market.b.post("/events", body, headers={"Medlock-Patient": name})
+    harness.clock.follow_real_time()
+    (folder := tmp_path / "commands").mkdir()
+    save_wallets(folder, harness, [Person("own", harness.b, harness.b.gateway.chain.wallet)])
+    with settings(folder, harness.b.runner.url):
+        line = ("supply", "recall", "patients", recall, "--as", "own")
+        result = await asyncio.to_thread(Terminal(capsys).run, *line)
+    assert "1 resolved; the patients of 1 events are unknown" in result.out
+    assert "before a merge" in result.out
 
 
 async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) -> None:
