@@ -142,7 +142,11 @@ def extension_of(gateway: Gateway) -> Extension:
         app[API].apps = gateway.connections
         app[API].serial_key = gateway.supply.products.key
         app[API].recorded_goods[gateway.chain.member] = partial(
-            recall_alerts, gateway.record_index, gateway.chain.member, gateway.supply.products.key
+            recall_alerts,
+            gateway.record_index,
+            gateway.index_status,
+            gateway.chain.member,
+            gateway.supply.products.key,
         )
         app[API].waiting_dispensings = gateway.supply.waiting_dispensings
         app[API].is_capturing = gateway.supply.is_capturing

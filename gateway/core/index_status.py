@@ -79,6 +79,11 @@ class IndexStatus:
         for the index to reach the current tip."""
         self._missed_at = self._chain.tip().height
 
+    def is_complete(self) -> bool:
+        """Returns whether `wait_until_complete` has nothing to wait for. Thread-safe."""
+        needed = max(self._missed_at, self._or_tip(self._rebuilt_at))
+        return self._is_loaded and self._indexed(0) >= needed
+
     async def wait_until_complete(self) -> None:
         """Waits until any rebuild is done and all writes since the gateway started are indexed."""
         await self._wait_for(self._missed_at)

@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from client.bundle import objects_at
 from client.recall_records import AffectedPatient, AffectedPatients, AffectedRecord
+from gateway.core.index_status import IndexStatus
 from gateway.database import DatabaseProblem
 from gateway.fhir.goods import Goods
 from gateway.fhir.names import Resource
@@ -28,6 +29,7 @@ from gateway.repository.search_results import open_and_index
 from ledger import queries
 from ledger.identity.links import person_of
 from ledger.ids import owner_of
+from ledger.schema.goods import NEVER
 from ledger.schema.quality import ACKNOWLEDGMENT
 from ledger.state import StateReader, decoded
 from ledger.supply.queries.alerts import Recorded, SupplyAlertKind
@@ -37,12 +39,22 @@ _NOT_GIVEN: Final = frozenset({"cancelled", "declined", "entered-in-error", "not
 
 
 class _Match(NamedTuple):
-    """A record that states `goods`, or that refers to a record that does."""
+    """A `record` that is, or refers to, the record `source`, which states `goods`."""
 
     record: bytes
     type: str
     goods: Goods
     cautions: Cautions
+    source: bytes
+
+    def used_by(self, record: bytes, entry: Entry) -> "_Match":
+        """Returns the match of a record that refers to this one."""
+        return self._replace(record=record, type=entry.type)
+
+    def changed_ms(self, state: StateReader) -> int:
+        """Returns when either record was last written, since each can have caused the match."""
+        entries = (queries.record(state, it) for it in {self.record, self.source})
+        return max((it.timestamp_ms for it in entries if it), default=-1)
 
 
 class _Person(NamedTuple):
@@ -73,7 +85,9 @@ async def affected_patients(
     def build() -> AffectedPatients:
         with context.store.chain.snapshot() as state:
             answer = ACKNOWLEDGMENT.get(state, recall, context.store.chain.owner)
-        rows = (_row(each, opened, answer.acknowledged_ms if answer else None) for each in page)
+            since_ms = answer.acknowledged_ms if answer else NEVER
+            new = {it for each in page for it in each.matches if it.changed_ms(state) >= since_ms}
+        rows = (_row(each, opened, new) for each in page)
         return AffectedPatients(
             tuple(each for each in rows if each.records),
             sum(match.record not in opened for each in page for match in each.matches),
@@ -84,22 +98,26 @@ async def affected_patients(
 
 
 def recall_alerts(
-    index: RecordIndex, member: str, key_of: Callable[[str], bytes | None], state: StateReader
+    index: RecordIndex,
+    status: IndexStatus,
+    member: str,
+    key_of: Callable[[str], bytes | None],
+    state: StateReader,
 ) -> Recorded | None:
     """Returns a function for one query, which returns an alert if a patient's record that was
     written since a time may name a recall's goods. It identifies nobody, so no read is logged.
     Returns None if no record can name goods, which spares the query from checking every recall."""
+    is_complete = status.is_complete()
     with suppress(DatabaseProblem):
-        if not index.may_have_goods():
+        if is_complete and not index.may_have_goods():
             return None
     view = decoded(state)
     packings, serials = RecordedPackings(view, member), cache(partial(_serials, index))
 
     def newest_ms(goods: RecalledGoods) -> int:
-        records = (each.record for each in _matches(index, goods, serials()))
-        own = (it for it in records if queries.organization_of_owner(view, owner_of(it)) is None)
-        entries = filter(None, (queries.record(view, it) for it in own))
-        return max((it.timestamp_ms for it in entries), default=-1)
+        found = _matches(index, goods, serials())
+        own = (it for it in found if not queries.organization_of_owner(view, owner_of(it.record)))
+        return max((it.changed_ms(view) for it in own), default=-1)
 
     @cache  # Any member can record packings that concern every recall.
     def newest_kit_ms(kits: Kits) -> int:
@@ -112,7 +130,9 @@ def recall_alerts(
             times = [newest_ms(goods), *map(newest_kit_ms, groups)]
         except DatabaseProblem:  # The ledger's own alerts must still be listed.
             return "recall.unclear"
-        return "recall.dispensed" if max(times) >= since_ms else None
+        if max(times) >= since_ms:
+            return "recall.dispensed"
+        return None if is_complete else "recall.unclear"
 
     return alert
 
@@ -148,40 +168,39 @@ def _serials(index: RecordIndex) -> Serials:
 def _matches(index: RecordIndex, recalled: RecalledGoods, serials: Serials) -> list[_Match]:
     """Returns the records that say that recalled goods were used, each with its surest match."""
     cautions_of = cache(lambda goods: list(recalled.matches(goods)))
-    pending: list[tuple[bytes, Entry, Goods, Cautions]] = []
+    pending: list[tuple[_Match, Entry]] = []
     for record, entry in index.with_goods(set(recalled.terms(serials))):
-        pending += [(record, entry, it, each) for it in entry.goods for each in cautions_of(it)]
+        stated = [(it, each) for it in entry.goods for each in cautions_of(it)]
         if "lot" in entry.cut:
-            pending.append((record, entry, ("", "", ""), ("partly_indexed",)))
+            stated.append((("", "", ""), ("partly_indexed",)))
+        pending += [(_Match(record, entry.type, *each, record), entry) for each in stated]
     # The stack reaches every record from its surest match first.
-    pending.sort(key=lambda each: -len(each[3]))
+    pending.sort(key=lambda each: -len(each[0].cautions))
     found, seen = [], set()
     while pending:
-        record, entry, goods, cautions = pending.pop()
-        if record in seen:
+        match, entry = pending.pop()
+        if match.record in seen:
             continue
-        seen.add(record)
-        is_drug = entry.type in DRUG_TYPES
-        is_goods = is_drug or entry.type == "Device"
-        referrers = index.referring_to(record) if is_goods else ()
-        uses = [(it, use, goods, cautions) for it, use in referrers if use.type in USING_TYPES]
-        pending += uses
-        if is_goods:  # Other batches may have the same identifier.
-            unsure: Cautions = (*(it for it in cautions if it != "lot_unknown"), "lot_unknown")
-            pending[:0] = [(it, use, goods, unsure) for it, use in index.naming(entry)]
+        seen.add(match.record)
+        is_drug, uses = entry.type in DRUG_TYPES, []
+        if is_drug or entry.type == "Device":
+            users = index.referring_to(match.record)
+            uses = [(match.used_by(it, use), use) for it, use in users if use.type in USING_TYPES]
+            pending += uses
+            # Other batches may have the same identifier.
+            others = (it for it in match.cautions if it != "lot_unknown")
+            unsure = match._replace(cautions=(*others, "lot_unknown"))
+            pending[:0] = [(unsure.used_by(it, use), use) for it, use in index.naming(entry)]
         is_given = _NOT_GIVEN.isdisjoint(code for _, code in entry.tokens.get("status", ()))
         if is_given and not (is_drug and uses):
-            found.append(_Match(record, entry.type, goods, cautions))
+            found.append(match)
     return sorted(found)
 
 
-def _row(
-    person: _Person, opened: Mapping[bytes, Opened], acknowledged_ms: int | None
-) -> AffectedPatient:
+def _row(person: _Person, opened: Mapping[bytes, Opened], new: set[_Match]) -> AffectedPatient:
     records = []
     for match in (each for each in person.matches if each.record in opened):
-        written_ms = opened[match.record].entry.timestamp_ms
-        is_new = acknowledged_ms is not None and written_ms >= acknowledged_ms
+        written_ms, is_new = opened[match.record].entry.timestamp_ms, match in new
         reference = f"{match.type}/{match.record.hex()}"
         records.append(AffectedRecord(reference, *match.goods, match.cautions, written_ms, is_new))
     patients = [resource_of(opened[each]) for each in person.patients if each in opened]

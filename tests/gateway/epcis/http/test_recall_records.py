@@ -5,6 +5,7 @@ import cProfile
 import itertools
 from base64 import b64encode
 from datetime import UTC
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +19,7 @@ from gateway.core.failures import FailurePosition
 from gateway.epcis.service.supply import EpcisSettings
 from gateway.fhir.search.extract import Extractor
 from gateway.hl7v2.message import parse
+from gateway.index.record_index_follower import RecordIndexUpdater
 from gateway.index.search.index import Index
 from gateway.index.search.tables import CURSOR
 from gateway.repository.recalled_goods import RecalledGoods, Serials
@@ -36,6 +38,7 @@ from tests.gateway.hl7v2.feeds import ADT, MRN, merge, message, pid
 from tests.gateway.http.decision_table import Person
 from tests.gateway.http.harness import patient, transaction
 from tests.gateway.http.helpers import erase, save_wallets
+from tests.gateway.http.test_stored_data import paused
 from tests.ledger.supply.harness import COLD, GTIN, SupplyHarness
 
 LOT, SERIAL, OTHER = names.lot(PRODUCT, "L1"), PACK.rpartition("/")[2], names.gtin(20_999)
@@ -515,6 +518,39 @@ async def test_records_raise_an_alert_for_their_organization_only(market: Market
         await harness.submit(harness.b.staff["service"], answer)
 
 
+async def alert_kinds(market: Market) -> list[str]:
+    reply = await market.b.get(market.harness.b.runner.url + SUPPLY_ALERTS.path)
+    return [each["kind"] for each in reply.document["alerts"]]
+
+
+async def test_correcting_a_shared_drug_renews_the_alert(market: Market) -> None:
+    harness, recall = market.harness, await recalled_lot(market)
+    drug = DRUG | {"meta": {"tag": [{"system": "urn:medlock:category", "code": "public"}]}}
+    reply = await harness.b.post("/Medication", drug | {"batch": {"lotNumber": "L2"}})
+    drug |= {"id": reply.document["id"]}
+    await write(market, "Ames", given({"reference": f"Medication/{drug['id']}"}))
+    harness.clock.now_s += 1
+    await harness.submit(
+        harness.b.staff["service"], RecallAcknowledge(bytes.fromhex(recall), (), (), 0, 0)
+    )
+    assert await alert_kinds(market) == []
+    assert (await harness.b.put(f"/Medication/{drug['id']}", drug)).status == 200
+    assert await alert_kinds(market) == ["recall.dispensed"]
+    page = await market.b.get(f"{harness.b.runner.url}/v1/recalls/{recall}/records")
+    assert [it["is_new"] for each in page.document["items"] for it in each["records"]] == [True]
+
+
+async def test_an_incomplete_index_cannot_rule_out_a_recall(market: Market) -> None:
+    await recalled_lot(market)
+    gateway = market.harness.b.gateway
+    with paused(RecordIndexUpdater):
+        assert (await market.harness.b.post("/Patient", {"resourceType": "Patient"})).status == 201
+        gateway.index_status.note_missed_write()
+        assert await alert_kinds(market) == ["recall.unclear"]
+    await gateway.indexed()
+    assert await alert_kinds(market) == []
+
+
 async def test_records_that_await_indexing_are_reported(market: Market) -> None:
     url = f"{market.harness.b.runner.url}/v1/recalls/{await recalled_lot(market)}/records"
     assert (await market.b.get(url)).document["gaps"] == []
@@ -678,8 +714,11 @@ async def test_alerts_follow_recorded_packings_once_for_all_recalls(
     market: Market, monkeypatch: pytest.MonkeyPatch, is_nested: bool
 ) -> None:
     monkeypatch.setattr("ledger.supply.queries.given.STEPS_MAX", 200)
-    index, costs = market.harness.b.gateway.record_index, []
-    assert recall_alerts(index, "hospital", lambda _: None, SupplyHarness().state) is None
+    gateway, costs = market.harness.b.gateway, []
+    of_records = partial(
+        recall_alerts, gateway.record_index, gateway.index_status, "hospital", lambda _: None
+    )
+    assert of_records(SupplyHarness().state) is None
     await write(market, "Lot", shot("K1", OTHER))
     for size in (10, 40):
         chain, products = SupplyHarness(), [names.gtin(20_000 + it) for it in range(size)]
@@ -693,7 +732,7 @@ async def test_alerts_follow_recorded_packings_once_for_all_recalls(
             assert chain.commission("manufacturer", kit, lot=name).ok
             assert chain.pack("manufacturer", kit, inside, binding=False).ok
         with cProfile.Profile() as profile:
-            recorded = recall_alerts(index, "hospital", lambda _: None, chain.state)
+            recorded = of_records(chain.state)
             assert recorded is not None
             alerts(chain.state, "hospital", chain.timestamp_ms, 99, recorded=recorded)
         costs.append(sum(each.callcount for each in profile.getstats()))
@@ -720,7 +759,9 @@ async def test_serial_numbers_without_a_gtin_are_read_once_for_all_recalls(marke
 
     def alerted() -> tuple[set[str], int]:
         with gateway.chain.snapshot() as state, cProfile.Profile() as profile:
-            recorded = recall_alerts(gateway.record_index, B, lambda _: None, state)
+            recorded = recall_alerts(
+                gateway.record_index, gateway.index_status, B, lambda _: None, state
+            )
             page = alerts(state, B, AT_MS, 99, recorded=recorded)
         unpacked = (it for it in profile.getstats() if it.code == Index.unpack.__code__)
         return {it.subject for it in page.alerts}, sum(it.callcount for it in unpacked)
