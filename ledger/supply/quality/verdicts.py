@@ -375,8 +375,7 @@ def _can_write_off(context: EventContext, quantity: ClassQuantity) -> bool:
     for item, count in islice(chain(*places), DRAWS_MAX):
         if (found := custody_of(context.state, item)) and found.holds & ~HELD_BY_EVENT:
             sealed += count
-    is_alone = not action.items and len(action.quantities) == 1
-    if action.may_wait and is_alone and context.rule.status == "destroyed" and not sealed:
+    if action.may_wait and not action.items and context.rule.status == "destroyed" and not sealed:
         return True  # Destroyed goods reach no one, so the event can wait for their return.
     had = past_stock(context.card(member, lot), action.event_time_ms)
     return (

@@ -1440,6 +1440,21 @@ def test_a_return_that_awaits_its_dispensing_can_be_withdrawn(
     assert (usable(chain, "hospital"), uncertain(chain)) == (left, "")
 
 
+def test_the_destruction_of_several_lots_waits_for_their_return(chain: SupplyHarness) -> None:
+    there, back, (who, waste) = begin(chain, "H shipping 10 P, H void_shipping 6 P, H destroying 6")
+    other = quantities((lot("L2"), 1, 0, ""))
+    assert chain.commission("manufacturer", quantities=other, lot="L2", event_time_ms=0).ok
+    delivery = {"quantities": other, "receiver": who, "event_time_ms": 1}
+    assert chain.capture(
+        "manufacturer", chain.event("object", "OBSERVE", "shipping", **delivery)
+    ).ok
+    waste = replace(waste, quantities=waste.quantities + other)
+    codes = [chain.capture(*it).code for it in (there, (who, waste), back, (who, waste))]
+    assert codes == ["ok", "supply.not_enough", "ok", "ok"]
+    assert not has_quarantined(decoded(chain.state), who, lot())
+    assert usable(chain, who) == 0
+
+
 def test_an_outdated_count_of_packs_can_be_withdrawn(chain: SupplyHarness) -> None:
     made = quantities((lot("L2"), 10, 0, ""))
     found = quantities((lot(), 1, 0, ""), (lot("L2"), 1, 0, ""))
