@@ -853,7 +853,7 @@ OUTCOME: Final = Table("outcome/", OutcomeEntry, terminated("source") + text("cl
 source. The head of each list is stored under the source and an empty lot name."""
 RECORDED_LINKS: Final = Table("recorded-links/", LinksEntry, uint64("event"))
 """What each recorded transformation has linked, so that it can be reversed. Also has the output
-lots of any other that consumed a container, whose packing may be reported late."""
+lots of any other that consumed items, because their packing may be reported late."""
 RECORDED_OUTPUT: Final = Table(
     "recorded-output/", NumberEntry, terminated("member") + text("item or class")
 )

@@ -91,15 +91,19 @@ def _note_pack(context: EventContext, pack: str) -> None:
 
 
 def _unlinked_outputs(context: EventContext) -> tuple[str, ...]:
-    """Returns the outputs that are another company's products, or whose lot is not stated. No link
-    leads to their lots, so a recall follows them like kits that the inputs were packed into."""
-    action = context.action
-    return tuple(
-        name
-        for name in filter(gtin_of, outputs_of(context))
-        if manufacturer_of_class(context.state, name) != context.organization
-        or not (action.lot or is_class(name) or item_of(context.state, name))
-    )
+    """Returns the outputs to whose lots no link leads. A recall follows them like kits that the
+    inputs were packed into."""
+    return tuple(it for it in outputs_of(context) if _is_unlinked(context, it))
+
+
+def _is_unlinked(context: EventContext, name: str) -> bool:
+    """Returns True for another company's product, for one whose lot is not stated, and for a label
+    that the ledger knows only as a container."""
+    entry = item_of(context.state, name)
+    if not gtin_of(name):
+        return entry is not None and entry.status != "undone" and not entry.lot
+    is_own = manufacturer_of_class(context.state, name) == context.organization
+    return not (is_own and (context.action.lot or is_class(name) or entry))
 
 
 def _index_event(context: EventContext, *, is_gap: bool) -> None:

@@ -70,13 +70,24 @@ def transform(context: EventContext) -> None:
     _link(context, used, made, 1)
     if context.onsets.recalled:
         _extend_recalls(context, list(context.onsets.recalled), made)
-    if any(context.known(each).contains for each in names_in(action.items)):
+    _link_recordings(context, made)
+    if action.items:  # Even a plain pack can turn out to have been a kit.
         if action.transformation is not None:
             made = [shared_lot(context.organization, action.transformation)]
         lots = tuple(dict.fromkeys(made))
         if len(lots) <= EVENT_LOTS_MAX:
             RECORDED_LINKS.put(context.state, context.number, entry=LinksEntry((), lots))
         add_inputs(context, context.number, context.passed_goods.classes())
+
+
+def _link_recordings(context: EventContext, made: list[str]) -> None:
+    """Passes on to the outputs what rejected events have put into them before they were known."""
+    state, own = context.state, own_lot(context.number)
+    found = (RECORDED_OUTPUT.get(state, context.organization, it) for it in outputs_of(context))
+    numbers = dict.fromkeys(it.number for it in found if it and own in made)
+    lots = [own_lot(it) for it in numbers if (event := EVENT.get(state, it)) and not event.error]
+    link(state, lots, [own])
+    recall_outputs(context.request, lots, [own])
 
 
 def add_inputs(context: EventContext, number: int, lots: list[str]) -> None:

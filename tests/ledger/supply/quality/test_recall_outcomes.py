@@ -2,6 +2,7 @@
 docs/ledger.md)."""
 
 import pytest
+from msgspec.structs import replace
 
 from chain.block import OK, Result
 from ledger.schema.supply_fields import LotFacts
@@ -167,6 +168,41 @@ def test_transformation_can_span_several_events(made: SupplyHarness, inputs_firs
     assert lot(gtin=COLD) in lots(made)
     late = mix(made, into=pack("2", COLD), name="late", **shared)
     assert late == Result("supply.recalled", "actions[0].transformation")
+
+
+@pytest.mark.parametrize("is_recalled_first", [False, True])
+@pytest.mark.parametrize(
+    ("steps", "is_listed", "is_blocked"),
+    [
+        ("record mix", True, True),
+        ("record withdraw mix", False, False),
+        ("label record", True, False),
+        ("mix assemble", True, True),
+    ],
+)
+def test_recall_finds_a_bag_whose_ingredient_was_reported_out_of_order(
+    made: SupplyHarness, steps: str, is_listed: bool, is_blocked: bool, is_recalled_first: bool
+) -> None:
+    """The recalled `vial` is recorded as an input of the bag, or packed into an input of it."""
+    vial, other = pack("vial"), pack("other", RIVALS)
+    assert made.commission("manufacturer", vial) == made.commission("rival", other) == OK
+    sold_to(made, "hospital", vial)
+    sold_to(made, "hospital", other, manufacturer="rival")
+    recording = made.event("transformation", None, "other", [vial], outputs=groups([BAG]))
+    recording, before_ms = replace(recording, binding=False, was_refused=True), made.timestamp_ms
+    made.pass_time(1_000)
+    actions = {
+        "record": lambda: made.capture("hospital", recording),
+        "withdraw": lambda: made.declare("hospital", recording),
+        "mix": lambda: mix(made, other, into=BAG, who="hospital"),
+        "label": lambda: made.pack("hospital", BAG, other),
+        "assemble": lambda: made.pack("hospital", other, vial, event_time_ms=before_ms),
+        "recall": lambda: made.submit("manufacturer-admin", recall(lot())),
+    }
+    for step in (f"recall {steps}" if is_recalled_first else f"{steps} recall").split():
+        assert actions[step]() == OK, step
+    assert made.dispense("hospital", BAG, despite_hold=is_blocked) == OK
+    assert bool(dispensings(made.state, RECALL, "hospital", 9).dispensings) == is_listed
 
 
 def test_list_of_derived_lots_respects_its_limit(made: SupplyHarness) -> None:

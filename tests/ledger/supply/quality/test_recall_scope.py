@@ -137,11 +137,12 @@ def test_a_recording_reaches_only_the_members_own_outputs(
     assert is_open or chain.submit("rival-admin", opening).ok
     assert chain.dispense("hospital", PACKS[3]).ok
     assert chain.capture("hospital", mixing(chain, PACKS[2], next_bag)).ok
-    assert chain.dispense("hospital", next_bag).ok
+    assert chain.dispense("hospital", next_bag, despite_hold=member == "hospital").ok
     assert chain.dispense("hospital", BAG).ok == (member == "rival")
-    # The hospital's own word lists the patients of the pack and the next bag.
+    # The hospital's own word blocks both bags, and lists the patients of the next bag and the pack.
     listed = dispensings(chain.state, RECALL, "hospital", 9).dispensings
-    assert [it.cautions for it in listed] == [("lot_unknown",)] * (2 if member == "hospital" else 0)
+    cautions = [("refused",), ("lot_unknown",), ("refused", "lot_unknown")]
+    assert [it.cautions for it in listed] == (cautions if member == "hospital" else [])
 
 
 def test_recordings_cannot_use_up_a_manufacturers_recalls(chain: SupplyHarness) -> None:
