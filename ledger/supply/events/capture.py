@@ -55,7 +55,7 @@ from ledger.supply.events.relocating import note_corrections
 from ledger.supply.events.steps import is_count, is_given, is_packing, rule_of
 from ledger.supply.histories import next_event
 from ledger.supply.naming import subjects_at
-from ledger.supply.quality.late_reports import follow_packing, follow_verdict
+from ledger.supply.quality.late_reports import follow_packing, follow_products, follow_verdict
 from ledger.supply.quality.readings import measure
 from ledger.supply.quality.verdicts import (
     WriteOffs,
@@ -238,6 +238,7 @@ def apply_event(context: EventContext) -> int | None:
             apply_verdict(context)
         follow_verdict(context)
         follow_packing(context)
+        follow_products(context)
     elif context.rule.effect == "transform":
         transforming.record(context)
     finishing.index_stated(context)

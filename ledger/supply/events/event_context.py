@@ -31,7 +31,15 @@ from ledger.schema.goods import (
     SupplyCapture,
 )
 from ledger.schema.identity import ORGANIZATION
-from ledger.schema.stock import ROUTE_LOG, CardEntry, CardLine, DeliveryLine, DoseLine
+from ledger.schema.stock import (
+    CORRECTED,
+    ROUTE_LOG,
+    CardEntry,
+    CardLine,
+    CorrectedEntry,
+    DeliveryLine,
+    DoseLine,
+)
 from ledger.schema.supply_fields import (
     EVENT_CONTAINERS_MAX,
     EVENT_LOTS_MAX,
@@ -121,6 +129,7 @@ class EventContext:
         "rule",
         "shipment",
         "skipped",
+        "spoiled",
         "state",
         "subjects",
         "timeline",
@@ -200,6 +209,8 @@ class EventContext:
         """Whether an event that is marked `despite_hold` has met a quality hold."""
         self.is_report = False
         """Whether the event is an observation that goods are unusable or out of their range."""
+        self.spoiled: dict[str, None] = {}
+        """The names that link the consumed goods of a late report to their products."""
         self.unmatched: list[str] = []
         """The lots and products whose quantities in the event do not identify particular goods.
         The organization's whole stock of them is quarantined instead, and none of it moves."""
@@ -793,6 +804,19 @@ class EventContext:
         """Rejects an event that moves too many lots, to bound its state writes."""
         if lots > (LOTS_MAX if self.action.heavy else EVENT_LOTS_MAX):
             reject_excess(self.action)
+
+
+def alert_corrected(
+    context: EventContext, member: str, lot: str, *, is_loss: bool, sender: str = ""
+) -> None:
+    """Gives a member the alert `shipment.corrected` for a lot. It names `sender`, or else the
+    event's member."""
+    key = member, lot, sender or context.organization
+    old = CORRECTED.get(context.state, *key)
+    taken = None if old is None else old.taken
+    if is_loss:
+        taken = (taken[0] if taken else context.number), context.number
+    CORRECTED.put(context.state, *key, entry=CorrectedEntry(context.now_ms, taken))
 
 
 def is_unsellable(shipping: EventEntry) -> bool:

@@ -29,7 +29,7 @@ from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import item_of
 from ledger.supply.events.draws import drawn_from, is_drawn_later
-from ledger.supply.events.event_context import FUTURE_MS, EventContext
+from ledger.supply.events.event_context import FUTURE_MS, EventContext, alert_corrected
 from ledger.supply.events.fillings import empty_late, level_at
 from ledger.supply.events.handovers import goods_at
 from ledger.supply.events.observing import Observer
@@ -39,7 +39,6 @@ from ledger.supply.events.relocating import (
     ITEM_COST,
     Place,
     alert_about_lots,
-    alert_corrected,
     holder_of,
     move_to,
     overtaken,

@@ -15,12 +15,11 @@ from ledger.schema.goods import (
     Content,
     Packed,
 )
-from ledger.schema.stock import CORRECTED, CorrectedEntry
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.blocked import count_blocked
 from ledger.supply.custody import Custody, has_quarantined
-from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.picking import count_inside, custody, pick
 from ledger.supply.events.shipping import read_shipment, write_shipment
 from ledger.supply.holdings import in_transit, location_of
@@ -265,19 +264,6 @@ def _passes_reports(context: EventContext, lot: str) -> bool:
     onsets = context.onsets
     gains = (it.amounts.get(lot, 0) > 0 for it in context.corrected.values())
     return lot in onsets.deferred and not any(gains) and onsets.passes(lot, "quarantined")
-
-
-def alert_corrected(
-    context: EventContext, member: str, lot: str, *, is_loss: bool, sender: str = ""
-) -> None:
-    """Gives a member the alert `shipment.corrected` for a lot. It names `sender`, or else the
-    event's member."""
-    key = member, lot, sender or context.organization
-    old = CORRECTED.get(context.state, *key)
-    taken = None if old is None else old.taken
-    if is_loss:
-        taken = (taken[0] if taken else context.number), context.number
-    CORRECTED.put(context.state, *key, entry=CorrectedEntry(context.now_ms, taken))
 
 
 def alert_about_lots(context: EventContext, member: str, item: str) -> None:

@@ -14,6 +14,8 @@ from ledger.schema.goods import (
     EVENT,
     HELD_BY_EVENT,
     HELD_BY_LATE_REPORT,
+    HELD_RECALLED,
+    HOLDING,
     NEVER,
     REMARK,
     EventEntry,
@@ -21,11 +23,16 @@ from ledger.schema.goods import (
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Reading
 from ledger.supply.contradictions import long_timeline
-from ledger.supply.events.event_context import EventContext
+from ledger.supply.custody import lot_of
+from ledger.supply.events.event_context import EventContext, alert_corrected
+from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
+from ledger.supply.events.relocating import ITEM_COST
 from ledger.supply.events.steps import rule_of
 from ledger.supply.histories import latest
+from ledger.supply.holdings import parts_of
 from ledger.supply.naming import names_in
+from ledger.supply.outcomes import next_outcome
 from ledger.supply.quality.cold_chain import Limits, exceeds, limits_of_classes, strictest
 from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.quality.holds import lift_hold, place_hold
@@ -41,7 +48,16 @@ from ledger.supply.quality.stays import (
     stays_in,
 )
 from ledger.supply.quality.verdicts import has_later_problem
-from ledger.supply.timeline import LATE_MS, READS_MAX, Timeline, events_of, is_effective, time_of
+from ledger.supply.timeline import (
+    HANDED_OVER,
+    LATE_MS,
+    LOOK_BACK_MAX,
+    READS_MAX,
+    Timeline,
+    events_of,
+    is_effective,
+    time_of,
+)
 
 _REPORTING: Final = ("observe", "receive", "accept", "pack", "unpack")
 """The events that leave goods with their member, who may have passed them on since."""
@@ -75,6 +91,7 @@ def follow_packing(context: EventContext) -> None:
         return
     lots = [it.item_class for it in action.quantities]
     items = [it for it in names_in(action.items) if _is_new(context, it)]
+    _alert_held(context, parent, items)
     limits = strictest(
         [limits_of_classes(context.state, lots), *(limits_ever(context, it) for it in items)]
     )
@@ -111,6 +128,54 @@ def follow_packing(context: EventContext) -> None:
         around = custody(context, parent)
         gained = {parent: around.exposure_ms - around.entry.exposure_ms}
         expose(context, [it for it in stays if it.goods != parent], limits, outside, gained)
+
+
+def follow_products(context: EventContext) -> None:
+    """Holds the items that have been made from the goods of a late report, in any number of steps,
+    and alerts the members that have or have used their lots."""
+    state, links, seen = context.state, [(it, "") for it in context.spoiled], set[str]()
+    assert state.meter is not None, "only events report problems"
+    for source, after in links:
+        if is_nearly_spent(state, context.action):
+            return  # Any member can add links, and a rejection would lose the report.
+        state.meter.spend(ITEM_COST)
+        lot, is_made = next_outcome(state, source, after) or ("", False)
+        links += [(source, lot)] if lot else []
+        if is_made and lot not in seen:
+            seen.add(lot)
+            links.append((lot, ""))
+            for key, holding in list(state.scan(prefix := HOLDING.prefix_for(lot), HOLDING)):
+                member, receiver, _ = parts_of(key[len(prefix) :].decode())
+                if holding.pieces or holding.amount:
+                    alert_corrected(context, receiver or member, lot, is_loss=False)
+            for item in _made_since(context, lot):
+                state.meter.spend(ITEM_COST)
+                _mark(context, item)
+
+
+def _made_since(context: EventContext, lot: str) -> Iterator[str]:
+    """Yields the items that a lot's latest transformations have made since the problem began."""
+    state, action, entry = context.state, context.action, lot_of(context.state, lot)
+    assert state.meter is not None, "only events report problems"
+    since_ms = min([context.found_ms, *(it.from_ms for it in action.readings)])
+    for number in latest(state, lot, entry.history, LOOK_BACK_MAX) if entry else ():
+        state.meter.spend(1)
+        it = EVENT.get(state, number)
+        if it and it.kind == "transformation" and is_effective(it) and time_of(it) >= since_ms:
+            for key, remark in list(state.scan(prefix := REMARK.prefix_for(number), REMARK)):
+                if is_nearly_spent(state, action):
+                    return
+                state.meter.spend(1)
+                if remark.kind == "made":
+                    yield key[len(prefix) :].decode()
+
+
+def _alert_held(context: EventContext, container: str, items: list[str]) -> None:
+    """Reports the held `items` that turn out to have been sold or used with their container. A
+    recall follows its goods anyway."""
+    for item in items if custody(context, container).status in HANDED_OVER else ():
+        if context.known(item).holds & ~HELD_RECALLED or context.container(item).held:
+            alert_holder(context, item)
 
 
 def _note_range(context: EventContext, container: str, limits: Limits | None) -> None:
@@ -175,7 +240,8 @@ def _concerns(context: EventContext, timeline: Timeline, named: str, stay: Stay)
     """Returns True if the member had the item `named` while it contained the goods of `stay`, and
     the event's ordinary verdict does not reach them."""
     state, member = context.state, context.organization
-    if stay.goods == named and may_hold(state, custody(context, named).outer, member):
+    found = custody(context, named) if stay.goods == named else None
+    if found and found.status not in HANDED_OVER and may_hold(state, found.outer, member):
         return False
     for at_ms in (min(stay.until_ms, context.at_ms), min(stay.until_ms, context.now_ms)):
         last, _ = timeline.locate(named, at_ms)
@@ -190,16 +256,18 @@ def _hold(context: EventContext, stay: Stay, since_ms: int) -> None:
     """Holds the goods of a `stay`, unless the member has released them after `since_ms`."""
     if stay.amount:
         hold_portion(context, stay)
-        return
-    item, found = stay.goods, custody(context, stay.goods)
-    if _released_ms(context, item, since_ms) < NEVER:
-        return
-    if found.status in {"active", "exported", "dispensed"}:  # These can come back.
+    elif _released_ms(context, stay.goods, since_ms) == NEVER:
+        _mark(context, stay.goods)
+        alert_holder(context, stay.goods)
+
+
+def _mark(context: EventContext, item: str) -> None:
+    """Puts an item on hold if it can be used again, as an opened vial or a return can."""
+    if custody(context, item).status in {"active", "exported", "dispensed", "consumed"}:
         place_hold(context.state, item, HELD_BY_LATE_REPORT)
     if not context.is_named(item):  # Its history has to show why it is on hold.
         context.write(item, context.known(item))
         REMARK.put(context.state, context.number, item, entry=RemarkEntry("held"))
-    alert_holder(context, item)
 
 
 def _released_ms(context: EventContext, item: str, since_ms: int) -> int:

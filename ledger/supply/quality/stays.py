@@ -14,18 +14,15 @@ from ledger.schema.goods import ITEM, NEVER, PACKED_ITEMS, ItemEntry
 from ledger.schema.stock import Filling
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.contradictions import long_timeline
-from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.fillings import fillings_of, lots_at
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
-from ledger.supply.events.relocating import (
-    ITEM_COST,
-    alert_about_lots,
-    alert_corrected,
-    holder_of,
-    overtaken,
-)
+from ledger.supply.events.relocating import ITEM_COST, alert_about_lots, holder_of, overtaken
 from ledger.supply.holdings import free_at
+from ledger.supply.naming import SOME_PACKS
+from ledger.supply.outcomes import next_outcome
+from ledger.supply.quality.roles import classes_in
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, READS_MAX, Timeline
 
@@ -198,7 +195,12 @@ def hold_portion(context: EventContext, stay: Stay) -> None:
 
 
 def alert_holder(context: EventContext, item: str) -> None:
-    """Tells the member that has an item, or has used it, that a late report concerns its lots."""
+    """Tells the member that has an item, or has used it, that a late report concerns its lots. If
+    it was an ingredient, `ledger.supply.quality.late_reports` goes on to its products."""
     found = custody(context, item)
     if (holder := holder_of(context, found)) != context.organization or found.status != "active":
         alert_about_lots(context, holder, item)
+    if found.status == "consumed":
+        lots = classes_in(context.state, item, found.entry)
+        linked = [it for it in (item, *found.containers) if next_outcome(context.state, it)]
+        context.spoiled |= dict.fromkeys(linked or [it + SOME_PACKS for it in lots])

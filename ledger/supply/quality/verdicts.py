@@ -39,7 +39,7 @@ from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.cards import balance_at, credit, past_stock, stand_ins
 from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
 from ledger.supply.debts import pledge
-from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.steps import is_export
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import (
@@ -329,6 +329,8 @@ def _hold_as_of(context: EventContext, member: str, amounts: Tally, at_ms: int) 
         lost_too = held >= loose and context.rule.effect in {"receive", "accept"}
         if gone := log.held() + count - (loose if lost_too else held):
             hold_written_off(context.state, lot, member, gone, at_ms, lost_too=lost_too)
+        if lost_too and held > loose:  # Some of the goods were used before their receipt arrived.
+            alert_corrected(context, member, lot, is_loss=False)
     context.moves.report(amounts, member, at_ms, 1)
     context.settle()
 

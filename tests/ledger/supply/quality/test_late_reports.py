@@ -2,7 +2,8 @@
 
 A history lists events such as "M shipping K H", which are 25 minutes apart. Goods may be warm for
 an hour. `logging` reports the manufacturer's logger, and `measuring` a thermometer. Both cover the
-last 25 minutes for each `warm` or `cool`, and `pause` skips that much time.
+last 25 minutes for each `warm` or `cool`, and `pause` skips that much time. `mixing` makes its last
+item of the other goods.
 """
 
 from collections.abc import Iterable
@@ -26,7 +27,7 @@ from ledger.supply.timeline import LOOK_BACK_MAX
 from ledger.supply.usage import PIECE
 from tests.ledger.harness import digest, person
 from tests.ledger.supply.events.totes import MEMBERS, World
-from tests.ledger.supply.harness import COLD, GTIN, TAG, SupplyHarness, pack, quantities
+from tests.ledger.supply.harness import COLD, GTIN, TAG, SupplyHarness, groups, pack, quantities
 from tests.ledger.supply.stock_reference import check_blocked
 from tests.support.campaign import budget
 
@@ -35,7 +36,7 @@ VACCINE = "09521141012369"
 """Has a temperature range, but may go unmonitored. `m` may not, and `x` needs no cooling."""
 BAGS = f"01/{VACCINE}/10/B1"
 PACKS = {it: pack(it, VACCINE) for it in "abc"} | {"m": pack("m", COLD), "x": pack("x", GTIN)}
-ITEMS = PACKS | {it: f"urn:{it}" for it in "KLP"}
+ITEMS = PACKS | {it: f"urn:{it}" for it in "KLPij"}
 LOGGER = person("manufacturer-logger")
 _CELSIUS = {"warm": 12_000, "cool": 5_000, "pause": None}
 _NESTING = {"packing": "ADD", "attaching": "ADD", "unpacking": "DELETE", "detaching": "DELETE"}
@@ -68,7 +69,7 @@ class Trip(SupplyHarness):
             "receiver": MEMBERS.get(words[-1]),
             "disposition": next((it for it in words if it in _DISPOSITIONS), None),
             "tag": TAG if step in {"dispensing", "administering"} else None,
-            "quantities": _bags(int(words[-1])) if words[-1].isdigit() else (),
+            "quantities": next((_bags(int(it)) for it in words if it.isdigit()), ()),
             "devices": (LOGGER,) if step.endswith("taching") else (),
             "readings": tuple(
                 Reading(device, to_ms - STEP_MS, to_ms, it, it)
@@ -77,6 +78,9 @@ class Trip(SupplyHarness):
             ),
         }
         named = [ITEMS[it] for it in words if it in ITEMS]
+        if step == "mixing":
+            made = groups(named[-1:])
+            return self.event("transformation", None, "other", named[:-1], outputs=made, **fields)
         if step not in _NESTING:
             return self.event("object", "OBSERVE", step, named, **fields)
         kind: Any = "association" if fields["devices"] else "aggregation"
@@ -171,6 +175,8 @@ LOADED, ARRIVED = "M packing K a b, M shipping K W", f"W receiving K, {PASSED_ON
 REUSED = "M packing K b, M logging K warm"
 FILLED, EMPTIED = "M packing K a, M packing P b, *M packing P K", "M unpacking K"
 OPENED, WAS_COLD = f"M unpacking P, {EMPTIED}", f"M packing K a, {EMPTIED}"
+STOCKED = "M shipping a b H, H receiving a b"
+SPOILED = f"{STOCKED}, *H inspecting a damaged"
 
 
 # The events that begin with "*" arrive last.
@@ -222,6 +228,11 @@ OPENED, WAS_COLD = f"M unpacking P, {EMPTIED}", f"M packing K a, {EMPTIED}"
         (f"{FILLED}, M inspecting P damaged, {OPENED}, M inspecting a conformant", "b"),
         ("*M packing K a, M inspecting a conformant, M attaching K, M logging K warm", "a"),
         (f"{WAS_COLD}, M packing K x, M attaching P, *M packing P K, M logging P warm", ""),
+        (f"{SPOILED}, H dispensing a", "a"),
+        (f"{SPOILED}, H shipping a outside", "a"),
+        (f"{SPOILED}, H mixing a i", "a"),
+        (f"{SPOILED}, *H inspecting a conformant, H dispensing a", ""),
+        (f"{STOCKED}, H packing K a b, *H inspecting K damaged, H dispensing K", "ab"),
     ],
 )
 def test_a_late_report_concerns_the_goods_of_its_time(history: str, held: str | None) -> None:
@@ -308,10 +319,47 @@ def test_a_busy_logger_hides_no_report() -> None:
     assert (trip.play(order), trip.held()) == ([], "ab")
 
 
-def test_a_member_learns_that_a_tote_was_warm_before_its_use() -> None:
-    trip = Trip(f"{SENT}, M logging K {WARM}, H receiving K, H dispensing K")
-    assert trip.play([0, 1, 2, 4, 5, 3]) == []
-    assert "shipment.corrected" in trip.alerted("hospital")
+SOLD = "H shipping i W, W receiving i"
+
+
+@pytest.mark.parametrize(
+    ("history", "told"),
+    [
+        (f"{SENT}, *M logging K {WARM}, H receiving K, H dispensing K", "H"),
+        (f"{SENT}, *M logging K {WARM}, H receiving K, H mixing K i, {SOLD}", "HW"),
+        (f"{SENT}, *M logging K {WARM}, H receiving K, H mixing a i, {SOLD}", "HW"),
+        (f"{SPOILED}, H administering a", "H"),
+        (f"{SPOILED}, H destroying a", ""),
+        (f"{SPOILED}, H inspecting a conformant, H mixing a i", ""),
+        (f"{SPOILED}, H mixing a j, H mixing b i, {SOLD}", "H"),
+        (f"{SPOILED}, H mixing a j, H mixing a i, {SOLD}", "HW"),
+        (f"{SPOILED}, H mixing a j, H mixing j i, H shipping i W", "HW"),
+        (f"{SPOILED}, H packing K a, H mixing K i, {SOLD}", "HW"),
+        (f"{STOCKED}, H inspecting a damaged, *H packing b a, H mixing b i, {SOLD}", "HW"),
+        (f"{STOCKED}, H packing K b, H inspecting a damaged, *H packing K a, H dispensing K", "H"),
+        ("M shipping a H, *H receiving a damaged, H mixing a i", "H"),
+        ("M shipping 10 H, *H receiving 10 damaged, H mixing 4 i", "H"),
+        ("M shipping 10 H, *H receiving 4 damaged, H receiving 6, H administering 6", ""),
+        ("M shipping 10 H, *H receiving 10 damaged, H destroying 10", ""),
+    ],
+)
+def test_members_learn_that_goods_were_spoiled_before_their_use(history: str, told: str) -> None:
+    trip, lines = Trip(history.replace("*", "")), history.split(", ")
+    assert trip.play(sorted(range(len(lines)), key=lambda it: "*" in lines[it])) == []
+    assert "".join(it for it in "HW" if "shipment.corrected" in trip.alerted(MEMBERS[it])) == told
+    if "H shipping i W" in history:
+        assert bool(trip.custody(ITEMS["i"]).holds) == ("W" in told)
+
+
+def test_a_large_batch_of_products_loses_no_report() -> None:
+    trip = Trip(f"{STOCKED}, H inspecting a damaged")
+    assert trip.play([0, 1]) == []
+    batches = [[f"urn:{it}-{n}" for n in range(1_000)] for it in range(13)]
+    for bags in batches:
+        event = trip.event("transformation", None, "other", [PACKS["a"]], outputs=groups(bags))
+        assert trip.capture("hospital", event).ok
+    assert (trip.accepts(2), trip.accepts(2, heavy=True)) == (False, True)
+    assert [bool(trip.custody(batches[it][0]).holds) for it in (0, -1)] == [False, True]
 
 
 def test_a_file_follows_a_pack_that_was_inside_twice() -> None:
