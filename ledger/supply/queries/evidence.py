@@ -107,7 +107,8 @@ def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attem
     is_return = kind == UNANNOUNCED and action.disposition == RETURNED
     subjects = subjects_at(action, path["field"])
     # A label that is no GS1 key, such as that of an infusion bag, imitates no one's product.
-    is_local = result.code == "supply.unknown_item" and any(it[0].isalpha() for it in subjects)
+    is_about_label = result.code == "supply.unknown_item" or path["field"].startswith("outputs")
+    is_local = is_about_label and any(it[0].isalpha() for it in subjects)
     if rule_of(action).effect in effects and not (is_return or is_local or is_count(action)):
         yield Attempt(kind, subjects)
 

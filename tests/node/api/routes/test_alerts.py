@@ -14,6 +14,7 @@ from tests.ledger.harness import person
 from tests.ledger.supply.harness import (
     COLD,
     SupplyHarness,
+    groups,
     lot,
     pack,
     quantities,
@@ -173,6 +174,17 @@ def test_dispensing_held_shipped_ended_or_unknown_items_causes_an_alert(
     ):
         _, alerts = result_and_alerts(chain, "pharmacy-service", dispensing(chain, thing))
         assert alerts == [goods(kind, "pharmacy-service", thing, code=code)]
+
+
+def test_using_a_local_label_twice_is_no_counterfeit(chain: SupplyHarness) -> None:
+    sold_to(chain, "pharmacy", ONE, TWO)
+    first, second = (
+        chain.event("transformation", None, "other", [it], outputs=groups(["urn:bag"]))
+        for it in (ONE, TWO)
+    )
+    assert chain.capture("pharmacy", first).ok
+    result, alerts = result_and_alerts(chain, "pharmacy-service", second)
+    assert (result.code, alerts) == ("supply.already_commissioned", [])
 
 
 def test_quantities_without_a_source_cause_an_alert(chain: SupplyHarness) -> None:
