@@ -96,15 +96,20 @@ class DeliveryLine(Record, frozen=True):
     """`count` millionths of an unpacked amount that set out from `sender`, or ended their trip. Of
     those, `held` were shipped on hold, or got such a hold. A `sender` of None means anyone.
 
-    A receipt or voiding that holds all of its goods anyway is `marked`. Goods that arrived without
-    a receipt are `used` if an event needed them to be usable, and otherwise `implied`.
+    A shipping that takes held goods first is `returned`. A receipt or voiding that holds all of its
+    goods anyway is `marked`. Goods that arrived without a receipt are `used` if an event needed
+    them to be usable, and otherwise `implied`.
     """
 
     at_ms: Milliseconds
-    kind: Literal["shipped", "received", "voided", "marked", "implied", "used"]
+    kind: Literal["shipped", "returned", "received", "voided", "marked", "implied", "used"]
     sender: MemberId | None
     count: int
     held: Unsigned = 0
+
+    @property
+    def is_shipping(self) -> bool:
+        return self.kind in {"shipped", "returned"}
 
 
 class DeliveryLogEntry(Record, frozen=True):

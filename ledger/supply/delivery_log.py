@@ -31,10 +31,10 @@ def share_holds(
 def oldest_first(lines: list[DeliveryLine]) -> tuple[Counter[int], list[int]]:
     """Returns the held goods that each line gets if no shipment overtakes another. Also returns the
     lines' times, with those that are dated too early moved to their shippings."""
-    left = {index: it.count for index, it in enumerate(lines) if it.kind == "shipped"}
+    left = {index: it.count for index, it in enumerate(lines) if it.is_shipping}
     found, times = Counter[int](), [it.at_ms for it in lines]
     for index, line in enumerate(lines):
-        wanted = 0 if line.kind == "shipped" else line.count
+        wanted = 0 if line.is_shipping else line.count
         named = [it for it in left if line.sender and lines[it].sender in {None, line.sender}]
         for source in (*named, *left) if wanted else ():
             if part := min(wanted, left[source]):
@@ -55,9 +55,9 @@ def _worst_case(
     # These have the most that can be on its way from each sender, and the total under None.
     held, free = Counter[str | None](), Counter[str | None]()
     found = Counter[int]()
-    for index in sorted(range(len(lines)), key=lambda it: (times[it], lines[it].kind != "shipped")):
+    for index in sorted(range(len(lines)), key=lambda it: (times[it], not lines[it].is_shipping)):
         line = lines[index]
-        if line.kind == "shipped":
+        if line.is_shipping:
             for sender in (None, line.sender) if line.sender else senders:
                 held[sender] += line.held
                 free[sender] += line.count - line.held
@@ -79,10 +79,10 @@ def _worst_case(
 def voidable(lines: list[DeliveryLine], sender: str, at_ms: int) -> int:
     """Returns how much a sender can void at `at_ms`, so that every receipt can still have had a
     shipment that was on its way at its time."""
-    lines = sorted(lines, key=lambda it: (it.at_ms, it.kind != "shipped"))
-    changes = [it.count if it.kind == "shipped" else -it.count for it in lines]
+    lines = sorted(lines, key=lambda it: (it.at_ms, not it.is_shipping))
+    changes = [it.count if it.is_shipping else -it.count for it in lines]
     own = [change * (it.sender == sender) for it, change in zip(lines, changes, strict=True)]
-    voided = (it.kind in {"shipped", "voided"} and it.at_ms <= at_ms for it in lines)
+    voided = ((it.is_shipping or it.kind == "voided") and it.at_ms <= at_ms for it in lines)
     sent = [change * counts for change, counts in zip(own, voided, strict=True)]
     # A voiding cancels the latest shippings, so it needs no goods from before those.
     later = [sum(sent) - it for it in accumulate(sent, initial=0)]
@@ -94,14 +94,14 @@ def summarize(lines: list[DeliveryLine]) -> list[DeliveryLine]:
     """Returns up to two lines for what the oldest `lines` leave on its way."""
     count = held = 0
     for line in lines:
-        sign = 1 if line.kind == "shipped" else -1
+        sign = 1 if line.is_shipping else -1
         count += sign * line.count
         held += 0 if line.kind == "voided" else sign * line.held
     at_ms, size = lines[-1].at_ms, min(abs(count), LOT_MILLIONTHS_MAX)
     if count < 0:
         return [DeliveryLine(at_ms, "used", None, size)]
     held = min(max(held, 0), size)
-    shippings = [it for it in lines if it.kind == "shipped"]
+    shippings = [it for it in lines if it.is_shipping]
     return [
         DeliveryLine(at_ms, "shipped", _sender([it for it in shippings if it.held]), held, held),
         DeliveryLine(at_ms, "shipped", _sender([it for it in shippings if it.count]), size - held),

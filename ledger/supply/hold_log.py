@@ -8,7 +8,7 @@ hold. That ends when late events show that the member had other goods for the ho
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
-from itertools import takewhile
+from itertools import dropwhile, takewhile
 from typing import Final
 
 from msgspec.structs import replace
@@ -164,6 +164,21 @@ class HoldLog:
         lines = [it for it in self._lines if it.caused_by not in causes]
         lines = sorted([*lines, *more], key=lambda it: it.at_ms)
         return _total(it for it in lines if it.at_ms <= at_ms)
+
+    def held_before(self, at_ms: int, *more: HoldLine) -> int:
+        """Returns the most that can have been on hold when goods left at `at_ms`. The last limits
+        do not count, because they may be that low only for lack of those goods."""
+        lines = sorted([*self._lines, *more], key=lambda it: it.at_ms)
+        lines = [it for it in lines if it.at_ms < at_ms or (it.at_ms == at_ms and it.change > 0)]
+        ended_ms = max((it.at_ms for it in lines if it.change < 0), default=0)
+        return _total(it if it.at_ms < ended_ms else replace(it, limit=None) for it in lines)
+
+    def may_end_later_hold(self, at_ms: int) -> bool:
+        """Returns True if goods that left at `at_ms` may have taken a later hold along, because
+        their line was appended instead of being inserted as of its time."""
+        later = dropwhile(lambda it: it.at_ms <= at_ms or it.change <= 0, self._lines)
+        is_in_order = any(it.at_ms == at_ms and it.change < 0 for it in self._lines)
+        return not is_in_order and any(it.change < 0 for it in later)
 
     def cancellations(self) -> list[HoldLine]:
         """Returns the lines with which `held` ignores the provisional holds."""

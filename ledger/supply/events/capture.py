@@ -39,6 +39,7 @@ from ledger.supply.events import (
     packing,
     receiving,
     refills,
+    returns,
     reviewing,
     settling,
     shipping,
@@ -137,6 +138,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     reviewing.review(context)
     handovers.update_indexes(context)
     note_corrections(context)
+    returns.check_returns(context)
     settling.note_contradictions(context)
 
 

@@ -9,6 +9,7 @@ from itertools import product
 
 from msgspec.structs import replace
 
+from ledger.schema.identity import ORGANIZATION
 from ledger.schema.stock import (
     DELIVERY_LINES_MAX,
     DELIVERY_LOG,
@@ -31,6 +32,7 @@ from ledger.supply.holdings import (
     save_held,
 )
 from ledger.supply.tallies import Tally
+from ledger.supply.timeline import LATE_MS
 
 
 def begin_delivery(context: EventContext, receiver: str, lot: str) -> None:
@@ -72,6 +74,20 @@ def note_reversal(context: EventContext, receiver: str, lot: str, count: int) ->
         note_delivery(context, receiver, lot, replace(line, kind="voided"))
 
 
+def recent_returns(context: EventContext, lot: str) -> list[tuple[str, DeliveryLine]]:
+    """Returns the receiver and the line of each recent return of a lot, oldest first."""
+    state, found = context.state, list[tuple[str, DeliveryLine]]()
+    assert state.meter is not None, "only events check returns"
+    for key, _ in state.scan(ORGANIZATION.prefix, ORGANIZATION):
+        receiver = key.removeprefix(ORGANIZATION.prefix).decode()
+        log = DELIVERY_LOG.get(state, receiver, lot)
+        recent = (it for it in (log.lines if log else ()) if context.now_ms <= it.at_ms + LATE_MS)
+        returns = [(receiver, it) for it in recent if it.kind == "returned"]
+        state.meter.spend(1 + 4 * len(returns))
+        found += returns
+    return sorted(found, key=lambda it: it[1].at_ms)
+
+
 def pass_on_holds(context: EventContext) -> None:
     """Logs the lines that were noted, once their goods have moved, and corrects the holds."""
     for (receiver, lot), lines in context.delivered.items():
@@ -109,7 +125,8 @@ class _Deliveries:
         route = self._state, self._lot, in_transit(self._context.organization, self._receiver)
         free, firm = free_at(*route), HoldLog(*route).firm()
         for line in self._lines:
-            if replace(line, held=0) == shipping and line.count - free <= line.held <= free + firm:
+            is_same = line.is_shipping and replace(line, kind="shipped", held=0) == shipping
+            if is_same and line.count - free <= line.held <= free + firm:
                 self._lines.remove(line)
                 self._hold_route(route[2], line.held)
                 self._save()
@@ -120,7 +137,7 @@ class _Deliveries:
         """Adds `lines`, of which there may be none, and corrects the holds."""
         for line in lines:
             self._add(line)
-        self._lines.sort(key=lambda it: (it.at_ms, it.kind != "shipped", it.kind, it.sender or ""))
+        self._lines.sort(key=lambda it: (it.at_ms, not it.is_shipping, it.kind, it.sender or ""))
         if not lines or any(it.held for it in self._lines):
             self._correct_holds()
             if any(it.at_ms < self._forgotten_ms for it in lines):
@@ -137,7 +154,7 @@ class _Deliveries:
 
     def _add(self, line: DeliveryLine) -> None:
         held = 0
-        if line.sender and (line.kind == "shipped" or line.count < 0):
+        if line.sender and (line.is_shipping or line.count < 0):
             # The route was cleared, so these goods brought all its holds.
             route = in_transit(line.sender, self._receiver)
             held = min(HoldLog(self._state, self._lot, route).firm(), abs(line.count))

@@ -644,7 +644,7 @@ def _claimed(context: EventContext, lot: str, number: int) -> int:
     state, shipment = context.state, read_shipment(context.state, number)
     log, count = DELIVERY_LOG.get(state, shipment.receiver, lot), 0
     for line in log.lines if log else ():
-        if line.kind == "shipped":
+        if line.is_shipping:
             count -= line.count if line.sender == shipment.sender else 0
         elif line.sender == shipment.sender or (line.sender is None and line.kind != "used"):
             count += line.count
@@ -703,8 +703,8 @@ def _substitutes(context: EventContext, lot: str, voiding: Voiding) -> dict[int,
     log = DELIVERY_LOG.get(state, receiver, lot)
     lines = [*(log.lines if log else ()), *context.delivered.get((receiver, lot), ())]
     recent = (it for it in lines if context.now_ms <= it.at_ms + LATE_MS)
-    unnamed = [it for it in recent if it.sender is None and it.kind != "shipped"]
-    is_damaged = any(it.held for it in lines if (it.kind, it.sender) == ("shipped", voiding.sender))
+    unnamed = [it for it in recent if it.sender is None and not it.is_shipping]
+    is_damaged = any(it.held for it in lines if it.is_shipping and it.sender == voiding.sender)
     # A false voiding must not take the hold off goods that the receiver has.
     if not unnamed or (is_damaged and any(it.held for it in unnamed)):
         return found

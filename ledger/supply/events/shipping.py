@@ -38,6 +38,7 @@ from ledger.supply.dispensings import add_dispensing
 from ledger.supply.events.delivering import note_delivery, note_reversal
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.finishing import finish_all
+from ledger.supply.events.steps import RETURNED
 from ledger.supply.holdings import ask_for_count, in_transit
 from ledger.supply.tallies import Tally
 
@@ -77,8 +78,10 @@ def ship(context: EventContext) -> None:
         # Like a write-off, this takes the earlier holds along, even those that are reported later.
         context.moves.report(loose, context.organization, context.at_ms, -1)
         context.moves.hold(loose, way, context.at_ms)
+    is_return = context.action.disposition == RETURNED and context.verdict != "hold"
+    kind: Final = "returned" if is_return else "shipped"
     for lot, sent in loose.amounts.items():
-        line = DeliveryLine(context.at_ms, "shipped", context.organization, sent)
+        line = DeliveryLine(context.at_ms, kind, context.organization, sent)
         note_delivery(context, receiver, lot, line)
     _open(context, receiver, count, carried, loose)
 

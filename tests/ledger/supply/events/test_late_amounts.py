@@ -806,6 +806,72 @@ def test_no_order_frees_damaged_goods(chain: SupplyHarness, seed: int) -> None:
 def test_a_timely_return_takes_damaged_goods_first(chain: SupplyHarness, seed: int) -> None:
     lines, real = history(Random(seed), RETURNS + VOIDS + HOLDS * 2, 12)
     assert not faults(chain, lines, list(range(len(lines))), real), lines
+    assert not any(correctors(chain, it) for it in MEMBERS.values()), lines
+
+
+def check_warned(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags) -> None:
+    """Checks that every member whose damaged bags count as usable has an alert."""
+    faults(chain, lines, order, real, waits_end=True)
+    for who, member in MEMBERS.items():
+        if real.damaged[who] and usable(chain, member) > real.total(who) - real.damaged[who]:
+            assert correctors(chain, member), (who, lines, order)
+
+
+RETURN = "H shipping 5 returned W, W receiving 5 returned from H"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"H inspecting 3 damaged, {RETURN}",
+        f"H inspecting 8 damaged, {RETURN}",
+        "H inspecting 3 damaged, H shipping 10 returned W, W receiving 10",
+        "H inspecting 6 damaged, H shipping 9 returned W, H inspecting 1 damaged",
+        f"H inspecting 3 damaged, {RETURN}, W shipping 4 returned P, P receiving 4",
+        f"H shipping 2 P, P void_shipping 2 from H, {RETURN}",
+    ],
+)
+def test_a_return_of_damaged_goods_is_held_or_raises_an_alert(
+    chain: SupplyHarness, text: str
+) -> None:
+    lines, real, start = text.split(", "), Bags(), dict(chain.state.scan(b""))
+    assert all(map(real.happen, lines))
+    for order in permutations(range(len(lines))):
+        chain.state = DictState(dict(start))
+        check_warned(chain, lines, list(order), real)
+
+
+@pytest.mark.parametrize("seed", sorted({*range(campaign.examples(6)), 110, 151, 156, 215, 20098}))
+def test_shuffled_returns_are_held_or_raise_an_alert(chain: SupplyHarness, seed: int) -> None:
+    kinds = RETURNS[:2] * 3 + RETURNS[2:4] + HOLDS[:1] * 2 + HOLDS[1:] + REFUSALS[:1]
+    rng = Random(seed)
+    lines, real = history(rng, kinds + WRITE_OFFS[:1], 12)
+    check_warned(chain, lines, rng.sample(range(len(lines)), len(lines)), real)
+
+
+@pytest.mark.parametrize(
+    ("text", "late_ms"),
+    [
+        (f"H inspecting 3 damaged, {RETURN}", 3 * DAY_MS),
+        ("H inspecting 3 damaged, H shipping 5 W, W receiving 5", 0),
+        (f"P inspecting 2 damaged, {RETURN}", 0),
+    ],
+)
+def test_a_late_report_alerts_only_for_its_members_recent_returns(
+    chain: SupplyHarness, text: str, late_ms: int
+) -> None:
+    story = begin(chain, f"H shipping 2 P, P receiving 2, {text}")
+    report = story.pop(2)
+    assert all(chain.capture(*each).ok for each in story)
+    chain.pass_time(late_ms)
+    assert (chain.capture(*report), correctors(chain, "wholesaler")) == (OK, [])
+
+
+def test_a_final_report_of_returned_goods_cannot_exceed_the_stock(chain: SupplyHarness) -> None:
+    text = "H inspecting 11 damaged, H shipping 10 returned W, W receiving 10"
+    (who, report), *story = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in story)
+    assert chain.capture(who, replace(report, may_wait=False)).code == "supply.not_enough"
 
 
 TRIPS = [
