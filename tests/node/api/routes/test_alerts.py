@@ -177,6 +177,7 @@ def test_dispensing_held_shipped_ended_or_unknown_items_causes_an_alert(
 
 
 def test_using_a_local_label_twice_is_no_counterfeit(chain: SupplyHarness) -> None:
+    assert chain.commission("manufacturer", ONE, TWO).ok
     sold_to(chain, "pharmacy", ONE, TWO)
     first, second = (
         chain.event("transformation", None, "other", [it], outputs=groups(["urn:bag"]))
