@@ -22,7 +22,7 @@ from ledger.supply.devices import (
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.packing import parent_of, take_out
 from ledger.supply.events.picking import custody
-from ledger.supply.events.relocating import overtaken
+from ledger.supply.late.relocating import overtaken
 from ledger.supply.quality.cold_chain import check_reporting_gap
 
 

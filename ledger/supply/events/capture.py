@@ -30,31 +30,25 @@ from ledger.supply.events import (
     commissioning,
     counting,
     delivering,
-    draws,
     finishing,
     gaps,
-    handovers,
     implied,
     observing,
     packing,
     receiving,
-    refills,
-    returns,
-    reviewing,
-    settling,
     shipping,
     transforming,
     undoing,
     vouching,
-    wards,
 )
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.facts import facts_of
-from ledger.supply.events.late import Late
 from ledger.supply.events.metering import metered
-from ledger.supply.events.relocating import note_corrections
 from ledger.supply.events.steps import is_count, is_given, is_packing, rule_of
 from ledger.supply.histories import next_event
+from ledger.supply.late import draws, handovers, refills, returns, reviewing, settling, wards
+from ledger.supply.late.arranging import Late
+from ledger.supply.late.relocating import note_corrections
 from ledger.supply.naming import subjects_at
 from ledger.supply.quality.late_reports import follow_packing, follow_products, follow_verdict
 from ledger.supply.quality.readings import measure

@@ -8,11 +8,11 @@ from ledger.schema.stock import COUNTED, CardEntry, CardLine, CountedEntry
 from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply import cards
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
-from ledger.supply.events.draws import explain_surplus, unfetch_counted
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.implied import unpack_loss
-from ledger.supply.events.recounting import date_containers
 from ledger.supply.holdings import ask_for_count, has_goods
+from ledger.supply.late.draws import explain_surplus, unfetch_counted
+from ledger.supply.late.recounting import date_containers
 from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.usage import PIECE
 

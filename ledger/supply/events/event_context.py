@@ -160,7 +160,7 @@ class EventContext:
         """The histories without this event, even once it is stored."""
         self.onsets = Onsets(request, action, rule.effect)
         self.is_late = False
-        """Whether the event was put before later ones (`ledger.supply.events.late`)."""
+        """Whether the event was put before later ones (`ledger.supply.late.arranging`)."""
         self.borrowed: str | None = None
         """The container that a late event fills or empties, if it has moved on since."""
         self.corrected: dict[str, Tally] = {}
@@ -179,7 +179,7 @@ class EventContext:
         """The items that a late event does not move, because they have later events."""
         self.passed_goods = Tally()
         """What a late event sold or used without moving it, including containers' contents."""
-        # The items to move to the ends of their histories (`ledger.supply.events.settling`).
+        # The items to move to the ends of their histories (`ledger.supply.late.settling`).
         self.watched: dict[str, bool] = {}
         self.unsettled: dict[str, None] = {}
         self._named = dict.fromkeys([*self.named(), *names_in(action.outputs)])
@@ -537,7 +537,7 @@ class EventContext:
 
     def note_issued(self, status: Status, loose: Tally, sign: int) -> None:
         """Notes the unpacked amounts to which the event gives `status`, or from which it takes that
-        if `sign` is -1. Only wards need this (`ledger.supply.events.wards`)."""
+        if `sign` is -1. Only wards need this (`ledger.supply.late.wards`)."""
         for lot, count in loose.amounts.items() if status == "dispensed" else ():
             line = CardLine(self.action.event_time_ms, issued=sign * count)
             self.note(self.organization, lot, line)
@@ -568,7 +568,7 @@ class EventContext:
             note_doses(self.state, ending.member, lot, DoseLine(ending.at_ms, **doses))
 
     def review(self, member: str, lot: str, since_ms: int) -> None:
-        """Has a card checked after the event (`ledger.supply.events.reviewing`)."""
+        """Has a card checked after the event (`ledger.supply.late.reviewing`)."""
         self.unreviewed[member, lot] = min(since_ms, self.unreviewed.get((member, lot), since_ms))
 
     def goods(self, lot: str, count: int) -> Tally:

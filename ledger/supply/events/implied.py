@@ -35,7 +35,6 @@ from ledger.supply.amounts import millionths
 from ledger.supply.cards import balance_at, past_stock, with_receipt
 from ledger.supply.custody import Custody, custody_of, gtin_of, lot_for, lot_of
 from ledger.supply.debts import unbacked
-from ledger.supply.events import draws, fillings
 from ledger.supply.events.commissioning import class_of
 from ledger.supply.events.delivering import pass_on_holds
 from ledger.supply.events.event_context import PACKING, EventContext, is_empty
@@ -43,12 +42,13 @@ from ledger.supply.events.finishing import DISPENSER_ROLES
 from ledger.supply.events.packing import Unpacker
 from ledger.supply.events.picking import custody, pick
 from ledger.supply.events.receiving import Arrivals, shipping_of
-from ledger.supply.events.recounting import lots_in
 from ledger.supply.events.restocking import return_by_lot
 from ledger.supply.events.shipping import read_shipment
-from ledger.supply.events.sources import Source, Sources
 from ledger.supply.events.steps import IN_STOCK, RETURNED, is_export
 from ledger.supply.holdings import holdings_of, location_of
+from ledger.supply.late import draws, fillings
+from ledger.supply.late.recounting import lots_in
+from ledger.supply.late.sources import Source, Sources
 from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import containers_at, incoming, update_index
 from ledger.supply.quality.cold_chain import check_reporting_gap
@@ -442,7 +442,7 @@ class _Amounts:
             if name in context.skipped or name in context.unmatched or self._lack(quantity) <= 0:
                 continue
             if self._had_enough(quantity):
-                continue  # Only later events lack goods (`ledger.supply.events.reviewing`).
+                continue  # Only later events lack goods (`ledger.supply.late.reviewing`).
             lot = lot_of(context.state, name)
             if lot is None or lot.amount is None or lot.unit != quantity.amount.unit:
                 continue

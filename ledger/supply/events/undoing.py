@@ -27,17 +27,17 @@ from ledger.supply.events.finishing import (
     reverse_use,
 )
 from ledger.supply.events.implied import is_repeat, load_steps
-from ledger.supply.events.late import Late
 from ledger.supply.events.packing import link_packaging, pack, take_out
 from ledger.supply.events.picking import is_untouched, put_back
 from ledger.supply.events.receiving import return_all
 from ledger.supply.events.restocking import return_by_lot, reverse_restock
-from ledger.supply.events.settling import unsettle
 from ledger.supply.events.shipping import reverse_shipment
 from ledger.supply.events.steps import is_count, is_ending
 from ledger.supply.events.transforming import reverse_recording, reverse_transformation
 from ledger.supply.histories import NO_HISTORY, latest, numbers_between
 from ledger.supply.hold_log import HoldLog
+from ledger.supply.late.arranging import Late
+from ledger.supply.late.settling import unsettle
 from ledger.supply.timeline import LOOK_BACK_MAX, is_effective, time_of
 
 UNDO_MS: Final = 30 * DAY_MS

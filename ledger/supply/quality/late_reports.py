@@ -27,10 +27,10 @@ from ledger.supply.custody import lot_of
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
-from ledger.supply.events.relocating import ITEM_COST
 from ledger.supply.events.steps import rule_of
 from ledger.supply.histories import latest
 from ledger.supply.holdings import parts_of
+from ledger.supply.late.relocating import ITEM_COST
 from ledger.supply.naming import names_in
 from ledger.supply.outcomes import next_outcome
 from ledger.supply.quality.cold_chain import Limits, exceeds, limits_of_classes, strictest

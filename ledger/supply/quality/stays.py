@@ -15,11 +15,11 @@ from ledger.schema.stock import Filling
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.contradictions import long_timeline
 from ledger.supply.events.event_context import EventContext, alert_corrected
-from ledger.supply.events.fillings import fillings_of, lots_at
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
-from ledger.supply.events.relocating import ITEM_COST, alert_about_lots, holder_of, overtaken
 from ledger.supply.holdings import free_at
+from ledger.supply.late.fillings import fillings_of, lots_at
+from ledger.supply.late.relocating import ITEM_COST, alert_about_lots, holder_of, overtaken
 from ledger.supply.naming import SOME_PACKS
 from ledger.supply.outcomes import next_outcome
 from ledger.supply.quality.roles import classes_in

@@ -67,7 +67,6 @@ from ledger.supply.cards import (
 )
 from ledger.supply.contradictions import long_timeline, members_at_odds
 from ledger.supply.custody import custody_of, lot_for
-from ledger.supply.events.fillings import level_in
 from ledger.supply.events.receiving import shipping_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import parts_of
@@ -78,6 +77,7 @@ from ledger.supply.inquiries import (
     contradiction_kinds,
     held_by,
 )
+from ledger.supply.late.fillings import level_in
 from ledger.supply.lineage import all_sources, has_had, recall_in, sources_of
 from ledger.supply.naming import (
     ANY_GOODS,

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from chain.block import OK
 from ledger.schema.goods import DISPENSING
 from ledger.schema.supply_fields import Amount, EventAction
-from ledger.supply.events.recounting import CONTAINERS_MAX
+from ledger.supply.late.recounting import CONTAINERS_MAX
 from ledger.supply.queries import recalled
 from ledger.supply.queries.recalled import (
     BEGINNING,

@@ -34,8 +34,9 @@ from ledger.state import decoded
 from ledger.supply import cards, packed_amounts, timeline
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import has_quarantined
-from ledger.supply.events import delivering, draws, fillings, recounting, sources
+from ledger.supply.events import delivering
 from ledger.supply.holdings import Moves
+from ledger.supply.late import draws, fillings, recounting, sources
 from ledger.supply.naming import product_name
 from ledger.supply.quality.conditions import DISPOSITIONS
 from ledger.supply.queries import items

@@ -1,6 +1,6 @@
 """Moves an item straight to another place, to correct the state for a late event.
 
-Nothing here checks who may do that. `ledger.supply.events.late` and `.settling` decide.
+Nothing here checks who may do that. `ledger.supply.late.arranging` and `.settling` decide.
 """
 
 from functools import partial

@@ -8,14 +8,14 @@ from msgspec.structs import replace
 
 from ledger.schema.goods import EMPTIED, ITEM, SETTLED, EmptiedEntry, SettledEntry
 from ledger.schema.stock import Filling
-from ledger.supply.events import fillings
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.events.handovers import add_contents
-from ledger.supply.events.late import Late
 from ledger.supply.events.picking import custody
-from ledger.supply.events.relocating import ITEM_COST, Place, overtaken, relocate
-from ledger.supply.events.settling import settle_item
 from ledger.supply.events.steps import RETURNED
+from ledger.supply.late import fillings
+from ledger.supply.late.arranging import Late
+from ledger.supply.late.handovers import add_contents
+from ledger.supply.late.relocating import ITEM_COST, Place, overtaken, relocate
+from ledger.supply.late.settling import settle_item
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Move
 

@@ -2,7 +2,7 @@
 
 If an event needs more than the unpacked stock, the ledger *draws* on a container or a delivery
 (`ledger.supply.events.implied`). A late event can show that the draw was wrong
-(`ledger.supply.events.reviewing`).
+(`ledger.supply.late.reviewing`).
 """
 
 from itertools import islice
@@ -14,13 +14,15 @@ from ledger.schema.stock import DRAWN, DRAWS_MAX, FOUND, Draw, DrawnEntry, Filli
 from ledger.supply import cards
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import has_quarantined
-from ledger.supply.events import fillings
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
 from ledger.supply.events.receiving import deliveries, imply_arrival
-from ledger.supply.events.recounting import MOVED_MAX, lots_in
-from ledger.supply.events.relocating import (
+from ledger.supply.events.shipping import read_shipment
+from ledger.supply.holdings import ask_for_count, free_at, in_transit, loose_at
+from ledger.supply.late import fillings
+from ledger.supply.late.recounting import MOVED_MAX, lots_in
+from ledger.supply.late.relocating import (
     Place,
     holder_of,
     move_to,
@@ -28,9 +30,7 @@ from ledger.supply.events.relocating import (
     packed_in,
     place_in,
 )
-from ledger.supply.events.settling import is_drawn, place_underway
-from ledger.supply.events.shipping import read_shipment
-from ledger.supply.holdings import ask_for_count, free_at, in_transit, loose_at
+from ledger.supply.late.settling import is_drawn, place_underway
 from ledger.supply.packed_amounts import containers_at, incoming, update_index
 from ledger.supply.quality.roles import classes_in
 from ledger.supply.tallies import Tally

@@ -11,9 +11,9 @@ from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.dispensings import bounded
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.events.fillings import amounts_at
 from ledger.supply.events.picking import custody
 from ledger.supply.events.transforming import add_inputs
+from ledger.supply.late.fillings import amounts_at
 from ledger.supply.lineage import add_sources
 from ledger.supply.naming import ANY_GOODS
 from ledger.supply.tallies import Tally

@@ -11,23 +11,23 @@ from ledger.schema.goods import NEVER
 from ledger.schema.stock import COUNTED, DRAWS_MAX, CardLine, Draw, Filling
 from ledger.supply import cards
 from ledger.supply.custody import has_quarantined
-from ledger.supply.events import fillings
-from ledger.supply.events.draws import (
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.metering import is_nearly_spent
+from ledger.supply.events.picking import custody
+from ledger.supply.events.receiving import deliveries, imply_arrival, shipping_of
+from ledger.supply.late import fillings
+from ledger.supply.late.draws import (
     fetch,
     is_changeable,
     next_move_ms,
     note_draw,
     put_back,
 )
-from ledger.supply.events.event_context import EventContext
-from ledger.supply.events.metering import is_nearly_spent
-from ledger.supply.events.picking import custody
-from ledger.supply.events.receiving import deliveries, imply_arrival, shipping_of
-from ledger.supply.events.recounting import (
+from ledger.supply.late.recounting import (
     containers_of,
     had_in_stock,
 )
-from ledger.supply.events.relocating import holder_of
+from ledger.supply.late.relocating import holder_of
 from ledger.supply.packed_amounts import containers_at, incoming, update_index
 from ledger.supply.timeline import LATE_MS
 

@@ -3,7 +3,7 @@
 An event is accepted if its member had the goods at its time, and their later events can follow it.
 For an item with a later event of its own, it only completes the history. An item that merely
 traveled on inside a container was never seen there, so the event takes it back. Afterward,
-`ledger.supply.events.settling` moves each item to where its history ends.
+`ledger.supply.late.settling` moves each item to where its history ends.
 """
 
 from collections.abc import Callable, Iterator
@@ -28,14 +28,15 @@ from ledger.schema.stock import DRAWN, Filling
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import item_of
-from ledger.supply.events.draws import drawn_from, is_drawn_later
 from ledger.supply.events.event_context import FUTURE_MS, EventContext, alert_corrected
-from ledger.supply.events.fillings import empty_late, level_at
-from ledger.supply.events.handovers import goods_at
 from ledger.supply.events.observing import Observer
 from ledger.supply.events.packing import parent_of
 from ledger.supply.events.picking import custody, is_untouched, pick
-from ledger.supply.events.relocating import (
+from ledger.supply.events.steps import IN_STOCK, RETURNED, is_export
+from ledger.supply.late.draws import drawn_from, is_drawn_later
+from ledger.supply.late.fillings import empty_late, level_at
+from ledger.supply.late.handovers import goods_at
+from ledger.supply.late.relocating import (
     ITEM_COST,
     Place,
     alert_about_lots,
@@ -48,8 +49,7 @@ from ledger.supply.events.relocating import (
     quarantine_left,
     relocate,
 )
-from ledger.supply.events.settling import course_of, note_arrival, note_finds, settle_missing
-from ledger.supply.events.steps import IN_STOCK, RETURNED, is_export
+from ledger.supply.late.settling import course_of, note_arrival, note_finds, settle_missing
 from ledger.supply.naming import ANY_GOODS, names_in
 from ledger.supply.products import check_prefix
 from ledger.supply.quality.holds import lift_hold, place_hold

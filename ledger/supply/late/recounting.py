@@ -22,10 +22,10 @@ from ledger.schema.stock import (
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.events.fillings import fillings_of, is_forgotten, level_at, review_holders
 from ledger.supply.events.picking import custody
-from ledger.supply.events.relocating import LOT_COST
 from ledger.supply.holdings import ask_for_count
+from ledger.supply.late.fillings import fillings_of, is_forgotten, level_at, review_holders
+from ledger.supply.late.relocating import LOT_COST
 from ledger.supply.tallies import Tally
 
 CONTAINERS_MAX: Final = 1_024

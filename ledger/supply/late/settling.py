@@ -31,9 +31,13 @@ from ledger.schema.stock import DRAWN
 from ledger.supply.contradictions import is_doubtful, possible_parties
 from ledger.supply.custody import Custody, item_of
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.events.handovers import add_contents
 from ledger.supply.events.picking import custody, is_untouched
-from ledger.supply.events.relocating import (
+from ledger.supply.events.shipping import TRANSIT_MS, new_shipment, write_shipment
+from ledger.supply.events.steps import IN_STOCK, RETURNED, rule_of
+from ledger.supply.histories import latest
+from ledger.supply.inquiries import contradiction_kinds, has_inquiry, open_inquiry
+from ledger.supply.late.handovers import add_contents
+from ledger.supply.late.relocating import (
     Place,
     holder_of,
     move_to,
@@ -42,10 +46,6 @@ from ledger.supply.events.relocating import (
     place_of,
     relocate,
 )
-from ledger.supply.events.shipping import TRANSIT_MS, new_shipment, write_shipment
-from ledger.supply.events.steps import IN_STOCK, RETURNED, rule_of
-from ledger.supply.histories import latest
-from ledger.supply.inquiries import contradiction_kinds, has_inquiry, open_inquiry
 from ledger.supply.naming import names_in
 from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.tallies import Tally

@@ -15,14 +15,14 @@ from ledger.schema.stock import CardLine, Filling
 from ledger.supply.amounts import millionths
 from ledger.supply.cards import balance_at, dispensed_after, with_line
 from ledger.supply.custody import Custody
-from ledger.supply.events import fillings
-from ledger.supply.events.draws import is_changeable
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
-from ledger.supply.events.recounting import CONTAINERS_MAX, MOVED_MAX, containers_of, lots_in
 from ledger.supply.events.restocking import open_dispensed
 from ledger.supply.events.steps import RETURNED
 from ledger.supply.holdings import ask_for_count, ended, free_at, loose_at, routes_to
+from ledger.supply.late import fillings
+from ledger.supply.late.draws import is_changeable
+from ledger.supply.late.recounting import CONTAINERS_MAX, MOVED_MAX, containers_of, lots_in
 from ledger.supply.packed_amounts import update_index
 from ledger.supply.timeline import Move
 

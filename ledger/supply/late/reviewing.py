@@ -16,17 +16,7 @@ from ledger.schema.goods import NEVER
 from ledger.schema.stock import DRAWS_MAX, Draw, Loan
 from ledger.supply import cards
 from ledger.supply.custody import has_quarantined
-from ledger.supply.events import fillings
 from ledger.supply.events.delivering import pass_on_holds
-from ledger.supply.events.draws import (
-    book_loan,
-    close_refilled,
-    close_unopened,
-    is_changeable,
-    lend,
-    next_move_ms,
-    put_back,
-)
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
@@ -36,13 +26,23 @@ from ledger.supply.events.receiving import (
     return_substitutes,
     substitute_shipments,
 )
-from ledger.supply.events.recounting import (
+from ledger.supply.holdings import ask_for_count, ended, free_at, loose_at
+from ledger.supply.late import fillings
+from ledger.supply.late.draws import (
+    book_loan,
+    close_refilled,
+    close_unopened,
+    is_changeable,
+    lend,
+    next_move_ms,
+    put_back,
+)
+from ledger.supply.late.recounting import (
     recount,
     review_moved,
 )
-from ledger.supply.events.sources import Source, Sources
-from ledger.supply.events.wards import review_returned, review_wards
-from ledger.supply.holdings import ask_for_count, ended, free_at, loose_at
+from ledger.supply.late.sources import Source, Sources
+from ledger.supply.late.wards import review_returned, review_wards
 from ledger.supply.quality.verdicts import match_reports
 
 _ROUNDS_MAX: Final = 2 * DRAWS_MAX

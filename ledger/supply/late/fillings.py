@@ -32,7 +32,9 @@ from ledger.supply.cards import past_stock
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events.event_context import EMPTY, EventContext
 from ledger.supply.events.picking import custody
-from ledger.supply.events.relocating import (
+from ledger.supply.events.restocking import open_dispensed
+from ledger.supply.holdings import ask_for_count, ended, free_at, loose_at
+from ledger.supply.late.relocating import (
     LOT_COST,
     Place,
     ending_of,
@@ -42,8 +44,6 @@ from ledger.supply.events.relocating import (
     quarantine_left,
     repack,
 )
-from ledger.supply.events.restocking import open_dispensed
-from ledger.supply.holdings import ask_for_count, ended, free_at, loose_at
 from ledger.supply.naming import ANY_GOODS
 from ledger.supply.packed_amounts import note_change
 from ledger.supply.tallies import Tally
@@ -165,7 +165,7 @@ def empty_late(context: EventContext, container: str, emptying: Filling) -> None
 
 def restock(context: EventContext, container: str, ending: Move) -> None:
     """Puts back the amounts that were assumed to have stayed where `ending` took `container`. If
-    that is a ward, `ledger.supply.events.wards` decides that instead."""
+    that is a ward, `ledger.supply.late.wards` decides that instead."""
     source = ended(ending.member, ending.status)
     for lot in lots_at(context, container, ending.at_ms):
         if is_forgotten(context, container, lot, ending.at_ms):
