@@ -2,10 +2,13 @@
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
+
+import pytest
 
 from client.builder import AccessClaim
 from client.crypto.category import CategoryKey, CategoryName, open_category_key
@@ -256,3 +259,17 @@ async def running(harness: Harness) -> AsyncIterator[Gateway]:
 
 async def settled(harness: Harness, gateway: Gateway) -> None:
     await async_until(lambda: set(gateway.document()["consumers"].values()) == {harness.height()})
+
+
+@contextmanager
+def paused(consumer: Any) -> Iterator[None]:
+    consume, resumed = consumer.consume, asyncio.Event()
+
+    async def wait(*arguments: Any) -> None:
+        await resumed.wait()
+        await consume(*arguments)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(consumer, "consume", wait)
+        yield
+    resumed.set()

@@ -115,7 +115,7 @@ def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
         if last and (last.holder, last.status) != (context.organization, "active"):
             context.unsettled.update(dict.fromkeys(items))
     late.give_back(number, guard)
-    for item in context.named() if context.rule.effect != "commission" else ():
+    for item in context.named() if context.rule.effect not in {"commission", "observe"} else ():
         # What only repeated the event may be its correction, which now has to take effect.
         moves = () if is_untouched(context, number, item) else context.timeline.after(item, -1)
         if any(it.number > number and not it.is_applied for it in moves):

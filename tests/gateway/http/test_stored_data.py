@@ -1,6 +1,5 @@
 """A gateway's stored data across an upgrade and a rollback, and with a damaged row."""
 
-import asyncio
 import re
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
@@ -23,7 +22,7 @@ from gateway.index import visibility
 from gateway.index.record_index_follower import RecordIndexUpdater
 from gateway.index.search import index as search_index
 from tests.gateway.epcis.epcis_client import EpcisClient, event, event_id
-from tests.gateway.following import attested
+from tests.gateway.following import attested, paused
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.apps import App, enroll_app
 from tests.gateway.http.harness import Harness, hospital, observation, patient, served
@@ -124,20 +123,6 @@ def next_release(changed: ModuleType) -> Iterator[None]:
         patch.setattr(Database, "declare", declare_next)
         patch.setattr(changed, "SCHEMA", replace(changed.SCHEMA, statements=statements))
         yield
-
-
-@contextmanager
-def paused(consumer: Any) -> Iterator[None]:
-    consume, resumed = consumer.consume, asyncio.Event()
-
-    async def wait(*arguments: Any) -> None:
-        await resumed.wait()
-        await consume(*arguments)
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(consumer, "consume", wait)
-        yield
-    resumed.set()
 
 
 @pytest.mark.parametrize("changed", [search_index, visibility, event_index])

@@ -9,6 +9,13 @@ Damaged bags are the first to be destroyed, and to be shipped as `returned`.
 
 from collections import Counter
 from random import Random
+from typing import Any
+
+from ledger.schema.goods import SupplyCapture
+from ledger.supply.quality.conditions import DISPOSITIONS
+from ledger.supply.queries.daily_use import Recent
+from node.api.routes.stock_list import stock_list
+from tests.ledger.supply.harness import TAG, SupplyHarness, groups, lot, pack, quantities
 
 MEMBERS = {"M": "manufacturer", "W": "wholesaler", "H": "hospital", "P": "pharmacy"}
 CONTAINERS = ("case", "tote", "pallet")
@@ -218,3 +225,51 @@ def history(rng: Random, kinds: tuple[str, ...], length: int) -> tuple[list[str]
         if real.happen(line):
             lines.append(line)
     return lines, real
+
+
+ITEMS = {**{it: pack(it) for it in "abcd"}, **{it: f"urn:{it}" for it in CONTAINERS}}
+Story = list[tuple[str, SupplyCapture]]
+
+
+def begin(chain: SupplyHarness, text: str, *, serialized: bool = False) -> Story:
+    """Gives the hospital 10 bags, or packs a to d. Returns the events in `text`, dated in order."""
+    goods, packs = ("a b c d", map(pack, "abcd")) if serialized else ("10", ())
+    bags = () if serialized else quantities((lot(), 10, 0, ""))
+    assert chain.commission("manufacturer", *packs, quantities=bags, event_time_ms=0).ok
+    story = []
+    for index, line in enumerate(f"M shipping {goods} H, H receiving {goods}, {text}".split(", ")):
+        who, step, *words = line.split()
+        named = [ITEMS[each] for each in words if each in ITEMS]
+        fields: dict[str, Any] = {
+            "event_time_ms": chain.timestamp_ms - 100 + index,
+            "quantities": quantities(*((lot(), int(it), 0, "") for it in words if it.isdigit())),
+            "shipper" if "from" in words else "receiver": MEMBERS.get(words[-1]),
+            "disposition": next((it for it in words if it in DISPOSITIONS), None),
+            "tag": TAG if step in {"dispensing", "administering", "retail_selling"} else None,
+            "vouched": "intake" in words,
+            "may_wait": True,
+        }
+        if step == "void_shipping" and "from" in words:
+            fields["receiver"] = MEMBERS[who]
+        if "ward" in words:
+            fields["shipper"] = MEMBERS[who]
+        if step == "stock_taking":
+            fields["disposition"] = "completeness_verified"
+        if step.endswith("packing"):
+            action: Any = "ADD" if step == "packing" else "DELETE"
+            event = chain.event("aggregation", action, step, named[1:], parent=named[0], **fields)
+        elif step == "compounding":
+            made = groups([f"urn:infusion:{index}"])
+            event = chain.event(
+                "transformation", None, "commissioning", named, outputs=made, **fields
+            )
+        else:
+            event = chain.event("object", "OBSERVE", step, named, **fields)
+        story.append((MEMBERS[who], event))
+    assert all(chain.capture(*each).ok for each in story[:2])
+    return story[2:]
+
+
+def usable(chain: SupplyHarness, who: str) -> float:
+    rows = stock_list(chain.state, who, chain.timestamp_ms, Recent(0, 0, False, {}))
+    return sum(each.usable for each in rows if each.id != each.group)

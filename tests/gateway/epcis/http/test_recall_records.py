@@ -34,11 +34,11 @@ from tests.cli.member_commands import settings
 from tests.cli.terminal import Terminal
 from tests.gateway.epcis.epcis_client import document
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, B, Market, commissioning
+from tests.gateway.following import paused
 from tests.gateway.hl7v2.feeds import ADT, MRN, merge, message, pid
 from tests.gateway.http.decision_table import Person
 from tests.gateway.http.harness import patient, transaction
 from tests.gateway.http.helpers import erase, save_wallets
-from tests.gateway.http.test_stored_data import paused
 from tests.ledger.supply.harness import COLD, GTIN, SupplyHarness
 
 LOT, SERIAL, OTHER = names.lot(PRODUCT, "L1"), PACK.rpartition("/")[2], names.gtin(20_999)
@@ -718,6 +718,7 @@ async def test_alerts_follow_recorded_packings_once_for_all_recalls(
     of_records = partial(
         recall_alerts, gateway.record_index, gateway.index_status, "hospital", lambda _: None
     )
+    await gateway.indexed()
     assert of_records(SupplyHarness().state) is None
     await write(market, "Lot", shot("K1", OTHER))
     for size in (10, 40):

@@ -6,10 +6,8 @@ from random import Random
 import pytest
 
 from ledger.supply.queries.alerts import alerts
-from tests.ledger.supply.bags import MEMBERS, Bags
-from tests.ledger.supply.events.test_any_order import Gateways
-from tests.ledger.supply.events.test_late_amounts import begin, usable
-from tests.ledger.supply.events.totes import PACKS, World
+from tests.ledger.supply.bags import MEMBERS, Bags, begin, usable
+from tests.ledger.supply.events.totes import PACKS, Gateways, World
 from tests.ledger.supply.harness import SupplyHarness
 from tests.support import campaign
 

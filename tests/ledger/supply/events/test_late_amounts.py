@@ -38,7 +38,6 @@ from ledger.supply.events import delivering
 from ledger.supply.holdings import Moves
 from ledger.supply.late import draws, fillings, recounting, sources
 from ledger.supply.naming import product_name
-from ledger.supply.quality.conditions import DISPOSITIONS
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.daily_use import Recent
@@ -53,6 +52,7 @@ from tests.ledger.supply.bags import (
     COUNTS,
     ENDINGS,
     HOLDS,
+    ITEMS,
     LOOSE,
     LOSSES,
     MEMBERS,
@@ -65,68 +65,22 @@ from tests.ledger.supply.bags import (
     WARDS,
     WRITE_OFFS,
     Bags,
+    Story,
+    begin,
     history,
+    usable,
 )
 from tests.ledger.supply.harness import (
     GTIN,
     PREFIXES,
     ROLES,
-    TAG,
     SupplyHarness,
-    groups,
     lot,
     pack,
     quantities,
 )
 from tests.ledger.supply.quality_harness import quarantine, quarantine_lift
 from tests.support import campaign
-
-ITEMS = {**{it: pack(it) for it in "abcd"}, **{it: f"urn:{it}" for it in CONTAINERS}}
-Story = list[tuple[str, SupplyCapture]]
-
-
-def begin(chain: SupplyHarness, text: str, *, serialized: bool = False) -> Story:
-    """Gives the hospital 10 bags, or packs a to d. Returns the events in `text`, dated in order."""
-    goods, packs = ("a b c d", map(pack, "abcd")) if serialized else ("10", ())
-    bags = () if serialized else quantities((lot(), 10, 0, ""))
-    assert chain.commission("manufacturer", *packs, quantities=bags, event_time_ms=0).ok
-    story = []
-    for index, line in enumerate(f"M shipping {goods} H, H receiving {goods}, {text}".split(", ")):
-        who, step, *words = line.split()
-        named = [ITEMS[each] for each in words if each in ITEMS]
-        fields: dict[str, Any] = {
-            "event_time_ms": chain.timestamp_ms - 100 + index,
-            "quantities": quantities(*((lot(), int(it), 0, "") for it in words if it.isdigit())),
-            "shipper" if "from" in words else "receiver": MEMBERS.get(words[-1]),
-            "disposition": next((it for it in words if it in DISPOSITIONS), None),
-            "tag": TAG if step in {"dispensing", "administering", "retail_selling"} else None,
-            "vouched": "intake" in words,
-            "may_wait": True,
-        }
-        if step == "void_shipping" and "from" in words:
-            fields["receiver"] = MEMBERS[who]
-        if "ward" in words:
-            fields["shipper"] = MEMBERS[who]
-        if step == "stock_taking":
-            fields["disposition"] = "completeness_verified"
-        if step.endswith("packing"):
-            action: Any = "ADD" if step == "packing" else "DELETE"
-            event = chain.event("aggregation", action, step, named[1:], parent=named[0], **fields)
-        elif step == "compounding":
-            made = groups([f"urn:infusion:{index}"])
-            event = chain.event(
-                "transformation", None, "commissioning", named, outputs=made, **fields
-            )
-        else:
-            event = chain.event("object", "OBSERVE", step, named, **fields)
-        story.append((MEMBERS[who], event))
-    assert all(chain.capture(*each).ok for each in story[:2])
-    return story[2:]
-
-
-def usable(chain: SupplyHarness, who: str) -> float:
-    rows = stock_list(chain.state, who, chain.timestamp_ms, Recent(0, 0, False, {}))
-    return sum(each.usable for each in rows if each.id != each.group)
 
 
 def debtors(chain: SupplyHarness, who: str = "manufacturer") -> list[str]:

@@ -1,11 +1,17 @@
 """A model of three packs and three totes that go back and forth among three members, so that most
 events concern the same goods. An event is a line such as "M shipping K H"."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from random import Random
 from typing import Any
 
-from ledger.schema.goods import SupplyCapture
+from msgspec.structs import replace
+
+from ledger.schema.goods import DISPENSING, EVENT, EXPORT, SupplyCapture
+from ledger.supply.queries import items
+from ledger.supply.queries.alerts import alerts
+from ledger.supply.queries.recalled import indexed
+from ledger.supply.queries.trace import trace
 from tests.ledger.supply.harness import TAG, SupplyHarness, groups, pack
 
 MEMBERS = {"M": "manufacturer", "W": "wholesaler", "H": "hospital"}
@@ -193,3 +199,93 @@ def event_of(chain: SupplyHarness, line: str, at_ms: int) -> SupplyCapture:
         return chain.event("object", "OBSERVE", step, named, **fields)
     action: Any = "ADD" if step == "packing" else "DELETE"
     return chain.event("aggregation", action, step, named[1:], parent=named[0], **fields)
+
+
+class Gateways:
+    """Captures the events of a history on a new ledger, and retries those that have to wait."""
+
+    def __init__(self, lines: list[str]) -> None:
+        self._chain = SupplyHarness()
+        assert self._chain.commission("manufacturer", *map(pack, PACKS), event_time_ms=0).ok
+        self._lines = lines
+        self._start_ms = self._chain.timestamp_ms - len(lines)
+        self._events = [
+            event_of(self._chain, it, at) for at, it in enumerate(lines, self._start_ms)
+        ]
+        self._tried: set[int] = set()
+        self._waiting: list[int] = []
+
+    def deliver(self, order: list[int], unbacked: Sequence[tuple[str, ...]] = ()) -> None:
+        """Hands over the events in `order`, and then lets the grace period run out."""
+        for index in order:
+            self._waiting = sorted([*self._waiting, index])
+            if self._capture(index):
+                self._retry()
+        while self._waiting:
+            assert self._capture(self._waiting[0], may_wait=False), (self._lines, order)
+            self._retry()
+        assert self.unbacked("manufacturer") == list(unbacked), (self._lines, order)
+
+    def reverse(self, index: int, code: str = "ok") -> None:
+        assert self._chain.declare(MEMBERS[self._lines[index][0]], self._events[index]).code == code
+
+    def refuses(self, index: int) -> bool:
+        return not self._chain.capture(MEMBERS[self._lines[index][0]], self._events[index]).ok
+
+    def unbacked(self, member: str) -> list[tuple[str, ...]]:
+        """Returns the details of a member's `shipment.unbacked` alerts."""
+        found = alerts(self._chain.state, member, self._chain.timestamp_ms, 99).alerts
+        return [each.details for each in found if each.kind == "shipment.unbacked"]
+
+    def _retry(self) -> None:
+        while [each for each in list(self._waiting) if self._capture(each)]:
+            pass
+
+    def _capture(self, index: int, *, may_wait: bool = True) -> bool:
+        if any(self._is_behind(index, it) for it in self._waiting if it < index):
+            return False  # A gateway keeps its member's uses of an item in order.
+        event = replace(self._events[index], may_wait=may_wait)
+        result = self._chain.capture(MEMBERS[self._lines[index][0]], event)
+        self._tried.add(index)
+        if result.ok:
+            self._waiting.remove(index)
+        return result.ok
+
+    def _is_behind(self, index: int, earlier: int) -> bool:
+        member, step, subject, *_ = self._lines[index].split()
+        shared = self._uses(index) & self._uses(earlier)
+        if step == "packing" and earlier in self._tried and " packing" not in self._lines[earlier]:
+            shared = set() if (member, subject) in shared else shared
+        return bool(shared)
+
+    def _uses(self, index: int) -> set[tuple[str, str]]:
+        member, step, *words = self._lines[index].split()
+        is_use = step not in {"receiving", "unpacking", "void_shipping"}
+        return {(member, each) for each in words if each in ITEMS and is_use}
+
+    def result(self, name: str) -> tuple[Any, tuple[str, ...]]:
+        """Returns a pack's custody and the moves in its trace, and separately its container."""
+        state, by_id = self._chain.state, {each.event: each for each in self._events}
+        actions = {it.transaction: by_id.get(it.event) for _, it in EVENT.scan(state)}
+        traced = trace(state, ITEMS[name], lambda transaction, _: actions[transaction])
+        assert traced is not None
+        events = [each.event for each in traced.legs[0].steps]
+        moves = [it.event_time_ms - self._start_ms for it in events if it.action == "OBSERVE"]
+        found = self._chain.custody(ITEMS[name])
+        is_used = found.status == "active" and bool(found.outer.uses)
+        is_held = found.status == "active" and bool(found.holds)
+        # A shipment's number depends on the order of arrival, but its time does not.
+        shipping = None if found.shipment is None else items.event(state, found.shipment)
+        place = found.custodian, shipping and shipping.event_time_ms - self._start_ms, found.status
+        return (*place, is_used, is_held, moves), found.containers[:1]
+
+    def recalled(self, name: str) -> set[int]:
+        """Returns the lines that a recall of a pack lists for their patients or customers."""
+        state = self._chain.state
+        return {
+            event.event_time_ms - self._start_ms
+            for index in (DISPENSING, EXPORT)
+            for member in MEMBERS.values()
+            for number, _ in indexed(state, index, ITEMS[name], member)
+            if (event := items.event(state, number))
+        }
