@@ -33,4 +33,6 @@ async def market(
         for member, who in ((A, harness.a), (B, harness.b), (THIRD, there)):
             number = names.gln({A: "manufacturer", B: "hospital-b", THIRD: "wholesaler"}[member])
             await harness.submit(who.staff["service"], PartyRegister(number))
+            # Until its first build ends, an index makes every recall unclear.
+            await who.gateway.index_status.wait_until_complete()
         yield Market(harness, EpcisClient(there))
