@@ -28,7 +28,7 @@ class AffectedPatient(Redacted, frozen=True):
     """A patient whose `records` name recalled goods. `name` and the patient `numbers` are empty
     unless the organization has a Patient resource that the caller may read. A dispensing that
     names one of the `aliases` is about the same person: those are the IDs and numbers of all
-    records that were merged."""
+    records that were merged, except numbers that another patient has too."""
 
     patient: PrincipalId
     name: str

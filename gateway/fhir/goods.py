@@ -13,7 +13,7 @@ from client.bundle import objects_at
 from client.epcis.barcode import read_barcode
 from client.epcis.identifiers import parse_identifier
 from client.epcis.keys import check_digit
-from gateway.fhir.names import GOODS_USED, Resource, part
+from gateway.fhir.names import GOODS_USED, SHARED_DRUG, Resource, part
 
 Goods: TypeAlias = tuple[str, str, str]
 """A 14-digit GTIN, a lot number and a serial number. Each is `""` if it is not stated."""
@@ -47,6 +47,11 @@ _TITLE: Final = re.compile(r"^(?:lot|batch)(?:\W*(?:number|no\b))?", re.IGNORECA
 _PRINTED: Final = re.compile(r"\((10|21)\)([^(]+)")
 """The lot and the serial number in the text below a barcode."""
 _USED_PARTS: Final = ("identifier", "lot", "serial")
+_CONCEPT: Final = "valueCodeableConcept"
+_VALUES: Final = (
+    "valueString",
+    *(f"{_CONCEPT}.text", f"{_CONCEPT}.coding.code", f"{_CONCEPT}.coding.display"),
+)
 _LOINC_LOT, _LOINC_UDI = "30959-1", "74711-3"
 _ANY_YEAR: Final = 2_000
 
@@ -57,16 +62,27 @@ def goods_in(resource: Resource) -> Iterator[Goods]:
     yield from _combined(*_stated(resource))
     for _, related in objects_at(resource, _RELATED):
         yield from _combined(*_stated({"identifier": related}))
-    drugs = (each for _, each in objects_at(resource, ("medicationReference.extension",)))
-    for used in (it for each in (resource, *drugs) for it in goods_used(each)):
-        parts = [each for _, each in objects_at(used, ("extension",))]
-        codes, lots, serials = (
-            [text for it in parts if it.get("url") == name for text in _texts(it, "valueString")]
-            for name in _USED_PARTS
-        )
-        yield from _combined(list(codes), lots, serials, codes)
+    for used in goods_used(resource):
+        yield from goods_named(used)
     for _, inner in objects_at(resource, ("contained", "entry.resource", "component")):
         yield from goods_in(inner)
+        yield from (it for used in goods_copied(inner) for it in goods_named(used))
+
+
+def goods_named(used: Resource) -> Iterator[Goods]:
+    """Yields the goods in an extension that names one product or device."""
+    parts = [each for _, each in objects_at(used, ("extension",))]
+    codes, lots, serials = (
+        [text for it in parts if it.get("url") == name for text in _texts(it, "valueString")]
+        for name in _USED_PARTS
+    )
+    return _combined(list(codes), lots, serials, codes)
+
+
+def goods_copied(resource: Resource) -> list[Resource]:
+    """Returns the `goods_used` in the description of a resource's shared Medication."""
+    found = objects_at(resource, ("medicationReference.extension",))
+    return [it for _, each in found if each.get("url") == SHARED_DRUG for it in goods_used(each)]
 
 
 def goods_used(resource: Resource) -> list[Resource]:
@@ -133,17 +149,22 @@ def _stated(resource: Resource) -> tuple[list[str], list[str], list[str], list[s
     for text in _texts(resource, "udiCarrier.carrierAIDC"):
         with suppress(ValueError):  # Only a record that bypassed the gateway has invalid base64.
             barcodes.append(b64decode(text).decode("latin-1"))
-    for _, each in objects_at(resource, (*_CODINGS, "identifier", *_USED)):
+    codes = set[str]()
+    for place, each in objects_at(resource, (*_CODINGS, "identifier", *_USED)):
         values, kinds = _texts(each, "code", "value"), _texts(each, "type.coding.code")
         if "SNO" in kinds:
             serials += values
+        elif "LOT" in kinds and place.startswith("identifier"):
+            lots += values  # In a reference, it could rule out the GTIN of another reference.
         elif "UDI" in kinds or _GTIN_SYSTEM.fullmatch(str(each.get("system"))):
             gtins += values
             barcodes += values
-        elif _LOINC_LOT in values:
-            lots += _texts(resource, "valueString")
-        elif _LOINC_UDI in values:
-            barcodes += _texts(resource, "valueString")
+        else:
+            codes.update(values)
+    if _LOINC_LOT in codes:
+        lots += _texts(resource, *_VALUES)
+    if _LOINC_UDI in codes:
+        barcodes += _texts(resource, *_VALUES)
     return gtins, lots, serials, barcodes
 
 

@@ -75,6 +75,7 @@ PARENT: Final = ":parent"
 """The suffix of the identifier system that names a document's original or a reading's report."""
 EVENT_TIME: Final = f"{EXTENSION}event-time"
 GOODS_USED: Final = f"{EXTENSION}goods-used"
+SHARED_DRUG: Final = f"{EXTENSION}shared-medication"
 RETURNED: Final = f"{EXTENSION}returned"
 """The extension of a Patient that gives the date on which they came back after an erasure."""
 

@@ -36,9 +36,9 @@ from gateway.fhir.r4 import TEXT
 from gateway.fhir.search.entry import Entry
 from gateway.fhir.search.extract import Extractor, identifier_token
 from gateway.fhir.search.index import SearchItem
-from gateway.fhir.search.parameters import USED_IDENTIFIER, parameters_of
+from gateway.fhir.search.parameters import HAS_GOODS, USED_IDENTIFIER, parameters_of
 from gateway.fhir.search.ranges import zone_fingerprint
-from gateway.fhir.supported import GOODS_TYPES, USING_TYPES
+from gateway.fhir.supported import USING_TYPES
 from gateway.index import visibility
 from gateway.index.inventory import Inventory
 from gateway.index.record_index_view import View
@@ -212,16 +212,14 @@ class RecordIndex:
             }
 
     def may_have_goods(self) -> bool:
-        """Returns True if any record is of a type in which goods are indexed."""
+        """Returns True if any record names goods."""
         with self._database.reading() as rows:
-            return self._index.has_any(rows, sorted(GOODS_TYPES))
+            return self._index.has_term(rows, self._index.keys.value("", HAS_GOODS, "some"))
 
     def with_goods(self, terms: Iterable[tuple[str, str]]) -> Iterator[tuple[bytes, Entry]]:
         """Yields the own and shared records that have one of the (search parameter, code) `terms`
         for goods, or too many goods to index. Does not check permissions."""
-        keys = self._index.keys
-        wanted = [keys.value(kind, *each) for each in terms for kind in GOODS_TYPES]
-        wanted += [keys.cut(kind, "lot") for kind in GOODS_TYPES]
+        wanted = [self._index.keys.value("", *each) for each in (*terms, (HAS_GOODS, "cut"))]
         with self._database.reading() as rows:
             yield from self._index.with_terms(rows, wanted)
 

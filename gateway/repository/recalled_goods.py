@@ -12,7 +12,7 @@ from client.epcis.facts import hidden_name
 from client.epcis.keys import from_elements
 from client.recall_records import RecordCaution
 from gateway.fhir.goods import Goods, bare, readings
-from gateway.fhir.search.parameters import LOT_READING, WITHOUT_LOT
+from gateway.fhir.search.parameters import ANY_GTIN, ANY_SERIAL, LOT_READING, WITHOUT_LOT
 from gateway.fhir.search.text import fold_code
 from ledger.schema.goods import ITEM, PRODUCT
 from ledger.state import DecodedState
@@ -107,10 +107,11 @@ class RecalledGoods:
         for gtin, part in self._parts.items():
             for serial in map(unquote, self._possible_packs(gtin, serials)):
                 if self._match(gtin, ("", "", serial)) is not None:
-                    yield "serial", fold_code(serial)
+                    yield ANY_SERIAL, fold_code(serial)
             yield from ((LOT_READING, each) for each in part.bare_lots | part.item_lots)
-            yield from (("lot", each) for each in part.lots if not bare(each))  # It has no reading.
-            name = "gtin" if part.is_whole or part.is_any_lot or part.items else WITHOUT_LOT
+            # A lot that has only punctuation is indexed as it is.
+            yield from ((LOT_READING, each) for each in part.lots if not bare(each))
+            name = ANY_GTIN if part.is_whole or part.is_any_lot or part.items else WITHOUT_LOT
             for each in packaging_levels(product_name(gtin)):
                 yield name, each.removeprefix("01/")
 

@@ -18,6 +18,7 @@ from gateway.database import DatabaseProblem
 from gateway.fhir.goods import Goods
 from gateway.fhir.names import Resource
 from gateway.fhir.search.entry import Entry
+from gateway.fhir.search.extract import goods_tokens
 from gateway.fhir.search.parameters import WITHOUT_GTIN
 from gateway.fhir.supported import DRUG_TYPES, USING_TYPES
 from gateway.index.record_index import RecordIndex
@@ -39,21 +40,21 @@ _NOT_GIVEN: Final = frozenset({"cancelled", "declined", "entered-in-error", "not
 
 
 class _Match(NamedTuple):
-    """A `record` that is, or refers to, the record `source`, which states `goods`."""
+    """A `record` that states `goods`, or whose references lead to them through `sources`."""
 
     record: bytes
     type: str
     goods: Goods
     cautions: Cautions
-    source: bytes
+    sources: tuple[bytes, ...] = ()
 
     def used_by(self, record: bytes, entry: Entry) -> "_Match":
         """Returns the match of a record that refers to this one."""
-        return self._replace(record=record, type=entry.type)
+        return self._replace(record=record, type=entry.type, sources=(*self.sources, self.record))
 
     def changed_ms(self, state: StateReader) -> int:
-        """Returns when either record was last written, since each can have caused the match."""
-        entries = (queries.record(state, it) for it in {self.record, self.source})
+        """Returns when any of the records was last written, as each can cause the match."""
+        entries = (queries.record(state, it) for it in (self.record, *self.sources))
         return max((it.timestamp_ms for it in entries if it), default=-1)
 
 
@@ -87,7 +88,7 @@ async def affected_patients(
             answer = ACKNOWLEDGMENT.get(state, recall, context.store.chain.owner)
             since_ms = answer.acknowledged_ms if answer else NEVER
             new = {it for each in page for it in each.matches if it.changed_ms(state) >= since_ms}
-        rows = (_row(each, opened, new) for each in page)
+        rows = (_row(context.store.record_index, each, opened, new) for each in page)
         return AffectedPatients(
             tuple(each for each in rows if each.records),
             sum(match.record not in opened for each in page for match in each.matches),
@@ -170,10 +171,15 @@ def _matches(index: RecordIndex, recalled: RecalledGoods, serials: Serials) -> l
     cautions_of = cache(lambda goods: list(recalled.matches(goods)))
     pending: list[tuple[_Match, Entry]] = []
     for record, entry in index.with_goods(set(recalled.terms(serials))):
-        stated = [(it, each) for it in entry.goods for each in cautions_of(it)]
+        stated = [
+            # A copied lot may have been a typing error, unless the shared Medication still has it.
+            (it, each if _is_stated(it, entry) else _doubted(each))
+            for it in entry.goods
+            for each in cautions_of(it)
+        ]
         if "lot" in entry.cut:
             stated.append((("", "", ""), ("partly_indexed",)))
-        pending += [(_Match(record, entry.type, *each, record), entry) for each in stated]
+        pending += [(_Match(record, entry.type, *each), entry) for each in stated]
     # The stack reaches every record from its surest match first.
     pending.sort(key=lambda each: -len(each[0].cautions))
     found, seen = [], set()
@@ -188,8 +194,7 @@ def _matches(index: RecordIndex, recalled: RecalledGoods, serials: Serials) -> l
             uses = [(match.used_by(it, use), use) for it, use in users if use.type in USING_TYPES]
             pending += uses
             # Other batches may have the same identifier.
-            others = (it for it in match.cautions if it != "lot_unknown")
-            unsure = match._replace(cautions=(*others, "lot_unknown"))
+            unsure = match._replace(cautions=_doubted(match.cautions))
             pending[:0] = [(unsure.used_by(it, use), use) for it, use in index.naming(entry)]
         is_given = _NOT_GIVEN.isdisjoint(code for _, code in entry.tokens.get("status", ()))
         if is_given and not (is_drug and uses):
@@ -197,7 +202,17 @@ def _matches(index: RecordIndex, recalled: RecalledGoods, serials: Serials) -> l
     return sorted(found)
 
 
-def _row(person: _Person, opened: Mapping[bytes, Opened], new: set[_Match]) -> AffectedPatient:
+def _is_stated(goods: Goods, entry: Entry) -> bool:
+    return all(token in entry.tokens.get(name, ()) for name, token in goods_tokens(goods))
+
+
+def _doubted(cautions: Cautions) -> Cautions:
+    return (*(it for it in cautions if it != "lot_unknown"), "lot_unknown")
+
+
+def _row(
+    index: RecordIndex, person: _Person, opened: Mapping[bytes, Opened], new: set[_Match]
+) -> AffectedPatient:
     records = []
     for match in (each for each in person.matches if each.record in opened):
         written_ms, is_new = opened[match.record].entry.timestamp_ms, match in new
@@ -206,7 +221,10 @@ def _row(person: _Person, opened: Mapping[bytes, Opened], new: set[_Match]) -> A
     patients = [resource_of(opened[each]) for each in person.patients if each in opened]
     identifiers = (it for each in patients for _, it in objects_at(each, ("identifier",)))
     numbers = tuple(dict.fromkeys(str(it["value"]) for it in identifiers if "value" in it))
-    aliases = (*(each.hex() for each in person.ids), *numbers)
+    # A tag has no identifier system, so a number that is not unique may mean someone else.
+    holders = {it: index.own_with_token("Patient", "identifier", it, (b"",)) for it in numbers}
+    unique = (it for it in numbers if holders[it] <= set(person.patients))
+    aliases = (*(each.hex() for each in person.ids), *unique)
     name = _name(patients[0]) if patients else ""
     return AffectedPatient(person.ids[0], name, numbers, tuple(records), aliases)
 

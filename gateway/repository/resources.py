@@ -21,7 +21,7 @@ from gateway.fhir.careplans import (
 )
 from gateway.fhir.identity import record_id
 from gateway.fhir.meta import with_server_elements
-from gateway.fhir.names import Member, Party, Principal, Resource, extension, source_of
+from gateway.fhir.names import SHARED_DRUG, Member, Party, Principal, Resource, part, source_of
 from gateway.fhir.narrative import sanitize
 from gateway.fhir.patient_links import with_links
 from gateway.records.reading import Opened
@@ -81,10 +81,7 @@ class Parties:
 def with_drug_description(resource: Resource, parts: list[Value]) -> Resource:
     """Returns `resource` with the nested extensions `parts` as the description of its shared
     Medication (see `shared_drugs`). An empty list removes the description."""
-    link, described = (
-        resource.get("medicationReference"),
-        extension("shared-medication", extension=parts),
-    )
+    link, described = resource.get("medicationReference"), part(SHARED_DRUG, extension=parts)
     if not isinstance(link, dict):
         return resource
     kept: list[Value] = [

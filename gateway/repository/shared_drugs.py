@@ -4,24 +4,29 @@ Patients cannot decrypt an organization's records, so their prescriptions would 
 description is an extension that every write renews. A `display` would keep the old name when a
 client changes only the reference. The description also has the batch, so that a recall finds the
 patient even after the Medication's author, who may be another member, has changed or deleted it.
+Earlier batches therefore stay in the description until the reference changes.
 """
 
 from collections.abc import Mapping
+from functools import partial
 from itertools import islice
 from typing import Final
 
 from client.bundle import objects_at
-from client.fhir_json import Value
-from gateway.fhir.goods import as_used, goods_in
+from client.fhir_json import Value, canonical
+from gateway.core.errors import ReadError
+from gateway.fhir.goods import as_used, goods_copied, goods_in
 from gateway.fhir.identity import to_record
-from gateway.fhir.names import Resource, part
+from gateway.fhir.names import SHARED_DRUG, Resource, part
 from gateway.fhir.references import relative
+from gateway.fhir.search.extract import CODE_CHARACTERS_MAX, VALUES_MAX
 from gateway.fhir.supported import USING_TYPES
 from gateway.records.reading import Opened
 from gateway.repository.context import Context
 from gateway.repository.resources import resource_of, with_drug_description
 from ledger import queries
 from ledger.ids import owner_of
+from ledger.state import StateReader
 
 _COPIED: Final = {
     "code": "valueCodeableConcept",
@@ -29,29 +34,67 @@ _COPIED: Final = {
     "itemCodeableConcept": "valueCodeableConcept",
     "strength": "valueRatio",
 }
-_GOODS_MAX: Final = 16
+_GOODS_MAX: Final = VALUES_MAX + 1
+"""One more than the index takes, so that a recall knows if goods are missing."""
+
+
+def keeps_batches(state: StateReader, resource: Resource) -> bool:
+    """Returns whether `resource` records the use of a shared Medication."""
+    link = resource.get("medicationReference")
+    is_use = isinstance(link, dict) and resource["resourceType"] in USING_TYPES
+    return is_use and _shared_record(state, _reference(resource)) is not None
 
 
 async def with_shared_drug(
-    context: Context, resource: Resource, written: Mapping[bytes, Resource | None]
+    context: Context,
+    resource: Resource,
+    written: Mapping[bytes, Resource | None],
+    stored: Opened | ReadError | None,
 ) -> Resource:
     """Returns `resource` with the description of its shared Medication, if it has one that the
-    caller can read. `written` has the resources of the same transaction, by record."""
-    link = resource.get("medicationReference")
-    if not isinstance(link, dict):
+    caller can read. `written` has the resources of the same transaction, by record, and `stored`
+    is the version that `resource` replaces."""
+    if not isinstance(resource.get("medicationReference"), dict):
         return resource
-    drug = await _shared_drug(context, link, written) or {}
-    goods = islice(goods_in(drug), _GOODS_MAX) if resource["resourceType"] in USING_TYPES else ()
-    return with_drug_description(resource, [*_parts(drug), *map(as_used, goods)])
+    drug = await _shared_drug(context, _reference(resource), written) or {}
+    if not keeps_batches(context.store.chain.state, resource):
+        return with_drug_description(resource, _parts(drug))
+    return await context.in_thread(partial(_with_batches, resource, drug, stored))
+
+
+def _with_batches(
+    resource: Resource, drug: Resource, stored: Opened | ReadError | None
+) -> Resource:
+    parts, kept = _parts(drug), list[Resource]()
+    if isinstance(stored, Opened) and SHARED_DRUG.encode() in stored.content:
+        earlier = resource_of(stored, describes_drug=True)
+        kept = goods_copied(earlier) if _reference(earlier) == _reference(resource) else []
+        unchanged = with_drug_description(resource, [*parts, *kept])
+        if canonical(unchanged) == stored.content:
+            return unchanged
+    current = [
+        as_used((gtin, lot[:CODE_CHARACTERS_MAX], serial[:CODE_CHARACTERS_MAX]))
+        for gtin, lot, serial in islice(goods_in(drug), _GOODS_MAX)
+    ]
+    goods = current + [it for it in kept if it not in current]
+    return with_drug_description(resource, [*parts, *goods[:_GOODS_MAX]])
+
+
+def _reference(resource: Resource) -> str:
+    link = resource.get("medicationReference")
+    return str(link.get("reference")) if isinstance(link, dict) else ""
+
+
+def _shared_record(state: StateReader, reference: str) -> bytes | None:
+    local = relative(reference)
+    record = to_record(local[1]) if local and local[0] == "Medication" else None
+    return record if record and queries.organization_of_owner(state, owner_of(record)) else None
 
 
 async def _shared_drug(
-    context: Context, link: Resource, written: Mapping[bytes, Resource | None]
+    context: Context, reference: str, written: Mapping[bytes, Resource | None]
 ) -> Resource | None:
-    reference = str(link.get("reference"))
-    local = relative(reference)
-    record = to_record(local[1]) if local and local[0] == "Medication" else None
-    if not record or not queries.organization_of_owner(context.store.chain.state, owner_of(record)):
+    if (record := _shared_record(context.store.chain.state, reference)) is None:
         return None
     version = reference.partition("/_history/")[2]
     if record in written and not version:

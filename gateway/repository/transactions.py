@@ -44,7 +44,7 @@ from gateway.repository.errors import unknown
 from gateway.repository.patient_entries import PatientEntries
 from gateway.repository.recategorizing import Moves, StoredRecords
 from gateway.repository.resources import resource_of, still_cited
-from gateway.repository.shared_drugs import with_shared_drug
+from gateway.repository.shared_drugs import keeps_batches, with_shared_drug
 from gateway.repository.stale_imports import check_not_deleted, is_stale
 from ledger import queries
 from ledger.access.decision import target_of
@@ -297,12 +297,20 @@ class Transaction:
 
     async def _describe_shared_drugs(self) -> None:
         written = {each.record: each.step.resource for each in self.changes}
+        state = self._store.chain.state
+        updates = [
+            it.record
+            for it in self.changes
+            if it.version > 1 and it.step.resource and keeps_batches(state, it.step.resource)
+        ]
+        read = await self._context.read_stored([(it, None) for it in updates]) if updates else ()
+        replaced = dict(zip(updates, read, strict=True))
         for index, each in enumerate(self.changes):
-            posted = each.step.resource
-            resource = posted and await with_shared_drug(self._context, posted, written)
+            posted, earlier = each.step.resource, replaced.get(each.record)
+            resource = posted and await with_shared_drug(self._context, posted, written, earlier)
             if resource != posted:
                 change = replace(each, content=canonical(resource), described=resource)
-                if stored := queries.record(self._store.chain.state, each.record):
+                if stored := queries.record(state, each.record):
                     compare = partial(self._compared_by_size, change, stored)
                     change = await self._context.in_thread(compare)
                 self.changes[index] = change

@@ -9,12 +9,20 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, tzinfo
 from functools import cache, lru_cache, partial
-from itertools import islice
+from itertools import chain, islice
 from typing import Final, TypeVar
 
 from client.bundle import objects_at
 from client.fhir_json import Number, Value, compact
-from gateway.fhir.goods import Goods, goods_in, goods_used, identifiers_used, readings
+from gateway.fhir.goods import (
+    Goods,
+    goods_copied,
+    goods_in,
+    goods_named,
+    goods_used,
+    identifiers_used,
+    readings,
+)
 from gateway.fhir.identity import to_record
 from gateway.fhir.r4 import R4, Pair, Path
 from gateway.fhir.references import attachment_urls, references, relative
@@ -27,7 +35,10 @@ from gateway.fhir.search.entry import (
     Token,
 )
 from gateway.fhir.search.parameters import (
+    ANY_GTIN,
+    ANY_SERIAL,
     GOODS,
+    HAS_GOODS,
     LOT_READING,
     USED_IDENTIFIER,
     WITHOUT_GTIN,
@@ -66,6 +77,7 @@ _VALUES_CUT: Final = (VALUES_MAX, 64, 16, 4, 1, 0)
 _NAME_CHARACTERS_MAX: Final = 64
 _NAME_PARTS: Final = ("family", "given", "prefix", "suffix", "text")
 _ADDRESS_PARTS: Final = ("text", "line", "city", "district", "state", "postalCode", "country")
+_MAY_NAME_GOODS: Final = frozenset({"contained", "valueCodeableConcept", "valueString"})
 
 SECURITY_CONTEXT: Final = "securityContext"
 """The element by which a Binary refers to the record that it belongs to. It is indexed so that the
@@ -82,6 +94,13 @@ def identifier_token(resource_type: str, system: str, value: str) -> Token | Non
     parameter = parameters_of(resource_type).get("identifier")
     identifier: Value = {"system": system, "value": value}
     return next(_tokens(parameter, {}, (identifier,)), None) if parameter else None
+
+
+def goods_tokens(goods: Goods) -> set[tuple[str, Token]]:
+    """Returns the (search parameter, value) pairs that find a resource which states `goods`."""
+    gtin, lot, serial = goods
+    pairs = ("gtin", "", gtin), ("lot", gtin, lot), ("serial", gtin, serial)
+    return {(name, (system, fold_code(code))) for name, system, code in pairs if code}
 
 
 class Extractor:
@@ -166,13 +185,16 @@ class _Extraction:
 
     def take_special(self, resource_type: str, resource: dict[str, Value]) -> None:
         """Collects a Binary's security context, goods, and the values of composite parameters."""
-        # Most resources are Observations, which can name goods only in a string or an extension.
-        is_measurement = resource_type == "Observation" and "valueString" not in resource
+        # Most resources are Observations, which can name goods only in a few elements.
+        is_measurement = resource_type == "Observation" and _MAY_NAME_GOODS.isdisjoint(resource)
         if is_measurement and "component" in resource:
             parts = objects_at(resource, ("component",))
-            is_measurement = not any("valueString" in each for _, each in parts)
-        if resource_type in GOODS_TYPES and (not is_measurement or goods_used(resource)):
-            self._take_goods(goods_in(resource), identifiers_used(resource))
+            is_measurement = all(_MAY_NAME_GOODS.isdisjoint(each) for _, each in parts)
+        if resource_type in GOODS_TYPES:
+            if not is_measurement or goods_used(resource):
+                self._take_goods(resource)
+        elif "contained" in resource and "intent" not in resource:  # Orders have an intent.
+            self._take_goods({"contained": resource["contained"]})
         if resource_type == "Binary":
             self._take(
                 Parameter(SECURITY_CONTEXT, "reference", (Path((SECURITY_CONTEXT,)),)), resource
@@ -199,23 +221,33 @@ class _Extraction:
             self.goods,
         )
 
-    def _take_goods(self, found: Iterator[Goods], used: Iterator[Token]) -> None:
+    def _take_goods(self, resource: dict[str, Value]) -> None:
+        used = identifiers_used(resource)
         named = {it for it in used if max(map(len, it)) <= CODE_CHARACTERS_MAX}
+        stated = list(islice(goods_in(resource), self.values_max + 1))
+        found = chain(stated, *map(goods_named, goods_copied(resource)))
         self.goods = tuple(
             (gtin, lot[:CODE_CHARACTERS_MAX], serial[:CODE_CHARACTERS_MAX])
             for gtin, lot, serial in islice(found, self.values_max)
         )
+        marks = {"some"} if self.goods else set()
         if next(found, None) or len(named) > self.values_max:
             self.cut += [each.name for each in GOODS]
+            marks = {"some", "cut"}
+        lots = {lot for _, lot, _ in self.goods if lot}
         tokens = {
-            "gtin": {("", gtin) for gtin, _, _ in self.goods if gtin},
-            "lot": {(gtin, fold_code(lot)) for gtin, lot, _ in self.goods if lot},
-            "serial": {(gtin, fold_code(serial)) for gtin, _, serial in self.goods if serial},
-            LOT_READING: {("", it) for _, lot, _ in self.goods for it in readings(lot)},
+            HAS_GOODS: {("", it) for it in marks},
+            ANY_GTIN: {("", gtin) for gtin, _, _ in self.goods if gtin},
+            ANY_SERIAL: {("", fold_code(serial)) for _, _, serial in self.goods if serial},
+            LOT_READING: {("", it) for lot in lots for it in readings(lot) or {fold_code(lot)}},
             WITHOUT_LOT: {("", gtin) for gtin, lot, _ in self.goods if gtin and not lot},
             WITHOUT_GTIN: {("", "true") for gtin, _, serial in self.goods if serial and not gtin},
             USED_IDENTIFIER: set(sorted(named)[: self.values_max]),
         }
+        # A search must not reveal a shared Medication to a caller who may not read it.
+        for goods in self.goods[: len(stated)]:
+            for name, token in goods_tokens(goods):
+                tokens.setdefault(name, set()).add(token)
         self.tokens |= {name: tuple(sorted(each)) for name, each in tokens.items() if each}
 
     def _take(self, parameter: Parameter, resource: dict[str, Value]) -> bool:

@@ -146,10 +146,9 @@ class Index:
             ):
                 yield record, self.unpack(stored)
 
-    def has_any(self, rows: Rows, types: Sequence[str]) -> bool:
-        """Returns True if the index has a record of one of the resource `types`."""
-        select = f"SELECT 1 FROM resource WHERE type IN ({_marks(types)}) LIMIT 1"
-        return bool(rows.all(select, types))
+    def has_term(self, rows: Rows, key: int) -> bool:
+        """Returns True if any resource has the index hash `key`."""
+        return bool(rows.all("SELECT 1 FROM terms WHERE key = ? LIMIT 1", (key,)))
 
     def own_patients(self, rows: Rows) -> list[bytes]:
         """Returns the ids of the undeleted Patient records that this organization wrote."""

@@ -17,6 +17,8 @@ from client.endpoints import SUPPLY_ALERTS
 from client.epcis.facts import hidden_serial
 from gateway.core.failures import FailurePosition
 from gateway.epcis.service.supply import EpcisSettings
+from gateway.fhir.goods import as_used, goods_in
+from gateway.fhir.names import extensions
 from gateway.fhir.search.extract import Extractor
 from gateway.hl7v2.message import parse
 from gateway.index.record_index_follower import RecordIndexUpdater
@@ -77,14 +79,21 @@ def given(drug: Any, **more: Any) -> Any:
     return use("MedicationAdministration", **more)
 
 
-def noted(code: str, text: str) -> Any:
-    part = {"code": {"coding": [{"system": "http://loinc.org", "code": code}]}, "valueString": text}
+def noted(**value: Any) -> Any:
+    part = {"code": {"coding": [{"system": "http://loinc.org", "code": "30959-1"}]}, **value}
     return use("Observation", status="final", code={"text": "Dose"}, component=[part])
+
+
+def around(kind: str, inner: Any, **more: Any) -> Any:
+    link = {"url": "https://example.org/part", "valueReference": {"reference": "#i"}}
+    return use(kind, code={"text": "x"}, contained=[inner | {"id": "i"}], extension=[link], **more)
 
 
 DRUG = {"resourceType": "Medication", "code": coded(PRODUCT), "batch": {"lotNumber": "L1"}}
 RAW_DRUG = {"resourceType": "Medication", "batch": {"lotNumber": f"01{PRODUCT}10L1"}}
 MIXTURE = {"resourceType": "Medication", "ingredient": [{"itemReference": FIRST}]}
+LOT_IDENTIFIER = {"type": {"coding": [{"code": "LOT"}]}, "value": "L1"}
+PUBLIC = {"meta": {"tag": [{"system": "urn:medlock:category", "code": "public"}]}}
 SCANNED = b64encode(f"]d201{PRODUCT}10L1\x1d21{SERIAL}".encode()).decode()
 NO_PRODUCT, NO_LOT, NO_SERIAL = "product_unknown", "lot_unknown", "serial_unknown"
 NEITHER = f"{NO_PRODUCT} {NO_SERIAL}"
@@ -117,7 +126,12 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Wide": ([shot("\uff2c\uff11", PRODUCT)], NO_LOT, "", NO_SERIAL),
     "Half": ([implant("(17)400630(10)L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Miscopied": ([implant(f"(01){'1' * 14}(21){SERIAL}")], NO_PRODUCT, NO_PRODUCT, NO_PRODUCT),
-    "Component": ([noted("30959-1", "L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Component": ([noted(valueString="L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Concept": ([noted(valueCodeableConcept={"text": "L1"})], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Identified": ([device(identifier=[LOT_IDENTIFIER])], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Report": ([around("DiagnosticReport", DRUG, status="final")], "", "", NO_SERIAL),
+    "Measured": ([around("Observation", DRUG, status="final")], "", "", NO_SERIAL),
+    "Ordered": ([around("ServiceRequest", DRUG, intent="order")], None, None, None),
     "Raw": ([shot(f"01{PRODUCT}1740063010L1")], "", "", NO_SERIAL),
     "Prefixed": ([shot(f"L7, ]d201{PRODUCT}1740063010L1")], "", "", NO_SERIAL),
     "Rival": ([shot(f"01{OTHER}1740063010L1")], None, None, None),
@@ -233,6 +247,84 @@ async def test_a_dose_keeps_its_lot_if_the_shared_drug_changes(market: Market, a
     assert set((await listed(market, recall))[0]) == {"Before", "Versioned"}
     await harness.b.gateway.record_index.rebuild()
     assert set((await listed(market, recall))[0]) == {"Before", "Versioned"}
+
+
+async def share(market: Market, drug: Any) -> str:
+    """Creates a shared Medication, and returns its path."""
+    reply = await market.harness.b.post("/Medication", drug | PUBLIC)
+    assert reply.status == 201, reply.body
+    return f"Medication/{reply.document['id']}"
+
+
+async def update(market: Market, path: str, **changes: Any) -> str:
+    """Writes a resource again, and returns its version."""
+    stored = (await market.harness.b.get(f"/{path}", who="service")).document
+    reply = await market.harness.b.put(f"/{path}", stored | changes)
+    assert reply.status == 200, reply.body
+    return str(reply.document["meta"]["versionId"])
+
+
+async def test_a_former_lot_is_possible_until_the_reference_changes(market: Market) -> None:
+    async def cautions() -> list[list[str]]:
+        return [it["cautions"] for it in (await listed(market, recall))[0].get("Ames", ())]
+
+    recall, drug = await recalled_lot(market), await share(market, DRUG)
+    await write(market, "Ames", given({"reference": drug}))
+    ((record,),) = (await listed(market, recall))[0].values()
+    dose = record["reference"]
+    assert await cautions() == [[]]
+    await update(market, drug, batch={"lotNumber": "L2"})
+    assert await cautions() == [[NO_LOT]]
+    assert await update(market, dose) == "1"
+    assert await update(market, dose, status="stopped") == await update(market, dose) == "2"
+    assert await cautions() == [[NO_LOT]]
+    await update(market, dose, medicationReference={"reference": f"{drug}/_history/2"})
+    assert await cautions() == []
+
+
+@pytest.mark.parametrize(("count", "caution"), [(20, NO_LOT), (300, "partly_indexed")])
+async def test_a_dose_keeps_many_lots(market: Market, count: int, caution: str) -> None:
+    parts = [
+        DRUG | {"id": f"d{it}", "batch": {"lotNumber": f"L{it}"}} for it in range(count, 0, -1)
+    ]
+    used = [{"itemReference": {"reference": f"#{it['id']}"}} for it in parts]
+    drug = await share(market, MIXTURE | {"contained": parts, "ingredient": used})
+    await write(market, "Ames", given({"reference": drug}))
+    await update(market, drug, contained=parts[:1], ingredient=used[:1])
+    found, _ = await listed(market, await recalled_lot(market))
+    assert [it["cautions"] for it in found["Ames"]] == [[caution]]
+
+
+async def test_a_shared_drugs_description_cannot_be_searched_or_forged(market: Market) -> None:
+    drug = await share(market, DRUG | {"batch": {"lotNumber": "L2"}})
+    forged = extensions("shared-medication", as_used((PRODUCT, "L1", "")))
+    await write(market, "Ames", given({"reference": drug, "extension": [forged]}))
+    assert await listed(market, await recalled_lot(market)) == ({}, 0)
+    for query in (f"gtin={PRODUCT}", "lot=L2", "lot:missing=false"):
+        url, scope = f"/MedicationAdministration?{query}", "system/MedicationAdministration.rs"
+        assert (await market.harness.b.get(url, who="service", scope=scope)).document["total"] == 0
+
+
+def test_a_repeated_code_does_not_multiply_the_work() -> None:
+    def calls(size: int) -> int:
+        code: Any = {"coding": [{"code": "30959-1"}] * size}
+        with cProfile.Profile() as profile:
+            list(goods_in({"code": code, "valueString": "L1," * size}))
+        return sum(each.callcount for each in profile.getstats())
+
+    assert calls(200) < 2.5 * calls(100)
+
+
+async def test_a_number_that_another_patient_has_is_no_alias(market: Market) -> None:
+    numbers = [{"system": "urn:insurer", "value": it} for it in ("7", "8")]
+    for bundle in (
+        transaction(patient("Ames", identifier=numbers), shot("L1")),
+        transaction(patient("Bell", identifier=[{"system": MRN, "value": "7"}])),
+    ):
+        assert (await market.harness.b.post("", bundle)).status == 200
+    url = f"{market.harness.b.runner.url}/v1/recalls/{await recalled_lot(market)}/records"
+    (row,) = (await market.b.get(url)).document["items"]
+    assert (row["numbers"], row["aliases"]) == (["7", "8"], [row["patient"], "8"])
 
 
 async def test_follows_references_that_have_only_an_identifier(market: Market) -> None:
@@ -523,18 +615,20 @@ async def alert_kinds(market: Market) -> list[str]:
     return [each["kind"] for each in reply.document["alerts"]]
 
 
-async def test_correcting_a_shared_drug_renews_the_alert(market: Market) -> None:
+@pytest.mark.parametrize("is_mixture", [False, True])
+async def test_correcting_a_shared_drug_renews_the_alert(market: Market, is_mixture: bool) -> None:
     harness, recall = market.harness, await recalled_lot(market)
-    drug = DRUG | {"meta": {"tag": [{"system": "urn:medlock:category", "code": "public"}]}}
-    reply = await harness.b.post("/Medication", drug | {"batch": {"lotNumber": "L2"}})
-    drug |= {"id": reply.document["id"]}
-    await write(market, "Ames", given({"reference": f"Medication/{drug['id']}"}))
+    correction: Any = {"batch": DRUG["batch"]}
+    if is_mixture:
+        correction = {"ingredient": [{"itemReference": {"reference": await share(market, DRUG)}}]}
+    drug = await share(market, DRUG | {"batch": {"lotNumber": "L2"}})
+    await write(market, "Ames", given({"reference": drug}))
     harness.clock.now_s += 1
     await harness.submit(
         harness.b.staff["service"], RecallAcknowledge(bytes.fromhex(recall), (), (), 0, 0)
     )
     assert await alert_kinds(market) == []
-    assert (await harness.b.put(f"/Medication/{drug['id']}", drug)).status == 200
+    await update(market, drug, **correction)
     assert await alert_kinds(market) == ["recall.dispensed"]
     page = await market.b.get(f"{harness.b.runner.url}/v1/recalls/{recall}/records")
     assert [it["is_new"] for each in page.document["items"] for it in each["records"]] == [True]
