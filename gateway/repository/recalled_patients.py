@@ -40,22 +40,18 @@ _NOT_GIVEN: Final = frozenset({"cancelled", "declined", "entered-in-error", "not
 
 
 class _Match(NamedTuple):
-    """A `record` that states `goods`, or whose references lead to them through `sources`."""
+    """A `record` that states `goods`, or whose references lead to them. `changed_ms` is when any
+    record on that way was last written, because each of them can cause the match."""
 
     record: bytes
     type: str
     goods: Goods
     cautions: Cautions
-    sources: tuple[bytes, ...] = ()
+    changed_ms: int = -1
 
     def used_by(self, record: bytes, entry: Entry) -> "_Match":
         """Returns the match of a record that refers to this one."""
-        return self._replace(record=record, type=entry.type, sources=(*self.sources, self.record))
-
-    def changed_ms(self, state: StateReader) -> int:
-        """Returns when any of the records was last written, as each can cause the match."""
-        entries = (queries.record(state, it) for it in (self.record, *self.sources))
-        return max((it.timestamp_ms for it in entries if it), default=-1)
+        return self._replace(record=record, type=entry.type)
 
 
 class _Person(NamedTuple):
@@ -86,9 +82,8 @@ async def affected_patients(
     def build() -> AffectedPatients:
         with context.store.chain.snapshot() as state:
             answer = ACKNOWLEDGMENT.get(state, recall, context.store.chain.owner)
-            since_ms = answer.acknowledged_ms if answer else NEVER
-            new = {it for each in page for it in each.matches if it.changed_ms(state) >= since_ms}
-        rows = (_row(context.store.record_index, each, opened, new) for each in page)
+        since_ms = answer.acknowledged_ms if answer else NEVER
+        rows = (_row(context.store.record_index, each, opened, since_ms) for each in page)
         return AffectedPatients(
             tuple(each for each in rows if each.records),
             sum(match.record not in opened for each in page for match in each.matches),
@@ -116,9 +111,9 @@ def recall_alerts(
     packings, serials = RecordedPackings(view, member), cache(partial(_serials, index))
 
     def newest_ms(goods: RecalledGoods) -> int:
-        found = _matches(index, goods, serials())
+        found = _matches(index, view, goods, serials())
         own = (it for it in found if not queries.organization_of_owner(view, owner_of(it.record)))
-        return max((it.changed_ms(view) for it in own), default=-1)
+        return max((it.changed_ms for it in own), default=-1)
 
     @cache  # Any member can record packings that concern every recall.
     def newest_kit_ms(kits: Kits) -> int:
@@ -147,7 +142,7 @@ def _people(
         recalled = RecalledGoods(state, key_of)
         for kits in recalled.add_recall(recall, RecordedPackings(state, store.chain.member)):
             recalled.add_kits(kits)
-        for match in _matches(store.record_index, recalled, _serials(store.record_index)):
+        for match in _matches(store.record_index, state, recalled, _serials(store.record_index)):
             if queries.organization_of_owner(state, owner := owner_of(match.record)) is None:
                 by_ids[person_of(state, owner).merged(owner)].append(match)
     # A page token must not reveal a patient whose records the caller may not read.
@@ -166,7 +161,9 @@ def _serials(index: RecordIndex) -> Serials:
     return Serials(it for _, entry in found for it in entry.goods)
 
 
-def _matches(index: RecordIndex, recalled: RecalledGoods, serials: Serials) -> list[_Match]:
+def _matches(
+    index: RecordIndex, state: StateReader, recalled: RecalledGoods, serials: Serials
+) -> list[_Match]:
     """Returns the records that say that recalled goods were used, each with its surest match."""
     cautions_of = cache(lambda goods: list(recalled.matches(goods)))
     pending: list[tuple[_Match, Entry]] = []
@@ -188,6 +185,8 @@ def _matches(index: RecordIndex, recalled: RecalledGoods, serials: Serials) -> l
         if match.record in seen:
             continue
         seen.add(match.record)
+        if stored := queries.record(state, match.record):
+            match = match._replace(changed_ms=max(match.changed_ms, stored.timestamp_ms))
         is_drug, uses = entry.type in DRUG_TYPES, []
         if is_drug or entry.type == "Device":
             users = index.referring_to(match.record)
@@ -211,11 +210,12 @@ def _doubted(cautions: Cautions) -> Cautions:
 
 
 def _row(
-    index: RecordIndex, person: _Person, opened: Mapping[bytes, Opened], new: set[_Match]
+    index: RecordIndex, person: _Person, opened: Mapping[bytes, Opened], since_ms: int
 ) -> AffectedPatient:
     records = []
     for match in (each for each in person.matches if each.record in opened):
-        written_ms, is_new = opened[match.record].entry.timestamp_ms, match in new
+        written_ms = opened[match.record].entry.timestamp_ms
+        is_new = max(written_ms, match.changed_ms) >= since_ms
         reference = f"{match.type}/{match.record.hex()}"
         records.append(AffectedRecord(reference, *match.goods, match.cautions, written_ms, is_new))
     patients = [resource_of(opened[each]) for each in person.patients if each in opened]
