@@ -5,6 +5,7 @@ A page is written once, when it is full, so adding an event has a constant cost.
 
 from bisect import bisect_left
 from collections.abc import Iterator
+from itertools import islice
 from typing import Final
 
 from ledger.schema.goods import (
@@ -36,16 +37,15 @@ def latest(
     state: EntryReader, subject: str, history: History, limit: int, before: int | None = None
 ) -> tuple[EventNumber, ...]:
     """Returns an item's or lot's last `limit` event numbers less than `before`, newest first."""
-    found: list[EventNumber] = []
-    events, page = history.events, history.pages
-    while len(found) < limit:
-        below = [each for each in reversed(events) if before is None or each < before]
-        found.extend(below[: limit - len(found)])
-        if page == 0:
-            break
-        page -= 1
-        events = _page(state, subject, page)
-    return tuple(found)
+    numbers = newest_first(state, subject, history)
+    return tuple(islice((it for it in numbers if before is None or it < before), limit))
+
+
+def newest_first(state: EntryReader, subject: str, history: History) -> Iterator[EventNumber]:
+    """Yields an item's or lot's event numbers, and reads each page only once it is needed."""
+    yield from reversed(history.events)
+    for page in reversed(range(history.pages)):
+        yield from reversed(_page(state, subject, page))
 
 
 def numbers_between(

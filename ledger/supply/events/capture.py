@@ -50,8 +50,9 @@ from ledger.supply.late import draws, handovers, refills, returns, reviewing, se
 from ledger.supply.late.arranging import Late
 from ledger.supply.late.relocating import note_corrections
 from ledger.supply.naming import subjects_at
-from ledger.supply.quality.late_reports import follow_packing, follow_products, follow_verdict
+from ledger.supply.quality.late_reports import follow_packing, follow_verdict
 from ledger.supply.quality.readings import measure
+from ledger.supply.quality.spoiled import follow_products
 from ledger.supply.quality.verdicts import (
     WriteOffs,
     apply_verdict,

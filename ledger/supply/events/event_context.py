@@ -209,8 +209,8 @@ class EventContext:
         """Whether an event that is marked `despite_hold` has met a quality hold."""
         self.is_report = False
         """Whether the event is an observation that goods are unusable or out of their range."""
-        self.spoiled: dict[str, None] = {}
-        """The names that link the consumed goods of a late report to their products."""
+        self.spoiled: dict[str, str] = {}
+        """The member that consumed each item, or outermost container, of a late report."""
         self.unmatched: list[str] = []
         """The lots and products whose quantities in the event do not identify particular goods.
         The organization's whole stock of them is quarantined instead, and none of it moves."""

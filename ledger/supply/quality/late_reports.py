@@ -15,7 +15,6 @@ from ledger.schema.goods import (
     HELD_BY_EVENT,
     HELD_BY_LATE_REPORT,
     HELD_RECALLED,
-    HOLDING,
     NEVER,
     REMARK,
     EventEntry,
@@ -23,16 +22,11 @@ from ledger.schema.goods import (
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Reading
 from ledger.supply.contradictions import long_timeline
-from ledger.supply.custody import lot_of
-from ledger.supply.events.event_context import EventContext, alert_corrected
-from ledger.supply.events.metering import is_nearly_spent
+from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
 from ledger.supply.events.steps import rule_of
 from ledger.supply.histories import latest
-from ledger.supply.holdings import parts_of
-from ledger.supply.late.relocating import ITEM_COST
 from ledger.supply.naming import names_in
-from ledger.supply.outcomes import next_outcome
 from ledger.supply.quality.cold_chain import Limits, exceeds, limits_of_classes, strictest
 from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.quality.holds import lift_hold, place_hold
@@ -51,7 +45,6 @@ from ledger.supply.quality.verdicts import has_later_problem
 from ledger.supply.timeline import (
     HANDED_OVER,
     LATE_MS,
-    LOOK_BACK_MAX,
     READS_MAX,
     Timeline,
     events_of,
@@ -128,46 +121,6 @@ def follow_packing(context: EventContext) -> None:
         around = custody(context, parent)
         gained = {parent: around.exposure_ms - around.entry.exposure_ms}
         expose(context, [it for it in stays if it.goods != parent], limits, outside, gained)
-
-
-def follow_products(context: EventContext) -> None:
-    """Holds the items that have been made from the goods of a late report, in any number of steps,
-    and alerts the members that have or have used their lots."""
-    state, links, seen = context.state, [(it, "") for it in context.spoiled], set[str]()
-    assert state.meter is not None, "only events report problems"
-    for source, after in links:
-        if is_nearly_spent(state, context.action):
-            return  # Any member can add links, and a rejection would lose the report.
-        state.meter.spend(ITEM_COST)
-        lot, is_made = next_outcome(state, source, after) or ("", False)
-        links += [(source, lot)] if lot else []
-        if is_made and lot not in seen:
-            seen.add(lot)
-            links.append((lot, ""))
-            for key, holding in list(state.scan(prefix := HOLDING.prefix_for(lot), HOLDING)):
-                member, receiver, _ = parts_of(key[len(prefix) :].decode())
-                if holding.pieces or holding.amount:
-                    alert_corrected(context, receiver or member, lot, is_loss=False)
-            for item in _made_since(context, lot):
-                state.meter.spend(ITEM_COST)
-                _mark(context, item)
-
-
-def _made_since(context: EventContext, lot: str) -> Iterator[str]:
-    """Yields the items that a lot's latest transformations have made since the problem began."""
-    state, action, entry = context.state, context.action, lot_of(context.state, lot)
-    assert state.meter is not None, "only events report problems"
-    since_ms = min([context.found_ms, *(it.from_ms for it in action.readings)])
-    for number in latest(state, lot, entry.history, LOOK_BACK_MAX) if entry else ():
-        state.meter.spend(1)
-        it = EVENT.get(state, number)
-        if it and it.kind == "transformation" and is_effective(it) and time_of(it) >= since_ms:
-            for key, remark in list(state.scan(prefix := REMARK.prefix_for(number), REMARK)):
-                if is_nearly_spent(state, action):
-                    return
-                state.meter.spend(1)
-                if remark.kind == "made":
-                    yield key[len(prefix) :].decode()
 
 
 def _alert_held(context: EventContext, container: str, items: list[str]) -> None:
@@ -257,11 +210,11 @@ def _hold(context: EventContext, stay: Stay, since_ms: int) -> None:
     if stay.amount:
         hold_portion(context, stay)
     elif _released_ms(context, stay.goods, since_ms) == NEVER:
-        _mark(context, stay.goods)
+        mark_held(context, stay.goods)
         alert_holder(context, stay.goods)
 
 
-def _mark(context: EventContext, item: str) -> None:
+def mark_held(context: EventContext, item: str) -> None:
     """Puts an item on hold if it can be used again, as an opened vial or a return can."""
     if custody(context, item).status in {"active", "exported", "dispensed", "consumed"}:
         place_hold(context.state, item, HELD_BY_LATE_REPORT)

@@ -20,9 +20,6 @@ from ledger.supply.events.picking import custody
 from ledger.supply.holdings import free_at
 from ledger.supply.late.fillings import fillings_of, lots_at
 from ledger.supply.late.relocating import ITEM_COST, alert_about_lots, holder_of, overtaken
-from ledger.supply.naming import SOME_PACKS
-from ledger.supply.outcomes import next_outcome
-from ledger.supply.quality.roles import classes_in
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, READS_MAX, Timeline
 
@@ -196,11 +193,9 @@ def hold_portion(context: EventContext, stay: Stay) -> None:
 
 def alert_holder(context: EventContext, item: str) -> None:
     """Tells the member that has an item, or has used it, that a late report concerns its lots. If
-    it was an ingredient, `ledger.supply.quality.late_reports` goes on to its products."""
+    it was an ingredient, `ledger.supply.quality.spoiled` goes on to its products."""
     found = custody(context, item)
     if (holder := holder_of(context, found)) != context.organization or found.status != "active":
         alert_about_lots(context, holder, item)
     if found.status == "consumed":
-        lots = classes_in(context.state, item, found.entry)
-        linked = [it for it in (item, *found.containers) if next_outcome(context.state, it)]
-        context.spoiled |= dict.fromkeys(linked or [it + SOME_PACKS for it in lots])
+        context.spoiled[found.outermost] = holder

@@ -3,7 +3,7 @@
 A history lists events such as "M shipping K H", which are 25 minutes apart. Goods may be warm for
 an hour. `logging` reports the manufacturer's logger, and `measuring` a thermometer. Both cover the
 last 25 minutes for each `warm` or `cool`, and `pause` skips that much time. `mixing` makes its last
-item of the other goods.
+item of the other goods. The name of `z` is too long for links.
 """
 
 from collections.abc import Iterable
@@ -17,8 +17,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from chain.types import DAY_MS, MINUTE_MS
-from ledger.schema.goods import ProductRegister, SupplyCapture
-from ledger.schema.supply_fields import Reading
+from ledger.schema.goods import RECENT_EVENTS_MAX, ProductRegister, SupplyCapture
+from ledger.schema.supply_fields import LotFacts, Reading
 from ledger.state import decoded
 from ledger.supply.custody import holds_in
 from ledger.supply.holdings import free_at
@@ -36,7 +36,7 @@ VACCINE = "09521141012369"
 """Has a temperature range, but may go unmonitored. `m` may not, and `x` needs no cooling."""
 BAGS = f"01/{VACCINE}/10/B1"
 PACKS = {it: pack(it, VACCINE) for it in "abc"} | {"m": pack("m", COLD), "x": pack("x", GTIN)}
-ITEMS = PACKS | {it: f"urn:{it}" for it in "KLPij"}
+ITEMS = PACKS | {it: f"urn:{it}" for it in "KLPij"} | {"z": "urn:".ljust(160, "z")}
 LOGGER = person("manufacturer-logger")
 _CELSIUS = {"warm": 12_000, "cool": 5_000, "pause": None}
 _NESTING = {"packing": "ADD", "attaching": "ADD", "unpacking": "DELETE", "detaching": "DELETE"}
@@ -82,7 +82,8 @@ class Trip(SupplyHarness):
             made = groups(named[-1:])
             return self.event("transformation", None, "other", named[:-1], outputs=made, **fields)
         if step not in _NESTING:
-            return self.event("object", "OBSERVE", step, named, **fields)
+            is_new = step == "commissioning"
+            return self.event("object", "ADD" if is_new else "OBSERVE", step, named, **fields)
         kind: Any = "association" if fields["devices"] else "aggregation"
         action: Any = _NESTING[step]
         return self.event(kind, action, step, named[1:], parent=named[0], **fields)
@@ -335,6 +336,12 @@ SOLD = "H shipping i W, W receiving i"
         (f"{SPOILED}, H mixing a j, H mixing a i, {SOLD}", "HW"),
         (f"{SPOILED}, H mixing a j, H mixing j i, H shipping i W", "HW"),
         (f"{SPOILED}, H packing K a, H mixing K i, {SOLD}", "HW"),
+        (f"{SPOILED}, H packing K a, H mixing K i, H packing K b, {SOLD}", "HW"),
+        (f"{SPOILED}, H commissioning z, H mixing a z i, {SOLD}", "HW"),
+        (f"{SPOILED}, H mixing a j, H commissioning z, H mixing a z i, {SOLD}", "HW"),
+        (f"{SPOILED}, H packing z a, H mixing z i, {SOLD}", "HW"),
+        (f"{SPOILED}, H packing z a, H mixing z j, H packing K b, H mixing K i, {SOLD}", "H"),
+        (f"{SPOILED}, H mixing a i, H decommissioning i, H commissioning i, {SOLD}", "H"),
         (f"{STOCKED}, H inspecting a damaged, *H packing b a, H mixing b i, {SOLD}", "HW"),
         (f"{STOCKED}, H packing K b, H inspecting a damaged, *H packing K a, H dispensing K", "H"),
         ("M shipping a H, *H receiving a damaged, H mixing a i", "H"),
@@ -351,6 +358,38 @@ def test_members_learn_that_goods_were_spoiled_before_their_use(history: str, to
         assert bool(trip.custody(ITEMS["i"]).holds) == ("W" in told)
 
 
+def test_a_products_label_cannot_block_a_report() -> None:
+    relabeling = "H mixing a i, H decommissioning i, W commissioning i"
+    trip = Trip(f"{STOCKED}, H inspecting a damaged, {relabeling}")
+    assert trip.play([0, 1, 3, 4, 5]) == []
+    assert trip.declare("wholesaler", trip.actions[5]).ok
+    assert trip.accepts(2)
+
+
+def test_repeated_reports_leave_a_products_events_reversible() -> None:
+    reports = ", ".join(["H inspecting a damaged"] * RECENT_EVENTS_MAX)
+    trip = Trip(f"{STOCKED}, {reports}, H mixing a i, {SOLD}, W mixing i j, W packing K j")
+    assert trip.play(sorted(range(len(trip.lines)), key=lambda it: "dam" in trip.lines[it])) == []
+    assert trip.declare("wholesaler", trip.actions[-1]).ok
+    assert trip.custody(ITEMS["j"]).holds
+
+
+def corrected(trip: Trip) -> set[str]:
+    found = alerts(trip.state, "hospital", trip.timestamp_ms, 10**6).alerts
+    return {it.subject for it in found if it.kind == "shipment.corrected"}
+
+
+def test_a_report_reaches_all_transformations_of_a_lot() -> None:
+    trip = Trip("M inspecting a damaged")
+    packs = [pack(f"p{it}") for it in range(LOOK_BACK_MAX + 1)]
+    fields: dict[str, Any] = {"transformation": digest("batch"), "lot": LotFacts("R", None)}
+    for used, made in (([PACKS["a"]], packs[0]), *(([], it) for it in packs[1:])):
+        event = trip.event("transformation", None, "other", used, outputs=groups([made]), **fields)
+        assert trip.capture("manufacturer", event).ok
+    assert trip.accepts(0)
+    assert all(trip.custody(it).holds for it in packs)
+
+
 def test_a_large_batch_of_products_loses_no_report() -> None:
     trip = Trip(f"{STOCKED}, H inspecting a damaged")
     assert trip.play([0, 1]) == []
@@ -360,6 +399,7 @@ def test_a_large_batch_of_products_loses_no_report() -> None:
         assert trip.capture("hospital", event).ok
     assert (trip.accepts(2), trip.accepts(2, heavy=True)) == (False, True)
     assert [bool(trip.custody(batches[it][0]).holds) for it in (0, -1)] == [False, True]
+    assert corrected(trip) >= {PACKS["a"], *(trip.custody(it[0]).entry.lot for it in batches)}
 
 
 def test_a_file_follows_a_pack_that_was_inside_twice() -> None:

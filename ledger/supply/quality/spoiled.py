@@ -1,0 +1,150 @@
+"""Lets a late report follow its goods into the products that have been made from them.
+
+The search starts at the transformations that consumed those very goods. The links from their lots
+would also lead to the products of every other member that has had such a lot.
+"""
+
+from collections.abc import Iterable, Iterator
+from itertools import islice
+from typing import Final, TypeVar
+
+from chain.errors import Rejected
+from ledger.schema.goods import (
+    EVENT,
+    HELD_BY_LATE_REPORT,
+    HOLDING,
+    RECORDED_LINKS,
+    REMARK,
+    EventEntry,
+    History,
+    RemarkEntry,
+)
+from ledger.supply.contradictions import long_timeline
+from ledger.supply.custody import item_of, lot_of
+from ledger.supply.events.event_context import EventContext, alert_corrected
+from ledger.supply.events.metering import is_nearly_spent
+from ledger.supply.histories import newest_first
+from ledger.supply.holdings import parts_of
+from ledger.supply.late.relocating import ITEM_COST
+from ledger.supply.outcomes import next_outcome
+from ledger.supply.quality.late_reports import mark_held
+from ledger.supply.timeline import is_effective, time_of
+
+T = TypeVar("T")
+
+_LINKS_MAX: Final = 2_048
+"""How many links a report follows. Any member can add links, which must leave room for holds."""
+_SCAN_COST: Final = 32
+"""The work of a scan, which goes through all of the block's changes."""
+
+
+def follow_products(context: EventContext) -> None:
+    """Holds the items that have been made from the goods of a late report, in any number of steps,
+    and alerts the members that have or have used their lots. If they are too many, the members that
+    used the goods get an alert that names those."""
+    if not context.spoiled:
+        return
+    since_ms = min([context.found_ms, *(it.from_ms for it in context.action.readings)])
+    lots, is_complete = _derived_lots(context, since_ms)
+    # All scans come before the writes, which would slow them down.
+    told = [(member, lot) for lot in lots for member in _holders(context, lot)]
+    items = [item for lot in lots for item in _made_since(context, lot, since_ms)]
+    for member, lot in told:
+        alert_corrected(context, member, lot, is_loss=False)
+    for item in _affordable(context, items, ITEM_COST):
+        mark_held(context, item)
+    if not is_complete or is_nearly_spent(context.state, context.action):
+        for member, item in {member: item for item, member in context.spoiled.items()}.items():
+            alert_corrected(context, member, item, is_loss=False)
+
+
+def _affordable(context: EventContext, things: Iterable[T], cost: int) -> Iterator[T]:
+    """Yields `things` while the event can pay for them. A rejection would lose the report."""
+    assert context.state.meter is not None, "only events report problems"
+    for each in things:
+        if is_nearly_spent(context.state, context.action):
+            return
+        context.state.meter.spend(cost)
+        yield each
+
+
+def _transformations(
+    context: EventContext, subject: str, history: History, since_ms: int
+) -> Iterator[tuple[int, EventEntry]]:
+    """Yields the transformations of an item or lot since `since_ms`, with their numbers."""
+    for number in _affordable(context, newest_first(context.state, subject, history), 1):
+        if (it := EVENT.get(context.state, number)) and it.recorded_ms < since_ms:
+            return
+        if it and it.kind == "transformation" and is_effective(it) and time_of(it) >= since_ms:
+            yield number, it
+
+
+def _uses(context: EventContext, since_ms: int) -> Iterator[int]:
+    """Yields the transformations that have consumed the spoiled goods since `since_ms`."""
+    state, timeline = context.state, long_timeline(context.state)
+    for item, member in context.spoiled.items():
+        uses = [
+            number
+            for number, it in _transformations(context, item, context.known(item).history, since_ms)
+            if it.organization == member and REMARK.get(state, number, item) != RemarkEntry("made")
+        ]
+        # If the item was used inside a tote that has been refilled, only the tote names the event.
+        last = None if uses else timeline.locate(item, context.now_ms)[0]
+        is_used = last and last.status == "consumed" and last.at_ms >= since_ms
+        yield from [last.number] if last and is_used else uses
+
+
+def _derived_lots(context: EventContext, since_ms: int) -> tuple[list[str], bool]:
+    """Returns the lots that were made from the spoiled goods, and whether that list is complete."""
+    lots, is_complete = dict[str, None](), True
+    try:
+        for number in _uses(context, since_ms):
+            outputs = RECORDED_LINKS.get(context.state, number)
+            lots |= dict.fromkeys(outputs.made if outputs else ())
+    except Rejected as rejection:
+        if rejection.code != "supply.overtaken":
+            raise
+        is_complete = False
+    links = [(it, "") for it in lots]
+    for source, after in _affordable(context, islice(links, _LINKS_MAX), 4):
+        lot, is_made = next_outcome(context.state, source, after) or ("", False)
+        links += [(source, lot)] if lot else []
+        if is_made and lot not in lots:
+            lots[lot] = None
+            links.append((lot, ""))
+    return list(lots), is_complete and len(links) <= _LINKS_MAX
+
+
+def _holders(context: EventContext, lot: str) -> Iterator[str]:
+    """Yields the members that have, expect or have used goods of a lot."""
+    for prefix in _affordable(context, [HOLDING.prefix_for(lot)], _SCAN_COST):
+        for key, holding in _affordable(context, context.state.scan(prefix, HOLDING), 4):
+            member, receiver, _ = parts_of(key[len(prefix) :].decode())
+            if holding.pieces or holding.amount:
+                yield receiver or member
+
+
+def _made_since(context: EventContext, lot: str, since_ms: int) -> Iterator[str]:
+    """Yields the items of a lot that have been made since `since_ms`, if they need a hold."""
+    state, entry = context.state, lot_of(context.state, lot)
+    makings = _transformations(context, lot, entry.history, since_ms) if entry else ()
+    for number, making in _affordable(context, makings, _SCAN_COST):
+        prefix = REMARK.prefix_for(number)
+        for key, remark in _affordable(context, state.scan(prefix, REMARK), 1):
+            item = key[len(prefix) :].decode()
+            # A label can have been commissioned again, for other goods.
+            if remark.kind == "made" and (found := item_of(state, item)) and found.lot == lot:
+                # Repeats must not fill the history of another member's product. Its maker's have to
+                # show there, or its late release of an earlier report would lift this hold too.
+                is_own = making.organization == context.organization
+                if found.status != "undone" and (is_own or not _is_repeat(context, item)):
+                    yield item
+
+
+def _is_repeat(context: EventContext, item: str) -> bool:
+    """Returns True if an item's last event is a late report of the same member that holds it."""
+    entry = context.known(item)
+    number = entry.history.events[-1]
+    last, remark = EVENT.get(context.state, number), REMARK.get(context.state, number, item)
+    is_held = bool(entry.holds & HELD_BY_LATE_REPORT) and remark == RemarkEntry("held")
+    return is_held and last is not None and last.organization == context.organization
