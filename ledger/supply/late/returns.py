@@ -9,6 +9,7 @@ from collections import defaultdict
 from ledger.schema.stock import CORRECTED, HOLD_LOG, UNMATCHED, HoldLine
 from ledger.supply.events.delivering import recent_returns
 from ledger.supply.events.event_context import EventContext, alert_corrected
+from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.steps import RETURNED
 from ledger.supply.hold_log import HoldLog
 
@@ -17,7 +18,12 @@ def check_returns(context: EventContext) -> None:
     """Alerts the members that may have damaged goods in their usable stock because of a return."""
     named = (it.item_class for it in context.action.quantities)
     for lot in dict.fromkeys([*named, *context.posted]) if context.action.binding else ():
-        if _may_matter(context, lot):
+        if not _may_matter(context, lot):
+            continue
+        if is_nearly_spent(context.state, context.action):
+            # Any member can add returns, and they must not get another's event rejected.
+            alert_corrected(context, context.organization, lot, is_loss=False)
+        else:
             _check(context, lot)
 
 

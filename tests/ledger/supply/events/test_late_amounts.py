@@ -1,7 +1,8 @@
 """Quantities add up in any order of arrival, and backdating creates no usable goods (ADR 0077)."""
 
 from collections import Counter
-from itertools import permutations
+from functools import partial
+from itertools import permutations, product
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -25,10 +26,13 @@ from ledger.schema.stock import (
     DEBTS,
     DEBTS_MAX,
     DELIVERY_LINES_MAX,
+    DELIVERY_LOG,
     DOSE_LINES_MAX,
     DRAWS_MAX,
     ROUTE_LINES_MAX,
     UNMATCHED,
+    DeliveryLine,
+    DeliveryLogEntry,
 )
 from ledger.state import decoded
 from ledger.supply import cards, packed_amounts, timeline
@@ -827,6 +831,22 @@ def test_a_final_report_of_returned_goods_cannot_exceed_the_stock(chain: SupplyH
     (who, report), *story = begin(chain, text)
     assert all(chain.capture(*each).ok for each in story)
     assert chain.capture(who, replace(report, may_wait=False)).code == "supply.not_enough"
+
+
+def test_other_members_returns_cannot_block_a_return() -> None:
+    clinics, lots = [f"clinic-{it}" for it in range(17)], [lot(f"L{it}") for it in range(64)]
+    chain = SupplyHarness(more=dict.fromkeys(clinics, "clinic"))
+    bags = quantities(*((it, 1, 0, "") for it in lots))
+    assert chain.commission("manufacturer", quantities=bags, lot=None).ok
+    assert chain.observe("manufacturer", "inspecting", quantities=bags, disposition="damaged").ok
+    # It would take minutes to capture this many returns.
+    line = DeliveryLine(chain.timestamp_ms, "returned", "rival", 1)
+    log = DeliveryLogEntry((line,) * DELIVERY_LINES_MAX, 0)
+    for key in product(clinics, lots):
+        chain.change(partial(lambda key, state: DELIVERY_LOG.put(state, *key, entry=log), key))
+    fields: dict[str, Any] = {"quantities": bags, "disposition": "returned", "heavy": True}
+    assert chain.ship("manufacturer", "wholesaler", **fields) == OK
+    assert correctors(chain, "manufacturer")
 
 
 TRIPS = [
