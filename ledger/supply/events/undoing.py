@@ -28,11 +28,11 @@ from ledger.supply.events.finishing import (
 )
 from ledger.supply.events.implied import is_repeat, load_steps
 from ledger.supply.events.packing import link_packaging, pack, take_out
-from ledger.supply.events.picking import is_untouched, put_back
+from ledger.supply.events.picking import put_back
 from ledger.supply.events.receiving import return_all
 from ledger.supply.events.restocking import return_by_lot, reverse_restock
 from ledger.supply.events.shipping import reverse_shipment
-from ledger.supply.events.steps import is_count, is_ending
+from ledger.supply.events.steps import RETURNED, is_count, is_ending, rule_of
 from ledger.supply.events.transforming import reverse_recording, reverse_transformation
 from ledger.supply.histories import NO_HISTORY, latest, numbers_between
 from ledger.supply.hold_log import HoldLog
@@ -94,7 +94,7 @@ def _restore_holds(context: EventContext, lot: str, entry: EventEntry) -> None:
 def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
     """Reverses the binding event `number`, and the unpacking that it implied."""
     unsettle(context, number)
-    _check_unused(context, number, entry)
+    repeated = _check_repeats(context, number, entry)
     context.guard = guard = _Guard(context, number).check
     picked = load_steps(context, number)
     return_by_lot(context)
@@ -115,9 +115,9 @@ def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
         if last and (last.holder, last.status) != (context.organization, "active"):
             context.unsettled.update(dict.fromkeys(items))
     late.give_back(number, guard)
-    for item in context.named() if context.rule.effect not in {"commission", "observe"} else ():
+    for item in repeated if context.rule.effect != "commission" else ():
         # What only repeated the event may be its correction, which now has to take effect.
-        moves = () if is_untouched(context, number, item) else context.timeline.after(item, -1)
+        moves = context.timeline.after(item, -1)
         if any(it.number > number and not it.is_applied for it in moves):
             context.unsettled[item] = None
 
@@ -133,30 +133,36 @@ def _check(context: EventContext, entry: EventEntry) -> None:
         raise Rejected("supply.undo_too_late", "event")
 
 
-def _check_unused(context: EventContext, number: int, entry: EventEntry) -> None:
-    """Rejects the reversal of event `number` if a late event has used up one of its items since.
-    The late event left the item in stock because of its other events, even mere repeats, so the
-    item could be used a second time without them. It also rejects the reversal of a write-off or
-    return that has a repeat, because settling cannot carry that out instead."""
-    state = context.state
+def _check_repeats(context: EventContext, number: int, entry: EventEntry) -> list[str]:
+    """Returns the items of event `number` that have later events with a remark, such as repeats."""
+    state, found = context.state, dict[str, None]()
     for item in context.named() if context.rule.effect not in {"observe", "use"} else ():
         known = ITEM.get(state, item)
         history = known.history if known else NO_HISTORY
         since = numbers_between(state, item, history, number + 1, context.number)
         for each in islice(since, LOOK_BACK_MAX):  # The rest could not see the event.
             remark = REMARK.get(state, each, item)
-            late = EVENT.get(state, each) if remark and remark.packed is None else None
-            if not (remark and late and is_effective(late)):
-                continue
-            if entry.before and (late.step, late.disposition) == (entry.step, entry.disposition):
-                raise Rejected("supply.not_undoable", "event")
-            if not is_ending(late):
-                continue
-            is_earlier = time_of(late) < context.at_ms
-            if is_earlier and late.organization != context.organization:
-                continue  # Only a member's own events can bring back what it has used up.
-            if remark.kind in {"passed", "repeated"}:
-                raise Rejected("supply.not_undoable", "event")
+            if remark and (late := EVENT.get(state, each)) and is_effective(late):
+                if remark.packed is None and _rests_on(context, entry, late, remark.kind):
+                    raise Rejected("supply.not_undoable", "event")
+                found[item] = None
+    return list(found)
+
+
+def _rests_on(context: EventContext, entry: EventEntry, late: EventEntry, kind: str) -> bool:
+    """Returns True if the event `late`, whose remark is of this `kind`, cannot stand without the
+    event `entry`, which is being reversed."""
+    if entry.before and (late.step, late.disposition) == (entry.step, entry.disposition):
+        return True  # Settling cannot carry out the repeat of a write-off or return.
+    if kind == "repeated" and context.rule.effect == rule_of(late).effect == "ship":
+        is_marked = late.disposition == RETURNED or late.reports_problem or late.vouched
+        if context.ships_held and not is_marked:
+            return True  # No one has checked that the repeat may ship these goods.
+    if time_of(late) < context.at_ms and late.organization != context.organization:
+        return False  # Only a member's own events can bring back what it has used up.
+    # A late event that used the item up left it in stock because of its other events, even mere
+    # repeats, so the item could be used a second time without them.
+    return is_ending(late) and kind in {"passed", "repeated"}
 
 
 class _Guard:

@@ -16,6 +16,7 @@ from ledger.schema.goods import (
     EVENT,
     IMPLIED,
     ITEM,
+    RECENT_EVENTS_MAX,
     REMARK,
     SETTLED,
     SHIPMENT,
@@ -372,6 +373,8 @@ def settle_missing(context: EventContext) -> None:
 def _catch_up(context: EventContext, item: str) -> SettledEntry | None:
     """Moves an item to the end of its course. Returns where it was, or None if it stays."""
     found, later = custody(context, item), context.timeline.after(item, context.at_ms)
+    if context.action.declares_error:  # However old, the member's repeats replace its event.
+        later = [it for it in later if it.is_applied or it.member != context.organization]
     is_closed = any(context.now_ms > each.recorded_ms + LATE_MS for each in later)
     is_ended = found.entry.status != "active"
     assumed = _left_behind(context, item) if is_ended else None
@@ -481,7 +484,10 @@ def _loose_destination(
     is_refuted = is_back and (
         context.container(item).children or not context.timeline.openings(item, last.at_ms)
     )
-    if last == course.start and not (has_arrived or is_refuted or _is_unreceived(context, item)):
+    # A repeated shipping that has taken effect keeps its implied receipt, like any other.
+    is_delivered = last.effect == "ship" and found.custodian == last.holder and not found.containers
+    is_done = last == course.start or (is_delivered and _is_carried_out(context, last.number, item))
+    if is_done and not (has_arrived or is_refuted or _is_unreceived(context, item)):
         return None
     if last.effect == "ship" and not has_arrived:
         is_there = found.shipment and not found.containers and _is_reflected(context, item, last)
@@ -530,14 +536,20 @@ def place_underway(context: EventContext, shipping: Move) -> Place | None:
 
 def unsettle(context: EventContext, number: int) -> None:
     """Moves back what `settle` moved after event `number`, which is about to be reversed. An item
-    stays if it, or a container that it is or was in, has had another event since."""
+    stays if it, or a container that it is or was in, has had another event since. A repeat that has
+    taken effect cannot be reversed then, like the event that it replaced."""
+    is_last = cache(lambda item: _is_last(context, number, item))
     for _, was in list(context.state.scan(SETTLED.prefix_for(number), SETTLED)):
         if was.rearranged:
             raise Rejected("supply.not_undoable", "event")
         involved = [was.item, *custody(context, was.item).containers]
         if was.packed is not None:
             involved += (was.packed.container, *custody(context, was.packed.container).containers)
-        if all(_has_only_declarations(context, number, each) for each in involved):
+        # An item's history does not show that its container has been emptied or refilled.
+        is_clear = all(map(is_last, filter(None, (*involved, context.action.parent))))
+        if not is_clear and _is_carried_out(context, number, was.item):
+            raise Rejected("supply.not_undoable", "event")
+        if is_clear or all(is_untouched(context, number, each) for each in involved):
             entry = context.known(was.item)
             if entry.status != "active" and context.rule.effect == "pack":
                 # The late packing has left the item with a customer or a ward.
@@ -548,8 +560,22 @@ def unsettle(context: EventContext, number: int) -> None:
             move_to(context, was.item, target, shipment=None if was.packed else was.shipment)
 
 
-def _has_only_declarations(context: EventContext, number: int, item: str) -> bool:
-    """Returns True if `item` has had nothing but error declarations since event `number`."""
-    return is_untouched(context, number, item) or all(
-        it.declares_error for _, key, it in _events_of(context, item) if key > number
-    )
+def _is_carried_out(context: EventContext, number: int, item: str) -> bool:
+    """Returns True if event `number` was only a repeat for `item`, but has moved it since."""
+    remark = REMARK.get(context.state, number, item)
+    return bool(remark and remark.kind == "repeated" and SETTLED.get(context.state, number, item))
+
+
+def _is_last(context: EventContext, number: int, item: str) -> bool:
+    """Returns True if `item` has had only the member's own repeats and reversed events since event
+    `number`. Another member's reversed event counts, because a receipt that it implied stands."""
+    entry = item_of(context.state, item)
+    numbers = latest(context.state, item, entry.history, RECENT_EVENTS_MAX) if entry else ()
+    later = [it for it in (*numbers, context.container(item).opened) if it > number]
+    for each in later:
+        event, remark = EVENT.get(context.state, each), REMARK.get(context.state, each, item)
+        if event and event.organization != context.organization:
+            return False
+        if event and is_effective(event) and not (remark and remark.kind == "repeated"):
+            return False
+    return len(later) < RECENT_EVENTS_MAX

@@ -5,10 +5,13 @@ from random import Random
 
 import pytest
 
+from chain.types import DAY_MS
+from ledger.schema.goods import SupplyCapture
 from ledger.supply.queries.alerts import alerts
 from tests.ledger.supply.bags import MEMBERS, Bags, begin, usable
-from tests.ledger.supply.events.totes import PACKS, Gateways, World
-from tests.ledger.supply.harness import SupplyHarness
+from tests.ledger.supply.events.totes import MEMBERS as TRADERS
+from tests.ledger.supply.events.totes import PACKS, Gateways, World, event_of
+from tests.ledger.supply.harness import SupplyHarness, pack
 from tests.support import campaign
 
 
@@ -52,15 +55,65 @@ def test_a_generated_event_counts_if_only_its_first_report_is_withdrawn(seed: in
     assert_corrected([*lines[: at + 1], *lines[at:]], at, at + 1)
 
 
-@pytest.mark.parametrize("order", [(0, 1), (1, 0)])
+@pytest.mark.parametrize("order", [(0, 1), (1, 0), (0, 1, 2), (0, 2, 1)])
 @pytest.mark.parametrize("line", ["M shipping a H", "M packing K a"])
-def test_an_event_and_its_repeat_can_both_be_withdrawn(line: str, order: tuple[int, int]) -> None:
-    corrected = Gateways([line, line])
-    corrected.deliver([0, 1])
+def test_an_event_and_its_repeats_can_all_be_withdrawn(line: str, order: tuple[int, ...]) -> None:
+    corrected = Gateways([line] * len(order))
+    corrected.deliver(sorted(order))
     for index in order:
         corrected.reverse(index)
     assert corrected.result("a")[0][:3] == ("manufacturer", None, "active")
     assert corrected.result("a")[1] == ()
+
+
+def play(chain: SupplyHarness, text: str) -> None:
+    """Captures each line. A number declares the event with that index an error, and a declaration
+    marked `x` must be rejected."""
+    assert chain.commission("manufacturer", *map(pack, PACKS), event_time_ms=0).ok
+    done, start_ms = list[tuple[str, SupplyCapture]](), chain.timestamp_ms - 1_000
+    for index, line in enumerate(text.split(", ")):
+        if line == "4 days":
+            chain.timestamp_ms += 4 * DAY_MS
+        elif line[-1].isdigit():
+            code = chain.declare(*done[int(line.removeprefix("x "))]).code
+            assert code == ("supply.not_undoable" if "x" in line else "ok"), line
+        else:
+            done.append((TRADERS[line[0]], event_of(chain, line, start_ms + index)))
+            assert chain.capture(*done[-1]).ok, line
+
+
+_SHIPPED = "M shipping a H, M shipping a H"
+_PACKED = "M packing K a, M packing K a"
+
+
+@pytest.mark.parametrize(
+    ("text", "holder", "status"),
+    [
+        (f"{_SHIPPED}, 0, H receiving a, x 1", "H", "active"),
+        (f"{_SHIPPED}, 0, H dispensing a, 2, x 1", "H", "active"),
+        (f"{_SHIPPED}, M shipping a H, 0, H dispensing a, 3, 2", "H", "active"),
+        (f"{_PACKED}, 0, M shipping K H, H unpacking K, x 1", "H", "active"),
+        (f"{_PACKED}, 0, M shipping K outside, M packing K b, x 1", "M", "exported"),
+        (f"{_PACKED}, 4 days, 0, M shipping K H, H dispensing K", "H", "dispensed"),
+        ("M packing K a b, M shipping K H, M shipping K H, 1, H receiving a, x 2", "H", "active"),
+        ("M shipping a returned H, M shipping a H, x 0, 1, 0", "M", "active"),
+        pytest.param(
+            "M inspecting a, " * 64
+            + f"M packing K a, {_SHIPPED}, 65, H receiving a, "
+            + "".join(f"{it}, " for it in range(64))
+            + "x 66",
+            "H",
+            "active",
+            id="buried receipt",
+        ),
+    ],
+)
+def test_a_repeat_that_takes_effect_binds_like_its_event(
+    chain: SupplyHarness, text: str, holder: str, status: str
+) -> None:
+    play(chain, text)
+    found = chain.custody(pack("a"))
+    assert (found.custodian, found.shipment, found.status) == (TRADERS[holder], None, status)
 
 
 @pytest.mark.parametrize("text", ["M destroying a", "M shipping a outside, M receiving a returned"])
