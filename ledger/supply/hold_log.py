@@ -260,13 +260,22 @@ class HoldLog:
             self._save(lines)
         return is_raised
 
-    def forget_releases(self, at_ms: int | None = None, *, is_false: bool = False) -> None:
+    def withdraw_release(self, at_ms: int, count: int) -> None:
+        """Takes `count` off the releases at `at_ms`, which may include a corrective one."""
+        lines = list(self._lines)
+        for index, line in enumerate(lines):
+            if line.at_ms == at_ms and (part := min(count, -line.change)) > 0:
+                lines[index], count = replace(line, change=line.change + part), count - part
+        if lines != self._lines:
+            self._save(lines)
+
+    def forget_releases(self, at_ms: int | None = None) -> None:
         """Keeps the releases and write-offs at `at_ms`, or else all past ones, from ending any hold
-        that has yet to arrive. With `is_false`, they end none at all."""
+        that has yet to arrive."""
         lines = list(self._lines)
         for index, line in enumerate(lines):
             if line.change < 0 and at_ms in {None, line.at_ms}:
-                ended = 0 if is_false else min(-line.change, _total(lines[:index]))
+                ended = min(-line.change, _total(lines[:index]))
                 lines[index] = replace(line, change=-ended)
         if lines != self._lines:
             self._save(lines)

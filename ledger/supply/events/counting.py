@@ -3,22 +3,25 @@
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import HOLDING, LOT
+from ledger.schema.goods import EVENT, HOLDING, LOT, History
 from ledger.schema.stock import COUNTED, CardEntry, CardLine, CountedEntry
 from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply import cards
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.implied import unpack_loss
+from ledger.supply.histories import latest
 from ledger.supply.holdings import ask_for_count, has_goods
 from ledger.supply.late.draws import explain_surplus, unfetch_counted
 from ledger.supply.late.recounting import date_containers
 from ledger.supply.packed_amounts import containers_at, incoming
+from ledger.supply.timeline import LOOK_BACK_MAX, is_effective
 from ledger.supply.usage import PIECE
 
 
-def count(context: EventContext) -> None:
-    """Enters a count on the member's stock cards, or removes it for an error declaration."""
+def count(context: EventContext, withdrawn: int = 0) -> None:
+    """Enters a count on the member's stock cards. For an error declaration, it removes the count of
+    the event number `withdrawn` instead."""
     state, member, action = context.state, context.organization, context.action
     for index, quantity in enumerate(action.quantities):
         name, field, at_ms = quantity.item_class, f"quantities[{index}]", action.event_time_ms
@@ -34,19 +37,33 @@ def count(context: EventContext) -> None:
             raise Rejected("supply.count_too_old", "event_time_ms")
         LOT.put(state, name, entry=replace(lot, history=context.history(name, lot.history)))
         if action.declares_error:
+            if _is_corrected(context, name, lot.history, withdrawn):
+                continue
             lines = [replace(it, counted=None) if it.at_ms == at_ms else it for it in card.lines]
             context.cards[member, name] = replace(card, lines=tuple(lines))
             unfetch_counted(context, name)
             context.review(member, name, 0)
         else:
-            latest = COUNTED.get(state, member) or CountedEntry(0)
-            COUNTED.put(state, member, entry=replace(latest, at_ms=max(latest.at_ms, at_ms)))
+            known = COUNTED.get(state, member) or CountedEntry(0)
+            COUNTED.put(state, member, entry=replace(known, at_ms=max(known.at_ms, at_ms)))
             context.cards[member, name] = _counted(context, card, quantity, lot.unit, field)
             if not action.may_wait:
                 explain_surplus(context, name)
             unpack_loss(context, name, lot.unit or "")
             context.cards[member, name] = context.card(member, name)  # Write off what is unpacked.
     context.settle()
+
+
+def _is_corrected(context: EventContext, lot: str, history: History, number: int) -> bool:
+    """Returns True if a count with the same time has taken the place of event `number`."""
+    numbers = latest(context.state, lot, history, LOOK_BACK_MAX)
+    events = filter(None, (EVENT.get(context.state, it) for it in numbers if it > number))
+    action = context.action
+    same = context.organization, action.event_time_ms, action.step, action.disposition
+    return any(
+        is_effective(it) and (it.organization, it.event_time_ms, it.step, it.disposition) == same
+        for it in events
+    )
 
 
 def _is_outdated(context: EventContext, quantity: ClassQuantity, unit: str | None) -> bool:

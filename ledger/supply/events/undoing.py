@@ -14,6 +14,8 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from chain.types import DAY_MS
 from ledger.schema.goods import EVENT, EVENT_NUMBER, ITEM, RECENT_EVENTS_MAX, REMARK, EventEntry
+from ledger.schema.supply_fields import ClassQuantity
+from ledger.supply.amounts import millionths
 from ledger.supply.dispensings import remove_dispensing
 from ledger.supply.events.attaching import attach, detach_devices
 from ledger.supply.events.commissioning import uncommission
@@ -64,13 +66,13 @@ def undo(context: EventContext) -> int | None:
     EVENT.put(context.state, number.number, entry=replace(entry, error=context.number))
     reverse_stated(context, number.number)
     for each in action.quantities if entry.binding else ():
-        _restore_holds(context, each.item_class, entry)
+        _restore_holds(context, each, entry)
     if entry.holds_stock:
         if context.rule.effect != "observe":
             raise Rejected("supply.not_undoable", "event")
         context.unmatched = [each.item_class for each in action.quantities]
     if entry.binding and is_count(action):
-        count(context)
+        count(context, withdrawn=number.number)
     elif entry.binding:
         _undo_steps(context, number.number, entry)
     elif context.rule.effect == "transform":
@@ -78,14 +80,18 @@ def undo(context: EventContext) -> int | None:
     return number.number
 
 
-def _restore_holds(context: EventContext, lot: str, entry: EventEntry) -> None:
+def _restore_holds(context: EventContext, quantity: ClassQuantity, entry: EventEntry) -> None:
     """Takes back what the event `entry` has released. The goods of a write-off or shipping bring
     their holds back themselves."""
-    log, at_ms = HoldLog(context.state, lot, context.organization), time_of(entry)
+    lot, at_ms = quantity.item_class, time_of(entry)
+    log = HoldLog(context.state, lot, context.organization)
     if entry.despite_hold:
         log.summarize()  # Raising the event's limit later would count the returning holds twice.
     before = log.held()
-    log.forget_releases(at_ms, is_false=context.verdict == "release")
+    if context.verdict == "release":
+        log.withdraw_release(at_ms, millionths(quantity.amount))
+    else:
+        log.forget_releases(at_ms)
     if log.held() > before:  # This updates the stock, which may now be too small for the holds.
         context.moves.report(context.goods(lot, 0), context.organization, at_ms, 1)
         context.settle()

@@ -1,9 +1,11 @@
 """Once a mistake is declared an error, the other events count as if it had never been captured,
 whether they arrived before or after the declaration."""
 
+from functools import partial
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from chain.types import DAY_MS
 from ledger.schema.goods import SupplyCapture
@@ -153,3 +155,27 @@ def test_a_withdrawn_quantity_leaves_no_trace(chain: SupplyHarness, text: str) -
         assert usable(chain, member) == real.total(who) - real.damaged[who], who
         found = alerts(chain.state, member, chain.timestamp_ms, 99).alerts
         assert {it.kind for it in found} <= {"shipment.incomplete", "shipment.corrected"}
+
+
+@pytest.mark.parametrize("is_declared_first", [False, True])
+@pytest.mark.parametrize(
+    ("text", "left"),
+    [
+        ("H stock_taking 3, H stock_taking 8", 8),
+        ("H stock_taking 8, H stock_taking 8", 8),
+        ("H inspecting 9 damaged, H inspecting 4 conformant, H inspecting 6 conformant", 7),
+        ("H dispensing 4, H dispensing 3", 7),
+        ("H destroying 4, H destroying 3", 7),
+    ],
+)
+def test_a_corrective_event_has_the_time_of_its_mistake(
+    chain: SupplyHarness, text: str, left: int, is_declared_first: bool
+) -> None:
+    *start, (who, wrong), (_, right) = begin(chain, text)
+    assert all(chain.capture(*it).ok for it in (*start, (who, wrong)))
+    right = replace(right, event_time_ms=wrong.event_time_ms)
+    steps = [partial(chain.declare, who, wrong), partial(chain.capture, who, right)]
+    assert all(it().ok for it in (steps if is_declared_first else steps[::-1]))
+    assert usable(chain, who) == left
+    assert chain.declare(who, right).ok
+    assert usable(chain, who) == (1 if start else 10)
