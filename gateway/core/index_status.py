@@ -81,8 +81,8 @@ class IndexStatus:
 
     def is_complete(self) -> bool:
         """Returns whether `wait_until_complete` has nothing to wait for. Thread-safe."""
-        needed = max(self._missed_at, self._or_tip(self._rebuilt_at))
-        return self._is_loaded and self._indexed(0) >= needed
+        # Asking for height 0 does not speed up indexing, which only the event loop may do.
+        return self._is_loaded and self._indexed(0) >= self._needed(self._missed_at)
 
     async def wait_until_complete(self) -> None:
         """Waits until any rebuild is done and all writes since the gateway started are indexed."""
@@ -113,7 +113,7 @@ class IndexStatus:
 
     async def _wait_for(self, height: int) -> None:
         def is_indexed() -> bool:
-            needed = max(height, self._or_tip(self._rebuilt_at))
+            needed = self._needed(height)
             if self._is_loaded and self._indexed(needed) >= needed:
                 return True
             if (problem := self._database.problem) is not None:
@@ -123,6 +123,10 @@ class IndexStatus:
         self._changed.set()  # Background indexing stops pausing for the `awaited_height`.
         if not await wait_until(is_indexed, self._changed, WAIT_S):
             raise _behind()
+
+    def _needed(self, height: int) -> int:
+        """Returns the height at which the index has block `height` and has finished any rebuild."""
+        return max(height, self._or_tip(self._rebuilt_at))
 
     def _or_tip(self, height: int | None) -> int:
         return self._chain.tip().height if height is None else height

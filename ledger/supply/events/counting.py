@@ -20,8 +20,8 @@ from ledger.supply.usage import PIECE
 
 
 def count(context: EventContext, withdrawn: int = 0) -> None:
-    """Enters a count on the member's stock cards. For an error declaration, it removes the count of
-    the event number `withdrawn` instead."""
+    """Enters a count on the member's stock cards. For an error declaration, it removes the count
+    instead, and `withdrawn` is the number of the event that entered it."""
     state, member, action = context.state, context.organization, context.action
     for index, quantity in enumerate(action.quantities):
         name, field, at_ms = quantity.item_class, f"quantities[{index}]", action.event_time_ms

@@ -637,7 +637,7 @@ class EventContext:
         fields = self.amount_fields
         is_shipping = bool(fields) and self.shipment == self.number
         held_too = self.moves_held or (is_shipping and self.onsets.passes_amounts(fields))
-        held_first = self._held_first if self.moves_held and not is_correction else None
+        held_first = self.held_first if self.moves_held and not is_correction else None
         self.moves.write(
             self.request,
             fields,
@@ -745,28 +745,27 @@ class EventContext:
                 line = DoseLine(at_ms, named_sold=change)
             note_doses(self.state, self.organization, lot, line)
 
-    def _held_first(self, lot: str, location: str) -> int:
-        """Returns the most held goods that the event takes from `location` before any others."""
-        if self.action.declares_error and parts_of(location)[0] == location:
-            # Taking back more holds than the event brought would free the member's damaged goods.
-            brought = HoldLog(self.state, lot, location).brought_at(self.at_ms)
-            return 0 if is_count(self.action) else brought
-        return LOT_MILLIONTHS_MAX if self.takes_held_first(lot, location) else 0
-
-    def takes_held_first(self, lot: str, location: str) -> bool:
-        """Returns True if the goods that the event takes from `location` are those on hold. A
+    def held_first(self, lot: str, location: str) -> int:
+        """Returns the most held goods that the event takes from `location` before any others. A
         write-off reports that itself (`ledger.supply.events.finishing`)."""
-        action = self.action
-        if is_count(action) or action.declares_error:
-            return not is_count(action)
-        if parts_of(location)[1] and self.rule.effect in {"receive", "accept"}:
+        action, (member, receiver, _) = self.action, parts_of(location)
+        if is_count(action):
+            return 0
+        if action.declares_error and member == location:
+            # Taking back more holds than the event brought would free the member's damaged goods.
+            return HoldLog(self.state, lot, location).brought_at(self.at_ms)
+        if action.declares_error:
+            is_first = True
+        elif receiver and self.rule.effect in {"receive", "accept"}:
             # A marked receipt holds its own goods, and the sender may mean others.
-            return self.verdict != "hold"
-        if parts_of(location)[0] != location:
+            is_first = self.verdict != "hold"
+        elif member != location:
             is_loss = action.disposition == "unknown" and self.rule.effect == "finish"
-            return not (is_loss or action.despite_hold)
-        was_held = bool(HoldLog(self.state, lot, location).held_at(self.at_ms))
-        return self.rule.effect == "ship" and was_held
+            is_first = not (is_loss or action.despite_hold)
+        else:
+            was_held = bool(HoldLog(self.state, lot, location).held_at(self.at_ms))
+            is_first = self.rule.effect == "ship" and was_held
+        return LOT_MILLIONTHS_MAX if is_first else 0
 
     @property
     def amount_fields(self) -> dict[str, str]:

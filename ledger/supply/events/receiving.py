@@ -379,7 +379,7 @@ class Arrivals:
             free = free_at(context.state, lot, route)
             if free < count and not context.moves_held:
                 raise Rejected("supply.quarantined", context.amount_fields.get(lot, "quantities"))
-            if not (context.moves_held and context.takes_held_first(lot, route)):
+            if not (context.moves_held and context.held_first(lot, route)):
                 used += min(count, free)
         line = DeliveryLine(context.at_ms, "used", None, used)
         for each in (line, replace(line, kind="implied", count=counts.total() - used)):

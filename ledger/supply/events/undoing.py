@@ -122,7 +122,7 @@ def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
             context.unsettled.update(dict.fromkeys(items))
     late.give_back(number, guard)
     for item in repeated if context.rule.effect != "commission" else ():
-        # What only repeated the event may be its correction, which now has to take effect.
+        # A repeat may be the event's correction, so it has to take effect now.
         moves = context.timeline.after(item, -1)
         if any(it.number > number and not it.is_applied for it in moves):
             context.unsettled[item] = None
