@@ -103,20 +103,12 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     try:
         write_offs.suspend()
         reversed_event = apply_event(context)
+        if context.refusal:
+            raise context.refusal
     except Rejected as rejection:
         request.state.discard()  # A half-applied event leaves containers that cannot be read.
-        lacking = dict(claims.conflicts(context)) if rejection.code in _LACKING else {}
-        blamed = subjects_at(action, rejection.field) or lacking
-        if any(it in lacking and claim_on(request.state, organization, it) for it in blamed):
-            # The member has openly claimed these goods, so this is no evidence of fraud.
-            raise Rejected("supply.contested", rejection.field) from None
-        if action.binding and _is_captured_elsewhere(context):
-            # Partners forward the files that they receive. That is harmless, and must not be
-            # recorded as evidence of fraud (`ledger.supply.queries.evidence`).
-            raise Rejected("supply.captured_by_another", "event") from None
-        raise
-    is_used_up = is_given(action) and rule.effect == "finish"
-    if action.despite_hold and not (is_used_up and context.is_held):
+        raise _explained(context, rejection) from None
+    if action.despite_hold and not (context.uses_up and context.is_held):
         raise Rejected("supply.not_held", "despite_hold")
     if action.disputes:
         observing.dispute(context)
@@ -135,6 +127,23 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     note_corrections(context)
     returns.check_returns(context)
     settling.note_contradictions(context)
+
+
+def _explained(context: EventContext, rejection: Rejected) -> Rejected:
+    """Returns the rejection to report for an event whose rule raised `rejection`."""
+    action, is_lacking = context.action, rejection.code in _LACKING
+    if context.refusal and not is_lacking:
+        rejection = context.refusal
+    lacking = dict(claims.conflicts(context)) if is_lacking else {}
+    blamed = subjects_at(action, rejection.field) or lacking
+    if any(it in lacking and claim_on(context.state, context.organization, it) for it in blamed):
+        # The member has openly claimed these goods, so this is no evidence of fraud.
+        return Rejected("supply.contested", rejection.field)
+    if action.binding and _is_captured_elsewhere(context):
+        # Partners forward the files that they receive. That is harmless, and must not be
+        # recorded as evidence of fraud (`ledger.supply.queries.evidence`).
+        return Rejected("supply.captured_by_another", "event")
+    return rejection
 
 
 def _check_content(request: Request, action: SupplyCapture) -> None:

@@ -74,7 +74,7 @@ from ledger.supply.inquiries import refile
 from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import keep_filling
 from ledger.supply.quality.conditions import verdict_of
-from ledger.supply.quality.holds import reject_for_hold, save_item
+from ledger.supply.quality.holds import rejection_for, save_item
 from ledger.supply.quality.onsets import Onsets
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, Move, Timeline
@@ -123,6 +123,7 @@ class EventContext:
         "passed_goods",
         "posted",
         "refilled",
+        "refusal",
         "request",
         "returned",
         "revived",
@@ -207,6 +208,8 @@ class EventContext:
         """The cases that the event returns from a ward, by each lot assumed to have stayed."""
         self.is_held = False
         """Whether an event that is marked `despite_hold` has met a quality hold."""
+        self.refusal: Rejected | None = None
+        """The first hold that a dose has met, if the dose may still turn out to lack goods."""
         self.is_report = False
         """Whether the event is an observation that goods are unusable or out of their range."""
         self.spoiled: dict[str, str] = {}
@@ -253,8 +256,10 @@ class EventContext:
             stem = f"{group.stem}/" if group.stem else ""
             at = 0
             try:
-                for at, name in enumerate(group.names):  # noqa: B007 - where it stopped
+                for at, name in enumerate(group.names):
                     touch(stem + name)
+                    if self.refusal and not self.refusal.field:
+                        self.refusal.field = f"{field}[{index}].names[{at}]"
             except Rejected as rejection:
                 path = rejection.field or f"{field}[{index}].names[{at}]"
                 raise Rejected(rejection.code, path) from None
@@ -267,6 +272,8 @@ class EventContext:
             touch(item)
         except Rejected as rejection:
             raise Rejected(rejection.code, rejection.field or field) from None
+        if self.refusal and not self.refusal.field:
+            self.refusal.field = field
 
     def _guarded(self, touch: Callable[[str], None]) -> Callable[[str], None]:
         guard, skipped = self.guard, self.skipped
@@ -473,20 +480,28 @@ class EventContext:
         quality hold. Also rejects shipping a partially dispensed pack."""
         try:
             self._check_free(item, entry)
-        except Rejected:
-            if not self.action.despite_hold:
-                raise
+        except Rejected as rejection:
+            self._refuse(rejection)
+
+    def _refuse(self, rejection: Rejected) -> None:
+        """Raises the `rejection` for a hold, unless the event admits the hold or has to go on."""
+        if self.action.despite_hold:
             self.is_held = True
+        elif self.action.may_wait and self.uses_up:
+            # A refused dose must leave the stock, so it first has to wait for all of its goods.
+            self.refusal = self.refusal or rejection
+        else:
+            raise rejection
 
     def _check_free(self, item: str, entry: ItemEntry) -> None:
         of_lot = self._class_hold(entry.lot, origin_of(entry)) if entry.lot else None
         if entry.holds and (own := self._first_hold(item, holds_in(entry.holds))):
             found = [own, of_lot]
-            reject_for_hold(min((each for each in found if each is not None), key=ORDER.index))
+            raise rejection_for(min(filter(None, found), key=ORDER.index))
         if entry.uses and self.rule.effect == "ship":
             raise Rejected("supply.in_use")
         if of_lot is not None:
-            reject_for_hold(of_lot)
+            raise rejection_for(of_lot)
         if entry.contains:
             container = self.container(item)
             for content in container.contents:
@@ -503,7 +518,7 @@ class EventContext:
             holding = HOLDING.get(self.state, item_class, self.organization)
             self.is_held = self.is_held or bool(hold or (holding and holding.held))
         elif hold is not None:
-            reject_for_hold(hold, field)
+            self._refuse(rejection_for(hold, field))
 
     def _class_hold(self, item_class: str, origin: Origin) -> Hold | None:
         """Returns the most serious quality hold on goods of a lot, or None. The result is cached.
@@ -784,6 +799,11 @@ class EventContext:
             return False  # The goods would lose their hold inside the container.
         may_be = rule.held and rule.effect != "pack"
         return action.declares_error or action.despite_hold or may_be
+
+    @property
+    def uses_up(self) -> bool:
+        """True if the event gives its goods to a patient or a ward, and leaves none of them."""
+        return self.rule.who == "dispenser" and self.rule.effect == "finish"
 
     @property
     def hands_over(self) -> bool:

@@ -4,7 +4,7 @@ Holds on whole lots and products are stored there instead. Every container count
 inside it, so one read shows whether any of its contents are on hold.
 """
 
-from typing import Final, NoReturn, get_args
+from typing import Final, get_args
 
 from msgspec.structs import replace
 
@@ -22,26 +22,25 @@ HOLD_CODES: Final = tuple([f"supply.{hold}" for hold in (*get_args(Hold), "held_
 """The codes of the rejections that quality holds cause."""
 
 
-def reject_for_hold(hold: Hold, field: str = "") -> NoReturn:
-    """Raises `Rejected` with the error code for the quality hold `hold`, such as
-    `supply.recalled`."""
+def rejection_for(hold: Hold, field: str = "") -> Rejected:
+    """Returns the rejection that a quality hold causes, such as `supply.recalled`."""
     match hold:
         case "recalled":
-            raise Rejected("supply.recalled", field)
+            return Rejected("supply.recalled", field)
         case "expired":
-            raise Rejected("supply.expired", field)
+            return Rejected("supply.expired", field)
         case "suspect":
-            raise Rejected("supply.suspect", field)
+            return Rejected("supply.suspect", field)
         case "excursion":
-            raise Rejected("supply.excursion", field)
+            return Rejected("supply.excursion", field)
         case "quarantined":
-            raise Rejected("supply.quarantined", field)
+            return Rejected("supply.quarantined", field)
 
 
 def check_bits(bits: int, field: str = "") -> None:
     """Raises `Rejected` if any quality hold flag is set in `bits`."""
     if bits:
-        reject_for_hold(holds_in(bits)[0], field)
+        raise rejection_for(holds_in(bits)[0], field)
 
 
 def place_hold(state: Overlay, item: Item, bit: int) -> None:

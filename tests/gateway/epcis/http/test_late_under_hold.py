@@ -19,6 +19,7 @@ pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True,
 
 LOT, CASE, BAG = names.lot(PRODUCT, "L1"), names.sscc(1, B), "https://hospital.example/bag/1"
 ONE, TWO = PACKS = [names.pack(PRODUCT, f"S{number}") for number in range(2)]
+BAGS, NEW = names.lot(PRODUCT, "L2"), names.pack(PRODUCT, "S2")
 
 
 async def deliver(market: Market) -> int:
@@ -206,3 +207,33 @@ async def test_no_event_waits_for_a_person(market: Market, kind: str, subject: s
         await send(market.b, events.shipping(B, [CASE], THIRD, at_ms + 65 * MINUTE_MS))
         in HOLD_CODES
     )
+
+
+@pytest.mark.parametrize("kind", ["recall", "quarantine"])
+@pytest.mark.parametrize(
+    ("held", "packs", "bags"),
+    [(BAGS, [], "2"), (ONE, [ONE], "2"), (ONE, [ONE, NEW], ""), (BAGS, [NEW], "2")],
+)
+async def test_a_held_dose_waits_for_its_goods_and_then_leaves_the_stock(
+    market: Market, kind: str, held: str, packs: list[str], bags: str
+) -> None:
+    at_ms = await deliver(market) + 61 * MINUTE_MS
+    made_ms = at_ms - DAY_MS
+    shipping = events.shipping_of_amount("manufacturer", BAGS, "5", "", B, made_ms + 1)
+    await market.a.captured(
+        events.making("manufacturer", BAGS, "9", "", "2041-06-30", made_ms),
+        events.commissioning("manufacturer", [NEW], "L1", "2041-06-30", made_ms),
+    )
+    await hold(market, kind, held)
+    amounts = [{"epcClass": names.link(BAGS), "quantity": int(bags)}] if bags else []
+    given = events.dispensing(B, packs, at_ms) | {"quantityList": amounts}
+    assert await send(market.b, given, **{"Medlock-Patient": "Ann"}) == 202
+    await market.a.captured(shipping | {"epcList": [names.link(NEW)]})
+    await market.retried()
+    await market.b.captured(
+        events.receiving(B, [NEW], made_ms + 2) | {"quantityList": shipping["quantityList"]}
+    )
+    await market.pass_grace_period()
+    assert sum(map(sum, await stock(market.b))) == 8 - len(packs) - int(bags or 0)
+    (attempt,) = (await read(market.b, "supply/alerts"))["attempts"]
+    assert (attempt["kind"], attempt["things"]) == ("rejected.held", [held])
