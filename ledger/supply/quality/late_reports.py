@@ -28,7 +28,6 @@ from ledger.supply.events.steps import rule_of
 from ledger.supply.histories import latest
 from ledger.supply.naming import names_in
 from ledger.supply.quality.cold_chain import Limits, exceeds, limits_of_classes, strictest
-from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.readings import expose, limits_ever, limits_of_stays
 from ledger.supply.quality.roles import may_hold
@@ -41,7 +40,7 @@ from ledger.supply.quality.stays import (
     placements,
     stays_in,
 )
-from ledger.supply.quality.verdicts import has_later_problem
+from ledger.supply.quality.verdicts import first_release_ms, has_later_problem, is_release
 from ledger.supply.timeline import (
     HANDED_OVER,
     LATE_MS,
@@ -67,7 +66,7 @@ def follow_verdict(context: EventContext) -> None:
         if item in passed or (is_recent and has_changed(context, item, context.found_ms)):
             stays = stays_in(context, Stay(item, context.found_ms, NEVER), context.at_ms)
             events = events_of(context.state, item) or []
-            released_ms = _released_ms(context, item, context.at_ms)
+            released_ms = first_release_ms(context, item, context.at_ms)
             for stay in (it for it in stays if _concerns(context, timeline, item, it)):
                 if context.verdict == "hold" and stay.until_ms <= released_ms:
                     _hold(context, stay, context.at_ms)
@@ -180,13 +179,9 @@ def _problem_ms(
         if from_ms < stay.until_ms and any(from_ms < it <= counted_ms for it in warm):
             return from_ms
     during = [it for it in events if stay.since_ms <= time_of(it) <= stay.until_ms]
-    released_ms = max(map(time_of, filter(_is_release, during)), default=0)
+    released_ms = max(map(time_of, filter(is_release, during)), default=0)
     reports = (it for it in during if it.reports_problem and rule_of(it).effect in _REPORTING)
     return min((it for it in map(time_of, reports) if it >= released_ms), default=NEVER)
-
-
-def _is_release(event: EventEntry) -> bool:
-    return verdict_of(event) == "release" and not event.reports_problem
 
 
 def _concerns(context: EventContext, timeline: Timeline, named: str, stay: Stay) -> bool:
@@ -209,7 +204,7 @@ def _hold(context: EventContext, stay: Stay, since_ms: int) -> None:
     """Holds the goods of a `stay`, unless the member has released them after `since_ms`."""
     if stay.amount:
         hold_portion(context, stay)
-    elif _released_ms(context, stay.goods, since_ms) == NEVER:
+    elif first_release_ms(context, stay.goods, since_ms) == NEVER:
         mark_held(context, stay.goods)
         alert_holder(context, stay.goods)
 
@@ -221,14 +216,6 @@ def mark_held(context: EventContext, item: str) -> None:
     if not context.is_named(item):  # Its history has to show why it is on hold.
         context.write(item, context.known(item))
         REMARK.put(context.state, context.number, item, entry=RemarkEntry("held"))
-
-
-def _released_ms(context: EventContext, item: str, since_ms: int) -> int:
-    """Returns when the member first released `item` after `since_ms`, or `NEVER`. Another member's
-    release does not count, because that member did not know of the problem."""
-    events, member = events_of(context.state, item) or (), context.organization
-    releases = (it for it in events if it.organization == member and _is_release(it))
-    return min((it for it in map(time_of, releases) if it > since_ms), default=NEVER)
 
 
 def _release(context: EventContext, item: str, answered: list[EventEntry]) -> None:

@@ -12,6 +12,7 @@ that the reported quantity was unpacked and in stock.
 
 from functools import partial
 from itertools import chain, islice, product
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -22,7 +23,9 @@ from ledger.schema.goods import (
     HELD_BY_EVENT,
     HELD_BY_WRITE_OFF,
     LOT,
+    NEVER,
     Content,
+    EventEntry,
 )
 from ledger.schema.quality import QUARANTINE
 from ledger.schema.stock import (
@@ -37,10 +40,11 @@ from ledger.schema.stock import (
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.cards import balance_at, credit, past_stock, stand_ins
+from ledger.supply.contradictions import long_timeline
 from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
 from ledger.supply.debts import pledge
-from ledger.supply.events.event_context import EventContext, alert_corrected
-from ledger.supply.events.steps import is_export
+from ledger.supply.events.event_context import FUTURE_MS, EventContext, alert_corrected
+from ledger.supply.events.steps import IN_STOCK, is_export, rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import (
     ended,
@@ -59,13 +63,14 @@ from ledger.supply.holdings import (
 from ledger.supply.naming import is_class, names_in
 from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.quality.cold_chain import is_outside_for_lots
-from ledger.supply.quality.conditions import adverse_term
+from ledger.supply.quality.conditions import adverse_term, verdict_of
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.quarantines import impose, withdraw
 from ledger.supply.quality.roles import classes_in, may_hold
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import LATE_MS, Timeline
+from ledger.supply.timeline import LATE_MS, Timeline, events_of, time_of
 
+_SIGHTINGS: Final = ("observe", "receive", "accept")
 Leaving = dict[str, tuple[int, int | None]]
 """By lot, when the hold on goods from quarantined stock begins, and its cause if provisional."""
 
@@ -522,17 +527,50 @@ def _apply(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:
         is_held = found.entry.holds & bit == bit if holds else bool(found.entry.holds & bit)
         if is_held == holds or not may_hold(context.state, found.outer, context.organization):
             continue
-        if is_held and found.shipment is not None:
-            continue  # Neither side of a shipment may lift what the other has reported.
-        if is_held and has_later_problem(context, item):
-            continue  # The release is late, and says nothing about what was found after it.
+        # Neither side of a shipment may lift what the other has reported, and a late release says
+        # nothing about what was found after it.
+        if is_held and (found.shipment is not None or has_later_problem(context, item)):
+            continue
         if lots and not any(each in lots for each in classes_in(context.state, item, found.entry)):
             continue
         context.touch_containers(found.containers)
         if is_held:
             lift_hold(context.state, item, bit)
-        else:
+        elif lots or not _yield_to_release(context, item):
             place_hold(context.state, item, bit)
+
+
+def _yield_to_release(context: EventContext, item: str) -> bool:
+    """Returns True if the event is a late report about an item that has been released since. Its
+    member then gets an alert, because a slow clock must not hide damage silently."""
+    entry = context.known(item)
+    if entry.dated_ms <= context.at_ms or context.rule.effect not in _SIGHTINGS:
+        return False
+    if (released_ms := first_release_ms(context, item, context.at_ms)) == NEVER:
+        return False
+    last, _ = long_timeline(context.state).locate(item, released_ms)
+    if last is not None and last.is_underway:
+        return False
+    for name in classes_in(context.state, item, entry) or (item,):
+        alert_corrected(context, context.organization, name, is_loss=False)
+    return True
+
+
+def is_release(event: EventEntry) -> bool:
+    return verdict_of(event) == "release" and not event.reports_problem
+
+
+def first_release_ms(context: EventContext, item: str, since_ms: int) -> int:
+    """Returns when the member first released `item` after `since_ms`, or `NEVER`. Another member's
+    release does not count, because that member did not know of the problem."""
+    times = [NEVER]
+    for event in events_of(context.state, item) or ():
+        # Routine scans mark goods as sellable too, and may only seem later because clocks differ.
+        is_routine = rule_of(event).effect != "observe" or event.step in IN_STOCK
+        is_later = time_of(event) > since_ms + (FUTURE_MS if is_routine else 0)
+        if is_later and event.organization == context.organization and is_release(event):
+            times.append(time_of(event))
+    return min(times)
 
 
 def has_later_problem(context: EventContext, item: str) -> bool:
