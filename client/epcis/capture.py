@@ -23,8 +23,10 @@ from client.crypto.category import CategoryKey
 from client.crypto.product_key import not_shared
 from client.epcis.document import parse_document
 from client.epcis.events import Event
+from client.epcis.facts import hidden_name
 from client.epcis.faults import TOO_MANY_EVENTS, Fault, InvalidDocument
 from client.epcis.identity import event_identity, is_same
+from client.epcis.keys import Identifier, Kind
 from client.epcis.outsiders import addressed, as_intake, check_return, glns_of, is_return, with_file
 from client.epcis.parts import parts_of
 from client.epcis.planning import (
@@ -39,6 +41,7 @@ from client.epcis.planning import (
     packing_recording,
     plan,
     recordings,
+    report_about,
 )
 from client.event_capture import (
     EVENTS_MAX,
@@ -52,10 +55,19 @@ from client.fhir_json import canonical
 from client.wallets.key_replacement import without_pending_organization_keys
 from client.wallets.wallet import Wallet
 from ledger.rules import weight_of
-from ledger.schema.goods import EVENT_NUMBER, PARTY, EventContent, EventEntry, SupplyCapture
+from ledger.schema.goods import (
+    EVENT_NUMBER,
+    IMPLIED,
+    PARTY,
+    REMARK,
+    EventContent,
+    EventEntry,
+    SupplyCapture,
+)
 from ledger.schema.identity import ORGANIZATION_KEY
 from ledger.schema.supply_fields import NAMES_MAX, Amount
 from ledger.supply.events.facts import facts_of
+from ledger.supply.events.steps import rule_of
 from ledger.supply.naming import subjects_at
 from ledger.supply.queries.evidence import EARLY
 
@@ -170,11 +182,13 @@ class CaptureFailed(MedlockError):  # noqa: N818 - named after the condition, li
 @dataclass(slots=True)
 class Outcome:
     """The events that were `captured`, the `failure` that stopped the others, and the `record` that
-    keeps the supplier's file of an intake."""
+    keeps the supplier's file of an intake. The `leftovers` repeat captured reports for the items
+    that have yet to reach the member, and should be captured later."""
 
     captured: list[Captured] = field(default_factory=list)
     failure: CaptureFailed | None = None
     record: bytes | None = None
+    leftovers: list[PlannedEvent] = field(default_factory=list)
 
 
 @dataclass(slots=True, repr=False)
@@ -272,7 +286,7 @@ async def capture_events(ledger: Ledger, events: Sequence[PlannedEvent]) -> Outc
         outcome.failure = failure
     if first.record is not None and await ledger.has_record(first.record):
         outcome.record = first.record
-    return outcome
+    return await _complete_reports(ledger, outcome)
 
 
 async def capture_each(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[Outcome]:
@@ -287,7 +301,44 @@ async def capture_each(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[O
         if failure.event and failure.event.id == events[len(outcome.captured)].id:
             failure.recorded = await _substitute(ledger, [failure.event], failure.code)
             stopped.append(Outcome(failure=failure))
-    return [Outcome([each]) for each in outcome.captured] + stopped
+    return [await _complete_reports(ledger, Outcome([it])) for it in outcome.captured] + stopped
+
+
+async def _complete_reports(ledger: Ledger, outcome: Outcome) -> Outcome:
+    """Repeats the reports in `outcome` for the items that they have skipped. The ledger applies a
+    report to the member's own items, and the others will be just as damaged when they arrive."""
+    for each in outcome.captured:
+        report, is_report = each, each.event.binding and each.event.is_report
+        while is_report and (items := await _skipped(ledger, report)):
+            repeat = partial(report_about, report.event, items, ledger.now_ms())
+            rest = await ledger.in_thread(repeat)
+            try:
+                (report,) = await _commit(ledger, [rest])
+            except CaptureFailed as failure:
+                outcome.leftovers += [rest] if failure.is_early else []
+                break
+    return outcome
+
+
+async def _skipped(ledger: Ledger, report: Captured) -> set[Identifier]:
+    """Returns the items that a captured observation has not reached, if it has reached anything."""
+    event = await ledger.in_thread(report.event.parsed)
+    items = set(filter(None, (event.parent, *event.epcs, *event.children)))
+    count, effect = len(items) + len(event.quantities), rule_of(report.event.outline(event)).effect
+    if count < 2 or effect != "observe" or report.event.vouched:
+        return set()
+    key = EVENT_NUMBER.key(report.key, ledger.wallet.author, True)
+    stored, (keys,) = await ledger.value(key, EVENT_NUMBER), await ledger.product_keys([event])
+    assert stored is not None, "a captured event is missing from the state"
+    skipped = set()
+    for item in items:
+        secret = keys.get(item.gtin) if item.kind is Kind.SGTIN else None
+        place = stored.number, item.text if secret is None else hidden_name(item, secret, "items")
+        is_unchanged = await ledger.value(IMPLIED.key(*place), IMPLIED) is not None
+        # A remark says that the event has dealt with the item in some other way.
+        if is_unchanged and await ledger.value(REMARK.key(*place), REMARK) is None:
+            skipped.add(item)
+    return skipped if len(skipped) < count else set()
 
 
 async def _is_recorded(ledger: Ledger, declaration: PlannedEvent) -> bool:

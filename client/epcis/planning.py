@@ -6,7 +6,7 @@ if the ledger rejects them. The module does no I/O.
 
 import dataclasses
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import groupby
@@ -23,8 +23,9 @@ from client.epcis.document import DOCUMENT_BYTES_MAX, parse_document
 from client.epcis.events import Event, EventType
 from client.epcis.facts import capture_of, is_adverse
 from client.epcis.faults import Fault, InvalidDocument
+from client.epcis.identifiers import parse_identifier
 from client.epcis.identity import event_identity, is_same
-from client.epcis.keys import Kind
+from client.epcis.keys import Identifier, Kind
 from client.epcis.parts import derived_id, is_divided, parts_of
 from client.event_capture import NO_CONTENT, Visibility
 from client.fhir_json import Number, Value, canonical
@@ -97,6 +98,7 @@ class PlannedEvent(Redacted, frozen=True):
     that ID is taken and another is used. If any event is `stepwise`, the document is captured up
     to its first rejection. `vouched` marks goods from outside the consortium. The first event of
     an intake carries the supplier's original `file` and the ID of the `record` that will store it.
+    An event `is_report` if it has temperatures, or says that its goods are unusable.
     """
 
     index: Unsigned
@@ -120,6 +122,7 @@ class PlannedEvent(Redacted, frozen=True):
     is_from_outside: bool = False
     disputes: bool = False
     was_refused: bool = False
+    is_report: bool = False
 
     @property
     def label(self) -> str:
@@ -209,6 +212,7 @@ def plan(
                 place=event.place,
                 may_wait=options.binding and not options.final,
                 is_intake=options.intake,
+                is_report=_is_report(event),
             )
             if options.patient is not None:
                 each = replace(each, tags=tags_of(wallet, options.patient, event_id))
@@ -245,16 +249,17 @@ def recordings(
     )
     if not is_about_goods(code) or event.vouched:
         return ()
-    is_measured = any(each.type == "Temperature" for each in parsed.sensor_reports)
-    is_report = event.binding and parsed.error_declaration is None and not (is_dose or is_sold)
-    is_report = is_report and (is_measured or is_adverse(parsed))
+    is_report = event.binding and event.is_report and not (is_dose or is_sold)
     is_arrival = rule_of(outline).who in {"receiver", "sender"}
     # An amount that has not arrived or come back yet gets its hold when the event is accepted.
     only_items = is_arrival and event.may_wait and code in EARLY and bool(parsed.quantities)
     is_report = is_report and (not only_items or bool(_sighting(parsed)["epcList"]))
     is_detail = code in _ABOUT_ONE_ITEM or code in {_MISDATED, BEHIND} or code.startswith(_LIMITS)
     is_report = is_report and is_detail
-    observed = (_observation(event, parsed, now_ms, only_items=only_items),) if is_report else ()
+    amounts = _listed(parsed, "quantityList", "childQuantityList", "inputQuantityList")
+    # A final rejection must still be able to hold the quantities, so it needs another ID.
+    label, goods = ("items", {}) if only_items else ("holding", {"quantityList": amounts})
+    observed = (_observation(event, parsed, now_ms, label, goods),) if is_report else ()
     is_mixed = parsed.type is EventType.TRANSFORMATION
     if not (is_dose or is_sold or is_mixed or set(event.tags) - {NO_PATIENT}):
         return observed
@@ -275,6 +280,20 @@ def recordings(
         # A hold cannot keep goods on the shelf that a patient already has.
         return *observed, replace(recording, binding=True, despite_hold=True), recording, fallback
     return *observed, recording, fallback
+
+
+def _is_report(event: Event) -> bool:
+    is_measured = any(each.type == "Temperature" for each in event.sensor_reports)
+    return event.error_declaration is None and (is_measured or is_adverse(event))
+
+
+def report_about(event: PlannedEvent, items: Collection[Identifier], now_ms: int) -> PlannedEvent:
+    """Returns an observation that repeats the report `event` for only some of its `items`."""
+    parsed = event.parsed()
+    listed = cast("list[str]", _sighting(parsed)["epcList"])
+    kept: list[Value] = [it for it in listed if parse_identifier(it) in items]
+    label = " ".join(sorted(it.text for it in items))
+    return _observation(replace(event, stepwise=False), parsed, now_ms, label, {"epcList": kept})
 
 
 def is_about_goods(code: str) -> bool:
@@ -339,28 +358,24 @@ def _listed(event: Event, *names: str) -> list[Value]:
 
 
 def _observation(
-    event: PlannedEvent, parsed: Event, now_ms: int, *, only_items: bool
+    event: PlannedEvent, parsed: Event, now_ms: int, label: str, goods: Mapping[str, Value]
 ) -> PlannedEvent:
     """Returns an OBSERVE event to capture instead of `event`, a rejected report about the condition
-    of goods. `parsed` is the parsed form of `event`. With `only_items`, it omits the quantities.
+    of goods. `parsed` is the parsed form of `event`. The new ID derives from `label`. The new event
+    lists the same items and no quantities, except as far as the lists in `goods` replace those.
 
     If the report says that the goods are unusable, the new event places a quality hold on the ones
     in the member's custody. Otherwise, the new event repeats the temperature readings, so that
     the ledger checks them against the product's limits.
     """
-    # A final rejection must still be able to hold the quantities, so it needs another ID.
-    raw, event_id = (
-        parsed.raw,
-        derived_id(_fallback_id(event), "items" if only_items else "holding"),
-    )
-    amounts = () if only_items else ("quantityList", "childQuantityList", "inputQuantityList")
+    raw, event_id = parsed.raw, derived_id(_fallback_id(event), label)
     own = "disposition" if is_adverse(parsed) else "sensorElementList"
     holding: dict[str, Value] = {
         **_sighting(parsed),
         "eventID": event_id,
         **({own: raw[own]} if own in raw else {}),
         "bizStep": "holding" if is_adverse(parsed) else "inspecting",
-        "quantityList": _listed(parsed, *amounts),
+        **goods,
     }
     if parsed.event_time_ms > now_ms:
         holding["eventTime"] = datetime.fromtimestamp(now_ms // 1_000, UTC).isoformat()

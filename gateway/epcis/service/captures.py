@@ -196,11 +196,14 @@ class Captures:
         job = self._new_job(caller, term, behaviour, events)
         if earlier := await self._resent(job):
             return earlier
-        queued = await self._queued(job)
         if self._quota.available((caller,)) < _size(job):
             raise Busy("epcis.jobs_full", "you have too many unfinished capture jobs")
-        self._quota.take((caller,), _size(job))
+        return await self._enqueue(job)
+
+    async def _enqueue(self, job: Job) -> Job:
+        self._quota.take((job.caller,), _size(job))
         try:
+            queued = await self._queued(job)
             await self._chain.in_thread(lambda: self._storage.add(job))
         except BaseException:
             self._quota.give_back((job.caller,), _size(job))
@@ -488,6 +491,10 @@ class Captures:
         for each in outcome.captured:
             if each.is_new:  # A waiting event with its ID was corrected, or sent twice.
                 self._wake_now(self.waiting.with_id(each.event.id))
+        # The request has succeeded, so what its reports have skipped waits in a job of its own.
+        if rest := tuple(it for it in outcome.leftovers if not self.waiting.with_id(it.id)):
+            job = progress.job
+            await self._enqueue(self._new_job(job.caller, job.term, "proceed", rest))
         if failure and failure.event and (failure.is_early or await self._is_held(batch, failure)):
             if not failure.is_early and await is_captured(self._ledger, [failure.event]):
                 # The rest of the document goes on, but the caller must learn of this dose.

@@ -237,3 +237,72 @@ async def test_a_held_dose_waits_for_its_goods_and_then_leaves_the_stock(
     assert sum(map(sum, await stock(market.b))) == 8 - len(packs) - int(bags or 0)
     (attempt,) = (await read(market.b, "supply/alerts"))["attempts"]
     assert (attempt["kind"], attempt["things"]) == ("rejected.held", [held])
+
+
+async def waiting(market: Market) -> list[str]:
+    async def tried() -> Any:
+        found = (await read(market.b, "supply/waiting"))["items"]
+        return all(each["code"] != "capture.queued" for each in found) and [found]
+
+    return [each["goods"] for each in (await async_until(tried))[0]]
+
+
+@pytest.mark.parametrize("is_hidden", [False, True])
+@pytest.mark.parametrize("arrivals", ["pack bags", "bags pack", "bags"])
+@pytest.mark.parametrize("own", [[ONE], []])
+async def test_a_report_holds_its_other_goods_when_they_arrive(
+    market: Market, own: list[str], arrivals: str, *, is_hidden: bool
+) -> None:
+    at_ms = int(market.harness.clock.now_s * 1_000) - 60 * MINUTE_MS
+    if is_hidden:
+        await market.share(await market.hide(), B)
+    else:
+        await market.register(PRODUCT)
+    await market.a.captured(
+        events.commissioning("manufacturer", [*PACKS, NEW], "L1", "2041-06-30", at_ms),
+        events.making("manufacturer", BAGS, "9", "", "2041-06-30", at_ms),
+        events.shipping("manufacturer", PACKS, B, at_ms + 1),
+    )
+    await market.b.captured(events.receiving(B, PACKS, at_ms + 2))
+    report = finding(NEW, "damaged", at_ms + 5) | {
+        "epcList": [names.link(it) for it in (*own, NEW)],
+        "quantityList": [{"epcClass": names.link(BAGS), "quantity": 2}],
+    }
+    for _ in range(2):
+        assert await send(market.b, report) == (201 if own else 202)
+        assert len(await waiting(market)) == 1
+    assert await stock(market.b) == [(2 - len(own), len(own))]
+    for each in arrivals.split():
+        shipping = events.shipping("manufacturer", [NEW], B, at_ms + 3)
+        if each == "bags":
+            shipping = events.shipping_of_amount("manufacturer", BAGS, "5", "", B, at_ms + 3)
+        listed = {it: shipping[it] for it in ("epcList", "quantityList") if it in shipping}
+        await market.a.captured(shipping)
+        await market.b.captured(events.receiving(B, [], at_ms + 4) | listed)
+        await waiting(market)
+        await market.retried()
+    assert len(await waiting(market)) == (arrivals == "bags")
+    await market.pass_grace_period()
+    assert await stock(market.b) == [(5 - len(own), 2 + len(own) + ("pack" in arrivals))]
+    assert (await waiting(market), (await read(market.b, "supply/alerts"))["attempts"]) == ([], [])
+
+
+@pytest.mark.parametrize(
+    ("step", "minutes", "is_usable"),
+    [
+        ("inspecting", 1, True),
+        ("inspecting", -1, False),
+        ("storing", 9, False),
+        ("storing", 11, True),
+    ],
+)
+async def test_a_late_report_yields_to_a_later_release(
+    market: Market, step: str, minutes: int, *, is_usable: bool
+) -> None:
+    at_ms = await deliver(market)
+    release = finding(ONE, "sellable_accessible", at_ms + minutes * MINUTE_MS) | {"bizStep": step}
+    await market.b.captured(release)
+    await market.b.captured(finding(ONE, "damaged", at_ms))
+    assert await stock(market.b) == [(2, 0) if is_usable else (1, 1)]
+    kinds = [each["kind"] for each in (await read(market.b, "supply/alerts"))["alerts"]]
+    assert ("shipment.corrected" in kinds) == is_usable
