@@ -181,6 +181,8 @@ class TransactionBuilder:
     seed: bytes | None = field(default=None, repr=False)
     """A secret with which another builder encrypts the same records to the same attachments,
     and gives the same consents the same IDs."""
+    nonce: bytes | None = field(default=None, init=False)
+    """The transaction's nonce, if it must not be random."""
     built: BuiltTransaction | None = field(default=None, init=False, repr=False)
     """The transaction that `Client.commit` has signed. Every later commit sends the same bytes."""
     copies_sent: int = field(default=0, init=False)
@@ -190,7 +192,6 @@ class TransactionBuilder:
     _uploaded: dict[bytes, int] = field(default_factory=dict)
     _approvers: dict[bytes, SigningKey] = field(default_factory=dict)
     _approvals: list[Approval] = field(default_factory=list)
-    _nonce: bytes | None = None
     _valid_until_ms: int | None = None
     _references: dict[tuple[bytes, int], bytes] = field(default_factory=dict, repr=False)
     _left_out: dict[bytes, None] = field(default_factory=dict)
@@ -635,7 +636,7 @@ class TransactionBuilder:
         """Adds a co-signature that another device made. The transaction will use the `nonce` and
         the expiry, `valid_until_ms`, that the device signed together with the actions."""
         self._approvals.append(approval)
-        self._nonce, self._valid_until_ms = nonce, valid_until_ms
+        self.nonce, self._valid_until_ms = nonce, valid_until_ms
 
     def sign(self, valid_until_ms: int, nonce: bytes | None = None) -> BuiltTransaction:
         """Signs the transaction, which expires at `valid_until_ms` (UTC). Networks limit that to an
@@ -645,7 +646,7 @@ class TransactionBuilder:
         actions = tuple(ACTION.encode(action) for action in self._actions)
         transaction = Transaction(
             self.sender.principal,
-            self._nonce or nonce or self.random(NONCE_BYTES),
+            self.nonce or nonce or self.random(NONCE_BYTES),
             self._valid_until_ms or valid_until_ms,
             actions,
             (

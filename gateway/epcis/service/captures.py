@@ -53,6 +53,7 @@ from gateway.epcis.service.jobs import (
     Wait,
 )
 from gateway.epcis.service.local_ledger import LocalLedger
+from gateway.epcis.service.rejections import Rejections
 from gateway.epcis.service.waiting import (
     HELD,
     Batch,
@@ -118,6 +119,7 @@ class Captures:
 
     async def resume(self, unfinished: Sequence[Job]) -> None:
         """Queues the capture jobs that were unfinished at the last shutdown."""
+        self._ledger.rejections = Rejections(self._chain, unfinished)
         for job in unfinished:
             if job.waits:
                 progress = self._running[job.id] = self._progress(job)
@@ -176,9 +178,9 @@ class Captures:
         self._schedule(batch)
         return job
 
-    async def _attempt(self, events: Sequence[PlannedEvent]) -> Outcome:
+    async def _attempt(self, job: Job, events: Sequence[PlannedEvent]) -> Outcome:
         with self._seeds.attempt(self._chain.owner, events[0].id.encode()) as seed:
-            return await capture_events(self._ledger.with_seed(seed), events)
+            return await capture_events(self._ledger.for_attempt(job.id, seed), events)
 
     async def accept(
         self, caller: bytes, raw: bytes, behaviour: Behaviour, options: CaptureOptions
@@ -474,7 +476,7 @@ class Captures:
         if is_final and batch.given and not self.waiting.with_id(events[0].id):
             item = min(batch.given & self.waiting.given(), default=None)
         if item is None or await is_captured(self._ledger, events):
-            outcome = await self._attempt(events)
+            outcome = await self._attempt(progress.job, events)
         else:
             outcome = await postpone(self._ledger, events, item)
         await self._conclude(batch, events, outcome)
@@ -581,7 +583,7 @@ class Captures:
                 if await is_captured(self._ledger, [event]):
                     continue
                 batch.events = [recording if it == declaration else it for it in batch.events]
-                if (await self._attempt([recording])).failure is None:
+                if (await self._attempt(batch.progress.job, [recording])).failure is None:
                     await withdraw_packings(self._ledger, [recording])
                     await self._drop(other.progress, event)
 

@@ -21,6 +21,7 @@ from gateway.epcis.service.event_documents import Committed
 from gateway.epcis.service.events import Events
 from gateway.epcis.service.indexing import EventIndexer
 from gateway.epcis.service.product_keys import ProductKeys
+from gateway.epcis.service.rejections import Rejections, nonce_of
 from gateway.keys.keyring import Keyring
 from gateway.records.writing import RecordWriter
 from ledger.schema.goods import PRODUCT
@@ -53,16 +54,18 @@ class LocalLedger:
         self._indexer = indexer
         self.now_ms = chain.clock.wall_ms
         self._seed: bytes | None = None
+        self._job: bytes | None = None
+        self.rejections = Rejections(chain)
         self.in_thread = chain.in_thread
 
     @property
     def wallet(self) -> Wallet:
         return self._chain.wallet
 
-    def with_seed(self, seed: bytes) -> Self:
-        """Returns a copy whose builders use `seed`."""
+    def for_attempt(self, job: bytes, seed: bytes) -> Self:
+        """Returns a copy that commits the events of `job`, and whose builders use `seed`."""
         ledger = copy(self)
-        ledger._seed = seed  # noqa: SLF001 - the same class
+        ledger._job, ledger._seed = job, seed  # noqa: SLF001 - the same class
         return ledger
 
     def builder(self) -> TransactionBuilder:
@@ -116,6 +119,10 @@ class LocalLedger:
         return await self._writer.key_for(self._chain.owner, category, readers)
 
     async def commit(self, builder: TransactionBuilder, events: Sequence[Captured]) -> None:
+        if job := self._job:
+            planned = [each.event for each in events]
+            builder.nonce = await self.in_thread(lambda: nonce_of(job, planned))
+            await self.rejections.check(job, builder.nonce, may_wait=planned[0].may_wait)
         await self._chain.commit(builder)
         sender = self.wallet.principal
         await self._indexer.add([Committed(sender, it.key, it.event.binding) for it in events])

@@ -168,6 +168,35 @@ async def test_resent_event_is_published_once_if_nothing_arrives(market: Market)
     assert await published(market) == await errors(market, first) == ["supply.not_custodian"]
 
 
+@pytest.mark.parametrize("has_waited", [False, True])
+async def test_a_crash_does_not_publish_a_rejection_twice(
+    market: Market, tmp_path: Path, has_waited: bool
+) -> None:
+    await make(market)
+    harness, solo = market.harness, market.harness.solo
+    await ship(market, TWO)
+    await give(market, "Bob", given(TWO))  # The hospital's first event also commits its key.
+    theft = document(events.shipping(B, [ONE], THIRD, AT_MS + 3))
+    headers = {} if has_waited else {"Medlock-Final": "true"}
+    harness.b.solo.autocommit = False
+    job = await market.b.post("/capture", theft, headers=headers)
+    if has_waited:
+        await market.b.finished(job.headers["Location"])
+        harness.clock.now_s += EpcisSettings().grace_ms / 1_000 + 1
+    await async_until(lambda: solo._pool)
+    await harness.b.stop()
+    solo.commit()
+
+    async with hospital(
+        harness.hospitals, tmp_path, solo, B, harness.b.session, EpcisSettings()
+    ) as harness.b:
+        harness.b.solo.autocommit = True
+        await market.pass_grace_period()
+        assert await errors(market, job) == await published(market) == ["supply.not_custodian"]
+        await market.b.post("/events", theft, headers={"Medlock-Final": "true"})
+        assert len(await published(market)) == 2
+
+
 @pytest.mark.parametrize("after_ms", [3, 4])
 async def test_second_patient_cannot_overtake_across_a_restart(
     market: Market, tmp_path: Path, after_ms: int
