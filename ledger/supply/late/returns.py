@@ -5,6 +5,7 @@ arrives. Those holds are not moved again, because the events that are still miss
 """
 
 from collections import defaultdict
+from typing import Final
 
 from ledger.schema.stock import CORRECTED, HOLD_LOG, UNMATCHED, HoldLine
 from ledger.supply.events.delivering import recent_returns
@@ -12,6 +13,9 @@ from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.steps import RETURNED
 from ledger.supply.hold_log import HoldLog
+
+_MISSED_MAX: Final = 8
+"""How many of a member's missed holds are kept apart. Each of its returns has to add them up."""
 
 
 def check_returns(context: EventContext) -> None:
@@ -48,8 +52,16 @@ def _check(context: EventContext, lot: str) -> None:
         log, known = HoldLog(context.state, lot, sender), UNMATCHED.get(context.state, lot, sender)
         held = log.held_before(line.at_ms, *(known.lines if known else ()), *missed[sender])
         if (count := min(held, line.count) - line.held) > 0:
-            missed[receiver].append(HoldLine(line.at_ms, count))
+            _add(missed[receiver], HoldLine(line.at_ms, count))
             alert_corrected(context, receiver, lot, is_loss=False, sender=sender)
         if line.held and log.may_end_later_hold(line.at_ms):
-            missed[sender].append(HoldLine(line.at_ms, line.held))
+            _add(missed[sender], HoldLine(line.at_ms, line.held))
             alert_corrected(context, sender, lot, is_loss=False, sender=sender)
+
+
+def _add(missed: list[HoldLine], line: HoldLine) -> None:
+    missed.append(line)
+    if len(missed) > _MISSED_MAX:
+        # Fewer releases can end a hold with a later time, so merging never loses an alert.
+        first, second = missed[:2]
+        missed[:2] = [HoldLine(second.at_ms, first.change + second.change)]

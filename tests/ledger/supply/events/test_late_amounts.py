@@ -85,6 +85,7 @@ from tests.ledger.supply.harness import (
 )
 from tests.ledger.supply.quality_harness import quarantine, quarantine_lift
 from tests.support import campaign
+from tests.support.calls import count_calls
 
 
 def debtors(chain: SupplyHarness, who: str = "manufacturer") -> list[str]:
@@ -847,6 +848,26 @@ def test_other_members_returns_cannot_block_a_return() -> None:
     fields: dict[str, Any] = {"quantities": bags, "disposition": "returned", "heavy": True}
     assert chain.ship("manufacturer", "wholesaler", **fields) == OK
     assert correctors(chain, "manufacturer")
+
+
+def test_each_earlier_return_costs_the_same() -> None:
+    def cost(receivers: int) -> int:
+        clinics = [f"clinic-{it}" for it in range(receivers)]
+        chain = SupplyHarness(more=dict.fromkeys(clinics, "clinic"))
+        who, bags = "manufacturer", quantities((lot("L"), 9, 0, ""))
+        line = DeliveryLine(chain.timestamp_ms - 1_000, "returned", who, 1, 1)
+        log = DeliveryLogEntry((line,) * DELIVERY_LINES_MAX, 0)
+        assert chain.commission(who, quantities=bags, lot=None).ok
+        assert chain.observe(who, "inspecting", quantities=bags, disposition="damaged").ok
+        for each in clinics:
+            chain.change(partial(lambda it, s: DELIVERY_LOG.put(s, it, lot("L"), entry=log), each))
+        fields: dict[str, Any] = {"quantities": bags, "disposition": "returned"}
+        result, calls = count_calls(lambda: chain.ship(who, "wholesaler", **fields))
+        assert result == OK
+        assert correctors(chain, who)
+        return calls
+
+    assert cost(8) < 4 * cost(2)
 
 
 TRIPS = [
