@@ -559,7 +559,8 @@ class ImpliedEntry(Record, frozen=True):
 class RemarkEntry(Record, frozen=True):
     """Why an event in an item's history did not simply move the item.
 
-    - `made`: the event is a transformation, and the item is an output instead of an input
+    - `made`: the event is a transformation, and the item is an output instead of an input. If later
+      events had already used its label, it stayed with `custodian`.
     - `arrived`: the event only observed it in stock, which implied its receipt
     - `stocked`: like `arrived`, but it came in a container that the event names too, or the ledger
       learned of its arrival too late for the event to move it
@@ -589,6 +590,10 @@ class RemarkEntry(Record, frozen=True):
     ]
     custodian: MemberId | None = None
     packed: Packed | None = None
+
+    @property
+    def is_late_making(self) -> bool:
+        return self.kind == "made" and self.custodian is not None
 
 
 class SettledEntry(Record, frozen=True):

@@ -334,7 +334,7 @@ class Timeline:
     def has_later(self, item: str, at_ms: int, matches: Callable[[EventEntry], bool]) -> bool:
         """Returns True if `item` has, or may have, an event after `at_ms` that `matches`."""
         entry = ITEM.get(self._state, item)
-        if entry is None or entry.dated_ms <= at_ms:
+        if entry is None or (entry.dated_ms <= at_ms and entry.status != "consumed"):
             return False
         numbers = latest(self._state, item, entry.history, LOOK_BACK_MAX)
         self._count_reads(len(numbers))
@@ -589,7 +589,9 @@ class Timeline:
         kind, is_child = remark.kind if remark else None, event.parent not in (None, item)
         if (key := (number, kind, is_child)) not in self._shared:
             self._shared[key] = self._move(number, kind, is_child=is_child)
-        return self._shared[key]
+        if (move := self._shared[key]) and remark and remark.is_late_making:
+            return move._replace(is_applied=False)
+        return move
 
     def _move(self, number: int, kind: str | None, *, is_child: bool) -> Move | None:
         """Returns what an event says about an item that has a remark of this `kind`, or none."""

@@ -119,6 +119,10 @@ def uncommission(
     pieces, loose = Tally(), Tally()
 
     def reverse_one(item: str) -> None:
+        if item in context.labels:  # It stays in use as a container.
+            context.tally(item, replace(context.known(item), contains=False), pieces)
+            context.write(item, replace(context.known(item), lot=""))
+            return
         entry = context.in_hand(item)
         if entry.contains and not is_empty(context.container(item)):
             raise Rejected("supply.not_empty")
@@ -236,7 +240,11 @@ class _Commissioner:
         """Commissions an item without a GTIN, such as a container or an asset. If a transformation
         made the item, it gets a generated lot, so that a recall of the inputs reaches it."""
         context = self._context
-        entry = label(context, item)
+        if item in context.labels:
+            entry = context.known(item)
+            refile(context.state, item, own_lot(context.number))
+        else:
+            entry = label(context, item)
         if context.rule.effect == "transform":
             item_class, facts = own_lot(context.number), context.action.lot
             if item_class not in self._lots:
@@ -244,7 +252,7 @@ class _Commissioner:
                 lot = LotEntry(None, expires_ms, None, 0, None, 0, (), NO_HISTORY)
                 self._lots[item_class] = lot
             entry = replace(entry, lot=item_class)
-            context.tally(item, entry, self._pieces)
+            context.tally(item, replace(entry, contains=False), self._pieces)
         context.write(item, entry)
 
     def make_amount(self, quantity: ClassQuantity, field: str) -> None:

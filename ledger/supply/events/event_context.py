@@ -84,6 +84,7 @@ FUTURE_MS: Final = 10 * MINUTE_MS
 """How far ahead of block time an event or a sensor reading may be dated."""
 _SCAN_COST: Final = 16
 """The work of updating an outer container (`ledger.supply.events.metering`)."""
+_OF_OPEN_VIALS: Final = ("observe", "transform")
 PACKING: Final = ("pack", "unpack", "detach")
 EMPTY: Final = ContainerEntry(0, 0, 0, 0, (), (), 0, (), None, (), 0)
 
@@ -113,6 +114,7 @@ class EventContext:
         "is_held",
         "is_late",
         "is_report",
+        "labels",
         "moves",
         "net_gains",
         "now_ms",
@@ -164,6 +166,8 @@ class EventContext:
         """Whether the event was put before later ones (`ledger.supply.late.arranging`)."""
         self.borrowed: str | None = None
         """The container that a late event fills or empties, if it has moved on since."""
+        self.labels: dict[str, str] = {}
+        """The custodians of a late transformation's outputs whose labels are already in use."""
         self.corrected: dict[str, Tally] = {}
         """What each member gains or loses because the event is late."""
         self.revived: defaultdict[str, Tally] = defaultdict(Tally)
@@ -357,6 +361,13 @@ class EventContext:
         packed = entry.packed
         return entry if packed is None else resolve_emptied(self.state, entry, packed)
 
+    def is_open(self, item: str) -> bool:
+        """Returns True if the member has used `item` as an ingredient, so that some may be left."""
+        entry = self.state.read(ITEM.key(item), ITEM)
+        if entry is None or not entry.lot:
+            return False
+        return (entry.status, entry.custodian) == ("consumed", self.organization)
+
     def in_hand(self, item: str) -> ItemEntry:
         """Returns an item's entry. Rejects the event unless the item is unpacked and in the stock
         of the event's organization."""
@@ -387,6 +398,9 @@ class EventContext:
             is_receipt = self.rule.effect != "observe" and at_ms == self.at_ms
             receipts = (Receipt(at_ms, self.organization),) if is_receipt else ()
             self.note_inside(entry.packed.container, at_ms, receipts)
+        is_seen_or_drawn = entry.status == "consumed" and self.rule.effect in _OF_OPEN_VIALS
+        if is_seen_or_drawn and self.known(item).status == "consumed":
+            at_ms = 0  # A vial keeps the date of its first use, which limits how long it is shared.
         dated_ms = max(entry.dated_ms, at_ms)
         save_item(self.state, item, replace(entry, history=history, dated_ms=dated_ms))
 

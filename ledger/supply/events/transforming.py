@@ -9,6 +9,8 @@ A rejected transformation has still happened, so its recording links the inputs 
 reaches only goods that the member made, or else anyone could have another member's goods recalled.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
 from msgspec.structs import replace
@@ -16,6 +18,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.schema.goods import (
     EVENT,
+    IMPLIED,
     ITEM,
     LOT,
     RECORDED_LINKS,
@@ -26,7 +29,8 @@ from ledger.schema.goods import (
     RemarkEntry,
 )
 from ledger.schema.supply_fields import EVENT_LOTS_MAX
-from ledger.supply.custody import item_of, lot_of
+from ledger.state import EntryReader
+from ledger.supply.custody import holds_of_class, item_of, lot_of
 from ledger.supply.events.commissioning import class_of, make, uncommission
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.finishing import (
@@ -37,6 +41,8 @@ from ledger.supply.events.finishing import (
     stated,
     use_by_lot,
 )
+from ledger.supply.histories import numbers_between
+from ledger.supply.late.relocating import Place, place_of, relocate
 from ledger.supply.naming import ANY_GOODS, SOME_PACKS, gtin_of, is_class, is_pack, names_in
 from ledger.supply.outcomes import (
     LINKS_MAX,
@@ -49,6 +55,7 @@ from ledger.supply.outcomes import (
 from ledger.supply.quality.classes import lot_or_new
 from ledger.supply.quality.recalls import recall_outputs
 from ledger.supply.quality.roles import manufacturer_of_class
+from ledger.supply.timeline import LATE_MS, is_effective, time_of
 
 _LINKED_NAME_MAX: Final = 106
 """The longest name of a pack that GS1 allows. A link from a longer one might not fit a key."""
@@ -60,9 +67,7 @@ def transform(context: EventContext) -> None:
     used += _use_skipped(context, 1)
     context.settle()
     action = context.action
-    made = make(context, action.outputs, action.output_quantities, "outputs", "output_quantities")
-    for item in names_in(action.outputs):
-        REMARK.put(context.state, context.number, item, entry=RemarkEntry("made"))
+    made = _make_outputs(context)
     if made and action.transformation is not None:
         shared = shared_lot(context.organization, action.transformation)
         context.check_class(shared, "transformation")
@@ -78,6 +83,69 @@ def transform(context: EventContext) -> None:
         if len(lots) <= EVENT_LOTS_MAX:
             RECORDED_LINKS.put(context.state, context.number, entry=LinksEntry((), lots))
         add_inputs(context, context.number, context.passed_goods.classes())
+
+
+def _make_outputs(context: EventContext) -> list[str]:
+    """Commissions the outputs, and returns their lots."""
+    action = context.action
+
+    def check(item: str) -> None:
+        entry = item_of(context.state, item)
+        if entry is None or entry.status == "undone":
+            return
+        if not entry.lot and _is_unmade(context, item):
+            context.labels[item] = entry.custodian
+        elif action.may_wait and _is_own_output(context, item):
+            raise Rejected("supply.overtaken")  # It may correct an event that is not declared yet.
+
+    context.each(action.outputs, "outputs", check)
+    with _borrowing_labels(context):
+        made = make(
+            context, action.outputs, action.output_quantities, "outputs", "output_quantities"
+        )
+    for item in names_in(action.outputs):
+        remark = RemarkEntry("made", context.labels.get(item))
+        REMARK.put(context.state, context.number, item, entry=remark)
+    return made
+
+
+@contextmanager
+def _borrowing_labels(context: EventContext) -> Iterator[None]:
+    """Hands the member its `EventContext.labels` while they gain or lose their lot, so that the
+    change is counted wherever they have gone."""
+    here, places = Place(context.organization), dict[str, Place]()
+    for item in context.labels:
+        context.is_late, places[item] = True, place_of(context, item)
+        relocate(context, item, places[item], here, settles=False)
+    yield
+    for item, place in reversed(places.items()):
+        relocate(context, item, here, place, settles=False)
+
+
+def _is_unmade(context: EventContext, label: str) -> bool:
+    """Returns True if the ledger knows a label only because the member has filled it, or attached
+    a device to it, after the event. One that has been reused is a tote instead."""
+    timeline = context.timeline
+    moves = timeline.after(label, -1)
+    fillers = {it.member for it in moves if it.is_filling}
+    if fillers != {context.organization} or timeline.is_cut(label) or timeline.refills(label):
+        return False
+    return context.known(label).vouch is None and all(
+        context.at_ms <= it.at_ms
+        and context.now_ms <= it.recorded_ms + LATE_MS
+        and it.effect != "commission"
+        for it in moves
+    )
+
+
+def _is_own_output(context: EventContext, item: str) -> bool:
+    """Returns True if one of the member's transformations has made an item that is still active."""
+    return context.known(item).status == "active" and any(
+        it.effect == "commission"
+        and it.member == context.organization
+        and REMARK.get(context.state, it.number, item)
+        for it in context.timeline.after(item, -1)
+    )
 
 
 def _link_recordings(context: EventContext, made: list[str]) -> None:
@@ -103,15 +171,45 @@ def add_inputs(context: EventContext, number: int, lots: list[str]) -> None:
     recall_outputs(context.request, [*lots, *packs], links.made)
 
 
-def reverse_transformation(context: EventContext) -> None:
-    """Reverses a transformation: removes its outputs and restores its inputs."""
-    action = context.action
-    made = uncommission(
-        context, action.outputs, action.output_quantities, "outputs", "output_quantities"
-    )
+def reverse_transformation(context: EventContext, number: int) -> None:
+    """Reverses the transformation `number`: removes its outputs and restores its inputs. A vial
+    that has had other uses since stays open, and the next of those becomes its first."""
+    action, state = context.action, context.state
+
+    def keep_open(item: str) -> None:
+        entry = context.known(item)
+        for each in numbers_between(state, item, entry.history, number + 1, context.number):
+            if (draw := EVENT.get(state, each)) and is_draw(state, each, item):
+                IMPLIED.put(state, each, item, entry=None)
+                dated_ms = max(entry.dated_ms, time_of(draw))
+                ITEM.put(state, item, entry=replace(entry, dated_ms=dated_ms))
+                context.skipped[item] = None
+                return
+
+    def keep_label(item: str) -> None:
+        if (remark := REMARK.get(state, number, item)) and remark.is_late_making:
+            entry = context.known(item)
+            if holds_of_class(state, entry.lot, context.now_ms):
+                raise Rejected("supply.not_undoable")  # It would lose the holds with its lot.
+            context.labels[item] = entry.custodian
+
+    context.each(action.items, "items", keep_open)
+    context.each(action.outputs, "outputs", keep_label)
+    with _borrowing_labels(context):
+        made = uncommission(
+            context, action.outputs, action.output_quantities, "outputs", "output_quantities"
+        )
     context.settle()
     used = restore_all(context, "consumed", "active").classes()
     _link(context, used + _use_skipped(context, -1), made + _recorded_lots(context), -1)
+
+
+def is_draw(state: EntryReader, number: int, item: str) -> bool:
+    """Returns True if event `number` is an effective transformation that found `item` open."""
+    implied, event = IMPLIED.get(state, number, item), EVENT.get(state, number)
+    if implied is None or implied.packed or REMARK.get(state, number, item):
+        return False
+    return event is not None and event.kind == "transformation" and is_effective(event)
 
 
 def _use_skipped(context: EventContext, sign: int) -> list[str]:
@@ -126,10 +224,6 @@ def _use_skipped(context: EventContext, sign: int) -> list[str]:
                 context.check_free(item, entry)
             context.tally(item, entry, used)
             context.write(item, entry)
-            # The vial keeps the date of its first use, which limits how long it can be shared.
-            ITEM.put(
-                context.state, item, entry=replace(context.known(item), dated_ms=entry.dated_ms)
-            )
 
     if skipped:
         context.skipped, context.guard = {}, None

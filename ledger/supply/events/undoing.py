@@ -35,7 +35,7 @@ from ledger.supply.events.receiving import return_all
 from ledger.supply.events.restocking import return_by_lot, reverse_restock
 from ledger.supply.events.shipping import reverse_shipment
 from ledger.supply.events.steps import RETURNED, is_count, is_ending, rule_of
-from ledger.supply.events.transforming import reverse_recording, reverse_transformation
+from ledger.supply.events.transforming import is_draw, reverse_recording, reverse_transformation
 from ledger.supply.histories import NO_HISTORY, latest, numbers_between
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.late.arranging import Late
@@ -189,7 +189,11 @@ class _Guard:
                 return
             remark = REMARK.get(self._context.state, number, item)
             is_moot = remark is not None and remark.kind in {"repeated", "passed", "stocked"}
-            if remark is not None and remark.kind == "held":
+            if remark is None:
+                is_moot = is_draw(self._context.state, number, item)
+            elif remark.is_late_making:
+                is_moot = True
+            elif remark.kind == "held":
                 is_moot = not ((it := EVENT.get(self._context.state, number)) and is_ending(it))
             if not (is_moot or number == self._context.number or self._is_reversed(number)):
                 break
@@ -230,7 +234,7 @@ def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # 
         case "use":
             reverse_use(context, number)
         case "transform":
-            reverse_transformation(context)
+            reverse_transformation(context, number)
         case "observe" | "accept":
             _mark(context)
         case _:

@@ -55,7 +55,7 @@ from ledger.supply.products import check_prefix
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import LATE_MS, Move, Timeline
+from ledger.supply.timeline import LATE_MS, Move, Timeline, events_of
 
 _REPACKED_MAX: Final = 256
 """How many scanned items a late receipt puts back into their containers."""
@@ -102,7 +102,9 @@ class Late:
         if self._parent is not None and self._is_late(self._parent):
             self._arrange_parent(self._parent)
         for item in items:
-            if self._is_late(item) or self._voids_guess(item):
+            # The order of a vial's uses does not matter.
+            is_draw = self._effect == "transform" and self._context.is_open(item)
+            if not is_draw and (self._is_late(item) or self._voids_guess(item)):
                 self._arrange_item(item)
 
     def _arrange_sighting(self) -> None:
@@ -114,15 +116,25 @@ class Late:
         if context.is_report or context.action.readings:
             observer = Observer(context)
             for item in dict.fromkeys(context.named()):
-                if not observer.may_see(item) and self._had_earlier(item):
+                is_open = context.is_open(item)
+                if not observer.may_see(item) and (is_open or self._had_earlier(item)):
                     self._pass_over(item)
             return
         for item in dict.fromkeys(context.named()):
             is_late = self._is_late(item)
-            if is_late and self._had(item):
+            if self._releases_vial(item) or (is_late and self._had(item)):
                 self._pass_over(item)
             if context.action.step in IN_STOCK:
                 self._arrange_storing(item, is_late=is_late)
+
+    def _releases_vial(self, item: str) -> bool:
+        """Returns True if the event releases an open vial that only the member has reported."""
+        if self._context.verdict != "release" or not self._context.is_open(item):
+            return False
+        events = events_of(self._context.state, item) or ()
+        return bool(events) and all(
+            it.organization == self._member for it in events if it.reports_problem
+        )
 
     def _arrange_storing(self, item: str, *, is_late: bool) -> None:
         """Treats the observation of an item in stock like a receipt, if the item was incoming."""

@@ -65,6 +65,9 @@ def update_indexes(context: EventContext) -> None:
     """Saves the event's changes to handovers. A patient or a product stays listed for goods that
     were taken out, so that backdating hides nothing from a recall."""
     assert context.state.meter is not None, "only events move goods"
+    for item in () if context.action.declares_error else context.labels:
+        made = Tally((Content(context.known(item).lot, 1, None),))
+        add_contents(context, item, context.at_ms - 1, (), made)
     for handover in context.handed | context.enclosed:
         change, least = context.handed[handover], context.enclosed[handover]
         for counts, lowest in ((change.pieces, least.pieces), (change.amounts, least.amounts)):

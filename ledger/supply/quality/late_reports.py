@@ -22,7 +22,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Reading
 from ledger.supply.contradictions import long_timeline
-from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.picking import custody
 from ledger.supply.events.steps import rule_of
 from ledger.supply.histories import latest
@@ -58,6 +58,8 @@ _REPORTING: Final = ("observe", "receive", "accept", "pack", "unpack")
 def follow_verdict(context: EventContext) -> None:
     """Places or lifts the hold that an event implies on the goods that its member had at the time,
     if they have since gone to another member or come out of the event's containers."""
+    for item in context.labels if context.verdict == "hold" else ():
+        _hold(context, Stay(item, context.at_ms, NEVER), context.at_ms)
     if context.verdict is None or context.rule.effect not in _REPORTING or context.action.vouched:
         return
     passed, timeline = set(context.passed), long_timeline(context.state)
@@ -206,7 +208,16 @@ def _hold(context: EventContext, stay: Stay, since_ms: int) -> None:
         hold_portion(context, stay)
     elif first_release_ms(context, stay.goods, since_ms) == NEVER:
         mark_held(context, stay.goods)
-        alert_holder(context, stay.goods)
+        if not _is_remainder(context, stay.goods):
+            alert_holder(context, stay.goods)
+
+
+def _is_remainder(context: EventContext, item: str) -> bool:
+    """Returns True if the event's problem with an open vial began after all of its uses."""
+    if not (context.is_named(item) and context.is_open(item)):
+        return False
+    timeline = context.timeline
+    return not (timeline.after(item, context.found_ms - FUTURE_MS) or timeline.is_cut(item))
 
 
 def mark_held(context: EventContext, item: str) -> None:
@@ -219,12 +230,14 @@ def mark_held(context: EventContext, item: str) -> None:
 
 
 def _release(context: EventContext, item: str, answered: list[EventEntry]) -> None:
-    """Lifts an item's late hold, if its history has no problem but those of `answered` events."""
-    if not context.known(item).holds & HELD_BY_LATE_REPORT:
+    """Lifts an item's late hold, if its history has no problem but those of `answered` events. The
+    member's own open vial also loses a hold that was placed before its use was known."""
+    bit = HELD_BY_EVENT if context.is_open(item) else HELD_BY_LATE_REPORT
+    if not context.known(item).holds & bit:
         return
     own = events_of(context.state, item)
     if own is None or any(it.reports_problem and it not in answered for it in own):
         return
     around = _enclosing(context, Stay(item, context.at_ms, NEVER))
     if not any(has_later_problem(context, it.goods) for it in around):
-        lift_hold(context.state, item, HELD_BY_LATE_REPORT)
+        lift_hold(context.state, item, bit)

@@ -3,7 +3,8 @@
 An event's time is only its sender's word. An event may therefore pass a later hold only if that
 hold follows the goods: any hold goes along with a shipment to a member, but only a recall reaches
 outside customers and the outputs of a transformation. The exception is a member's own report about
-a quantity, which it could release anyway (`ledger.supply.quality.verdicts.defer_holds`).
+a quantity or an open vial, which it could release anyway
+(`ledger.supply.quality.verdicts.defer_holds`).
 """
 
 from collections.abc import Iterable, Iterator
@@ -18,15 +19,18 @@ from ledger.schema.supply_fields import Hold
 from ledger.state import Overlay
 from ledger.supply.cards import balance_at, card_of
 from ledger.supply.custody import active_recalls, class_holds, item_of, origin_at
+from ledger.supply.events.steps import rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.naming import is_class, wider_class
 from ledger.supply.quality.classes import recalls_on
-from ledger.supply.timeline import LATE_MS, events_of, time_of
+from ledger.supply.timeline import LATE_MS, Timeline, events_of, time_of
 
 _QUARANTINED_MAX: Final = 4
 """How many quarantined items and lots one event can pass. Each of them costs a scan."""
 _DEPARTURE_MS: Final = 10 * MINUTE_MS
 """After this time, the rejection of a shipping can no longer stop the goods."""
+_CLOCK_ERROR_MS: Final = 10 * MINUTE_MS
+"""By how much the clocks of a member's systems are expected to differ."""
 
 
 def held_since(state: Overlay, member: str, name: str, hold: Hold) -> Iterator[int]:
@@ -81,7 +85,7 @@ class Onsets:
         if not self._may_pass or (hold == "quarantined" and self._must_wait(name)):
             return False
         if not (self._recalls_follow(name) if hold == "recalled" else self._keeps_holds):
-            return False
+            return hold == "quarantined" and self._transforms and self._is_remainder_held(name)
         starts = self._starts(name, hold)
         if not starts or min(starts) <= self._at_ms:
             return False
@@ -104,6 +108,25 @@ class Onsets:
         card = card_of(state, member, lot)
         then = balance_at(card, at_ms)
         return at_ms > card.opening.at_ms and held <= then.stock - then.packed
+
+    def _is_remainder_held(self, name: str) -> bool:
+        """Returns True if an item is held only because the member later reported a problem with
+        what was left of it. A problem with one of its containers may have been inherited."""
+        state, member = self._request.state, self._request.member
+        entry, events = item_of(state, name), events_of(state, name)
+        if entry is None or not entry.lot or entry.holds & ~HELD_BY_EVENT or events is None:
+            return False
+        for container in dict.fromkeys(it.container for it in Timeline(state).moves_since(name, 0)):
+            around = events_of(state, container) if container else []
+            if around is None or any(it.reports_problem for it in around):
+                return False
+        reports = [it for it in events if it.reports_problem]
+        return bool(reports) and all(
+            # Readings show a problem that began before its report.
+            (it.organization, rule_of(it).effect, it.min_mc) == (member, "observe", None)
+            and time_of(it) > self._at_ms + _CLOCK_ERROR_MS
+            for it in reports
+        )
 
     def _must_wait(self, name: str) -> bool:
         """Returns True if the event's items would get a lasting hold from a quarantine that a

@@ -86,7 +86,8 @@ def _uses(context: EventContext, since_ms: int) -> Iterator[int]:
         uses = [
             number
             for number, it in _transformations(context, item, context.known(item).history, since_ms)
-            if it.organization == member and REMARK.get(state, number, item) != RemarkEntry("made")
+            if it.organization == member
+            if not ((remark := REMARK.get(state, number, item)) and remark.kind == "made")
         ]
         # If the item was used inside a tote that has been refilled, only the tote names the event.
         last = None if uses else timeline.locate(item, context.now_ms)[0]

@@ -22,6 +22,7 @@ from ledger.schema.goods import (
     HELD_BY_CUSTODIAN,
     HELD_BY_EVENT,
     HELD_BY_WRITE_OFF,
+    HOLDING,
     LOT,
     NEVER,
     Content,
@@ -68,7 +69,7 @@ from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.quarantines import impose, withdraw
 from ledger.supply.quality.roles import classes_in, may_hold
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import LATE_MS, Timeline, events_of, time_of
+from ledger.supply.timeline import HANDED_OVER, LATE_MS, Timeline, events_of, time_of
 
 _SIGHTINGS: Final = ("observe", "receive", "accept")
 Leaving = dict[str, tuple[int, int | None]]
@@ -355,7 +356,7 @@ def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
     state, member, name = context.state, context.organization, quantity.item_class
     effect, lot, wanted = context.rule.effect, lot_of(state, name), millionths(quantity.amount)
     if lot is None or lot.amount is None or lot.unit != quantity.amount.unit:
-        return is_class(name) and has_goods(state, name, member)
+        return is_class(name) and (has_goods(state, name, member) or has_used(context, quantity))
     if effect == "observe" and context.action.parent is not None:
         return not context.is_inside_parent(quantity) and has_goods(state, name, member)
     is_loose = effect in {"observe", "finish"} and context.action.parent is None
@@ -366,9 +367,21 @@ def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
     holdings = holdings_of(state, name, member)
     if effect == "observe":
         report = HoldLine(context.at_ms, wanted)
-        return bool(holdings) and not can_hold(context, member, name, report)
+        had_any = bool(holdings) or has_used(context, quantity)
+        return had_any and not can_hold(context, member, name, report)
     total = sum([millionths(each.amount) for each in holdings if each.amount is not None])
     return wanted <= total and not (effect == "finish" and _can_write_off(context, quantity))
+
+
+def has_used(context: EventContext, quantity: ClassQuantity) -> bool:
+    """Returns True if an observation may mean goods that its member has used or sold since."""
+    state, member, name = context.state, context.organization, quantity.item_class
+    if context.rule.effect != "observe" or context.action.parent or not is_class(name):
+        return False
+    found = [it for each in HANDED_OVER if (it := HOLDING.get(state, name, ended(member, each)))]
+    had = balance_at(context.card(member, name), context.at_ms).stock
+    used = sum([millionths(it.amount) for it in found if it.amount])
+    return any(it.pieces for it in found) or 0 < had <= used
 
 
 def _can_write_off(context: EventContext, quantity: ClassQuantity) -> bool:

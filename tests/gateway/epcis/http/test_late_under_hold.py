@@ -119,6 +119,18 @@ async def test_a_recall_follows_what_was_mixed_or_sold(
     assert [market.item(each).status for each in PACKS] == ["consumed", "exported"]
 
 
+async def test_a_corrective_mixing_waits_for_its_declaration(market: Market) -> None:
+    at_ms = await deliver(market)
+    wrong, right = (
+        mixing(at_ms, inputEPCList=[names.link(it)], outputEPCList=[BAG]) for it in PACKS
+    )
+    assert [await send(market.b, it) for it in (wrong, right)] == [201, 202]
+    declaration = {"declarationTime": wrong["eventTime"], "reason": "incorrect_data"}
+    assert await send(market.b, wrong | {"errorDeclaration": declaration}) == 201
+    await market.pass_grace_period()
+    assert [market.item(each).status for each in PACKS] == ["active", "consumed"]
+
+
 @pytest.mark.parametrize("subject", [LOT, TWO])
 @pytest.mark.parametrize("kind", ["quarantine", "recall without derived goods"])
 async def test_backdating_sheds_no_hold(market: Market, kind: str, subject: str) -> None:

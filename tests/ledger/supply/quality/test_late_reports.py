@@ -3,7 +3,8 @@
 A history lists events such as "M shipping K H", which are 25 minutes apart. Goods may be warm for
 an hour. `logging` reports the manufacturer's logger, and `measuring` a thermometer. Both cover the
 last 25 minutes for each `warm` or `cool`, and `pause` skips that much time. `mixing` makes its last
-item of the other goods. The name of `z` is too long for links.
+item of the other goods, and `declaring 2` withdraws the event two before. The name of `z` is too
+long for links.
 """
 
 from collections.abc import Iterable
@@ -20,14 +21,17 @@ from chain.types import DAY_MS, MINUTE_MS
 from ledger.schema.goods import RECENT_EVENTS_MAX, ProductRegister, SupplyCapture
 from ledger.schema.supply_fields import LotFacts, Reading
 from ledger.state import decoded
-from ledger.supply.custody import holds_in
+from ledger.supply.custody import custody_of, holds_in
 from ledger.supply.holdings import free_at
 from ledger.supply.queries.alerts import alerts
+from ledger.supply.queries.items import holders
+from ledger.supply.queries.recalled import dispensings
 from ledger.supply.timeline import LOOK_BACK_MAX
 from ledger.supply.usage import PIECE
 from tests.ledger.harness import digest, person
 from tests.ledger.supply.events.totes import MEMBERS, World
 from tests.ledger.supply.harness import COLD, GTIN, TAG, SupplyHarness, groups, pack, quantities
+from tests.ledger.supply.quality_harness import RECALL, recall
 from tests.ledger.supply.stock_reference import check_blocked
 from tests.support.campaign import budget
 
@@ -56,10 +60,14 @@ class Trip(SupplyHarness):
             assert self.commission("manufacturer", each).ok
         assert self.commission("manufacturer", quantities=_bags(10), lot=None).ok
         self.lines, self._at_ms = history.split(", "), self.timestamp_ms
-        self.actions = [self._action(*it.split()[1:]) for it in self.lines]
+        self.actions = list[SupplyCapture]()
+        for line in self.lines:
+            self.actions.append(self._action(*line.split()[1:]))
         self.pass_time(self._at_ms - self.timestamp_ms + 2 * STEP_MS)
 
     def _action(self, step: str, *words: str) -> SupplyCapture:
+        if step == "declaring":
+            return replace(self.actions[-int(words[0])], declaration=digest(f"{len(self.actions)}"))
         temperatures = [_CELSIUS[it] for it in words if it in _CELSIUS]
         start_ms, device = self._at_ms, LOGGER if step == "logging" else None
         self._at_ms += STEP_MS * max(len(temperatures), 1)
@@ -92,14 +100,14 @@ class Trip(SupplyHarness):
         action = replace(self.actions[index], may_wait=may_wait, heavy=heavy)
         return self.capture(MEMBERS[self.lines[index][0]], action).ok
 
-    def play(self, order: Iterable[int]) -> list[str]:
+    def play(self, order: Iterable[int], *, waits_end: bool = True) -> list[str]:
         """Captures events in `order`, retries those that wait, and returns the rejected ones."""
         waiting = list[int]()
         for index in order:
             waiting = sorted([*waiting, index])
             while accepted := [it for it in waiting if self.accepts(it)]:
                 waiting = [it for it in waiting if it not in accepted]
-        return [self.lines[it] for it in waiting if not self.accepts(it, may_wait=False)]
+        return [self.lines[it] for it in waiting if not self.accepts(it, may_wait=not waits_end)]
 
     def held(self) -> str:
         """Returns the packs that are on hold, and then the number of bags if the hospital has any
@@ -356,6 +364,111 @@ def test_members_learn_that_goods_were_spoiled_before_their_use(history: str, to
     assert "".join(it for it in "HW" if "shipment.corrected" in trip.alerted(MEMBERS[it])) == told
     if "H shipping i W" in history:
         assert bool(trip.custody(ITEMS["i"]).holds) == ("W" in told)
+
+
+def outcome(trip: Trip) -> dict[str, Any]:
+    """Returns where the goods are, their lots and holds, and whom a recall of `a` would list."""
+    check_blocked(trip)
+    found: dict[str, Any] = {}
+    for name in "abij":
+        it = custody_of(decoded(trip.state), ITEMS[name])
+        if it and it.status != "undone":
+            stock = [(place, each.pieces) for place, each in holders(trip.state, it.entry.lot, 9)]
+            found[name] = it.custodian, it.status, it.containers, bool(it.holds), stock
+    assert trip.submit("regulator-admin", recall(PACKS["a"])).ok
+    listed = (dispensings(trip.state, RECALL, it, 9).dispensings for it in ("hospital", "pharmacy"))
+    return found | {"patients": {it.event.event_time_ms for each in listed for it in each}}
+
+
+@pytest.mark.parametrize(
+    "history",
+    [
+        "H mixing a i, H attaching i, H administering i",
+        "H mixing a i, H packing i b, H packing K i, H dispensing K",
+        "H mixing a i, H packing i b, H mixing i j, H administering j",
+        "H mixing a i, H packing i b, H dispensing i, H receiving i returned",
+        "H mixing a i damaged, H packing i b, H shipping i returned W",
+        "H mixing a i, H attaching i, H decommissioning i",
+        "H mixing a i | H declaring 1, H mixing b i",
+        "H mixing a i | H declaring 1, H mixing a b i",
+        "H mixing a i, H mixing a j, H declaring 2, H administering j",
+        "H mixing a i, H mixing a j, H declaring 2, H declaring 2",
+        "H mixing a i, H mixing a j, H inspecting a damaged, H administering j",
+        "H mixing a i | H inspecting a damaged, H inspecting a conformant",
+        "H mixing a i, H inspecting a damaged, H inspecting a conformant, H inspecting a damaged",
+    ],
+)
+def test_compounding_has_one_result_in_any_order(history: str) -> None:
+    text, first = f"{STOCKED}, {history.replace(' |', ',')}", 2 + history.count("|")
+    results = []
+    for order in permutations(range(first, len(text.split(", ")))):
+        trip = Trip(text)
+        assert trip.play([*range(first), *order], waits_end=False) == [], order
+        results.append(outcome(trip))
+        assert results[-1] == results[0], order
+
+
+@pytest.mark.parametrize(
+    ("history", "rejected"),
+    [
+        ("H mixing a i, H inspecting a damaged, H mixing a j", "H mixing a j"),
+        ("H mixing a i, W inspecting a damaged", "W inspecting a damaged"),
+        (
+            "*M holding c, M shipping c H, H mixing c i, *H inspecting c conformant",
+            "H inspecting c conformant",
+        ),
+        ("*H mixing a i, H measuring a warm", "H mixing a i"),
+        (
+            "H packing K a, H inspecting K damaged, H unpacking K, *H mixing a i, H holding a",
+            "H mixing a i",
+        ),
+        ("*H mixing a i, H commissioning i, H packing i b", "H mixing a i"),
+        ("*H mixing a i, M packing i c, M shipping i H", "H mixing a i"),
+        (
+            "*H mixing a i, H packing i b, H shipping i W, W packing i b, W attaching i",
+            "H mixing a i",
+        ),
+        ("*H mixing a i, H attaching i, H dispensing i, H packing i b", "H mixing a i"),
+        ("H packing i b, H mixing a i", "H mixing a i"),
+        ("H mixing a i, H mixing b i", "H mixing b i"),
+    ],
+)
+def test_compounding_sheds_no_hold_and_takes_no_label(history: str, rejected: str) -> None:
+    lines = f"{STOCKED}, {history}".split(", ")
+    trip = Trip(", ".join(lines).replace("*", ""))
+    assert trip.play(sorted(range(len(lines)), key=lambda it: "*" in lines[it])) == [rejected]
+
+
+@pytest.mark.parametrize("is_recalled", [False, True])
+def test_a_label_outlasts_its_late_making_but_keeps_a_recall(is_recalled: bool) -> None:
+    trip = Trip("M mixing a i, M packing i b, M shipping i H, M declaring 3")
+    assert trip.play([1, 2, 0]) == []
+    assert not is_recalled or trip.submit("regulator-admin", recall(PACKS["a"])).ok
+    assert trip.accepts(3) != is_recalled
+    assert bool(trip.custody(ITEMS["i"]).entry.lot) == is_recalled
+    assert trip.receive("hospital", ITEMS["i"]).ok
+
+
+def test_reports_do_not_prolong_an_open_vial() -> None:
+    trip = Trip("M shipping a H, H mixing a i, H mixing a j")
+    assert trip.play([0, 1]) == []
+    trip.pass_time(28 * DAY_MS)
+    for disposition in ("damaged", "conformant"):
+        assert trip.observe("hospital", "inspecting", PACKS["a"], disposition=disposition).ok
+    assert trip.alerted("hospital") == set()
+    again = replace(trip.actions[2], event_time_ms=trip.timestamp_ms)
+    assert trip.capture("hospital", again).code == "supply.final"
+
+
+@pytest.mark.parametrize("named", ["", "a "])
+@pytest.mark.parametrize("use", ["mixing 10 i", "administering 10", "shipping 10"])
+def test_a_report_of_a_used_up_lot_alerts_until_its_release(named: str, use: str) -> None:
+    reports = f"H inspecting {named}10 damaged, H inspecting {named}10 conformant"
+    trip = Trip(f"M shipping a 10 H, H receiving a 10, {reports}, H {use}")
+    assert trip.play([0, 1, 4, 2], waits_end=False) == []
+    assert "quarantine" in trip.alerted("hospital")
+    assert trip.accepts(3)
+    assert "quarantine" not in trip.alerted("hospital")
 
 
 def test_a_products_label_cannot_block_a_report() -> None:

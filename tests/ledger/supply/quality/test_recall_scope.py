@@ -158,7 +158,6 @@ def test_a_recording_and_a_second_use_can_be_reversed(chain: SupplyHarness) -> N
     recording = mixing(chain, PACKS[3], BAG, binding=False)
     assert all(chain.capture("hospital", each).ok for each in (first, second, recording))
     assert not chain.capture("pharmacy", mixing(chain, PACKS[2], "urn:example:bag:3")).ok
-    assert chain.declare("hospital", first).code == "supply.not_undoable"
     assert all(chain.declare("hospital", each).ok for each in (second, recording))
     assert chain.custody(PACKS[2]).status == "consumed"
     assert chain.submit(MAKER, recall(PACKS[3])).ok
