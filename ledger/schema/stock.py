@@ -11,6 +11,7 @@ from ledger.schema.supply_fields import Amount, Item, LotName, Status
 from ledger.schema.table import MeteredTable, Table, terminated, text, uint64
 
 CARD_LINES_MAX: Final = 128
+COUNTS_MAX: Final = 4
 DEBTS_MAX: Final = 64
 DEBTS_STORED_MAX: Final = 2 * DEBTS_MAX
 """This leaves room for the debts of voiders whose goods a receipt takes back."""
@@ -59,8 +60,8 @@ class CardLine(Record, frozen=True):
     """What happened to a member's amount of a lot at one event time, in millionths of its unit.
 
     `change` is the change in stock, and `packed` the change in the part that is in containers.
-    Without a receiving event, `implied` arrived unpacked, and `carried` in containers. `counted` is
-    the stock that a count found. For a receipt or voiding, `shipped_ms` is the time of the earliest
+    Without a receiving event, `implied` arrived unpacked, and `carried` in containers. `counts` has
+    the stock that counts found. For a receipt or voiding, `shipped_ms` is the time of the earliest
     shipping. `awaited` is the part of a receipt that has no shipping yet, and so is not in stock.
     Without `shipped_ms`, it is a ward's return, which awaits a dispensing. `issued` is the unpacked
     amount that was reported as dispensed or sold, which is negative for a return.
@@ -71,12 +72,17 @@ class CardLine(Record, frozen=True):
     dispensed: int = 0
     administered: int = 0
     implied: Unsigned = 0
-    counted: Unsigned | None = None
+    counts: Annotated[tuple[Unsigned, ...], Meta(max_length=COUNTS_MAX)] = ()
     packed: int = 0
     carried: Unsigned = 0
     awaited: Unsigned = 0
     shipped_ms: Milliseconds | None = None
     issued: int = 0
+
+    @property
+    def counted(self) -> int | None:
+        """The stock that a count found. Of several with the same time, the last to arrive wins."""
+        return self.counts[-1] if self.counts else None
 
 
 class RouteLine(Record, frozen=True):

@@ -19,6 +19,7 @@ from ledger.schema.goods import LOT
 from ledger.schema.stock import (
     CARD,
     CARD_LINES_MAX,
+    COUNTS_MAX,
     HOLD_LOG,
     Balance,
     CardEntry,
@@ -88,7 +89,7 @@ def last_surplus(card: CardEntry) -> tuple[int, int]:
     balance, found = card.opening, (0, 0)
     for line in card.lines:
         if line.counted is not None:
-            expected = balance_of(balance, [replace(line, counted=None)]).stock
+            expected = balance_of(balance, [replace(line, counts=())]).stock
             if line.counted > expected:
                 found = line.at_ms, line.counted - expected
         balance = balance_of(balance, [line])
@@ -105,7 +106,7 @@ def with_line(card: CardEntry, new: CardLine) -> CardEntry:
         old.dispensed + new.dispensed,
         old.administered + new.administered,
         old.implied + new.implied,
-        old.counted if new.counted is None else new.counted,
+        (*old.counts, *new.counts)[-COUNTS_MAX:],
         old.packed + new.packed,
         old.carried + new.carried,
         old.awaited + new.awaited,

@@ -3,25 +3,23 @@
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import EVENT, HOLDING, LOT, History
+from ledger.schema.goods import HOLDING, LOT
 from ledger.schema.stock import COUNTED, CardEntry, CardLine, CountedEntry
 from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply import cards
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.implied import unpack_loss
-from ledger.supply.histories import latest
 from ledger.supply.holdings import ask_for_count, has_goods
 from ledger.supply.late.draws import explain_surplus, unfetch_counted
 from ledger.supply.late.recounting import date_containers
 from ledger.supply.packed_amounts import containers_at, incoming
-from ledger.supply.timeline import LOOK_BACK_MAX, is_effective
 from ledger.supply.usage import PIECE
 
 
-def count(context: EventContext, withdrawn: int = 0) -> None:
+def count(context: EventContext) -> None:
     """Enters a count on the member's stock cards. For an error declaration, it removes the count
-    instead, and `withdrawn` is the number of the event that entered it."""
+    instead."""
     state, member, action = context.state, context.organization, context.action
     for index, quantity in enumerate(action.quantities):
         name, field, at_ms = quantity.item_class, f"quantities[{index}]", action.event_time_ms
@@ -37,11 +35,12 @@ def count(context: EventContext, withdrawn: int = 0) -> None:
             raise Rejected("supply.count_too_old", "event_time_ms")
         LOT.put(state, name, entry=replace(lot, history=context.history(name, lot.history)))
         if action.declares_error:
-            if _is_corrected(context, name, lot.history, withdrawn):
-                continue
-            lines = [replace(it, counted=None) if it.at_ms == at_ms else it for it in card.lines]
+            is_zero = action.action == "DELETE" or lot.unit is None
+            counted = 0 if is_zero else millionths(quantity.amount)
+            lines = [_without(it, counted) if it.at_ms == at_ms else it for it in card.lines]
             context.cards[member, name] = replace(card, lines=tuple(lines))
-            unfetch_counted(context, name)
+            if not any(it.counts and it.counts[-1] >= counted for it in lines if it.at_ms == at_ms):
+                unfetch_counted(context, name)
             context.review(member, name, 0)
         else:
             known = COUNTED.get(state, member) or CountedEntry(0)
@@ -54,16 +53,10 @@ def count(context: EventContext, withdrawn: int = 0) -> None:
     context.settle()
 
 
-def _is_corrected(context: EventContext, lot: str, history: History, number: int) -> bool:
-    """Returns True if a count with the same time has taken the place of event `number`."""
-    numbers = latest(context.state, lot, history, LOOK_BACK_MAX)
-    events = filter(None, (EVENT.get(context.state, it) for it in numbers if it > number))
-    action = context.action
-    same = context.organization, action.event_time_ms, action.step, action.disposition
-    return any(
-        is_effective(it) and (it.organization, it.event_time_ms, it.step, it.disposition) == same
-        for it in events
-    )
+def _without(line: CardLine, counted: int) -> CardLine:
+    """Returns `line` without one count of `counted`. Any other with its time takes its place."""
+    at = line.counts.index(counted) if counted in line.counts else len(line.counts)
+    return replace(line, counts=(*line.counts[:at], *line.counts[at + 1 :]))
 
 
 def _is_outdated(context: EventContext, quantity: ClassQuantity, unit: str | None) -> bool:
@@ -102,7 +95,7 @@ def _counted(
     counted = counted if unit else _without_packs(context, quantity)
     packed = millionths(holding.packed) if holding and holding.packed else 0
     before = cards.balance_of(card.opening, card.lines).stock
-    card = cards.with_line(card, CardLine(context.action.event_time_ms, counted=counted))
+    card = cards.with_line(card, CardLine(context.action.event_time_ms, counts=(counted,)))
     after = cards.balance_of(card.opening, card.lines).stock
     cases = containers_at(context.state, quantity.item_class, incoming(context.organization))
     if context.action.may_wait and after > before and any(cases):

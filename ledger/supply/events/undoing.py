@@ -72,7 +72,7 @@ def undo(context: EventContext) -> int | None:
             raise Rejected("supply.not_undoable", "event")
         context.unmatched = [each.item_class for each in action.quantities]
     if entry.binding and is_count(action):
-        count(context, withdrawn=number.number)
+        count(context)
     elif entry.binding:
         _undo_steps(context, number.number, entry)
     elif context.rule.effect == "transform":
