@@ -50,7 +50,7 @@ from ledger.supply.late import draws, handovers, refills, returns, reviewing, se
 from ledger.supply.late.arranging import Late
 from ledger.supply.late.relocating import note_corrections
 from ledger.supply.naming import subjects_at
-from ledger.supply.quality.late_reports import follow_packing, follow_verdict
+from ledger.supply.quality.late_reports import follow_packing, follow_verdict, restore_holds
 from ledger.supply.quality.readings import measure
 from ledger.supply.quality.spoiled import follow_products
 from ledger.supply.quality.verdicts import (
@@ -208,6 +208,7 @@ def apply_event(context: EventContext) -> int | None:
         number = undoing.undo(context)
         context.settle()
         delivering.pass_on_holds(context)
+        restore_holds(context)
         return number
     if context.action.binding and is_count(context.action):
         counting.count(context)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from ledger.schema.goods import (
     CONTAINER,
     EVENT,
+    EVENT_NUMBER,
     HELD_BY_EVENT,
     HELD_BY_LATE_REPORT,
     HELD_RECALLED,
@@ -25,7 +26,7 @@ from ledger.supply.contradictions import long_timeline
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.picking import custody
 from ledger.supply.events.steps import rule_of
-from ledger.supply.histories import latest
+from ledger.supply.histories import latest, newest_first
 from ledger.supply.naming import names_in
 from ledger.supply.quality.cold_chain import Limits, exceeds, limits_of_classes, strictest
 from ledger.supply.quality.holds import lift_hold, place_hold
@@ -53,6 +54,8 @@ from ledger.supply.timeline import (
 
 _REPORTING: Final = ("observe", "receive", "accept", "pack", "unpack")
 """The events that leave goods with their member, who may have passed them on since."""
+_RELEASING: Final = (*_REPORTING, "void")
+_HELD: Final = RemarkEntry("held")
 
 
 def follow_verdict(context: EventContext) -> None:
@@ -74,6 +77,53 @@ def follow_verdict(context: EventContext) -> None:
                     _hold(context, stay, context.at_ms)
                 elif context.verdict == "release" and not stay.amount:
                     _release(context, stay.goods, events)
+
+
+def restore_holds(context: EventContext) -> None:
+    """Holds the items of a reversed release, if only that had answered a problem. Like a late
+    report, this follows them and their contents to wherever they are now."""
+    action, at_ms = context.action, context.at_ms
+    found = EVENT_NUMBER.get(context.state, action.event, context.request.author, action.binding)
+    event = EVENT.get(context.state, found.number) if found and action.binding else None
+    if event is None or not _is_release(event):
+        return
+    for item in dict.fromkeys(context.named()) if context.rule.effect in _RELEASING else ():
+        if not _is_unanswered(context, item):
+            continue
+        context.touch_containers(custody(context, item).containers)
+        for stay in stays_in(context, Stay(item, at_ms, NEVER), at_ms):
+            # A corrective release has the same time.
+            if stay.until_ms <= _released_ms(context, item, at_ms - 1):
+                _hold(context, stay, at_ms - 1)
+
+
+def _is_unanswered(context: EventContext, item: str) -> bool:
+    """Returns True if, at the event's time, no release had followed a problem with `item`, or with
+    a container that it had left."""
+    released_ms, is_held = _last_verdict(context, item, context.at_ms)
+    around = custody(context, item).containers
+    stays = _enclosing(context, Stay(item, released_ms, context.at_ms))
+    left = (it for it in stays if it.goods not in {item, *around})
+    return is_held or any(_last_verdict(context, it.goods, it.until_ms)[1] for it in left)
+
+
+def _last_verdict(context: EventContext, item: str, until_ms: int) -> tuple[int, bool]:
+    """Returns the time of an item's last report or release up to `until_ms`, and True for a report.
+    A report that was declared an error counts, because its hold stays."""
+    state, last = context.state, (0, 0, False)
+    assert state.history_meter is not None, "only events restore holds"
+    for number in newest_first(state, item, context.known(item).history):
+        state.history_meter.spend(1)
+        event = EVENT.get(state, number)
+        if event is None or event.declares_error or time_of(event) > until_ms:
+            continue
+        if event.recorded_ms < last[0]:
+            break
+        if rule_of(event).effect == "finish" and REMARK.get(state, number, item) != _HELD:
+            continue  # The event has used the item up instead of holding it.
+        if event.reports_problem or (is_effective(event) and _is_release(event)):
+            last = max(last, (time_of(event), number, event.reports_problem))
+    return last[0], last[2]
 
 
 def follow_packing(context: EventContext) -> None:
@@ -226,7 +276,7 @@ def mark_held(context: EventContext, item: str) -> None:
         place_hold(context.state, item, HELD_BY_LATE_REPORT)
     if not context.is_named(item):  # Its history has to show why it is on hold.
         context.write(item, context.known(item))
-        REMARK.put(context.state, context.number, item, entry=RemarkEntry("held"))
+        REMARK.put(context.state, context.number, item, entry=_HELD)
 
 
 def _release(context: EventContext, item: str, answered: list[EventEntry]) -> None:
