@@ -109,11 +109,14 @@ class HoldLog:
         holds = (it for it in self._lines[::-1] if it.change > 0 and it.at_ms > at_ms)
         return [it for it in holds if it == HoldLine(it.at_ms, it.change)]
 
-    def brought_at(self, at_ms: int) -> int:
-        """Returns the most that an event at `at_ms` can have put on hold here."""
+    def brought_at(self, at_ms: int, *, with_reports: bool) -> int:
+        """Returns the most that an event at `at_ms` can have put on hold here. `with_reports`
+        includes the holds that look like the custodian's own reports."""
         holds = (it for it in self._lines if it.change > 0)
         return sum(
-            [it.change for it in holds if it.caused_by or at_ms in {it.at_ms, it.delivered_ms}]
+            it.change
+            for it in holds
+            if it.caused_by or it.delivered_ms == at_ms or (with_reports and it.at_ms == at_ms)
         )
 
     def doubtful(self) -> list[HoldLine]:
@@ -261,9 +264,10 @@ class HoldLog:
         return is_raised
 
     def withdraw_release(self, at_ms: int, count: int) -> None:
-        """Takes `count` off the releases at `at_ms`, which may include a corrective one."""
+        """Takes `count` off the releases at `at_ms`, which may include a corrective one. Goods
+        that left then look alike, so this begins with the last line, which holds the most."""
         lines = list(self._lines)
-        for index, line in enumerate(lines):
+        for index, line in reversed(list(enumerate(lines))):
             if line.at_ms == at_ms and (part := min(count, -line.change)) > 0:
                 lines[index], count = replace(line, change=line.change + part), count - part
         if lines != self._lines:

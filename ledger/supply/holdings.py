@@ -350,6 +350,10 @@ class Moves:
         for item_class, count in tally.amounts.items():
             self._change(item_class, location, 0, 0, sign * count)
 
+    def target_of(self, lot: str, location: str) -> str | None:
+        """Returns where the unpacked goods of a lot go from `location`, if any leave."""
+        return self._targets.get((lot, location))
+
     def sources(self) -> list[tuple[str, str]]:
         """Returns each (lot, location) from which goods are moved."""
         return [at for at, change in self._changes.items() if min(change[:2]) < 0]

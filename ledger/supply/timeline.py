@@ -45,6 +45,7 @@ _FURTHER_USES: Final = (
     ("consumed", "consumed"),
     ("destroyed", "destroyed"),
 )
+_RECOMMISSIONED: Final = ("repeated", "commission")
 _STEPS_PER_READ: Final = 4
 """Going through this many moves again, to follow an item, counts as reading one entry."""
 _CHAIN_MAX: Final = 32
@@ -152,13 +153,18 @@ def _without_paperwork(moves: list[Move]) -> list[Move]:
 
 
 class Timeline:
-    """Reads each item's history once. Raises `Rejected` after more than `READS_MAX` entries. With
+    """Reads each item's history once. Raises `Rejected` after more than `reads_max` entries. With
     `before`, it ignores the event with that number and those that arrived after it. It reads the
     latest `look_back` events of an item. The running event, if any, pays for the reads."""
 
     def __init__(
-        self, state: EntryReader, before: int | None = None, look_back: int | None = None
+        self,
+        state: EntryReader,
+        before: int | None = None,
+        look_back: int | None = None,
+        reads_max: int | None = None,
     ) -> None:
+        self._reads_max = reads_max or READS_MAX
         self._look_back = look_back or LOOK_BACK_MAX
         self._before = before
         self._state = state
@@ -538,7 +544,7 @@ class Timeline:
         self.reads += count
         if isinstance(self._state, Overlay) and self._state.history_meter:
             self._state.history_meter.spend(count)
-        if self.reads > READS_MAX:
+        if self.reads > self._reads_max:
             raise Rejected("supply.overtaken", "items")
 
     def _moves_of(self, item: str) -> list[Move]:
@@ -604,7 +610,7 @@ class Timeline:
         effect, is_guess = rule.effect, kind == "unnamed"
         if not is_effective(event) or effect in ("observe", "detach") or kind == "retracted":
             return None
-        if kind == "held" and rule.status != "destroyed":
+        if (kind == "held" and rule.status != "destroyed") or (kind, effect) == _RECOMMISSIONED:
             return None
         if is_child and effect not in ("pack", "unpack") and not is_guess:
             return None

@@ -33,6 +33,7 @@ from ledger.schema.goods import (
 from ledger.schema.identity import ORGANIZATION
 from ledger.schema.stock import (
     CORRECTED,
+    HOLD_LOG,
     ROUTE_LOG,
     CardEntry,
     CardLine,
@@ -158,7 +159,9 @@ class EventContext:
         """When the event happened, which cannot be in the future."""
         self.found_ms = self.at_ms
         """When the problem began that the event reports. Its readings can be earlier than it."""
-        self.timeline = Timeline(self.state)
+        # A declaration cannot be divided, so it may use all the reads that its weight pays for.
+        meter = self.state.history_meter if action.declares_error else None
+        self.timeline = Timeline(self.state, reads_max=meter.left if meter else None)
         self.timeline_before = Timeline(self.state, before=number)
         """The histories without this event, even once it is stored."""
         self.onsets = Onsets(request, action, rule.effect)
@@ -782,7 +785,12 @@ class EventContext:
             return 0
         if action.declares_error and member == location:
             # Taking back more holds than the event brought would free the member's damaged goods.
-            return HoldLog(self.state, lot, location).brought_at(self.at_ms)
+            origin = self.moves.target_of(lot, location)
+            is_marked = self.verdict == "hold" or member != self.organization
+            may_hold = is_marked or not origin or bool(HOLD_LOG.get(self.state, lot, origin))
+            if origin and not may_hold and parts_of(origin)[2] != "active":
+                return 0  # Unlike a delivery, such a return cannot bring a provisional hold.
+            return HoldLog(self.state, lot, location).brought_at(self.at_ms, with_reports=may_hold)
         if action.declares_error:
             is_first = True
         elif receiver and self.rule.effect in {"receive", "accept"}:
