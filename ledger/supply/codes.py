@@ -212,7 +212,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.lot_differs": Explanation(
             "The ledger knows this pack, but as part of another lot.",
-            "Compare the label with the supplier's file. If they agree, report it as suspect.",
+            "If you commissioned it wrongly, declare that event an error. Otherwise, compare the "
+            "label with the supplier's file, and report the pack as suspect if they agree.",
         ),
         "supply.not_held": Explanation(
             "The event is marked despite_hold, but it does not dispense goods that are on hold.",

@@ -231,6 +231,9 @@ class _Commissioner:
         assert found is not None, "the item must exist in the state before this call"
         vouch = found.entry.vouch
         if vouch is None or vouch.exporter is not None or context.rule.effect != "commission":
+            is_here = (found.custodian, found.status) == (context.organization, "active")
+            if is_here and context.action.may_wait and context.rule.effect == "commission":
+                raise Rejected("supply.lot_differs")  # The first event may be declared an error.
             raise Rejected("supply.already_commissioned")
         context.before = "active"
         if not suspicions_cleared(context.state, item):

@@ -250,7 +250,7 @@ class _Steps:
     def _note(self, found: Custody, *, is_inside: bool) -> None:
         """Adds a repeat to the item's history, because the events that came between may be late."""
         context = self._context
-        is_move = is_inside or self._effect not in {"commission", "transform"}
+        is_move = is_inside or self._effect != "transform"
         if is_move and not REMARK.get(context.state, context.number, found.item):
             context.write(found.item, found.entry)
             remark = RemarkEntry("repeated", packed=found.entry.packed if is_inside else None)

@@ -6,6 +6,8 @@ were reversed too. The items keep any quality holds and time out of temperature 
 Both events stay in the history and link to each other.
 """
 
+from collections.abc import Callable
+from functools import partial
 from itertools import islice
 from typing import Final
 
@@ -13,7 +15,15 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from chain.types import DAY_MS
-from ledger.schema.goods import EVENT, EVENT_NUMBER, ITEM, RECENT_EVENTS_MAX, REMARK, EventEntry
+from ledger.schema.goods import (
+    EVENT,
+    EVENT_NUMBER,
+    IMPLIED,
+    ITEM,
+    RECENT_EVENTS_MAX,
+    REMARK,
+    EventEntry,
+)
 from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply.amounts import millionths
 from ledger.supply.dispensings import remove_dispensing
@@ -36,17 +46,17 @@ from ledger.supply.events.restocking import return_by_lot, reverse_restock
 from ledger.supply.events.shipping import reverse_shipment
 from ledger.supply.events.steps import RETURNED, is_count, is_ending, rule_of
 from ledger.supply.events.transforming import is_draw, reverse_recording, reverse_transformation
-from ledger.supply.histories import NO_HISTORY, latest, numbers_between
+from ledger.supply.histories import numbers_between
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.late.arranging import Late
-from ledger.supply.late.settling import unsettle
+from ledger.supply.late.settling import events_since, is_moot, unsettle
 from ledger.supply.timeline import LOOK_BACK_MAX, is_effective, time_of
 
 UNDO_MS: Final = 30 * DAY_MS
 """How long an event can be reversed, in block time."""
 EVENTS_SEARCHED_MAX: Final = RECENT_EVENTS_MAX
 """An event that moved or changed items can be reversed only if it is among this many latest events
-of each of those items."""
+of each of those items, apart from those that `events_since` omits."""
 
 
 def undo(context: EventContext) -> int | None:
@@ -101,13 +111,15 @@ def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
     """Reverses the binding event `number`, and the unpacking that it implied."""
     unsettle(context, number)
     repeated = _check_repeats(context, number, entry)
-    context.guard = guard = _Guard(context, number).check
+    context.guard = guard = partial(_check_latest, context, number)
     picked = load_steps(context, number)
     return_by_lot(context)
     late = Late(context)
     late.load(number)
     if context.rule.effect == "detach":
         context.skipped.clear()  # Even after a late removal, attaching needs the item at hand.
+    if context.rule.effect == "commission" and not entry.vouched:
+        _keep_repeated(context, number, repeated, guard)
     if not is_repeat(context):
         with late.borrowing():
             _reverse(context, number, entry)
@@ -140,19 +152,39 @@ def _check(context: EventContext, entry: EventEntry) -> None:
 
 
 def _check_repeats(context: EventContext, number: int, entry: EventEntry) -> list[str]:
-    """Returns the items of event `number` that have later events with a remark, such as repeats."""
+    """Returns the items of event `number` that have later events, which may be repeats."""
     state, found = context.state, dict[str, None]()
     for item in context.named() if context.rule.effect not in {"observe", "use"} else ():
-        known = ITEM.get(state, item)
-        history = known.history if known else NO_HISTORY
-        since = numbers_between(state, item, history, number + 1, context.number)
-        for each in islice(since, LOOK_BACK_MAX):  # The rest could not see the event.
-            remark = REMARK.get(state, each, item)
-            if remark and (late := EVENT.get(state, each)) and is_effective(late):
-                if remark.packed is None and _rests_on(context, entry, late, remark.kind):
-                    raise Rejected("supply.not_undoable", "event")
-                found[item] = None
+        if not (known := ITEM.get(state, item)) or known.history.events[-1] <= number:
+            continue
+        found[item] = None
+        # The rest could not see the event.
+        for each in islice(events_since(context, number, item), LOOK_BACK_MAX):
+            remark, late = REMARK.get(state, each, item), EVENT.get(state, each)
+            if remark is None or remark.packed is not None:
+                continue
+            if late and is_effective(late) and _rests_on(context, entry, late, remark.kind):
+                raise Rejected("supply.not_undoable", "event")
     return list(found)
+
+
+def _keep_repeated(
+    context: EventContext, number: int, items: list[str], guard: Callable[[str], None]
+) -> None:
+    """Leaves out those `items` of the commissioning `number` that the member has commissioned
+    again. That repeat counts as their commissioning from now on."""
+    state, member = context.state, context.organization
+    for item in [it for it in items if it not in context.skipped]:
+        guard(item)
+        for each in events_since(context, number, item):
+            late = EVENT.get(state, each)
+            is_own = late and is_effective(late) and late.organization == member
+            if late and is_own and rule_of(late).effect == "commission":
+                REMARK.put(state, each, item, entry=None)
+                IMPLIED.put(state, each, item, entry=None)
+                context.skipped[item] = None
+                context.write(item, context.known(item))
+                break
 
 
 def _rests_on(context: EventContext, entry: EventEntry, late: EventEntry, kind: str) -> bool:
@@ -171,41 +203,22 @@ def _rests_on(context: EventContext, entry: EventEntry, late: EventEntry, kind: 
     return is_ending(late) and kind in {"passed", "repeated"}
 
 
-class _Guard:
-    """Prevents the reversal of an event while any of its items has a later, unreversed event."""
-
-    def __init__(self, context: EventContext, number: int) -> None:
-        self._context = context
-        self._number = number
-        self._reversed: dict[int, bool] = {}
-
-    def check(self, item: str) -> None:
-        """Raises `Rejected` if `item` has a later event that has not been reversed."""
-        history, opened = self._context.known(item).history, self._context.container(item).opened
-        if self._number < opened < self._context.number and not self._is_reversed(opened):
-            raise Rejected("supply.not_undoable")
-        for number in latest(self._context.state, item, history, EVENTS_SEARCHED_MAX):
-            if number == self._number:
-                return
-            remark = REMARK.get(self._context.state, number, item)
-            is_moot = remark is not None and remark.kind in {"repeated", "passed", "stocked"}
-            if remark is None:
-                is_moot = is_draw(self._context.state, number, item)
-            elif remark.is_late_making:
-                is_moot = True
-            elif remark.kind == "held":
-                is_moot = not ((it := EVENT.get(self._context.state, number)) and is_ending(it))
-            if not (is_moot or number == self._context.number or self._is_reversed(number)):
-                break
+def _check_latest(context: EventContext, number: int, item: str) -> None:
+    """Raises `Rejected` if `item` has an event after event `number` that has not been reversed."""
+    state, history = context.state, context.known(item).history
+    later = list(islice(events_since(context, number, item), EVENTS_SEARCHED_MAX))
+    is_listed = any(numbers_between(state, item, history, number, number))
+    if not is_listed or len(later) == EVENTS_SEARCHED_MAX:
         raise Rejected("supply.not_undoable")
-
-    def _is_reversed(self, number: int) -> bool:
-        found = self._reversed.get(number)
-        if found is None:
-            entry = EVENT.get(self._context.state, number)
-            assert entry is not None, "an event in an item's history is missing"
-            found = self._reversed[number] = entry.error is not None
-        return found
+    remarks = {it: REMARK.get(state, it, item) for it in later}
+    if number < (opened := context.container(item).opened) < context.number:
+        remarks[opened] = None
+    for each, remark in remarks.items():
+        event = EVENT.get(state, each)
+        assert event is not None, "an event in an item's history is missing"
+        is_use = each != opened and remark is None and is_draw(state, each, item)
+        if event.error is None and not (is_use or is_moot(event, remark)):
+            raise Rejected("supply.not_undoable")
 
 
 def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # noqa: C901 - one match

@@ -646,7 +646,11 @@ class Late:
         created. Another member can have had it first only if its history begins with an arrival."""
         context, moves = self._context, self._timeline.after(item, self._context.at_ms)
         entry = context.known(item)
-        if not any(each.is_filling for each in moves):
+        # A withdrawn packing leaves a container whose history begins with its member's next move.
+        is_own = entry.contains and not self._timeline.is_cut(item)
+        is_own = is_own and any(it.member == self._member for it in moves[:1])
+        is_own = is_own and all(it.effect != "commission" for it in moves)
+        if not (is_own or any(each.is_filling for each in moves)):
             return None
         holder = moves[0].member
         is_shared = not (entry.lot or entry.vouch or any(it.effect == "commission" for it in moves))

@@ -4,8 +4,9 @@
 reads the moves in the order of their times, so their order of arrival does not matter.
 """
 
+from collections.abc import Iterator
 from functools import cache
-from itertools import pairwise, takewhile
+from itertools import islice, pairwise, takewhile
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -34,8 +35,8 @@ from ledger.supply.custody import Custody, item_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody, is_untouched
 from ledger.supply.events.shipping import TRANSIT_MS, new_shipment, write_shipment
-from ledger.supply.events.steps import IN_STOCK, RETURNED, rule_of
-from ledger.supply.histories import latest
+from ledger.supply.events.steps import IN_STOCK, RETURNED, is_ending, rule_of
+from ledger.supply.histories import NO_HISTORY, latest, numbers_between
 from ledger.supply.inquiries import contradiction_kinds, has_inquiry, open_inquiry
 from ledger.supply.late.handovers import add_contents
 from ledger.supply.late.relocating import (
@@ -478,7 +479,8 @@ def _loose_destination(
     """Returns the destination of an item that the move `last` leaves in no container."""
     found = custody(context, item)
     receipts = context.container(item).receipts if last.effect == "ship" else ()
-    has_arrived = any(it.member == last.holder and it.at_ms > last.at_ms for it in receipts)
+    arrivals = (it for it in receipts if it.member == last.holder and it.at_ms > last.at_ms)
+    has_arrived = any(not _is_withdrawn(context, item, it) for it in arrivals)
     # A container was assumed to come back with its last pack, but had more, or had not left yet.
     is_back = last.effect == "ship" and holder_of(context, found) != last.holder
     is_refuted = is_back and (
@@ -498,6 +500,13 @@ def _loose_destination(
         return None if is_there else place_underway(context, last)
     is_there = (found.custodian, found.shipment, found.containers) == (last.holder, None, ())
     return None if is_there and found.status == "active" else Place(last.holder)
+
+
+def _is_withdrawn(context: EventContext, container: str, receipt: Receipt) -> bool:
+    """Returns True if a `receipt` of a container's contents named the container too, and has been
+    reversed."""
+    events = _events_of(context, container)
+    return any(it.error and Receipt(ms, it.organization) == receipt for ms, _, it in events)
 
 
 def _is_unreceived(context: EventContext, item: str) -> bool:
@@ -569,9 +578,9 @@ def _is_carried_out(context: EventContext, number: int, item: str) -> bool:
 def _is_last(context: EventContext, number: int, item: str) -> bool:
     """Returns True if `item` has had only the member's own repeats and reversed events since event
     `number`. Another member's reversed event counts, because a receipt that it implied stands."""
-    entry = item_of(context.state, item)
-    numbers = latest(context.state, item, entry.history, RECENT_EVENTS_MAX) if entry else ()
-    later = [it for it in (*numbers, context.container(item).opened) if it > number]
+    later = list(islice(events_since(context, number, item), RECENT_EVENTS_MAX))
+    if (opened := context.container(item).opened) > number:
+        later.append(opened)
     for each in later:
         event, remark = EVENT.get(context.state, each), REMARK.get(context.state, each, item)
         if event and event.organization != context.organization:
@@ -579,3 +588,30 @@ def _is_last(context: EventContext, number: int, item: str) -> bool:
         if event and is_effective(event) and not (remark and remark.kind == "repeated"):
             return False
     return len(later) < RECENT_EVENTS_MAX
+
+
+def events_since(context: EventContext, number: int, item: str) -> Iterator[int]:
+    """Yields the events of `item` that arrived after event `number`, which is being reversed. If
+    the member has the item, this omits what others have merely added to its earlier history. A
+    former holder could otherwise prevent the reversal with a flood of those."""
+    state, member, entry = context.state, context.organization, item_of(context.state, item)
+    assert state.history_meter is not None, "only events are reversed"
+    history, is_ours = entry.history if entry else NO_HISTORY, None
+    for each in numbers_between(state, item, history, number + 1, context.number - 1):
+        event = EVENT.get(state, each)
+        if event and event.organization != member and time_of(event) <= context.at_ms:
+            if is_ours is None:
+                is_ours = custody(context, item).custodian == member
+            remark = REMARK.get(state, event.error or 0 if event.declares_error else each, item)
+            if is_ours and is_moot(event, remark):
+                state.history_meter.spend(1)
+                continue
+        yield each
+
+
+def is_moot(event: EventEntry, remark: RemarkEntry | None) -> bool:
+    """Returns True if an event has left the item with this `remark` where it was."""
+    if remark and remark.is_late_making:
+        return True
+    kind = remark.kind if remark else None
+    return kind in {"repeated", "passed", "stocked"} or (kind == "held" and not is_ending(event))

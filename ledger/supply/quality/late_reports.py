@@ -85,7 +85,7 @@ def restore_holds(context: EventContext) -> None:
     action, at_ms = context.action, context.at_ms
     found = EVENT_NUMBER.get(context.state, action.event, context.request.author, action.binding)
     event = EVENT.get(context.state, found.number) if found and action.binding else None
-    if event is None or not _is_release(event):
+    if event is None or not is_release(event):
         return
     for item in dict.fromkeys(context.named()) if context.rule.effect in _RELEASING else ():
         if not _is_unanswered(context, item):
@@ -93,7 +93,7 @@ def restore_holds(context: EventContext) -> None:
         context.touch_containers(custody(context, item).containers)
         for stay in stays_in(context, Stay(item, at_ms, NEVER), at_ms):
             # A corrective release has the same time.
-            if stay.until_ms <= _released_ms(context, item, at_ms - 1):
+            if stay.until_ms <= first_release_ms(context, item, at_ms - 1):
                 _hold(context, stay, at_ms - 1)
 
 
@@ -121,7 +121,7 @@ def _last_verdict(context: EventContext, item: str, until_ms: int) -> tuple[int,
             break
         if rule_of(event).effect == "finish" and REMARK.get(state, number, item) != _HELD:
             continue  # The event has used the item up instead of holding it.
-        if event.reports_problem or (is_effective(event) and _is_release(event)):
+        if event.reports_problem or (is_effective(event) and is_release(event)):
             last = max(last, (time_of(event), number, event.reports_problem))
     return last[0], last[2]
 

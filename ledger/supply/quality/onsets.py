@@ -29,7 +29,7 @@ _QUARANTINED_MAX: Final = 4
 """How many quarantined items and lots one event can pass. Each of them costs a scan."""
 _DEPARTURE_MS: Final = 10 * MINUTE_MS
 """After this time, the rejection of a shipping can no longer stop the goods."""
-_CLOCK_ERROR_MS: Final = 10 * MINUTE_MS
+CLOCK_ERROR_MS: Final = 10 * MINUTE_MS
 """By how much the clocks of a member's systems are expected to differ."""
 
 
@@ -124,7 +124,7 @@ class Onsets:
         return bool(reports) and all(
             # Readings show a problem that began before its report.
             (it.organization, rule_of(it).effect, it.min_mc) == (member, "observe", None)
-            and time_of(it) > self._at_ms + _CLOCK_ERROR_MS
+            and time_of(it) > self._at_ms + CLOCK_ERROR_MS
             for it in reports
         )
 

@@ -44,7 +44,7 @@ from ledger.supply.cards import balance_at, credit, past_stock, stand_ins
 from ledger.supply.contradictions import long_timeline
 from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
 from ledger.supply.debts import pledge
-from ledger.supply.events.event_context import FUTURE_MS, EventContext, alert_corrected
+from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.steps import IN_STOCK, is_export, rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import (
@@ -66,6 +66,7 @@ from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.quality.cold_chain import is_outside_for_lots
 from ledger.supply.quality.conditions import adverse_term, verdict_of
 from ledger.supply.quality.holds import lift_hold, place_hold
+from ledger.supply.quality.onsets import CLOCK_ERROR_MS
 from ledger.supply.quality.quarantines import impose, withdraw
 from ledger.supply.quality.roles import classes_in, may_hold
 from ledger.supply.tallies import Tally
@@ -576,11 +577,11 @@ def is_release(event: EventEntry) -> bool:
 def first_release_ms(context: EventContext, item: str, since_ms: int) -> int:
     """Returns when the member first released `item` after `since_ms`, or `NEVER`. Another member's
     release does not count, because that member did not know of the problem."""
-    times = [NEVER]
+    # Routine scans mark goods as sellable too, and may follow a report only because clocks differ.
+    times, margin_ms = [NEVER], CLOCK_ERROR_MS if context.verdict == "hold" else 0
     for event in events_of(context.state, item) or ():
-        # Routine scans mark goods as sellable too, and may only seem later because clocks differ.
         is_routine = rule_of(event).effect != "observe" or event.step in IN_STOCK
-        is_later = time_of(event) > since_ms + (FUTURE_MS if is_routine else 0)
+        is_later = time_of(event) > since_ms + (margin_ms if is_routine else 0)
         if is_later and event.organization == context.organization and is_release(event):
             times.append(time_of(event))
     return min(times)

@@ -68,6 +68,8 @@ EARLY: Final = (
     "supply.device_not_attached",
     "supply.final",  # The goods may have been returned.
     "supply.in_transit",
+    "supply.lot_differs",  # This and the next may correct an event that has yet to be withdrawn.
+    "supply.lot_expiry_differs",
     "supply.not_custodian",
     "supply.not_empty",
     "supply.not_enough",

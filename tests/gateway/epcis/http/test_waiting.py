@@ -248,6 +248,26 @@ async def test_error_declaration_withdraws_a_waiting_event(market: Market) -> No
     assert await market.patients(await market.recall(LOT), ["Ann"]) == []
 
 
+@pytest.mark.parametrize(
+    ("lot", "expiry", "status"),
+    [("L2", "2031-06-30", 202), ("L1", "2031-07-31", 202), ("L1", "2031-06-30", 201)],
+)
+async def test_corrective_commissioning_can_precede_the_declaration(
+    market: Market, lot: str, expiry: str, status: int
+) -> None:
+    await market.register(PRODUCT)
+    wrong = events.commissioning("manufacturer", PACKS, "L1", "2031-06-30", AT_MS)
+    right = events.commissioning("manufacturer", [ONE, TWO], lot, expiry, AT_MS)
+    await market.a.captured(wrong)
+    assert (await market.a.post("/events", document(right))).status == status
+    await market.a.captured(wrong | DECLARED)
+    await market.retried()
+    assert [market.item(it).status for it in PACKS] == ["active", "active", "undone"]
+    assert (market.item(ONE).lot, await published(market)) == (names.lot(PRODUCT, lot), [])
+    await market.a.captured(right | DECLARED)
+    assert market.item(ONE).status == "undone"
+
+
 @pytest.mark.parametrize("is_hidden", [False, True])
 async def test_member_sees_what_waits_and_its_scanner_rejects_it(
     market: Market, is_hidden: bool

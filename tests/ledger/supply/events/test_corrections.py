@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from chain.types import DAY_MS
 from ledger.schema.goods import SupplyCapture
+from ledger.supply.quality.conditions import DISPOSITIONS
 from ledger.supply.queries.alerts import alerts
 from tests.ledger.supply.bags import MEMBERS, Bags, begin, usable
 from tests.ledger.supply.events.totes import MEMBERS as TRADERS
@@ -69,23 +70,27 @@ def test_an_event_and_its_repeats_can_all_be_withdrawn(line: str, order: tuple[i
 
 
 def play(chain: SupplyHarness, text: str) -> None:
-    """Captures each line. A number declares the event with that index an error, and a declaration
-    marked `x` must be rejected."""
+    """Captures each line, dated by its index or by the one after `@`. A number declares the event
+    with that index an error, and a declaration marked `x` must be rejected."""
     assert chain.commission("manufacturer", *map(pack, PACKS), event_time_ms=0).ok
     done, start_ms = list[tuple[str, SupplyCapture]](), chain.timestamp_ms - 1_000
     for index, line in enumerate(text.split(", ")):
         if line == "4 days":
             chain.timestamp_ms += 4 * DAY_MS
-        elif line[-1].isdigit():
+        elif line.removeprefix("x ").isdigit():
             code = chain.declare(*done[int(line.removeprefix("x "))]).code
             assert code == ("supply.not_undoable" if "x" in line else "ok"), line
         else:
-            done.append((TRADERS[line[0]], event_of(chain, line, start_ms + index)))
+            words, _, at = line.partition(" @")
+            event = event_of(chain, words, start_ms + int(at or index))
+            marks = (it for it in words.split() if it in DISPOSITIONS)
+            done.append((TRADERS[line[0]], replace(event, disposition=next(marks, None))))
             assert chain.capture(*done[-1]).ok, line
 
 
 _SHIPPED = "M shipping a H, M shipping a H"
 _PACKED = "M packing K a, M packing K a"
+_PASSED_ON = "M shipping a H, H receiving a, H shipping a W, W receiving a"
 
 
 @pytest.mark.parametrize(
@@ -116,6 +121,95 @@ def test_a_repeat_that_takes_effect_binds_like_its_event(
     play(chain, text)
     found = chain.custody(pack("a"))
     assert (found.custodian, found.shipment, found.status) == (TRADERS[holder], None, status)
+
+
+@pytest.mark.parametrize("flood", ["H receiving a", "H inspecting a", "H inspecting a damaged"])
+@pytest.mark.parametrize(
+    ("mistakes", "declarations"),
+    [("W destroying a", "4"), ("W shipping a M, W shipping a M", "4, 5")],
+)
+def test_a_former_holder_cannot_prevent_a_reversal(
+    chain: SupplyHarness, flood: str, mistakes: str, declarations: str
+) -> None:
+    play(chain, f"{_PASSED_ON}, {mistakes}, " + f"{flood} @1, " * 20 + declarations)
+    found = chain.custody(pack("a"))
+    assert (found.custodian, found.shipment, found.status) == ("wholesaler", None, "active")
+
+
+def test_a_large_event_with_many_repeats_can_be_withdrawn(chain: SupplyHarness) -> None:
+    packs = [pack(str(it)) for it in range(2_000)]
+    assert chain.commission("manufacturer", *packs).ok
+    report = partial(chain.event, "object", "OBSERVE", "shipping", packs, receiver="hospital")
+    reports = [report() for _ in range(13)]
+    assert all(chain.capture("manufacturer", it).ok for it in reports)
+    assert chain.declare("manufacturer", reports[-1]).ok
+
+
+def test_a_receipt_of_a_case_and_its_packs_can_be_withdrawn_twice(chain: SupplyHarness) -> None:
+    play(chain, "M packing K a, M shipping K W, W receiving K a, W receiving K a, 2, 3")
+    assert chain.custody(pack("a")).shipment is not None
+
+
+def test_a_corrective_packing_can_follow_the_dispensing_of_its_tote(chain: SupplyHarness) -> None:
+    play(chain, "M packing K a b, 0, M shipping K H, H dispensing K, M packing K a @0")
+    assert [chain.custody(pack(it)).status for it in "ab"] == ["dispensed", "active"]
+
+
+_RELEASED = "M inspecting a damaged, M inspecting a conformant"
+_RELEASED_TOTE = "M packing K a, M inspecting K damaged, M inspecting K conformant"
+
+
+@pytest.mark.parametrize(
+    ("text", "held"),
+    [
+        (f"{_RELEASED}, 1", "a"),
+        (f"{_RELEASED}, 0, 1", "a"),
+        (f"{_RELEASED}, 1, M inspecting a conformant @1", ""),
+        (f"{_RELEASED}, M inspecting a conformant @1, 1", ""),
+        (f"{_RELEASED}, M inspecting a conformant, 1", ""),
+        (f"{_RELEASED}, M inspecting a conformant, 2", ""),
+        (f"{_RELEASED}, M inspecting a conformant, 1, 2", "a"),
+        (f"{_RELEASED}, M packing K a b, M shipping K H, H receiving K, 4 days, 1", "a"),
+        ("M inspecting a damaged, M inspecting a b conformant, 1", "a"),
+        ("M destroying a, 0, M inspecting a conformant, 1", ""),
+        ("M shipping a damaged H, H receiving a conformant, 1", "a"),
+        (f"{_RELEASED_TOTE}, 2", "a"),
+        (f"{_RELEASED_TOTE}, M unpacking K, M packing K b, 2", "a"),
+        ("M packing K a, M inspecting K damaged, M unpacking K, M inspecting a conformant, 3", "a"),
+    ],
+)
+def test_a_withdrawn_release_restores_its_hold(chain: SupplyHarness, text: str, held: str) -> None:
+    play(chain, text)
+    assert "".join(it for it in PACKS if chain.custody(pack(it)).holds) == held
+
+
+@pytest.mark.parametrize(
+    ("text", "left"),
+    [
+        (
+            "H dispensing 10, H receiving 1 returned, H storing 1 damaged, H receiving 9 returned",
+            0,
+        ),
+        ("H shipping 4 P, H storing 6, H inspecting 2 damaged, H void_shipping 2 P", 4),
+        ("H holding 10, H shipping 4 returned P, H holding 4, H inspecting 4 conformant", 0),
+    ],
+)
+def test_a_withdrawn_quantity_leaves_the_holds_of_the_same_time(
+    chain: SupplyHarness, text: str, left: int
+) -> None:
+    first, *others = begin(chain, text)
+    story = [(who, replace(it, event_time_ms=others[0][1].event_time_ms)) for who, it in others]
+    assert all(chain.capture(*it).ok for it in (first, *story))
+    assert chain.declare(*story[-1]).ok
+    assert usable(chain, "hospital") == left
+
+
+def test_a_withdrawn_return_leaves_a_provisional_hold(chain: SupplyHarness) -> None:
+    text = "H shipping 10 returned P, H holding 4, P receiving 10, P dispensing 5"
+    shipping, report, *others = begin(chain, f"{text}, P receiving 5 returned ward")
+    assert all(chain.capture(*it).ok for it in (report, shipping, *others))
+    assert chain.declare(*others[-1]).ok
+    assert usable(chain, "pharmacy") == 1
 
 
 @pytest.mark.parametrize("text", ["M destroying a", "M shipping a outside, M receiving a returned"])
@@ -179,3 +273,16 @@ def test_a_corrective_event_has_the_time_of_its_mistake(
     assert usable(chain, who) == left
     assert chain.declare(who, right).ok
     assert usable(chain, who) == (1 if start else 10)
+
+
+@pytest.mark.parametrize("is_wrong_first", [False, True])
+def test_a_count_outlasts_a_wrong_one_of_its_time(
+    chain: SupplyHarness, is_wrong_first: bool
+) -> None:
+    story = begin(chain, "H stock_taking 3, H stock_taking 8" + ", H inspecting 1" * 64)
+    (who, wrong), (_, right), *others = story
+    counts = [wrong, replace(right, event_time_ms=wrong.event_time_ms)]
+    assert all(chain.capture(who, it).ok for it in (counts if is_wrong_first else counts[::-1]))
+    assert all(chain.capture(*it).ok for it in others)
+    assert chain.declare(who, wrong).ok
+    assert usable(chain, who) == 8
