@@ -727,7 +727,8 @@ class Late:
             context.watch(item, is_trip=True)
         elif action.may_wait and is_shipping and is_repeat and later[0].member == self._member:
             self._pass_over(item)  # The sender names the same receiver twice, so this is no copy.
-        else:
+        elif self._effect != "use" or has_left or custody(context, item).containers:
+            # Otherwise, a dose from a shared vial leaves it where the later events have put it.
             self._check_order(item)
 
     def _is_sending(self, item: str) -> bool:

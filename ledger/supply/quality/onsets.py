@@ -65,6 +65,7 @@ class Onsets:
         self._transforms = effect == "transform"
         age_ms = request.block.timestamp_ms - self._at_ms
         self._may_pass = effect in {"ship", "transform"} and age_ms <= LATE_MS
+        self._may_leave_rest = effect in {"use", "transform"} and age_ms <= LATE_MS
         self._keeps_holds = self._may_pass and not self._transforms and action.receiver is not None
         self._items_may_wait = action.may_wait and bool(action.items or action.parent)
         self._scans = 0
@@ -82,10 +83,12 @@ class Onsets:
             return False
         if hold == "quarantined" and name in self.deferred:
             return len(self._starts(name, hold)) == 1  # Any other quarantine still applies.
+        if hold == "quarantined" and self._may_leave_rest:
+            return self._is_remainder_held(name)
         if not self._may_pass or (hold == "quarantined" and self._must_wait(name)):
             return False
         if not (self._recalls_follow(name) if hold == "recalled" else self._keeps_holds):
-            return hold == "quarantined" and self._transforms and self._is_remainder_held(name)
+            return False
         starts = self._starts(name, hold)
         if not starts or min(starts) <= self._at_ms:
             return False

@@ -318,3 +318,41 @@ async def test_a_late_report_yields_to_a_later_release(
     assert await stock(market.b) == [(2, 0) if is_usable else (1, 1)]
     kinds = [each["kind"] for each in (await read(market.b, "supply/alerts"))["alerts"]]
     assert ("shipment.corrected" in kinds) == is_usable
+
+
+PARTLY = {"action": "OBSERVE", "disposition": "partially_dispensed"}
+
+
+@pytest.mark.parametrize(
+    ("later", "minutes", "result"),
+    [
+        ("dose", 1, 201),
+        ("dose dose", 1, 201),
+        ("dispensing return", 1, 201),
+        ("dose damage", 11, 201),
+        ("damage", 11, 201),
+        ("damage", 9, 202),
+    ],
+)
+async def test_a_late_dose_from_a_shared_vial_does_not_wait(
+    market: Market, later: str, minutes: int, result: int
+) -> None:
+    at_ms = await deliver(market)
+    for number, each in enumerate(later.split(), 1):
+        then_ms = at_ms + number * minutes * MINUTE_MS
+        event = {
+            "dose": events.dispensing(B, [ONE], then_ms) | PARTLY,
+            "dispensing": events.dispensing(B, [ONE], then_ms),
+            "return": events.receiving(B, [ONE], then_ms) | {"disposition": "returned"},
+            "damage": finding(ONE, "damaged", then_ms),
+        }[each]
+        headers = {"Medlock-Patient": "Bob"} if each in {"dose", "dispensing"} else {}
+        assert await send(market.b, event, **headers) == 201
+    dose = events.dispensing(B, [ONE], at_ms) | PARTLY
+    assert await send(market.b, dose, **{"Medlock-Patient": "Ann"}) == result
+    assert await stock(market.b) == [(1, 1) if "damage" in later else (2, 0)]
+    assert "Ann" in [
+        it["patient"] for it in await market.patients(await market.recall(LOT), ["Ann"])
+    ]
+    await market.pass_grace_period()
+    assert (await read(market.b, "supply/alerts"))["attempts"] == []
