@@ -20,9 +20,9 @@ from ledger.supply.timeline import USED_UP, Move, Timeline, time_of
 _LOOK_BACK: Final = 4_096
 
 
-def long_timeline(state: EntryReader) -> Timeline:
+def long_timeline(state: EntryReader, before: int | None = None) -> Timeline:
     """Returns a timeline for queries, which reads far enough to see past a busy logger."""
-    return Timeline(state, look_back=_LOOK_BACK)
+    return Timeline(state, before, look_back=_LOOK_BACK)
 
 
 def members_at_odds(

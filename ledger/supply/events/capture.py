@@ -209,6 +209,7 @@ def apply_event(context: EventContext) -> int | None:
         context.settle()
         delivering.pass_on_holds(context)
         restore_holds(context)
+        follow_products(context)
         return number
     if context.action.binding and is_count(context.action):
         counting.count(context)

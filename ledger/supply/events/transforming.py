@@ -191,6 +191,9 @@ def reverse_transformation(context: EventContext, number: int) -> None:
             entry = context.known(item)
             if holds_of_class(state, entry.lot, context.now_ms):
                 raise Rejected("supply.not_undoable")  # It would lose the holds with its lot.
+            others = (it for it in context.timeline.after(item, -1) if it.number != number)
+            if any(context.now_ms > it.recorded_ms + LATE_MS for it in others):
+                raise Rejected("supply.not_undoable")  # No correction could give it a lot again.
             context.labels[item] = entry.custodian
 
     context.each(action.items, "items", keep_open)

@@ -9,6 +9,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from ledger.authority import organization_of
 from ledger.schema.goods import (
     CONTAINER,
     EVENT,
@@ -24,6 +25,7 @@ from ledger.schema.goods import (
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Reading
 from ledger.supply.contradictions import long_timeline
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
+from ledger.supply.events.observing import OBSERVER_ROLES
 from ledger.supply.events.picking import custody
 from ledger.supply.events.steps import rule_of
 from ledger.supply.histories import latest, newest_first
@@ -85,16 +87,29 @@ def restore_holds(context: EventContext) -> None:
     action, at_ms = context.action, context.at_ms
     found = EVENT_NUMBER.get(context.state, action.event, context.request.author, action.binding)
     event = EVENT.get(context.state, found.number) if found and action.binding else None
-    if event is None or not is_release(event):
+    if found is None or event is None or not is_release(event):
         return
+    before = long_timeline(context.state, found.number)
     for item in dict.fromkeys(context.named()) if context.rule.effect in _RELEASING else ():
-        if not _is_unanswered(context, item):
+        if not _is_unanswered(context, item) or _only_saw(context, before, found.number, item):
             continue
         context.touch_containers(custody(context, item).containers)
         for stay in stays_in(context, Stay(item, at_ms, NEVER), at_ms):
             # A corrective release has the same time.
             if stay.until_ms <= first_release_ms(context, item, at_ms - 1):
                 _hold(context, stay, at_ms - 1)
+
+
+def _only_saw(context: EventContext, before: Timeline, number: int, item: str) -> bool:
+    """Returns True if event `number` observed another member's item, as any carrier can. Such a
+    release has lifted nothing. `before` is the timeline that the event arrived to."""
+    state, member = context.state, context.organization
+    if context.rule.effect != "observe" or REMARK.get(state, number, item):
+        return False
+    if may_hold(state, custody(context, item).outer, member):
+        return False
+    last, _ = before.locate(item, context.now_ms)
+    return last is None or last.holder != member
 
 
 def _is_unanswered(context: EventContext, item: str) -> bool:
@@ -121,9 +136,16 @@ def _last_verdict(context: EventContext, item: str, until_ms: int) -> tuple[int,
             break
         if rule_of(event).effect == "finish" and REMARK.get(state, number, item) != _HELD:
             continue  # The event has used the item up instead of holding it.
-        if event.reports_problem or (is_effective(event) and is_release(event)):
+        if event.reports_problem or _answers(context, event):
             last = max(last, (time_of(event), number, event.reports_problem))
     return last[0], last[2]
+
+
+def _answers(context: EventContext, event: EventEntry) -> bool:
+    """Returns True if `event` is a release that stands, and is not merely an observer's opinion."""
+    if not (is_effective(event) and is_release(event)):
+        return False
+    return organization_of(context.state, event.organization).role not in OBSERVER_ROLES
 
 
 def follow_packing(context: EventContext) -> None:

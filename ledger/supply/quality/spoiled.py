@@ -23,12 +23,14 @@ from ledger.supply.contradictions import long_timeline
 from ledger.supply.custody import item_of, lot_of
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
+from ledger.supply.events.picking import custody
 from ledger.supply.histories import newest_first
 from ledger.supply.holdings import parts_of
 from ledger.supply.late.relocating import ITEM_COST
 from ledger.supply.outcomes import next_outcome
 from ledger.supply.quality.late_reports import mark_held
-from ledger.supply.timeline import is_effective, time_of
+from ledger.supply.quality.roles import may_hold
+from ledger.supply.timeline import LATE_MS, is_effective, time_of
 
 T = TypeVar("T")
 
@@ -48,7 +50,12 @@ def follow_products(context: EventContext) -> None:
     lots, is_complete = _derived_lots(context, since_ms)
     # All scans come before the writes, which would slow them down.
     told = [(member, lot) for lot in lots for member in _holders(context, lot)]
-    items = [item for lot in lots for item in _made_since(context, lot, since_ms)]
+    items = [
+        item
+        for lot, is_recent in lots.items()
+        for item in _made_since(context, lot, since_ms)
+        if is_recent or may_hold(context.state, custody(context, item).outer, context.organization)
+    ]
     for member, lot in told:
         alert_corrected(context, member, lot, is_loss=False)
     for item in _affordable(context, items, ITEM_COST):
@@ -79,12 +86,14 @@ def _transformations(
             yield number, it
 
 
-def _uses(context: EventContext, since_ms: int) -> Iterator[int]:
-    """Yields the transformations that have consumed the spoiled goods since `since_ms`."""
+def _uses(context: EventContext, since_ms: int) -> Iterator[tuple[int, bool]]:
+    """Yields the transformations that have consumed the spoiled goods since `since_ms`, each with
+    True if it is recent. A member can report its open vial at any time, which must not let it hold
+    other members' products forever."""
     state, timeline = context.state, long_timeline(context.state)
     for item, member in context.spoiled.items():
         uses = [
-            number
+            (number, context.now_ms <= it.recorded_ms + LATE_MS or not context.is_open(item))
             for number, it in _transformations(context, item, context.known(item).history, since_ms)
             if it.organization == member
             if not ((remark := REMARK.get(state, number, item)) and remark.kind == "made")
@@ -92,16 +101,17 @@ def _uses(context: EventContext, since_ms: int) -> Iterator[int]:
         # If the item was used inside a tote that has been refilled, only the tote names the event.
         last = None if uses else timeline.locate(item, context.now_ms)[0]
         is_used = last and last.status == "consumed" and last.at_ms >= since_ms
-        yield from [last.number] if last and is_used else uses
+        yield from [(last.number, True)] if last and is_used else uses
 
 
-def _derived_lots(context: EventContext, since_ms: int) -> tuple[list[str], bool]:
-    """Returns the lots that were made from the spoiled goods, and whether that list is complete."""
-    lots, is_complete = dict[str, None](), True
+def _derived_lots(context: EventContext, since_ms: int) -> tuple[dict[str, bool], bool]:
+    """Returns the lots that were made from the spoiled goods, each with True if a recent use leads
+    to it, and whether that list is complete."""
+    lots, is_complete = dict[str, bool](), True
     try:
-        for number in _uses(context, since_ms):
+        for number, is_recent in _uses(context, since_ms):
             outputs = RECORDED_LINKS.get(context.state, number)
-            lots |= dict.fromkeys(outputs.made if outputs else ())
+            lots |= {it: lots.get(it) or is_recent for it in (outputs.made if outputs else ())}
     except Rejected as rejection:
         if rejection.code != "supply.overtaken":
             raise
@@ -110,10 +120,10 @@ def _derived_lots(context: EventContext, since_ms: int) -> tuple[list[str], bool
     for source, after in _affordable(context, islice(links, _LINKS_MAX), 4):
         lot, is_made = next_outcome(context.state, source, after) or ("", False)
         links += [(source, lot)] if lot else []
-        if is_made and lot not in lots:
-            lots[lot] = None
+        if is_made and (lot not in lots or (lots[source] and not lots[lot])):
+            lots[lot] = lots[source]
             links.append((lot, ""))
-    return list(lots), is_complete and len(links) <= _LINKS_MAX
+    return lots, is_complete and len(links) <= _LINKS_MAX
 
 
 def _holders(context: EventContext, lot: str) -> Iterator[str]:

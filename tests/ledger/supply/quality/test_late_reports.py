@@ -449,6 +449,54 @@ def test_a_label_outlasts_its_late_making_but_keeps_a_recall(is_recalled: bool) 
     assert trip.receive("hospital", ITEMS["i"]).ok
 
 
+def test_a_late_making_stands_once_it_is_too_late_to_correct_it() -> None:
+    trip = Trip("M mixing a i, M packing i b, M shipping i H, M declaring 3")
+    assert trip.play([1, 2, 0]) == []
+    trip.pass_time(4 * DAY_MS)
+    assert trip.capture("manufacturer", trip.actions[3]).code == "supply.not_undoable"
+
+
+@pytest.mark.parametrize("days", [2, 4])
+@pytest.mark.parametrize(
+    "problem",
+    [
+        "*H inspecting a damaged",
+        "H inspecting a damaged, H inspecting a conformant, *H declaring 1",
+    ],
+)
+def test_a_vial_holds_other_members_products_for_three_days(problem: str, days: int) -> None:
+    lines = f"{STOCKED}, {problem}, H mixing a i, H mixing a j, H shipping i W".split(", ")
+    lines.append("W receiving i")
+    trip = Trip(", ".join(lines).replace("*", ""))
+    *early, last = sorted(range(len(lines)), key=lambda it: "*" in lines[it])
+    assert trip.play(early) == []
+    trip.pass_time(days * DAY_MS)
+    assert trip.accepts(last)
+    assert [bool(trip.custody(ITEMS[it]).holds) for it in "aij"] == [True, days == 2, True]
+    assert "shipment.corrected" in trip.alerted("wholesaler")
+
+
+OBSERVED = "M holding a, *M transporting a conformant, M inspecting a conformant"
+
+
+@pytest.mark.parametrize("observer", ["carrier", "regulator"])
+@pytest.mark.parametrize(
+    ("history", "held"),
+    [
+        ("*M transporting a damaged, *M transporting a conformant, *M declaring 1", ""),
+        (f"{OBSERVED}, *M declaring 2", ""),
+        (f"{OBSERVED}, M declaring 1", "a"),
+    ],
+)
+def test_an_observers_release_neither_restores_nor_ends_a_hold(
+    observer: str, history: str, held: str
+) -> None:
+    trip = Trip(history)
+    for line, action in zip(trip.lines, trip.actions, strict=True):
+        assert trip.capture(observer if "*" in line else "manufacturer", action).ok
+    assert trip.held() == held
+
+
 def test_reports_do_not_prolong_an_open_vial() -> None:
     trip = Trip("M shipping a H, H mixing a i, H mixing a j")
     assert trip.play([0, 1]) == []
