@@ -28,6 +28,7 @@ from ledger.supply.custody import custody_of
 from ledger.supply.events.steps import is_given, rule_of
 from ledger.supply.naming import is_class, wider_class
 from ledger.supply.quality.roles import classes_in
+from ledger.supply.queries.evidence import CORRECTIVE
 from limits.budget import FairBudget
 
 WAITING_BYTES_MAX: Final = 256 << 20
@@ -353,6 +354,8 @@ class WaitingEvents:
                     continue  # A tote's late sale may wait for this refill to show that it is back.
                 if wait.code in HELD:
                     continue  # The member must be able to release, return or destroy the item.
+                if wait.code in CORRECTIVE:
+                    continue  # A typing error must not stop the right event, or a shipping.
                 # An event with the same time may be the awaited one, unless both give out the item.
                 is_rival = item in batch.given and item in first.given
                 may_be_needed = first.is_divided and batch.order[0] <= first.waits_at_ms

@@ -62,14 +62,16 @@ EVIDENCE: Final[Mapping[str, tuple[str, tuple[Effect, ...]]]] = MappingProxyType
 """Maps each rejection code that suggests counterfeit or misused goods to the kind of alert that it
 raises and the events that it applies to."""
 
+CORRECTIVE: Final = ("supply.lot_differs", "supply.lot_expiry_differs")
+"""The rejections of a commissioning that is a mistake, unless it corrects an event which has yet to
+be declared an error."""
 EARLY: Final = (
+    *CORRECTIVE,
     "supply.count_unclear",
     "supply.device_attached",
     "supply.device_not_attached",
     "supply.final",  # The goods may have been returned.
     "supply.in_transit",
-    "supply.lot_differs",  # This and the next may correct an event that has yet to be withdrawn.
-    "supply.lot_expiry_differs",
     "supply.not_custodian",
     "supply.not_empty",
     "supply.not_enough",

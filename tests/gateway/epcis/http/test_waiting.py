@@ -268,6 +268,21 @@ async def test_corrective_commissioning_can_precede_the_declaration(
     assert market.item(ONE).status == "undone"
 
 
+@pytest.mark.parametrize(
+    ("used", "lot", "expiry"), [([], "L1", "2013-06-30"), ([ONE], "L2", "2031-06-30")]
+)
+async def test_mistaken_commissioning_holds_back_no_other_event(
+    market: Market, used: list[str], lot: str, expiry: str
+) -> None:
+    await make(market)
+    new = names.pack(PRODUCT, "S9")
+    wrong = events.commissioning("manufacturer", [*used, new], lot, expiry, AT_MS + 1)
+    right = events.commissioning("manufacturer", [new], lot, "2031-06-30", AT_MS + 2)
+    shipping = events.shipping("manufacturer", [ONE, new], B, AT_MS + 3)
+    replies = [await market.a.post("/events", document(it)) for it in (wrong, right, shipping)]
+    assert [each.status for each in replies] == [202, 201, 201]
+
+
 @pytest.mark.parametrize("is_hidden", [False, True])
 async def test_member_sees_what_waits_and_its_scanner_rejects_it(
     market: Market, is_hidden: bool
