@@ -262,12 +262,16 @@ def _text(result: dict[str, Any]) -> str:
     lost = f"; the patients of {unknown} events are unknown" if unknown else ""
     if any(each["why"] == _NO_MATCH and "no_patient" not in each["cautions"] for each in given):
         lost += "\nlist all identifiers in --patients, also those that were used before a merge"
-    return (
-        f"{head}\n{held} held, {dispensed} dispensed, {counts['resolved']} resolved{lost}\nnotify "
-        "these patients, then run this with N set to the number you reached:\nmedlock supply "
-        f"recall acknowledge {result['recall']} --held {quote(held)} --dispensed "
-        f"{quote(dispensed)} --resolved {counts['resolved']} --notified N"
+    command = (
+        f"medlock supply recall acknowledge {result['recall']} --held {quote(held)} --dispensed "
+        f"{quote(dispensed)} --resolved {counts['resolved']}"
     )
+    advice = "to acknowledge the recall, run:"
+    if rows:
+        advice = "notify these patients, then run this with N set to the number you reached:"
+        command += " --notified N"
+    totals = f"{held} held, {dispensed} dispensed, {counts['resolved']} resolved{lost}"
+    return f"{head}\n{totals}\n{advice}\n{command}"
 
 
 def _record_row(patient: dict[str, Any], record: dict[str, Any]) -> tuple[str, str, str, str]:

@@ -66,6 +66,11 @@ def test_site_finds_its_patients_and_the_counts_to_acknowledge(cli: SupplyComman
     )
     assert "--held 2 --dispensed 4 --resolved 1 --notified N" in text
     assert "the patients of 2 events are unknown" in text
+    text = cli.output(
+        "supply", "recall", "patients", recall, "--patients", file, "--as", "manufacturer"
+    )
+    assert "notif" not in text
+    assert "recall acknowledge" in text
     cli.ok(
         *("supply", "recall", "acknowledge", recall, "--held", 2, "--dispensed", 4),
         *("--resolved", 2, "--notified", 2, "--as", "hospital-a"),
