@@ -182,6 +182,7 @@ async def test_a_crash_does_not_publish_a_rejection_twice(
     job = await market.b.post("/capture", theft, headers=headers)
     if has_waited:
         await market.b.finished(job.headers["Location"])
+        await market.retried()  # A retry that is under way would expire when the clock jumps.
         harness.clock.now_s += EpcisSettings().grace_ms / 1_000 + 1
     await async_until(lambda: solo._pool)
     await harness.b.stop()
@@ -191,6 +192,7 @@ async def test_a_crash_does_not_publish_a_rejection_twice(
         harness.hospitals, tmp_path, solo, B, harness.b.session, EpcisSettings()
     ) as harness.b:
         harness.b.solo.autocommit = True
+        await harness.b.gateway.supply.load()  # The grace period runs only from then on.
         await market.pass_grace_period()
         assert await errors(market, job) == await published(market) == ["supply.not_custodian"]
         await market.b.post("/events", theft, headers={"Medlock-Final": "true"})
