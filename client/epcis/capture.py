@@ -182,13 +182,13 @@ class CaptureFailed(MedlockError):  # noqa: N818 - named after the condition, li
 @dataclass(slots=True)
 class Outcome:
     """The events that were `captured`, the `failure` that stopped the others, and the `record` that
-    keeps the supplier's file of an intake. The `leftovers` repeat captured reports for the items
-    that have yet to reach the member, and should be captured later."""
+    keeps the supplier's file of an intake. The events of the `leftovers` repeat captured reports
+    for the items that have yet to reach the member, and should be captured later."""
 
     captured: list[Captured] = field(default_factory=list)
     failure: CaptureFailed | None = None
     record: bytes | None = None
-    leftovers: list[PlannedEvent] = field(default_factory=list)
+    leftovers: list[CaptureFailed] = field(default_factory=list)
 
 
 @dataclass(slots=True, repr=False)
@@ -310,12 +310,11 @@ async def _complete_reports(ledger: Ledger, outcome: Outcome) -> Outcome:
     for each in outcome.captured:
         report, is_report = each, each.event.binding and each.event.is_report
         while is_report and (items := await _skipped(ledger, report)):
-            repeat = partial(report_about, report.event, items, ledger.now_ms())
-            rest = await ledger.in_thread(repeat)
+            rest = await ledger.in_thread(partial(report_about, report.event, items))
             try:
                 (report,) = await _commit(ledger, [rest])
             except CaptureFailed as failure:
-                outcome.leftovers += [rest] if failure.is_early else []
+                outcome.leftovers += [failure] if failure.is_early else []
                 break
     return outcome
 

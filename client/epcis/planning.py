@@ -31,7 +31,7 @@ from client.event_capture import NO_CONTENT, Visibility
 from client.fhir_json import Number, Value, canonical
 from client.redacted import Redacted
 from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
-from ledger.schema.goods import EventContent, ProductLabel, SupplyCapture
+from ledger.schema.goods import NEVER, EventContent, ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, QUANTITIES_MAX, DispenseTag
 from ledger.supply.events.steps import is_given, is_packing, rule_of
 from ledger.supply.quality.holds import HOLD_CODES
@@ -287,13 +287,14 @@ def _is_report(event: Event) -> bool:
     return event.error_declaration is None and (is_measured or is_adverse(event))
 
 
-def report_about(event: PlannedEvent, items: Collection[Identifier], now_ms: int) -> PlannedEvent:
-    """Returns an observation that repeats the report `event` for only some of its `items`."""
+def report_about(event: PlannedEvent, items: Collection[Identifier]) -> PlannedEvent:
+    """Returns an observation that repeats the captured report `event` for only some `items`."""
     parsed = event.parsed()
     listed = cast("list[str]", _sighting(parsed)["epcList"])
     kept: list[Value] = [it for it in listed if parse_identifier(it) in items]
     label = " ".join(sorted(it.text for it in items))
-    return _observation(replace(event, stepwise=False), parsed, now_ms, label, {"epcList": kept})
+    # The ledger has accepted the report's times, so they stay even if its clock is fast.
+    return _observation(replace(event, stepwise=False), parsed, NEVER, label, {"epcList": kept})
 
 
 def is_about_goods(code: str) -> bool:

@@ -64,7 +64,6 @@ from gateway.epcis.service.waiting import (
     declared_in,
     may_be_awaited,
 )
-from gateway.epcis.service.watches import Subject
 from ledger import queries
 from ledger.schema.goods import EVENT_COUNT
 from ledger.state import decoded
@@ -198,17 +197,14 @@ class Captures:
         job = self._new_job(caller, term, behaviour, events)
         if earlier := await self._resent(job):
             return earlier
+        queued = await self._queued(job)
         if self._quota.available((caller,)) < _size(job):
             raise Busy("epcis.jobs_full", "you have too many unfinished capture jobs")
-        return await self._enqueue(job)
-
-    async def _enqueue(self, job: Job) -> Job:
-        self._quota.take((job.caller,), _size(job))
+        self._quota.take((caller,), _size(job))
         try:
-            queued = await self._queued(job)
             await self._chain.in_thread(lambda: self._storage.add(job))
         except BaseException:
-            self._quota.give_back((job.caller,), _size(job))
+            self._quota.give_back((caller,), _size(job))
             raise
         self.untried[job.id] = queued
         self._queue.put_nowait(job)
@@ -457,7 +453,8 @@ class Captures:
         if self._chain.clock.monotonic_s() >= batch.recheck_s:
             return True
         if batch.progress.waiting[batch].code == BEHIND:
-            return self.waiting.blocked_item(batch) is None
+            may_hold = may_have_changed and len(batch.reported) > 1
+            return may_hold or self.waiting.blocked_item(batch) is None
         return may_have_changed
 
     async def _try(self, batch: Batch) -> Outcome:
@@ -487,28 +484,37 @@ class Captures:
     ) -> None:
         """Lets `batch` wait, or adds the `outcome` of an attempt at its `events` to its job."""
         progress, failure = batch.progress, outcome.failure
+        # This comes first because it can fail, and the next attempt would count the events again.
+        unkept = [it for it in outcome.leftovers if not await self._keep_leftover(progress.job, it)]
         refused = await self._refused(batch, outcome)
         progress.has_changed |= bool(outcome.captured)
         progress.job = progress.job.with_outcome(outcome, refused)
         for each in outcome.captured:
             if each.is_new:  # A waiting event with its ID was corrected, or sent twice.
                 self._wake_now(self.waiting.with_id(each.event.id))
-        # The request has succeeded, so what its reports have skipped waits in a job of its own.
-        if rest := tuple(it for it in outcome.leftovers if not self.waiting.with_id(it.id)):
-            job = progress.job
-            await self._enqueue(self._new_job(job.caller, job.term, "proceed", rest))
         if failure and failure.event and (failure.is_early or await self._is_held(batch, failure)):
             if not failure.is_early and await is_captured(self._ledger, [failure.event]):
                 # The rest of the document goes on, but the caller must learn of this dose.
                 progress.job = progress.job.with_error(_error_of(failure, events))
             if await self._wait(batch, failure, failure.event):
                 return
-            cause = "the event has to wait, but too many of your events are already waiting"
-            outcome.failure = CaptureFailed(Busy("epcis.waiting_full", cause, 60), failure.event)
-            outcome.failure.recorded = failure.recorded
+            outcome.failure = _no_room(failure.event, recorded=failure.recorded)
+        elif unkept and not failure:
+            outcome.failure = _no_room(unkept[0].event, recorded=True)
         self.waiting.discard(batch)
         if outcome.failure is not None:
             progress.job = progress.job.with_error(_error_of(outcome.failure, events))
+
+    async def _keep_leftover(self, job: Job, leftover: CaptureFailed) -> bool:
+        """Lets what a report of `job` has skipped wait in a job of its own, since the report itself
+        has succeeded. Returns False if it lacks room."""
+        if (event := leftover.event) is None or self.waiting.with_id(event.id):
+            return True
+        progress = self._progress(self._new_job(job.caller, job.term, "proceed", (event,)))
+        batch = await self._batch(progress, [event])
+        if has_room := await self._wait(batch, leftover, event):
+            await self._keep(batch)
+        return has_room
 
     async def _refused(self, batch: Batch, outcome: Outcome) -> list[int]:
         """Returns the positions of the doses in `outcome` that are on the chain only because they
@@ -529,8 +535,8 @@ class Captures:
 
     async def _wait(self, batch: Batch, failure: CaptureFailed, event: PlannedEvent) -> bool:
         """Lets `batch` wait because of the `failure` of `event`. Returns False if it lacks room."""
-        job, settled = batch.progress.job, await self._settled_items(batch)
-        seen = await self.waiting.watches.fingerprint(Subject(job.caller, job.term, failure.goods))
+        settled = await self._settled_items(batch)
+        seen = await self.waiting.watches.fingerprint(batch.subject(failure.goods))
         if not self.waiting.has_room(batch):
             return False
         if not batch.is_waiting:  # An error declaration may wait for one of the events.
@@ -609,6 +615,13 @@ async def _with_retries(work: Callable[[], Awaitable[T]]) -> T:
         except (NoQuorum, Busy) as unavailable:
             _LOG.info("retrying a capture job later: %s", unavailable.code)
         await asyncio.sleep(next(pauses))
+
+
+def _no_room(event: PlannedEvent | None, *, recorded: bool) -> CaptureFailed:
+    cause = "the event has to wait, but too many of your events are already waiting"
+    failure = CaptureFailed(Busy("epcis.waiting_full", cause, 60), event)
+    failure.recorded = recorded
+    return failure
 
 
 def _size(job: Job) -> int:

@@ -44,6 +44,7 @@ RECHECK_S: Final = 3_600
 HELD: Final = ("supply.quarantined", "supply.held_inside")
 """The rejections that an event can get if it arrives before the release of its goods."""
 _ITEM_BYTES: Final = 400
+_WATCH_BYTES: Final = 1_000
 _ARRIVALS: Final = ("receiving", "accepting", "unpacking", "void_shipping")
 _SENDINGS: Final = ("shipping", "void_shipping")
 _PLACE: Final = itemgetter(0, 1)
@@ -152,10 +153,13 @@ class Batch:
                 self.filled |= {it: tote for it in contents if it not in self.filled} | {tote: tote}
         self.order = min(time_ms for _, time_ms in self.steps.values()), number
         self.names = {*self.items, *(each.id for each in events)}
-        size = sum(len(each.document) + len(each.file) for each in events) + _ITEM_BYTES * len(
-            self.items
+        self.reported = tuple(self.items) if _is_item_report(events) else ()
+        """The items, if the batch is one report about only those. Any one of them is enough."""
+        size = sum(len(each.document) + len(each.file) for each in events)
+        self.size = max(
+            size + _ITEM_BYTES * len(self.items) + _WATCH_BYTES * len(self.reported),
+            BATCH_BYTES_MIN,
         )
-        self.size = max(size, BATCH_BYTES_MIN)
         if not self.given and all(step in _ARRIVALS for step, _ in self.steps.values()):
             # Arrivals take no turn: on a round trip, an event can depend on a later one.
             self.items = {}
@@ -164,8 +168,7 @@ class Batch:
             shipped = [time_ms for step, time_ms in self.steps.values() if step == "shipping"]
             self.items = dict.fromkeys(self.items, max(shipped)) if shipped else {}
         self.retries = 0
-        self.not_before_s = 0.0
-        self.recheck_s = 0.0
+        self.not_before_s = self.recheck_s = 0.0
 
     @property
     def declarations(self) -> list[PlannedEvent]:
@@ -180,6 +183,11 @@ class Batch:
     def waits_at_ms(self) -> int:
         """The time of the event that makes this batch wait."""
         return self.steps[self.progress.waiting[self].index][1]
+
+    def subject(self, goods: str) -> Subject:
+        """Returns what to watch while the batch waits for `goods`."""
+        job, others = self.progress.job, tuple(it for it in self.reported if it != goods)
+        return Subject(job.caller, job.term, (goods, *others))
 
     def sends(self, event: PlannedEvent) -> bool:
         """Returns whether one of `events` ships goods to a member, or voids a shipping."""
@@ -294,9 +302,8 @@ class WaitingEvents:
         batch.progress.has_changed |= batch.progress.waiting.get(batch) != wait
         batch.progress.waiting[batch] = wait
         self._moved.update(it for it in batch.items if self._queues[it][0][2] is batch)
-        subject = Subject(batch.progress.job.caller, batch.progress.job.term, wait.goods)
         # The goods may have changed between the attempt and their fingerprint.
-        batch.is_unsure |= self.watches.put(batch, subject, wait.fingerprint)
+        batch.is_unsure |= self.watches.put(batch, batch.subject(wait.goods), wait.fingerprint)
 
     async def wake(self) -> list[Batch]:
         """Marks and returns the batches whose goods have changed, or whose turn has come."""
@@ -356,6 +363,8 @@ class WaitingEvents:
                     continue  # The member must be able to release, return or destroy the item.
                 if wait.code in CORRECTIVE:
                     continue  # A typing error must not stop the right event, or a shipping.
+                if first.reported and len(batch.reported) > 1:
+                    continue  # The report's other items may arrive, even if this one never does.
                 # An event with the same time may be the awaited one, unless both give out the item.
                 is_rival = item in batch.given and item in first.given
                 may_be_needed = first.is_divided and batch.order[0] <= first.waits_at_ms
@@ -382,6 +391,13 @@ class WaitingEvents:
     def given(self) -> set[str]:
         """Returns the items that waiting events dispense or administer."""
         return {item for batch in self._batches for item in batch.given}
+
+
+def _is_item_report(events: Sequence[PlannedEvent]) -> bool:
+    if len(events) > 1 or not events[0].is_report:
+        return False
+    event = events[0].parsed()
+    return rule_of(events[0].outline(event)).effect == "observe" and not _lots_of(event)
 
 
 def _items_of(

@@ -30,7 +30,7 @@ class Subject(NamedTuple):
 
     caller: bytes
     term: int
-    goods: str
+    goods: tuple[str, ...]
 
 
 class _NotingState:
@@ -148,7 +148,7 @@ class Watches(Generic[T]):
             for caller, term, goods in subjects:
                 state = DecodedState(noting := _NotingState(snapshot))
                 is_active = queries.is_active(state, caller, term)
-                text = repr((is_active, _entries(state, self._chain.member, goods)))
+                text = repr((is_active, [_entries(state, self._chain.member, it) for it in goods]))
                 found.append((sha256(text.encode()).digest()[:FINGERPRINT_BYTES], noting.prefixes))
         return found
 

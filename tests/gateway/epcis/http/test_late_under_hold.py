@@ -7,6 +7,7 @@ import pytest
 from chain.ownership import owned
 from chain.types import DAY_MS, MINUTE_MS
 from gateway.epcis.service.supply import EpcisSettings
+from gateway.epcis.service.waiting import BATCH_BYTES_MIN
 from ledger.schema.quality import QuarantinePlace, RecallOpen
 from ledger.supply.quality.holds import HOLD_CODES
 from testnet.goods import events, names
@@ -297,6 +298,38 @@ async def test_a_report_holds_its_other_goods_when_they_arrive(
     await market.pass_grace_period()
     assert await stock(market.b) == [(5 - len(own), 2 + len(own) + ("pack" in arrivals))]
     assert (await waiting(market), (await read(market.b, "supply/alerts"))["attempts"]) == ([], [])
+
+
+def report_of(packs: list[str], at_ms: int) -> dict[str, Any]:
+    return finding(packs[0], "damaged", at_ms) | {"epcList": [names.link(it) for it in packs]}
+
+
+@pytest.mark.parametrize("own", [[ONE], []])
+@pytest.mark.parametrize("is_behind", [False, True])
+async def test_a_waiting_report_holds_whichever_item_arrives(
+    market: Market, own: list[str], *, is_behind: bool
+) -> None:
+    at_ms, lost = await deliver(market), names.pack(PRODUCT, "S10")
+    await market.a.captured(
+        events.commissioning("manufacturer", [lost, NEW], "L1", "2041-06-30", at_ms)
+    )
+    if is_behind:
+        assert await send(market.b, report_of([lost], at_ms + 2)) == 202
+    await send(market.b, report_of([*own, lost, NEW], at_ms + 3))
+    await waiting(market)
+    await market.retried()
+    await market.a.captured(events.shipping("manufacturer", [NEW], B, at_ms + 1))
+    await market.retried()
+    assert market.item(NEW).holds
+
+
+async def test_skipped_items_count_toward_the_limit_for_waiting_events(market: Market) -> None:
+    at_ms = await deliver(market) + 65 * MINUTE_MS  # The scanner's clock is fast.
+    market.b.hospital.gateway.supply.captures.waiting.budget.total = 4 * BATCH_BYTES_MIN
+    reports = [report_of([ONE, names.pack(PRODUCT, it)], at_ms) for it in "XYZ"]
+    assert [await send(market.b, it) for it in reports] == [201, 201, "epcis.waiting_full"]
+    found = (await read(market.b, "supply/waiting"))["items"]
+    assert [each["event_time_ms"] for each in found] == [at_ms, at_ms]
 
 
 @pytest.mark.parametrize(
