@@ -153,8 +153,10 @@ class Batch:
                 self.filled |= {it: tote for it in contents if it not in self.filled} | {tote: tote}
         self.order = min(time_ms for _, time_ms in self.steps.values()), number
         self.names = {*self.items, *(each.id for each in events)}
-        self.reported = tuple(self.items) if _is_item_report(events) else ()
-        """The items, if the batch is one report about only those. Any one of them is enough."""
+        reports = dict.fromkeys(each.index for each in events if each.is_report)
+        self.reported = tuple(dict.fromkeys(it for each in reports for it in self.goods[each]))
+        """The goods of the batch's reports. Each may have to go on hold as soon as it arrives."""
+        self.is_item_report = _is_item_report(events)
         size = sum(len(each.document) + len(each.file) for each in events)
         self.size = max(
             size + _ITEM_BYTES * len(self.items) + _WATCH_BYTES * len(self.reported),
@@ -363,7 +365,7 @@ class WaitingEvents:
                     continue  # The member must be able to release, return or destroy the item.
                 if wait.code in CORRECTIVE:
                     continue  # A typing error must not stop the right event, or a shipping.
-                if first.reported and len(batch.reported) > 1:
+                if first.is_item_report and batch.is_item_report and len(batch.reported) > 1:
                     continue  # The report's other items may arrive, even if this one never does.
                 # An event with the same time may be the awaited one, unless both give out the item.
                 is_rival = item in batch.given and item in first.given
@@ -394,6 +396,7 @@ class WaitingEvents:
 
 
 def _is_item_report(events: Sequence[PlannedEvent]) -> bool:
+    """Returns whether `events` are a single report that lists only items, and moves none."""
     if len(events) > 1 or not events[0].is_report:
         return False
     event = events[0].parsed()

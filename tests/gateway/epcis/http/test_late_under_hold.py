@@ -323,6 +323,29 @@ async def test_a_waiting_report_holds_whichever_item_arrives(
     assert market.item(NEW).holds
 
 
+@pytest.mark.parametrize("shape", ["with a quantity", "receipt", "document"])
+async def test_any_waiting_report_notices_each_of_its_goods(market: Market, shape: str) -> None:
+    at_ms, lost = await deliver(market), names.pack(PRODUCT, "S10")
+    await market.a.captured(
+        events.commissioning("manufacturer", [lost, NEW], "L1", "2041-06-30", at_ms)
+    )
+    report, amounts = (
+        report_of([lost, NEW], at_ms + 3),
+        {"epcClass": names.link(BAGS), "quantity": 2},
+    )
+    sent = {
+        "with a quantity": [report | {"quantityList": [amounts]}],
+        "receipt": [report | {"bizStep": "receiving"}],
+        "document": [events.receiving(B, [lost], at_ms + 2), report],
+    }[shape]
+    await market.b.post("/capture", document(*sent))
+    await waiting(market)
+    await market.retried()
+    await market.a.captured(events.shipping("manufacturer", [NEW], B, at_ms + 1))
+    await market.retried()
+    assert market.item(NEW).holds
+
+
 async def test_skipped_items_count_toward_the_limit_for_waiting_events(market: Market) -> None:
     at_ms = await deliver(market) + 65 * MINUTE_MS  # The scanner's clock is fast.
     market.b.hospital.gateway.supply.captures.waiting.budget.total = 4 * BATCH_BYTES_MIN
