@@ -104,6 +104,9 @@ class Batch:
     """Whether the batch was looked at after half the grace period."""
     is_divided = False
     """Whether the events before the waiting one take effect without it."""
+    retries = 0
+    not_before_s = 0.0
+    recheck_s = 0.0
 
     def __init__(
         self,
@@ -169,8 +172,6 @@ class Batch:
             # The file's history begins before the sale that it awaits, which must not wait for it.
             shipped = [time_ms for step, time_ms in self.steps.values() if step == "shipping"]
             self.items = dict.fromkeys(self.items, max(shipped)) if shipped else {}
-        self.retries = 0
-        self.not_before_s = self.recheck_s = 0.0
 
     @property
     def declarations(self) -> list[PlannedEvent]:

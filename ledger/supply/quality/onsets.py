@@ -85,9 +85,7 @@ class Onsets:
             return len(self._starts(name, hold)) == 1  # Any other quarantine still applies.
         if hold == "quarantined" and self._may_leave_rest:
             return self._is_remainder_held(name)
-        if not self._may_pass or (hold == "quarantined" and self._must_wait(name)):
-            return False
-        if not (self._recalls_follow(name) if hold == "recalled" else self._keeps_holds):
+        if not self._may_pass or not self._follows(name, hold):
             return False
         starts = self._starts(name, hold)
         if not starts or min(starts) <= self._at_ms:
@@ -95,6 +93,12 @@ class Onsets:
         if hold == "recalled":
             self.recalled[name] = None
         return True
+
+    def _follows(self, name: str, hold: Hold) -> bool:
+        """Returns True if `hold` goes along with the goods, and the event need not wait for it."""
+        if hold == "quarantined" and self._must_wait(name):
+            return False
+        return self._recalls_follow(name) if hold == "recalled" else self._keeps_holds
 
     def passes_amounts(self, lots: Iterable[str]) -> bool:
         """Returns whether the event may move the unpacked amounts of `lots` that are on hold."""
