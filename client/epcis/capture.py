@@ -23,10 +23,10 @@ from client.crypto.category import CategoryKey
 from client.crypto.product_key import not_shared
 from client.epcis.document import parse_document
 from client.epcis.events import Event
-from client.epcis.facts import hidden_name
+from client.epcis.facts import ledger_name
 from client.epcis.faults import TOO_MANY_EVENTS, Fault, InvalidDocument
 from client.epcis.identity import event_identity, is_same
-from client.epcis.keys import Identifier, Kind
+from client.epcis.keys import Identifier
 from client.epcis.outsiders import addressed, as_intake, check_return, glns_of, is_return, with_file
 from client.epcis.parts import parts_of
 from client.epcis.planning import (
@@ -182,8 +182,8 @@ class CaptureFailed(MedlockError):  # noqa: N818 - named after the condition, li
 @dataclass(slots=True)
 class Outcome:
     """The events that were `captured`, the `failure` that stopped the others, and the `record` that
-    keeps the supplier's file of an intake. The events of the `leftovers` repeat captured reports
-    for the items that have yet to reach the member, and should be captured later."""
+    keeps the supplier's file of an intake. If a captured report skipped items that have yet to
+    arrive, one of the `leftovers` has the event that will hold them, to be sent again later."""
 
     captured: list[Captured] = field(default_factory=list)
     failure: CaptureFailed | None = None
@@ -320,7 +320,8 @@ async def _complete_reports(ledger: Ledger, outcome: Outcome) -> Outcome:
 
 
 async def _skipped(ledger: Ledger, report: Captured) -> set[Identifier]:
-    """Returns the items that a captured observation has not reached, if it has reached anything."""
+    """Returns the items that the ledger skipped in a captured observation. Returns none if it
+    skipped everything, because repeating that observation would never end."""
     event = await ledger.in_thread(report.event.parsed)
     items = set(filter(None, (event.parent, *event.epcs, *event.children)))
     count, effect = len(items) + len(event.quantities), rule_of(report.event.outline(event)).effect
@@ -331,8 +332,7 @@ async def _skipped(ledger: Ledger, report: Captured) -> set[Identifier]:
     assert stored is not None, "a captured event is missing from the state"
     skipped = set()
     for item in items:
-        secret = keys.get(item.gtin) if item.kind is Kind.SGTIN else None
-        place = stored.number, item.text if secret is None else hidden_name(item, secret, "items")
+        place = stored.number, ledger_name(item, keys.get)
         is_unchanged = await ledger.value(IMPLIED.key(*place), IMPLIED) is not None
         # A remark says that the event has dealt with the item in some other way.
         if is_unchanged and await ledger.value(REMARK.key(*place), REMARK) is None:

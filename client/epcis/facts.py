@@ -226,6 +226,13 @@ def hidden_name(identifier: Identifier, key: bytes, field: str) -> str:
     return f"01/{identifier.gtin}/21/{serial}"
 
 
+def ledger_name(item: Identifier, key_of: Callable[[str], bytes | None]) -> str:
+    """Returns the on-chain name of any item. `key_of` returns the key that hides a GTIN's serial
+    numbers, if there is one."""
+    key = key_of(item.gtin) if item.kind is Kind.SGTIN else None
+    return item.text if key is None else hidden_name(item, key, "items")
+
+
 def day_after_ms(day: date) -> int:
     """Returns midnight UTC at the end of `day` in Unix milliseconds, which is when goods expire."""
     return (day.toordinal() - _EPOCH_DAY + 1) * _DAY_MS

@@ -363,7 +363,7 @@ def _observation(
 ) -> PlannedEvent:
     """Returns an OBSERVE event to capture instead of `event`, a rejected report about the condition
     of goods. `parsed` is the parsed form of `event`. The new ID derives from `label`. The new event
-    lists the same items and no quantities, except as far as the lists in `goods` replace those.
+    lists the same items and no quantities, unless `goods` has an `epcList` or `quantityList`.
 
     If the report says that the goods are unusable, the new event places a quality hold on the ones
     in the member's custody. Otherwise, the new event repeats the temperature readings, so that

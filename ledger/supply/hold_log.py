@@ -19,7 +19,7 @@ from ledger.schema.stock import HOLD_LINES_MAX, HOLD_LOG, HoldLine, HoldLogEntry
 from ledger.state import Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 
-_CLOCK_ERROR_MS: Final = DAY_MS
+_TIME_ZONE_ERROR_MS: Final = DAY_MS
 """How much too early a release may be dated, for example because its time zone is wrong."""
 
 
@@ -101,7 +101,7 @@ class HoldLog:
         for cause in dict.fromkeys(it.caused_by for it in self._lines[::-1] if it.change):
             if cause is not None:
                 event = EVENT.get(self._key[0], cause)
-                found = self.provisional(event.recorded_ms - _CLOCK_ERROR_MS if event else 0)
+                found = self.provisional(event.recorded_ms - _TIME_ZONE_ERROR_MS if event else 0)
                 yield from (it for it in found if it[0].caused_by == cause)
 
     def reports_after(self, at_ms: int) -> list[HoldLine]:

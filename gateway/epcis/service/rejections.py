@@ -48,7 +48,7 @@ class Rejections:
         self._reading = asyncio.Lock()
 
     async def check(self, job: bytes, nonce: bytes, *, may_wait: bool) -> None:
-        """Raises `Rejected` if that was the last word on the transaction with `nonce`."""
+        """Raises `Rejected` if a block has the final rejection of the transaction with `nonce`."""
         if job not in self._jobs:
             return
         async with self._reading:

@@ -15,9 +15,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from client.epcis.events import Event
-from client.epcis.facts import hidden_name
+from client.epcis.facts import ledger_name
 from client.epcis.identity import event_identity
-from client.epcis.keys import Identifier, Kind
+from client.epcis.keys import Identifier
 from client.epcis.planning import BEHIND, PlannedEvent
 from client.models.supply import WaitingEvent
 from gateway.core.chain import Chain
@@ -409,8 +409,7 @@ def _items_of(
 ) -> list[tuple[Identifier, str]]:
     """Returns the items that `event` names, each with the ledger's name for it."""
     named = (event.parent, *event.epcs, *event.children, *event.inputs, *event.outputs)
-    keys = [(it, serial_key(it.gtin) if it.kind is Kind.SGTIN else None) for it in named if it]
-    return [(it, it.text if key is None else hidden_name(it, key, "items")) for it, key in keys]
+    return [(it, ledger_name(it, serial_key)) for it in named if it]
 
 
 def _lots_of(event: Event) -> list[str]:
