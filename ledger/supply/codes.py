@@ -225,7 +225,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.no_receiver": Explanation(
             "An event that voids a shipment of unserialized goods must name the receiving member.",
-            "Set the destination's possessing or owning party to a registered GLN.",
+            "Set the destination's possessing or owning party to a registered GLN. To cancel a "
+            "sale outside the consortium, declare its shipping an error.",
         ),
         "supply.no_serial": Explanation(
             "These packs are serialized, so they cannot be identified by lot or product.",

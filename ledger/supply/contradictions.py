@@ -111,7 +111,8 @@ def _gaps(timeline: Timeline, item: str, from_ms: int, until: int) -> Iterator[t
                 repeated[move] = last  # Announcing a delivery again gives no right to void it.
                 continue
         is_allowed = _is_allowed(timeline, item, last, move)
-        is_passed_on = move.effect == "ship" or move.container not in (None, *around[:1])
+        is_sold = move.effect == "ship" and not move.is_sent_back
+        is_passed_on = is_sold or move.container not in (None, *around[:1])
         is_resold = is_used and is_passed_on and timeline.uses(item, move.at_ms - 1)
         is_spent = last.rules_out(move) or (is_resold and move.number <= until)
         is_impossible = is_spent or not is_allowed

@@ -74,6 +74,11 @@ def parts_of(location: str) -> tuple[str, str | None, Status]:
     return member, None, _STATUSES.get(status, "active")
 
 
+def amount_at(state: EntryReader, item_class: str, location: str) -> int:
+    """Returns the amount of a lot at `location`, packed or not, in millionths of a unit."""
+    return _sums(HOLDING.get(state, item_class, location)).count
+
+
 def loose_at(state: EntryReader, item_class: str, location: str) -> int:
     """Returns the unpacked amount of a lot at `location`, in millionths of a unit."""
     sums = _sums(HOLDING.get(state, item_class, location))
@@ -89,7 +94,7 @@ def free_at(state: EntryReader, item_class: str, location: str) -> int:
 def within_reach(state: Overlay, lot: str, member: str) -> int:
     """Returns the amount of a lot that `member` has or is to receive, in millionths of a unit."""
     places = (member, *routes_to(state, lot, member))
-    return sum([_sums(HOLDING.get(state, lot, it)).count for it in places])
+    return sum([amount_at(state, lot, it) for it in places])
 
 
 def routes_to(state: Overlay, lot: str, member: str) -> list[str]:

@@ -24,12 +24,14 @@ from ledger.supply.events.steps import (
     IN_STOCK,
     RETURNED,
     Effect,
+    Rule,
     is_ending,
     is_export,
     keeps_packed,
     rule_of,
 )
 from ledger.supply.histories import NO_HISTORY, latest
+from ledger.supply.quality.conditions import is_unsellable
 
 LATE_MS: Final = 3 * DAY_MS
 """For how long after an event was recorded an earlier one can still be put before it."""
@@ -40,11 +42,7 @@ READS_MAX: Final = 32_768
 HANDED_OVER: Final[tuple[Status, ...]] = ("exported", "dispensed", "administered", "consumed")
 """The statuses of goods whose recipients or products a recall has to find."""
 USED_UP: Final[tuple[Status, ...]] = (*HANDED_OVER, "destroyed")
-_FURTHER_USES: Final = (
-    ("dispensed", "administered"),
-    ("consumed", "consumed"),
-    ("destroyed", "destroyed"),
-)
+_FURTHER_USES: Final = (("consumed", "consumed"), ("destroyed", "destroyed"))
 _RECOMMISSIONED: Final = ("repeated", "commission")
 _STEPS_PER_READ: Final = 4
 """Going through this many moves again, to follow an item, counts as reading one entry."""
@@ -76,6 +74,14 @@ class Move(NamedTuple):
     """False if the event only joined the item's history, and left the item where it was."""
     is_opened: bool
     """True for a late unpacking that left the item where it was, but did take its contents out."""
+    is_sent_back: bool
+    """True for a shipping that marked the item as returned or unusable."""
+    rule: Rule
+
+    @property
+    def is_ward_dose(self) -> bool:
+        """True for a dose that leaves its pack where it is, whether in stock or on a ward."""
+        return self.effect == "use" and "dispensed" in self.rule.before
 
     @property
     def is_receipt(self) -> bool:
@@ -99,7 +105,7 @@ class Move(NamedTuple):
         """Returns True if this move used the item up, so that `move` cannot be its next."""
         is_refill = move.is_filling and self.status != "destroyed"
         is_back = self.allows(move) and (move.is_return or is_refill or move.is_rescan)
-        goes_on = (self.status, move.status) in _FURTHER_USES
+        goes_on = self.status in move.rule.before or (self.status, move.status) in _FURTHER_USES
         return self.status in USED_UP and not (is_back or goes_on)
 
     def stays_in(self, container: str) -> bool:
@@ -133,7 +139,8 @@ def _overrides(move: Move, moves: list[Move]) -> bool:
 
 
 def _without_paperwork(moves: list[Move]) -> list[Move]:
-    """Omits what a member merely booked after it had sold or used the item, so it stays gone."""
+    """Omits what a member merely booked after it had sold or used the item, and the doses that a
+    ward took from it, so that it stays gone."""
     if not any(it.status in HANDED_OVER for it in moves):
         return moves
     kept = moves[:1]
@@ -142,6 +149,7 @@ def _without_paperwork(moves: list[Move]) -> list[Move]:
         is_booking = (move.is_receipt or move.effect == "void") and not move.is_return
         is_idle = not (move.is_applied or move.is_opened)
         is_booking = is_booking or (move.effect == "unpack" and is_idle)
+        is_booking = is_booking or (move.is_ward_dose and last.status == "dispensed")
         # An intake's first events are dated before the sale, and its receipt is an ordinary event.
         is_back = last.status == "exported" and (
             move.is_intake or any(it.is_intake and it.number > last.number for it in moves)
@@ -636,4 +644,6 @@ class Timeline:
             is_rescan=is_scan and kind == "repeated",
             is_applied=kind in (None, "made", "arrived", "unnamed", "taken"),
             is_opened=effect == "unpack" and kind in ("borrowed", "emptied"),
+            is_sent_back=effect == "ship" and is_unsellable(event),
+            rule=rule,
         )

@@ -23,7 +23,6 @@ from ledger.schema.goods import (
     REMARK,
     ContainerEntry,
     Content,
-    EventEntry,
     History,
     ItemEntry,
     Receipt,
@@ -67,14 +66,14 @@ from ledger.supply.custody import (
 )
 from ledger.supply.debts import Debts
 from ledger.supply.events.metering import reject_excess
-from ledger.supply.events.steps import RETURNED, Rule, is_count, is_export, keeps_packed
+from ledger.supply.events.steps import Rule, applies_to, is_count, is_export, keeps_packed
 from ledger.supply.histories import append_event
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import Moves, ended, in_transit, note_doses, parts_of
 from ledger.supply.inquiries import refile
 from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import keep_filling
-from ledger.supply.quality.conditions import verdict_of
+from ledger.supply.quality.conditions import is_unsellable, verdict_of
 from ledger.supply.quality.holds import rejection_for, save_item
 from ledger.supply.quality.onsets import Onsets
 from ledger.supply.tallies import Tally
@@ -349,10 +348,10 @@ class EventContext:
         return Tally()
 
     def find(self, item: str) -> ItemEntry:
-        """Returns an item's state entry. Rejects the event if the item is unknown or no longer
-        active, for example because it was dispensed or destroyed."""
+        """Returns an item's state entry. Rejects the event if the item is unknown, or has a final
+        status that the event cannot follow, such as `destroyed`."""
         entry = self.known(item)
-        if entry.status != "active":
+        if entry.status != "active" and not applies_to(self.rule, entry, entry.status):
             raise Rejected("supply.final")
         return entry
 
@@ -839,7 +838,7 @@ class EventContext:
         consortium or are marked as returned or unsellable. They stay on hold after arrival."""
         if self.action.readings and self.excursion:
             return True  # A rejection would also discard the hold that these readings have placed.
-        return self.action.disposition == RETURNED or self.verdict == "hold" or self.action.vouched
+        return is_unsellable(self.action) or self.action.vouched
 
     def check_lots(self, lots: int) -> None:
         """Rejects an event that moves too many lots, to bound its state writes."""
@@ -858,11 +857,6 @@ def alert_corrected(
     if is_loss:
         taken = (taken[0] if taken else context.number), context.number
     CORRECTED.put(context.state, *key, entry=CorrectedEntry(context.now_ms, taken))
-
-
-def is_unsellable(shipping: EventEntry) -> bool:
-    """Returns True if a shipping event marked its goods as returned or unusable."""
-    return shipping.disposition == RETURNED or verdict_of(shipping) == "hold"
 
 
 def is_empty(container: ContainerEntry) -> bool:

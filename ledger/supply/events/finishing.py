@@ -23,7 +23,7 @@ from ledger.supply.custody import claim_on, custody_of, item_of, lot_of
 from ledger.supply.dispensings import add_dispensing, indexes_of, remove_dispensing
 from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.events.observing import observe_amounts
-from ledger.supply.events.steps import is_export, names_patient
+from ledger.supply.events.steps import applies_to, is_export, names_patient
 from ledger.supply.holdings import ended, location_of, note_doses
 from ledger.supply.naming import ANY_GOODS, gtin_of, names_in, wider_class
 from ledger.supply.outcomes import own_lot
@@ -40,7 +40,7 @@ def finish(context: EventContext) -> None:
     rule = context.rule
     if rule.who == "dispenser":
         _check_dispenser(context)
-    given = finish_all(context, rule.status, rule.before)
+    given = finish_all(context, rule.status)
     if rule.who == "dispenser":
         add_dispensing(context, _sum(given, by_lot(context)))
         use_by_lot(context, 1)
@@ -184,21 +184,19 @@ def _check_dispenser(context: EventContext) -> None:
         raise Rejected("supply.no_tag", "tag")
 
 
-def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]) -> Tally:
+def finish_all(context: EventContext, status: Status) -> Tally:
     """Gives the event's goods a final `status`, such as `destroyed`, and returns their quantities.
 
-    `before` lists the statuses that they may currently have. Some events, such as destruction, are
-    allowed despite a quality hold. If such an event lists goods that the member has already
-    shipped, those goods keep their status and go on quality hold instead.
+    Some events, such as destruction, are allowed despite a quality hold. If such an event lists
+    goods that the member has already shipped, those goods keep their status and go on hold instead.
     """
-    tallies = {each: Tally() for each in before}
+    tallies = {each: Tally() for each in context.rule.before}
     found: dict[Status | None, None] = {}
     may_be_held = context.ships_held if status == "exported" else context.rule.held
 
     def end(item: str) -> None:
         entry = context.known(item)
-        tally = tallies.get(entry.status)
-        if tally is None:
+        if not applies_to(context.rule, entry, entry.status):
             raise Rejected("supply.final")
         waits = context.rule.held and _has_to_wait(context, item, entry)
         if not waits:
@@ -214,8 +212,10 @@ def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]
             context.write(item, entry)
             return
         found[entry.status] = None
-        context.tally(item, entry, tally)
-        context.write(item, replace(entry, status=status))
+        context.tally(item, entry, tallies[entry.status])
+        # A reversal may put a ward's pack in stock with the others, but it must not be sold.
+        uses = entry.uses + (entry.status == "dispensed" and not context.uses_up)
+        context.write(item, replace(entry, status=status, uses=uses))
 
     context.each_subject(end)
     end_location = ended(context.organization, status)
@@ -227,6 +227,8 @@ def finish_all(context: EventContext, status: Status, before: tuple[Status, ...]
     context.note_issued(status, loose, 1)
     if len(found) < 2:
         context.before = next(iter(found), "active")
+    elif None not in found and not context.uses_up:
+        context.before = "active"
     return _sum(*tallies.values(), loose)
 
 
@@ -281,7 +283,8 @@ def restore_all(context: EventContext, status: Status, before: Status) -> Tally:
         if entry.status != status or entry.custodian != context.organization:
             raise Rejected("supply.not_undoable")
         context.tally(item, entry, tally)
-        context.write(item, replace(entry, status=before))
+        uses = max(entry.uses - (before == "dispensed" and not context.uses_up), 0)
+        context.write(item, replace(entry, status=before, uses=uses))
 
     context.each_subject(restore)
     end_location = ended(context.organization, status)

@@ -26,7 +26,7 @@ from ledger.schema.goods import (
 from ledger.schema.quality import EXCURSION
 from ledger.schema.supply_fields import LOTS_MAX, NESTED_LEVELS_MAX
 from ledger.supply.blocked import count_blocked
-from ledger.supply.custody import exposure_inside, gtin_of
+from ledger.supply.custody import custody_of, exposure_inside, gtin_of, holds_on
 from ledger.supply.events.commissioning import label
 from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.events.vouching import break_up
@@ -187,7 +187,7 @@ class Packer:
             raise Rejected("supply.packed_in_itself")
         context = self._context
         entry = context.in_hand(item)
-        if entry.uses:
+        if entry.uses and not _is_withdrawn(context, item):
             raise Rejected("supply.in_use")
         levels, inner = 1, None
         if entry.contains:
@@ -377,3 +377,11 @@ class Unpacker:
             entry = replace(entry, holds=entry.holds & ~HELD_EXCURSION)
         context.save_container(self._parent, container)
         context.write(self._parent, replace(entry, contains=True))
+
+
+def _is_withdrawn(context: EventContext, item: str) -> bool:
+    """Returns True if a pack is recalled or has expired. Its custodian cannot lift those holds, so
+    a container cannot pass the pack on as new."""
+    found = custody_of(context.state, item)
+    holds = holds_on(context.state, found, context.now_ms) if found else ()
+    return "recalled" in holds or "expired" in holds

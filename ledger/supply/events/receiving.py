@@ -48,7 +48,6 @@ from ledger.supply.events.event_context import (
     FUTURE_MS,
     EventContext,
     alert_corrected,
-    is_unsellable,
 )
 from ledger.supply.events.observing import Observer, observe_amounts
 from ledger.supply.events.restocking import Restock, complete_return
@@ -63,6 +62,7 @@ from ledger.supply.holdings import (
     loose_at,
     routes_to,
 )
+from ledger.supply.quality.conditions import is_unsellable
 from ledger.supply.quality.holds import place_hold
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, time_of

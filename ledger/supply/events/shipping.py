@@ -52,7 +52,7 @@ def ship(context: EventContext) -> None:
     """Ships items and amounts to the named receiver, or exports them out of the consortium."""
     receiver = context.action.receiver
     if receiver is None:
-        add_dispensing(context, finish_all(context, "exported", before=("active",)))
+        add_dispensing(context, finish_all(context, "exported"))
         return
     if ORGANIZATION.get(context.state, receiver) is None:
         raise Rejected("supply.unknown_receiver", "receiver")

@@ -7,7 +7,7 @@ the custodian. `administering` is a Medlock extension. `installing` with a patie
 
 from typing import Final, Literal, NamedTuple
 
-from ledger.schema.goods import EventEntry, SupplyCapture
+from ledger.schema.goods import EventEntry, ItemEntry, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, EventAction, EventKind, Status
 
 Effect = Literal[
@@ -66,20 +66,34 @@ ADMINISTERING: Final = "administering"
 PARTIALLY_DISPENSED: Final = "partially_dispensed"
 """The EPCIS disposition (condition of goods) for a pack that stays in use for other patients."""
 _OBSERVED: Final = Rule("observe", "custodian", held=True)
+_AT_HAND: Final[tuple[Status, ...]] = ("active", "dispensed")
+"""The statuses of goods that a member can still use up. A ward has them once they are dispensed."""
 
 TABLE: Final[tuple[Row, ...]] = (
     Row(("object",), ("ADD",), (), Rule("commission", "manufacturer", held=True)),
     Row(NESTING, ("ADD",), (), Rule("pack", "custodian", held=True)),
     Row(NESTING, ("DELETE",), (), Rule("detach", "custodian", held=True), only_devices=True),
     Row(NESTING, ("DELETE",), (), Rule("unpack", "custodian", held=True)),
-    Row(("transformation",), (), (), Rule("transform", "custodian", held=False, status="consumed")),
+    Row(
+        ("transformation",),
+        (),
+        (),
+        Rule("transform", "custodian", held=False, status="consumed", before=_AT_HAND),
+    ),
     # This only unlinks an order from items, and leaves the items unchanged.
     Row(("transaction",), ("DELETE",), (), _OBSERVED),
     Row(
         _MOVED,
         _SEEN,
-        (ADMINISTERING, "dispensing", "retail_selling"),
+        ("dispensing", "retail_selling"),
         Rule("use", "dispenser", held=False),
+        (PARTIALLY_DISPENSED,),
+    ),
+    Row(
+        _MOVED,
+        _SEEN,
+        (ADMINISTERING,),
+        Rule("use", "dispenser", held=False, before=_AT_HAND),
         (PARTIALLY_DISPENSED,),
     ),
     Row(
@@ -92,19 +106,13 @@ TABLE: Final[tuple[Row, ...]] = (
         _MOVED,
         _ENDED,
         (ADMINISTERING,),
-        Rule(
-            "finish",
-            "dispenser",
-            held=False,
-            status="administered",
-            before=("active", "dispensed"),
-        ),
+        Rule("finish", "dispenser", held=False, status="administered", before=_AT_HAND),
     ),
     Row(
         _MOVED,
         _ENDED,
         ("destroying",),
-        Rule("finish", "custodian", held=True, status="destroyed"),
+        Rule("finish", "custodian", held=True, status="destroyed", before=_AT_HAND),
     ),
     Row(
         _MOVED,
@@ -162,6 +170,13 @@ def rule_of(event: SupplyCapture | EventEntry) -> Rule:
         ):
             return row.rule
     return _OBSERVED
+
+
+def applies_to(rule: Rule, entry: ItemEntry, status: Status) -> bool:
+    """Returns True if `rule` applies to the item `entry` while it has `status`. Wards do not report
+    what they take out of a dispensed container, so its destruction need not mean its contents."""
+    is_whole = status == "active" or rule.status == "administered"
+    return status in rule.before and (is_whole or (bool(entry.lot) and not entry.contains))
 
 
 def names_patient(event: SupplyCapture | EventEntry) -> bool:

@@ -28,7 +28,7 @@ from ledger.schema.goods import (
     NumberEntry,
     RemarkEntry,
 )
-from ledger.schema.supply_fields import EVENT_LOTS_MAX
+from ledger.schema.supply_fields import EVENT_LOTS_MAX, Status
 from ledger.state import EntryReader
 from ledger.supply.custody import holds_of_class, item_of, lot_of
 from ledger.supply.events.commissioning import class_of, make, uncommission
@@ -63,7 +63,7 @@ _LINKED_NAME_MAX: Final = 106
 
 def transform(context: EventContext) -> None:
     """Consumes the inputs of an event and commissions its outputs."""
-    used = finish_all(context, "consumed", before=("active",)).classes()
+    used = finish_all(context, "consumed").classes()
     used += _use_skipped(context, 1)
     context.settle()
     action = context.action
@@ -171,7 +171,7 @@ def add_inputs(context: EventContext, number: int, lots: list[str]) -> None:
     recall_outputs(context.request, [*lots, *packs], links.made)
 
 
-def reverse_transformation(context: EventContext, number: int) -> None:
+def reverse_transformation(context: EventContext, number: int, before: Status) -> None:
     """Reverses the transformation `number`: removes its outputs and restores its inputs. A vial
     that has had other uses since stays open, and the next of those becomes its first."""
     action, state = context.action, context.state
@@ -203,7 +203,7 @@ def reverse_transformation(context: EventContext, number: int) -> None:
             context, action.outputs, action.output_quantities, "outputs", "output_quantities"
         )
     context.settle()
-    used = restore_all(context, "consumed", "active").classes()
+    used = restore_all(context, "consumed", before).classes()
     _link(context, used + _use_skipped(context, -1), made + _recorded_lots(context), -1)
 
 

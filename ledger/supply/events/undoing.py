@@ -246,8 +246,8 @@ def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # 
             reverse_finish(context, number, entry.before)
         case "use":
             reverse_use(context, number)
-        case "transform":
-            reverse_transformation(context, number)
+        case "transform" if entry.before is not None:
+            reverse_transformation(context, number, entry.before)
         case "observe" | "accept":
             _mark(context)
         case _:

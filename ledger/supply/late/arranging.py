@@ -9,6 +9,7 @@ traveled on inside a container was never seen there, so the event takes it back.
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cached_property
+from itertools import dropwhile
 from typing import Final
 
 from msgspec.structs import replace
@@ -28,11 +29,15 @@ from ledger.schema.stock import DRAWN, Filling
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import item_of
-from ledger.supply.events.event_context import FUTURE_MS, EventContext, alert_corrected
+from ledger.supply.events.event_context import (
+    FUTURE_MS,
+    EventContext,
+    alert_corrected,
+)
 from ledger.supply.events.observing import Observer
 from ledger.supply.events.packing import parent_of
 from ledger.supply.events.picking import custody, is_untouched, pick
-from ledger.supply.events.steps import IN_STOCK, RETURNED, is_export
+from ledger.supply.events.steps import IN_STOCK, RETURNED, applies_to, is_export
 from ledger.supply.late.draws import drawn_from, is_drawn_later
 from ledger.supply.late.fillings import empty_late, level_at
 from ledger.supply.late.handovers import goods_at
@@ -540,6 +545,8 @@ class Late:
         """Returns the moves of an item after the event, unless they are only paperwork."""
         at_ms, member = self._context.at_ms, self._member
         later = self._timeline.after(item, at_ms)
+        if self._context.rule.status == "dispensed":
+            later = list(dropwhile(lambda it: it.is_ward_dose and it.member == member, later))
         # A use would block the events that have yet to bring the item here.
         is_use = self._context.rule.who == "dispenser"
         course = course_of(self._context, item) if later and (is_use or self._has(item)) else None
@@ -639,7 +646,7 @@ class Late:
             # A tote that was sold or used may have come back empty.
             is_tote = not context.known(item).lot and move.status != "destroyed"
             return move.status == "active" or (is_tote and move.at_ms < context.at_ms)
-        return move.status in context.rule.before
+        return applies_to(context.rule, context.known(item), move.status)
 
     def _origin(self, item: str) -> Move | None:
         """Returns a stand-in for the missing first move of a container that a later packing has
@@ -685,13 +692,16 @@ class Late:
         if self._effect in _RECEIPTS or first.member != self._member:
             return self._effect in _RECEIPTS
         if self._effect == "use":
-            return later[-1].status != "active"
+            # A pack that is partly used can still be sent back.
+            is_sent_back = {it.is_sent_back for it in later if it.effect == "ship"} == {True}
+            return later[-1].status != "active" or is_sent_back
         if self._effect == "void" or first.is_filling:
             return self._effect == "void" or self._may_come_back(item)
         is_dispensing = self._context.rule.status == "dispensed"
         is_back = first.is_return and (is_dispensing or is_export(action))
         is_back = is_back and not self._timeline.is_unreturned(item, self._context.at_ms)
-        return is_back or (is_dispensing and first.status == "administered")
+        entry = self._context.known(item)
+        return is_back or (is_dispensing and applies_to(first.rule, entry, "dispensed"))
 
     def _may_come_back(self, item: str) -> bool:
         """Returns True if the event can end the contents of a tote that was refilled later. If it
@@ -718,7 +728,7 @@ class Late:
         is_shipping = self._effect == "ship" and not is_export(action) and not action.vouched
         is_repeat = later[0].holder == action.receiver
         # If the item never left, `_check_order` can still apply the shipping to it.
-        is_here = self._has(item) and custody(context, item).status == "active"
+        is_here = self._has(item) and custody(context, item).status in context.rule.before
         has_left = not is_here or any(each.member != self._member for each in later)
         is_voiding = self._effect == "void" and self._is_sending(item) and not action.vouched
         is_voiding = is_voiding and not is_drawn_later(context, later[0].member, item)
@@ -800,7 +810,8 @@ class Late:
             if is_close and self._effect != "transform":
                 # The filling may have come first, and a wrong clock must not hide a patient.
                 context.passed_goods.count(ANY_GOODS)
-        if context.rule.status == "dispensed" and not refills:  # A returned pack counts as used.
+        # A pack that has come back, or has given a dose, counts as used.
+        if self._effect == "use" or (context.rule.status == "dispensed" and not refills):
             entry = replace(entry, uses=max(entry.uses + sign, 0))
         context.write(item, entry)
 

@@ -10,6 +10,7 @@ from typing import Final, Literal
 
 from ledger.schema.goods import EventEntry, SupplyCapture
 from ledger.schema.supply_fields import ENDS
+from ledger.supply.events.steps import RETURNED
 
 Verdict = Literal["hold", "release"]
 """An event's effect on goods: `hold` blocks their sale and use, and `release` allows them."""
@@ -126,6 +127,11 @@ def verdict_of(event: SupplyCapture | EventEntry) -> Verdict | None:
     """Returns "hold" or "release" if an event places or lifts a quality hold, or else None."""
     found = dict(_terms(event)).values()
     return "hold" if "hold" in found else "release" if "release" in found else None
+
+
+def is_unsellable(event: SupplyCapture | EventEntry) -> bool:
+    """Returns True if an event marks its goods as returned or unusable."""
+    return event.disposition == RETURNED or verdict_of(event) == "hold"
 
 
 def adverse_term(event: SupplyCapture | EventEntry) -> str | None:

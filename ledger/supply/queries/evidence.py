@@ -19,11 +19,14 @@ from ledger.schema.quality import QUARANTINE
 from ledger.schema.stock import CORRECTED, UNMATCHED
 from ledger.schema.supply_fields import Hold
 from ledger.state import DecodedState, Overlay
+from ledger.supply.amounts import millionths
 from ledger.supply.contradictions import is_taken_from
 from ledger.supply.custody import ORDER, container_of, custody_of
 from ledger.supply.events.steps import RETURNED, Effect, is_count, rule_of
 from ledger.supply.hold_log import HoldLog
+from ledger.supply.holdings import amount_at, ended
 from ledger.supply.naming import is_class, subjects_at, wider_class
+from ledger.supply.quality.conditions import is_unsellable
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.quality.onsets import held_since
 from ledger.supply.quality.roles import classes_in
@@ -149,19 +152,43 @@ def _was_held_late(state: DecodedState, member: str, name: str) -> bool:
     return not (is_placed or HoldLog(Overlay(state), name, member).own())
 
 
-def may_predate_hold(
+def may_be_innocent(
     state: DecodedState, member: str, actions: Mapping[int, Action], result: Result
 ) -> bool:
-    """Returns True if a quality hold rejected an event of `member` that may only be late: it is not
-    final, and the state shows no hold that had begun when the event happened."""
+    """Returns True if the state has an ordinary explanation for a rejection that `evidence_in`
+    reports. Nodes then keep the transaction of `member` out of blocks."""
     path = _PATH.match(result.field)
-    if path is None or result.code not in HOLD_CODES:
+    if path is None or not isinstance(action := actions.get(int(path["action"])), SupplyCapture):
         return False
-    action = actions.get(int(path["action"]))
-    if not isinstance(action, SupplyCapture) or not action.may_wait:
+    names = subjects_at(action, path["field"])
+    if result.code not in HOLD_CODES:
+        return _lacks_return(state, member, action, result.code, names)
+    # The event may only be late, unless a hold had begun when it happened.
+    onsets = _onsets(state, member, names)
+    return action.may_wait and all(action.event_time_ms < at_ms for _, at_ms in onsets)
+
+
+def _lacks_return(
+    state: DecodedState, member: str, action: SupplyCapture, code: str, names: tuple[str, ...]
+) -> bool:
+    """Returns True if an event destroys, compounds or sends back goods that `member` has given to
+    its own wards or patients."""
+    rule = rule_of(action)
+    is_sent_back = rule.effect == "ship" and is_unsellable(action)
+    if not (is_sent_back or rule.status in {"destroyed", "consumed"}):
         return False
-    onsets = _onsets(state, member, subjects_at(action, path["field"]))
-    return all(action.event_time_ms < at_ms for _, at_ms in onsets)
+    if code == "supply.final":
+        # A device can come back out of a patient, but it is no ingredient.
+        given = {"dispensed"} if rule.effect == "transform" else {"dispensed", "administered"}
+        found = (custody_of(state, it) for it in names)
+        return any(it and it.custodian == member and it.status in given for it in found)
+    places = (member, ended(member, "dispensed"))
+    return code == "supply.not_enough" and any(
+        amount_at(state, it.item_class, places[1])
+        and millionths(it.amount) <= sum([amount_at(state, it.item_class, at) for at in places])
+        for it in action.quantities
+        if it.item_class in names
+    )
 
 
 def may_await_release(state: DecodedState, member: str, goods: str, at_ms: int) -> bool:

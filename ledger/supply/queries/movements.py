@@ -90,12 +90,20 @@ class EventMovements:
             for each in self._goods("administered"):
                 yield each if event.before == "active" else each._replace(by_serial=False)
         else:
+            yield from self._taken_from_ward()
             yield from self._goods("seen")
+
+    def _taken_from_ward(self) -> Iterator[Movement]:
+        """Cancels the dispensing of the packs that a ward has destroyed or compounded."""
+        for each in self._goods("dispensed") if self._event.before == "dispensed" else ():
+            if each.by_serial:
+                yield each._replace(quantity=-each.quantity)
 
     def _made(self) -> Iterator[Movement]:
         action = self._manifest.action(self._event)
         items, amounts = action.items, action.quantities
         if self._rule.effect == "transform":
+            yield from self._taken_from_ward()
             yield from self._goods("consumed")
             items, amounts = action.outputs, action.output_quantities
         lots = [

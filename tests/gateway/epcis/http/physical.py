@@ -19,6 +19,7 @@ MEMBERS = (MANUFACTURER, WHOLESALER, HOSPITAL)
 EXPIRY = "2031-06-30"
 ADMINISTERING = {"bizStep": "https://ward.example/administering"}
 TAKE_HOME = {"bizStep": "retail_selling"}
+PARTLY = {"disposition": "partially_dispensed"}
 RETURNED = {"disposition": "returned"}
 Amounts = dict[str, int]
 
@@ -43,9 +44,12 @@ class History:
     them to its ward and gives them to patients. Its staff record packs by serial number or by lot.
     If the history `is_ambiguous`, they also administer straight from the store while the ward has
     the same lot. Without serial numbers, that gives the same events as a dose from the ward.
+    If it `has_busy_ward`, the ward also shares, compounds and discards the packs that it scans.
     """
 
-    def __init__(self, number: int, steps: int, *, is_ambiguous: bool = False) -> None:
+    def __init__(
+        self, number: int, steps: int, *, is_ambiguous: bool = False, has_busy_ward: bool = False
+    ) -> None:
         self._is_ambiguous = is_ambiguous
         self.products = names.gtin(2 * number + 1), names.gtin(2 * number + 2)
         self.lots = [names.lot(gtin, lot) for gtin in self.products for lot in ("A", "B")]
@@ -69,7 +73,8 @@ class History:
         self._labels = count(100 * number)
         self._make()
         usual = (self._deliver, self._deliver, self._give) * 2
-        others = (self._sell, self._repackage, self._compound, self._supply_ward, self._use_on_ward)
+        others = [self._sell, self._repackage, self._compound, self._supply_ward, self._use_on_ward]
+        others += [self._handle_on_ward] * 3 * has_busy_ward
         for _ in range(steps):
             rng.choice((*usual, *others, self._count))()
 
@@ -212,13 +217,30 @@ class History:
         self._put(HOSPITAL, items, amounts)
         self._unsellable.update(items)
 
-    def _compound(self) -> None:
-        """Mixes goods into an infusion, or shares a vial between two, and gives them."""
-        items, amounts = self._pick(HOSPITAL, containers=False, most=2)
-        if not items and not amounts:
+    def _handle_on_ward(self) -> None:
+        """Gives doses from a pack on the ward. Its rest is compounded, discarded or kept."""
+        self._supply_ward()
+        if not self._ward or not (items := self._ward[-1][0]):
             return
-        self._take_out(HOSPITAL, items, amounts)
-        self._remove(items)
+        for _ in range(rng.randrange(3)):
+            dose = events.dispensing(HOSPITAL, items, self._moving(items)) | ADMINISTERING | PARTLY
+            self._report(HOSPITAL, dose, self._patient(self._lots(items, {})))
+        ending = rng.choice(("compounded", "discarded", "kept"))
+        if ending == "compounded":
+            self._mix(*self._ward.pop())
+        elif ending == "discarded":
+            event = events.receiving(HOSPITAL, self._ward.pop()[0], self._moving(items))
+            self._report(HOSPITAL, event | {"bizStep": "destroying"})
+
+    def _compound(self) -> None:
+        items, amounts = self._pick(HOSPITAL, containers=False, most=2)
+        if items or amounts:
+            self._take_out(HOSPITAL, items, amounts)
+            self._remove(items)
+            self._mix(items, amounts)
+
+    def _mix(self, items: list[str], amounts: Amounts) -> None:
+        """Mixes goods into an infusion, or shares a vial between two, and gives them."""
         for _ in range(rng.randint(1, 2) if items else 1):
             bag = f"urn:infusion:{len(self.reports)}"
             dated = events.receiving(HOSPITAL, [], self._moving(items))

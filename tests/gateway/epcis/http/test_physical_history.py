@@ -33,8 +33,8 @@ Order = Callable[[list[Report]], list[Report]]
 with_grace_period = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=[""])
 
 
-async def begin(market: Market, number: int, *, is_ambiguous: bool = False) -> History:
-    history = History(number, STEPS, is_ambiguous=is_ambiguous)
+async def begin(market: Market, number: int, **habits: bool) -> History:
+    history = History(number, STEPS, **habits)
     for product in history.products:
         await market.register(product)
     return history
@@ -191,6 +191,19 @@ async def test_the_order_of_arrival_does_not_matter(
     market: Market, number: int, order: Order
 ) -> None:
     history = await begin(market, number)
+    await arrive(market, order(history.reports))
+    await market.pass_grace_period()
+    assert await attempts(market) == set()
+    await check_reality(market, history)
+
+
+@with_grace_period
+@pytest.mark.parametrize("order", [lagging, shuffled])
+@pytest.mark.parametrize("number", range(campaign.rounds(1)))
+async def test_a_ward_can_share_compound_and_discard_its_packs(
+    market: Market, number: int, order: Order
+) -> None:
+    history = await begin(market, number, has_busy_ward=True)
     await arrive(market, order(history.reports))
     await market.pass_grace_period()
     assert await attempts(market) == set()

@@ -30,7 +30,7 @@ def places(chain: SupplyHarness) -> dict[str, int]:
 def test_dispensed_is_final(made: SupplyHarness) -> None:
     assert made.dispense("pharmacy", PACKS[0]) == OK
     assert made.custody(PACKS[0]).status == "dispensed"
-    for step in ("storing", "dispensing", "destroying", "shipping", "receiving", "void_shipping"):
+    for step in ("storing", "dispensing", "shipping", "receiving", "void_shipping"):
         result = made.observe("pharmacy", step, PACKS[0], tag=TAG, receiver="manufacturer")
         assert result == Result("supply.final", FIELD)
     assert made.pack("pharmacy", CASE, PACKS[0]).code == "supply.final"

@@ -46,7 +46,7 @@ from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.daily_use import Recent
 from ledger.supply.queries.dry_run import dispensing_rejections
-from ledger.supply.queries.evidence import attempts_of, may_predate_hold
+from ledger.supply.queries.evidence import attempts_of, may_be_innocent
 from node.api.routes.stock_list import stock_list
 from tests.ledger.governance_harness import leave
 from tests.ledger.harness import DictState, digest
@@ -994,7 +994,7 @@ def test_no_late_use_passes_other_holds(chain: SupplyHarness, trip: str, cause: 
         assert (result, usable(chain, who)) == (OK, 0)  # These holds cover containers too.
     else:
         assert result.code == "supply.quarantined"
-        assert may_predate_hold(decoded(chain.state), who, {0: late}, result) == late.may_wait
+        assert may_be_innocent(decoded(chain.state), who, {0: late}, result) == late.may_wait
 
 
 @pytest.mark.parametrize(

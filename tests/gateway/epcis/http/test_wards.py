@@ -1,0 +1,164 @@
+"""Wards share, compound, discard and send back the goods that were dispensed to them."""
+
+from itertools import permutations
+from typing import Any
+
+import pytest
+
+from gateway.epcis.service.supply import EpcisSettings
+from testnet.goods import events, names
+from tests.gateway.epcis.epcis_client import document, problem
+from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, B, Market
+
+Event = dict[str, Any]
+LOT, BAGS, CARTON = names.lot(PRODUCT, "L1"), names.lot(PRODUCT, "L2"), names.sscc(1, B)
+PACKS = [names.pack(PRODUCT, f"S{number}") for number in range(25)]
+START_MS = AT_MS - 3_600_000
+GIVEN = {"bizStep": "https://ward.example/administering"}
+RETURNED = {"disposition": "returned"}
+WRONG = {"errorDeclaration": {"declarationTime": "2024-01-01T00:00:00Z"}}
+with_grace_period = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=[""])
+
+
+def event(step: str, goods: str, second: int) -> Event:
+    """Returns the hospital's event for a pack, or for four bags."""
+    at_ms, items = START_MS + 1_000 * second, [] if goods == BAGS else [goods]
+    amounts = [] if items else [{"epcClass": names.link(BAGS), "quantity": 4}]
+    seen = events.receiving(B, items, at_ms)
+    if step == "compound":
+        return {name: seen[name] for name in ("eventTime", "eventTimeZoneOffset")} | {
+            "type": "TransformationEvent",
+            "inputEPCList": seen["epcList"],
+            "inputQuantityList": amounts,
+            "outputEPCList": [f"urn:infusion:{second}:{goods[-3:].strip('/')}"],
+        }
+    found: Event = {
+        "dispense": events.dispensing(B, items, at_ms),
+        "administer": seen | GIVEN,
+        "share": seen | GIVEN | {"disposition": "partially_dispensed"},
+        "destroy": seen | {"bizStep": "destroying"},
+        "return": seen | RETURNED,
+        "sell": events.shipping(B, items, THIRD, at_ms),
+        "send": events.shipping(B, items, THIRD, at_ms) | RETURNED,
+        "pack": events.packing(B, CARTON, items, at_ms),
+    }[step]
+    return found | ({"quantityList": amounts} if amounts else {})
+
+
+async def send(market: Market, sent: Event) -> str:
+    """Captures an event, and returns the rejection code or an empty string."""
+    headers = {"Medlock-No-Patient": "true"} if sent.get("bizStep") == "dispensing" else {}
+    if sent.get("bizStep") == GIVEN["bizStep"]:
+        headers = {"Medlock-Patient": "Ann"}
+    reply = await market.b.post("/events", document(sent), headers=headers)
+    return "" if reply.status < 300 else str(problem(reply)["code"])
+
+
+async def read(market: Market, path: str) -> Any:
+    return (await market.b.get(f"{market.b.hospital.runner.url}/v1/{path}")).document
+
+
+async def deliver(market: Market) -> None:
+    await market.register(PRODUCT)
+    bags = events.shipping_of_amount("manufacturer", BAGS, "4", "", B, START_MS)
+    await market.a.captured(
+        events.commissioning("manufacturer", PACKS, "L1", "2031-06-30", START_MS),
+        events.making("manufacturer", BAGS, "4", "", "2031-06-30", START_MS),
+        events.shipping("manufacturer", PACKS, B, START_MS),
+        bags,
+    )
+    receipt = events.receiving(B, PACKS, START_MS) | {"quantityList": bags["quantityList"]}
+    await market.b.captured(receipt)
+
+
+@with_grace_period
+@pytest.mark.parametrize(
+    ("history", "status"),
+    [
+        ("dispense destroy", "destroyed"),
+        ("dispense return destroy", "destroyed"),
+        ("dispense compound compound", "consumed"),
+        ("dispense share share", "dispensed"),
+        ("dispense share destroy", "destroyed"),
+        ("dispense return share", "active"),
+        ("share dispense compound", "consumed"),
+        ("dispense share return send", "active"),
+    ],
+)
+async def test_a_ward_uses_its_pack_in_any_order(market: Market, history: str, status: str) -> None:
+    await deliver(market)
+    orders = permutations(enumerate(history.split(), 1))
+    for count, (pack, order) in enumerate(zip(PACKS, orders, strict=False), 1):
+        for second, step in order:
+            assert await send(market, event(step, pack, second)) == "", order
+            await market.retried()
+        assert market.item(pack).status == status, order
+        (row,) = (await read(market, "stock"))["rows"]
+        is_back = history.endswith("return share")
+        assert row["usable"] == len(PACKS) + 4 - (0 if is_back else count), order
+    await market.pass_grace_period()
+    page = await read(market, "supply/alerts")
+    assert page["attempts"] == []
+    assert "shipment.unbacked" not in [it["kind"] for it in page["alerts"]]
+    rows = await market.patients(await market.recall(LOT), ["Ann"])
+    doses = [it["dispensing"]["cautions"] for it in rows if it["patient"]]
+    assert doses == [[]] * count * history.count("share")
+
+
+@pytest.mark.parametrize(("step", "used"), [("destroy", 0), ("compound", 1), ("share", 1)])
+async def test_a_wards_event_counts_once_and_can_be_withdrawn(
+    market: Market, step: str, used: int
+) -> None:
+    await deliver(market)
+    mistake, daily_use = event(step, PACKS[0], 2), []
+    for each in (event("dispense", PACKS[0], 1), mistake, mistake | WRONG):
+        assert await send(market, each) == ""
+        daily_use += [it["use_per_day"] for it in (await read(market, "stock"))["rows"]]
+    assert daily_use == [1, used, 1]
+    assert market.item(PACKS[0]).status == "dispensed"
+
+
+async def test_a_withdrawn_destruction_makes_no_dispensed_pack_new(market: Market) -> None:
+    await deliver(market)
+    mistake = event("destroy", PACKS[0], 2) | {"epcList": list(map(names.link, PACKS[:2]))}
+    for each in (event("dispense", PACKS[0], 1), mistake, mistake | WRONG):
+        assert await send(market, each) == ""
+    assert [await send(market, event("sell", it, 3)) for it in PACKS[:2]] == ["supply.in_use", ""]
+
+
+@pytest.mark.parametrize(
+    ("history", "goods", "attempt"),
+    [
+        ("dispense send", PACKS[0], None),
+        ("administer send", PACKS[0], None),
+        ("dispense destroy", BAGS, None),
+        ("dispense compound", BAGS, None),
+        ("dispense send", BAGS, None),
+        ("dispense sell", PACKS[0], "rejected.not_free"),
+        ("administer compound", PACKS[0], "rejected.not_free"),
+        ("administer share", PACKS[0], "rejected.not_free"),
+        ("dispense sell", BAGS, "rejected.quantity"),
+        ("administer compound", BAGS, "rejected.quantity"),
+    ],
+)
+async def test_an_unreported_return_is_no_attempt(
+    market: Market, history: str, goods: str, attempt: str | None
+) -> None:
+    await deliver(market)
+    first, second = (event(it, goods, at) for at, it in enumerate(history.split(), 1))
+    assert await send(market, first) == ""
+    assert await send(market, second) in {"supply.final", "supply.not_enough"}
+    found = [it["kind"] for it in (await read(market, "supply/alerts"))["attempts"]]
+    assert found == ([attempt] if attempt else [])
+
+
+async def test_a_recalled_pack_comes_back_from_a_ward_in_a_carton(market: Market) -> None:
+    await deliver(market)
+    for second, step in enumerate(("dispense", "return"), 1):
+        assert await send(market, event(step, PACKS[0], second)) == ""
+    assert await send(market, event("pack", PACKS[0], 3)) == "supply.in_use"
+    await market.recall(LOT)
+    assert await send(market, event("pack", PACKS[0], 4)) == ""
+    assert await send(market, event("send", CARTON, 5)) == ""
+    await market.third.captured(events.receiving(THIRD, [CARTON], START_MS + 6_000))
+    assert market.item(CARTON).custodian == THIRD
