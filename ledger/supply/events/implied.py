@@ -322,7 +322,7 @@ class _Steps:
                 repeats = is_open and (is_fresh or not _is_compounding(context))
             case _:
                 is_write_off = self._effect == "finish" and rule.held and not action.quantities
-                repeats = is_write_off and found.status == rule.status
+                repeats = is_write_off and found.status in {rule.status, "destroyed"}
         return repeats
 
     def _came_back(self, found: Custody) -> bool:

@@ -112,7 +112,13 @@ TABLE: Final[tuple[Row, ...]] = (
         _MOVED,
         _ENDED,
         ("destroying",),
-        Rule("finish", "custodian", held=True, status="destroyed", before=_AT_HAND),
+        Rule(
+            "finish",
+            "custodian",
+            held=True,
+            status="destroyed",
+            before=(*_AT_HAND, "decommissioned"),
+        ),
     ),
     Row(
         _MOVED,
@@ -175,7 +181,7 @@ def rule_of(event: SupplyCapture | EventEntry) -> Rule:
 def applies_to(rule: Rule, entry: ItemEntry, status: Status) -> bool:
     """Returns True if `rule` applies to the item `entry` while it has `status`. Wards do not report
     what they take out of a dispensed container, so its destruction need not mean its contents."""
-    is_whole = status == "active" or rule.status == "administered"
+    is_whole = status != "dispensed" or rule.status == "administered"
     return status in rule.before and (is_whole or (bool(entry.lot) and not entry.contains))
 
 

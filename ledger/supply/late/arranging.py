@@ -700,8 +700,8 @@ class Late:
         is_dispensing = self._context.rule.status == "dispensed"
         is_back = first.is_return and (is_dispensing or is_export(action))
         is_back = is_back and not self._timeline.is_unreturned(item, self._context.at_ms)
-        entry = self._context.known(item)
-        return is_back or (is_dispensing and applies_to(first.rule, entry, "dispensed"))
+        entry, status = self._context.known(item), self._context.rule.status
+        return is_back or (status != "active" and applies_to(first.rule, entry, status))
 
     def _may_come_back(self, item: str) -> bool:
         """Returns True if the event can end the contents of a tote that was refilled later. If it

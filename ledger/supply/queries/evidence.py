@@ -171,15 +171,16 @@ def may_be_innocent(
 def _lacks_return(
     state: DecodedState, member: str, action: SupplyCapture, code: str, names: tuple[str, ...]
 ) -> bool:
-    """Returns True if an event destroys, compounds or sends back goods that `member` has given to
-    its own wards or patients."""
+    """Returns True if an event writes off, compounds or sends back goods that `member` itself has
+    already dispensed, implanted or decommissioned."""
     rule = rule_of(action)
     is_sent_back = rule.effect == "ship" and is_unsellable(action)
-    if not (is_sent_back or rule.status in {"destroyed", "consumed"}):
+    if not (is_sent_back or rule.status in {"destroyed", "decommissioned", "consumed"}):
         return False
     if code == "supply.final":
-        # A device can come back out of a patient, but it is no ingredient.
-        given = {"dispensed"} if rule.effect == "transform" else {"dispensed", "administered"}
+        # Explanted and written-off goods can be disposed of, but they are no ingredients.
+        spent = () if rule.effect == "transform" else ("administered", "decommissioned")
+        given = ("dispensed", *spent)
         found = (custody_of(state, it) for it in names)
         return any(it and it.custodian == member and it.status in given for it in found)
     places = (member, ended(member, "dispensed"))

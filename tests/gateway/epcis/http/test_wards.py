@@ -37,6 +37,7 @@ def event(step: str, goods: str, second: int) -> Event:
         "administer": seen | GIVEN,
         "share": seen | GIVEN | {"disposition": "partially_dispensed"},
         "destroy": seen | {"bizStep": "destroying"},
+        "decommission": seen | {"bizStep": "decommissioning"},
         "return": seen | RETURNED,
         "sell": events.shipping(B, items, THIRD, at_ms),
         "send": events.shipping(B, items, THIRD, at_ms) | RETURNED,
@@ -77,6 +78,7 @@ async def deliver(market: Market) -> None:
     [
         ("dispense destroy", "destroyed"),
         ("dispense return destroy", "destroyed"),
+        ("decommission destroy", "destroyed"),
         ("dispense compound compound", "consumed"),
         ("dispense share share", "dispensed"),
         ("dispense share destroy", "destroyed"),
@@ -118,6 +120,18 @@ async def test_a_wards_event_counts_once_and_can_be_withdrawn(
     assert market.item(PACKS[0]).status == "dispensed"
 
 
+@with_grace_period
+@pytest.mark.parametrize("order", [(0, 1), (1, 0)])
+async def test_a_ward_shares_its_bags(market: Market, order: tuple[int, int]) -> None:
+    await deliver(market)
+    for second in order:
+        assert await send(market, event(("dispense", "share")[second], BAGS, second + 1)) == ""
+    await market.pass_grace_period()
+    assert (await read(market, "supply/alerts"))["attempts"] == []
+    rows = await market.patients(await market.recall(BAGS), ["Ann"])
+    assert [it["dispensing"]["cautions"] for it in rows if it["patient"]] == [[]]
+
+
 async def test_a_withdrawn_destruction_makes_no_dispensed_pack_new(market: Market) -> None:
     await deliver(market)
     mistake = event("destroy", PACKS[0], 2) | {"epcList": list(map(names.link, PACKS[:2]))}
@@ -131,10 +145,14 @@ async def test_a_withdrawn_destruction_makes_no_dispensed_pack_new(market: Marke
     [
         ("dispense send", PACKS[0], None),
         ("administer send", PACKS[0], None),
+        ("decommission send", PACKS[0], None),
+        ("dispense decommission", PACKS[0], None),
         ("dispense destroy", BAGS, None),
         ("dispense compound", BAGS, None),
         ("dispense send", BAGS, None),
         ("dispense sell", PACKS[0], "rejected.not_free"),
+        ("decommission sell", PACKS[0], "rejected.not_free"),
+        ("decommission compound", PACKS[0], "rejected.not_free"),
         ("administer compound", PACKS[0], "rejected.not_free"),
         ("administer share", PACKS[0], "rejected.not_free"),
         ("dispense sell", BAGS, "rejected.quantity"),

@@ -110,7 +110,8 @@ def test_selling_and_deleting_are_final(made: SupplyHarness) -> None:
     assert made.capture("pharmacy", sold) == OK
     gone = made.event("object", "DELETE", "inspecting", [PACKS[1]])
     assert made.capture("pharmacy", gone) == OK
-    assert made.observe("pharmacy", "destroying", PACKS[2]) == OK
+    for step in ("destroying", "decommissioning"):
+        assert made.observe("pharmacy", step, PACKS[2]) == OK
     assert places(made) == {
         "pharmacy": 1,
         "pharmacy!decommissioned": 1,
