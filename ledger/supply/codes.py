@@ -273,7 +273,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             (
                 "Check the item's location with GET /v1/items/{epc}. If an outside customer "
-                "returns goods, name it in sourceList."
+                "returns goods, name it in sourceList. If a quantity came in a container, "
+                "receive the container."
             ),
         ),
         "supply.not_manufacturer": Explanation(
