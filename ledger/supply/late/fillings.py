@@ -5,6 +5,7 @@ out again, and the members that reported them get the difference. All quantities
 of the lot's unit.
 """
 
+from collections.abc import Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -277,12 +278,8 @@ def _correct(
     if line.status != "active":
         _leave(context, container, lot, pair, gain)
         return
-    generation = context.container(container).generation
-    for each in range(generation)[-FILLINGS_MAX:] if gain > 0 else ():
-        emptied = EMPTIED.get(state, container, each)
-        later = (it.number for it in context.timeline.after(container, new.at_ms))
-        if emptied is not None and emptied.holds and emptied.event in later:
-            context.moves.hold(goods, line.member, line.at_ms)
+    for _ in held_emptyings(context, container, new.at_ms) if gain > 0 else ():
+        context.moves.hold(goods, line.member, line.at_ms)
     if line.member != new.member:
         for member, count in ((new.member, -gain), (line.member, gain)):
             amounts = context.corrected.setdefault(member, Tally()).amounts
@@ -297,6 +294,15 @@ def _correct(
         context.moves.move_loose(goods, new.member, line.member)
     context.note(line.member, lot, CardLine(new.at_ms, packed=gain))
     context.note(line.member, lot, CardLine(line.at_ms, packed=-gain))
+
+
+def held_emptyings(context: EventContext, container: str, since_ms: int) -> Iterator[int]:
+    """Yields the times after `since_ms` at which `container` was emptied while it was on hold."""
+    for each in range(context.container(container).generation)[-FILLINGS_MAX:]:
+        emptied = EMPTIED.get(context.state, container, each)
+        later = (it.number for it in context.timeline.after(container, since_ms))
+        if emptied is not None and emptied.holds and emptied.event in later:
+            yield emptied.at_ms
 
 
 def _leave(

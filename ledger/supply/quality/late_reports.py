@@ -19,6 +19,7 @@ from ledger.schema.goods import (
     HELD_RECALLED,
     NEVER,
     REMARK,
+    ContainerEntry,
     EventEntry,
     RemarkEntry,
 )
@@ -29,6 +30,7 @@ from ledger.supply.events.observing import OBSERVER_ROLES
 from ledger.supply.events.picking import custody
 from ledger.supply.events.steps import rule_of
 from ledger.supply.histories import latest, newest_first
+from ledger.supply.late.fillings import held_emptyings
 from ledger.supply.naming import names_in
 from ledger.supply.quality.cold_chain import Limits, exceeds, limits_of_classes, strictest
 from ledger.supply.quality.holds import lift_hold, place_hold
@@ -163,10 +165,10 @@ def follow_packing(context: EventContext) -> None:
     )
     containers = list(_enclosing(context, Stay(parent, at_ms, NEVER)))
     names = dict.fromkeys(it.goods for it in containers)
-    events = {it: list(_events_since(context, it)) for it in names}
-    for name in names:
-        _note_range(context, name, limits)
-    problem_ms = min(_problem_ms(context, it, events[it.goods], limits) for it in containers)
+    known = {it: (context.container(it), list(_events_since(context, it))) for it in names}
+    for each in containers:
+        _note_goods(context, each, limits)
+    problem_ms = min(_problem_ms(context, it, *known[it.goods], limits) for it in containers)
     outside = [
         Reading(None, max(span.from_ms, it.since_ms), min(span.to_ms, it.until_ms), 0, 0)
         for it in (containers if limits else ())
@@ -181,9 +183,11 @@ def follow_packing(context: EventContext) -> None:
         stays += stays_in(context, whole, whole.until_ms)
     # A reusable tote may have had goods with other limits on its earlier trips.
     limits = strictest([limits_of_classes(context.state, lots), limits_of_stays(context, stays)])
-    problem_ms = min(_problem_ms(context, it, events[it.goods], limits) for it in containers)
+    problem_ms = min(_problem_ms(context, it, *known[it.goods], limits) for it in containers)
     if lots:
         found = stays_in(context, Stay(parent, at_ms, NEVER), at_ms)
+        inherited = set(held_emptyings(context, parent, at_ms))  # These have held their amounts.
+        found = [it for it in found if not (it.amount and it.until_ms in inherited)]
         stays += [it._replace(since_ms=at_ms) for it in found if it.goods in {parent, *lots}]
     for stay in (it for it in stays if it.until_ms > problem_ms):
         if stay.amount or not custody(context, stay.goods).holds & HELD_BY_EVENT:
@@ -204,10 +208,17 @@ def _alert_held(context: EventContext, container: str, items: list[str]) -> None
             alert_holder(context, item)
 
 
-def _note_range(context: EventContext, container: str, limits: Limits | None) -> None:
-    """Lets later readings find goods that had left `container` before the ledger had them in it."""
+def _note_goods(context: EventContext, stay: Stay, limits: Limits | None) -> None:
+    """Lets later reports find goods that had left a container before the ledger had them in it."""
+    container = stay.goods
+    noted = known = context.container(container)
+    emptyings = (it.at_ms for it in context.timeline.emptyings(container))
+    until_ms = min([stay.until_ms, *(it for it in emptyings if it > stay.since_ms)])
+    if known.changed_ms < until_ms < NEVER:
+        noted = replace(noted, changed_ms=until_ms)
     if limits and (found := strictest([limits, limits_ever(context, container)])):
-        noted = replace(context.container(container), former_mc=(found.low_mc, found.high_mc))
+        noted = replace(noted, former_mc=(found.low_mc, found.high_mc))
+    if noted != known:
         CONTAINER.put(context.state, container, entry=noted)
 
 
@@ -239,13 +250,16 @@ def _events_since(context: EventContext, item: str) -> Iterator[EventEntry]:
 
 
 def _problem_ms(
-    context: EventContext, stay: Stay, events: list[EventEntry], limits: Limits | None
+    context: EventContext,
+    stay: Stay,
+    container: ContainerEntry,
+    events: list[EventEntry],
+    limits: Limits | None,
 ) -> int:
-    """Returns when goods became unusable in a container that had `events`, or `NEVER`. A reading
+    """Returns when goods became unusable in a `container` that had `events`, or `NEVER`. A reading
     outside `limits` suffices if it has not counted, because nothing known inside had that range."""
     assert context.state.history_meter is not None, "only events pack goods"
     context.state.history_meter.spend(len(events))
-    container = context.container(stay.goods)
     warm = [time_of(it) for it in events if exceeds(it, limits)]
     for from_ms in (stay.since_ms, max(stay.since_ms, container.changed_ms)):
         counted = (it.from_ms for it in container.outside if it.to_ms > from_ms)

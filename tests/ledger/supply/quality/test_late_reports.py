@@ -127,6 +127,7 @@ def _bags(count: int) -> Any:
 SENT = "M packing K a b, M attaching K, M shipping K H"
 BULK = "M packing K 10, M attaching K, M shipping K H"
 PALLET = "M packing K a b, M packing L c, M packing P K L, M attaching P, M shipping P H"
+EMPTY = "M packing K c, M unpacking K c"
 WARM = "warm warm warm"
 
 # Each row has the events that arrive in order, those that arrive in any order, and what is held.
@@ -162,6 +163,18 @@ HISTORIES = [
     ("M packing K a b", "M inspecting K damaged, M shipping K returned H, H receiving K", "ab"),
     ("M packing K 10, M shipping K H", "H receiving K damaged, H unpacking K 4", ""),
     ("M packing K 10, M shipping K H", "M measuring K warm, H receiving K, H unpacking K", ""),
+    (EMPTY, "M packing K a, M inspecting K damaged, M unpacking K", "a"),
+    (EMPTY, "M packing K 10, M shipping K H, H receiving K damaged, H unpacking K", ""),
+    (
+        "M shipping 10 c H, H receiving 10 c, H packing K c, H unpacking K c",
+        "H packing K 3, H inspecting K damaged, H unpacking K",
+        "7",
+    ),
+    (
+        f"{EMPTY}, M packing P b",
+        "M packing K a, M packing P K, M inspecting P damaged, M unpacking P K",
+        "ab",
+    ),
     (BULK, "M logging K warm warm, H receiving K, H unpacking K", "10"),
 ]
 
