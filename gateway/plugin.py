@@ -148,7 +148,7 @@ def extension_of(gateway: Gateway) -> Extension:
             gateway.chain.member,
             gateway.supply.products.key,
         )
-        app[API].waiting_dispensings = gateway.supply.waiting_dispensings
+        app[API].waiting_goods = gateway.supply.waiting_goods
         app[API].is_capturing = gateway.supply.is_capturing
 
     async def reindex() -> Mapping[str, int]:

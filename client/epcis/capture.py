@@ -488,12 +488,14 @@ async def _record_packings(ledger: Ledger, events: Sequence[PlannedEvent], code:
 
 
 async def _commit_parts(ledger: Ledger, substitute: PlannedEvent) -> bool:
-    """Commits each part of `substitute` that the ledger accepts, and returns whether any was."""
+    """Commits each part of `substitute` that the ledger accepts, and returns whether any was. If it
+    is a report that was committed before, it now applies to the items that have arrived since."""
     committed = []
     for part_id, document in await ledger.in_thread(lambda: list(parts_of(substitute.parsed()))):
         part = structs.replace(substitute, id=part_id, document=document)
         with suppress(CaptureFailed):  # The caller reports the original failure.
             committed += await _commit(ledger, [part])
+    await _complete_reports(ledger, Outcome(committed))  # The original event waits for the rest.
     return bool(committed)
 
 

@@ -33,6 +33,7 @@ from client.redacted import Redacted
 from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
 from ledger.schema.goods import NEVER, EventContent, ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, QUANTITIES_MAX, DispenseTag
+from ledger.supply.events.event_context import FUTURE_MS
 from ledger.supply.events.steps import is_given, is_packing, rule_of
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.queries.evidence import EARLY
@@ -47,13 +48,20 @@ BEHIND: Final = "capture.behind"
 REJECTED_PACKING: Final = "urn:medlock:rejected-packing:"
 """The start of the ID of a recording that only recalls use. Queries omit such a recording."""
 _NO_PRODUCT_KEY: Final = "product.key_not_shared"
-_ABOUT_GOODS: Final = ("supply.", "facts.", "capture.", _NO_PRODUCT_KEY, EVENT_TOO_LARGE)
+_ABOUT_GOODS: Final = (
+    *("supply.", "facts.", "capture.", "return."),
+    *(_NO_PRODUCT_KEY, EVENT_TOO_LARGE),
+)
 _ABOUT_ONE_ITEM: Final = (
     *("supply.unknown_item", "supply.final", "supply.not_custodian", "supply.not_receiver"),
     *("supply.in_transit", "supply.not_in_transit", "supply.not_in_container", "supply.contested"),
 )
 """The error codes that mean an event was rejected because of a single item or lot in it."""
 _LIMITS: Final = (EVENT_TOO_LARGE, "supply.too_many_")
+_WAITING: Final = (*EARLY, *HOLD_CODES, "return.")
+"""The starts of the codes with which an event, or its whole document, can wait."""
+_KEEPING: Final = ("observe", "receive", "accept", "pack", "unpack")
+"""The effects that leave goods with their member, who could use them while the event waits."""
 _DISPUTED_MAX: Final = 200
 """The most items in one dispute, which then fits in a transaction under any parameters."""
 _MISDATED: Final = "supply.future_event"
@@ -237,9 +245,9 @@ def recordings(
     whose ID derives from the content. For goods that were given under a quality hold, a binding
     event that takes them out of stock is tried before both.
 
-    If a report of temperatures or of unusable goods was rejected because of one item, its size or
-    its date, the result starts with a binding observation. For other events, for intakes, and
-    if the sender lacks permission, it is empty. `parties` maps the event's GLNs to members.
+    For a report of temperatures or of unusable goods, the result starts with its `_stand_ins`. For
+    other events, for intakes, and if the sender lacks permission, it is empty. `parties` maps the
+    event's GLNs to members.
     """
     parsed = event.parsed()
     outline = event.outline(parsed)
@@ -250,16 +258,7 @@ def recordings(
     if not is_about_goods(code) or event.vouched:
         return ()
     is_report = event.binding and event.is_report and not (is_dose or is_sold)
-    is_arrival = rule_of(outline).who in {"receiver", "sender"}
-    # An amount that has not arrived or come back yet gets its hold when the event is accepted.
-    only_items = is_arrival and event.may_wait and code in EARLY and bool(parsed.quantities)
-    is_report = is_report and (not only_items or bool(_sighting(parsed)["epcList"]))
-    is_detail = code in _ABOUT_ONE_ITEM or code in {_MISDATED, BEHIND} or code.startswith(_LIMITS)
-    is_report = is_report and is_detail
-    amounts = _listed(parsed, "quantityList", "childQuantityList", "inputQuantityList")
-    # A final rejection must still be able to hold the quantities, so it needs another ID.
-    label, goods = ("items", {}) if only_items else ("holding", {"quantityList": amounts})
-    observed = (_observation(event, parsed, now_ms, label, goods),) if is_report else ()
+    observed = _stand_ins(event, parsed, code, now_ms) if is_report else ()
     is_mixed = parsed.type is EventType.TRANSFORMATION
     if not (is_dose or is_sold or is_mixed or set(event.tags) - {NO_PATIENT}):
         return observed
@@ -280,6 +279,30 @@ def recordings(
         # A hold cannot keep goods on the shelf that a patient already has.
         return *observed, replace(recording, binding=True, despite_hold=True), recording, fallback
     return *observed, recording, fallback
+
+
+def _stand_ins(
+    event: PlannedEvent, parsed: Event, code: str, now_ms: int
+) -> tuple[PlannedEvent, ...]:
+    """Returns the observation, if any, that applies the report `event` in spite of the rejection
+    `code`. That must concern one item, the event's size or date, or something that it waits for."""
+    rule, has_items = rule_of(event.outline(parsed)), bool(_sighting(parsed)["epcList"])
+    is_detail = code in _ABOUT_ONE_ITEM or code in {_MISDATED, BEHIND} or code.startswith(_LIMITS)
+    is_waiting = code.startswith(_WAITING) and rule.effect in _KEEPING
+    if not (is_detail or is_waiting):
+        return ()
+    if rule.effect == "observe" and not has_items and (is_waiting or code == BEHIND):
+        return (event,)  # Another event would hold the amounts a second time.
+    if code != _MISDATED and _latest_ms(parsed) <= now_ms + FUTURE_MS:
+        now_ms = NEVER  # The ledger accepts these times, and each attempt must have the same ones.
+    # An amount that is not there yet gets its hold when the event is accepted.
+    is_arrival = rule.who in {"receiver", "sender"} and event.may_wait and code in EARLY
+    is_moved = rule.effect != "observe" and not is_detail
+    amounts = _listed(parsed, "quantityList", "childQuantityList", "inputQuantityList")
+    if (is_arrival and parsed.quantities) or (is_moved and amounts):
+        # A final rejection must still be able to hold the quantities, so this needs another ID.
+        return (_observation(event, parsed, now_ms, "items", {}),) if has_items else ()
+    return (_observation(event, parsed, now_ms, "holding", {"quantityList": amounts}),)
 
 
 def _is_report(event: Event) -> bool:
@@ -380,8 +403,7 @@ def _observation(
     }
     if parsed.event_time_ms > now_ms:
         holding["eventTime"] = datetime.fromtimestamp(now_ms // 1_000, UTC).isoformat()
-    times = [parsed.event_time_ms, *(each.until_ms or 0 for each in parsed.sensor_reports)]
-    if "sensorElementList" in holding and max(times) > now_ms:
+    if "sensorElementList" in holding and _latest_ms(parsed) > now_ms:
         # Without their times and devices, readings cannot prove that the goods were in range.
         reports: list[Value] = [
             {name: report[name] for name in _MEASURED if name in report}
@@ -391,6 +413,10 @@ def _observation(
         ]
         holding["sensorElementList"] = [{"sensorReport": reports}]
     return replace(event, id=event_id, document=canonical(holding), tags=(), due_ms=None)
+
+
+def _latest_ms(event: Event) -> int:
+    return max([event.event_time_ms, *(each.until_ms or 0 for each in event.sensor_reports)])
 
 
 def _by_product(event: Event) -> dict[str, Value]:

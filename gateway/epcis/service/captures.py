@@ -453,7 +453,7 @@ class Captures:
         if self._chain.clock.monotonic_s() >= batch.recheck_s:
             return True
         if batch.progress.waiting[batch].code == BEHIND:
-            may_hold = may_have_changed and len(batch.reported) > 1
+            may_hold = may_have_changed and bool(batch.reported)
             return may_hold or self.waiting.blocked_item(batch) is None
         return may_have_changed
 

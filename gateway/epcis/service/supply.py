@@ -124,14 +124,15 @@ class Supply:
             tasks.create_task(self.captures.run(), name="capture jobs")
             tasks.create_task(self.subscriptions.run(), name="subscriptions")
 
-    async def waiting_dispensings(self, member: str) -> list[set[str]]:
-        """Returns the items whose dispensing by `member` waits here, in several sets, because
-        merging those of large jobs would slow down each scan. Raises `Busy` like `load`."""
+    async def waiting_goods(self, member: str) -> list[set[str]]:
+        """Returns the items whose dispensing by `member` waits here, and the lots whose damaged
+        arrival does. They come in several sets, because merging those of large jobs would slow down
+        each scan. Raises `Busy` like `load`."""
         if member != self._chain.member:
             return []
         await self.load()
         queued = (each.used_up for each in self.captures.untried.values())
-        return [self.captures.waiting.given(), *queued]
+        return [self.captures.waiting.given(), self.captures.waiting.damaged(), *queued]
 
     def is_capturing(self, member: str) -> bool:
         return member == self._chain.member and (not self._loaded or bool(self.captures.untried))

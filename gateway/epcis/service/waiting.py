@@ -15,7 +15,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from client.epcis.events import Event
-from client.epcis.facts import ledger_name
+from client.epcis.facts import is_adverse, ledger_name
 from client.epcis.identity import event_identity
 from client.epcis.keys import Identifier
 from client.epcis.planning import BEHIND, PlannedEvent
@@ -104,7 +104,6 @@ class Batch:
     """Whether the batch was looked at after half the grace period."""
     is_divided = False
     """Whether the events before the waiting one take effect without it."""
-    retries = 0
     not_before_s = 0.0
     recheck_s = 0.0
 
@@ -124,6 +123,8 @@ class Batch:
         """The ledger's names for the items that go to patients."""
         self.used_up: set[str] = set()
         """Those of `given` of which nothing is left for another patient."""
+        self.damaged: set[str] = set()
+        """The lots that arrive damaged. The ledger holds them only once it accepts the event."""
         self.filled: dict[str, str] = {}
         """Maps each container that gets new contents, and those contents, to that container."""
         self._declaring: list[int] = []
@@ -134,31 +135,13 @@ class Batch:
         self.steps: dict[int, tuple[str, int]] = {}
         """The business step and the time of each event, by its position in the document."""
         for position, planned in enumerate(events):
-            event = planned.parsed()
-            outline = planned.outline(event)
-            self.steps[planned.index] = outline.step, event.event_time_ms
-            names = _items_of(event, serial_key)
-            goods = [name for _, name in names] + _lots_of(event)
-            self.goods.setdefault(planned.index, []).extend(goods)
-            if event.error_declaration is not None:
-                self._declaring.append(position)
-                continue
-            if is_dose := is_given(outline) and not planned.is_intake:
-                self.doses.add(planned.index)
-            for _, name in names:
-                self.items.setdefault(name, event.event_time_ms)
-                if is_dose:
-                    self.given.add(name)
-                if is_dose and rule_of(outline).effect == "finish":
-                    self.used_up.add(name)
-            if event.parent and rule_of(outline).effect == "pack":
-                tote, *contents = (name for _, name in names)
-                self.filled |= {it: tote for it in contents if it not in self.filled} | {tote: tote}
+            self._add(position, planned, serial_key)
         self.order = min(time_ms for _, time_ms in self.steps.values()), number
         self.names = {*self.items, *(each.id for each in events)}
         reports = dict.fromkeys(each.index for each in events if each.is_report)
         self.reported = tuple(dict.fromkeys(it for each in reports for it in self.goods[each]))
         """The goods of the batch's reports. Each may have to go on hold as soon as it arrives."""
+        self.retries = -PROMPT_RETRIES * len(self.reported[1:])  # They can arrive separately.
         self.is_item_report = _is_item_report(events)
         size = sum(len(each.document) + len(each.file) for each in events)
         self.size = max(
@@ -172,6 +155,32 @@ class Batch:
             # The file's history begins before the sale that it awaits, which must not wait for it.
             shipped = [time_ms for step, time_ms in self.steps.values() if step == "shipping"]
             self.items = dict.fromkeys(self.items, max(shipped)) if shipped else {}
+
+    def _add(
+        self, position: int, planned: PlannedEvent, serial_key: Callable[[str], bytes | None]
+    ) -> None:
+        event = planned.parsed()
+        outline = planned.outline(event)
+        self.steps[planned.index] = outline.step, event.event_time_ms
+        names = _items_of(event, serial_key)
+        goods = [name for _, name in names] + _lots_of(event)
+        self.goods.setdefault(planned.index, []).extend(goods)
+        if event.error_declaration is not None:
+            self._declaring.append(position)
+            return
+        if is_dose := is_given(outline) and not planned.is_intake:
+            self.doses.add(planned.index)
+        if outline.step in _ARRIVALS and is_adverse(event):
+            self.damaged.update(_lots_of(event))
+        for _, name in names:
+            self.items.setdefault(name, event.event_time_ms)
+            if is_dose:
+                self.given.add(name)
+            if is_dose and rule_of(outline).effect == "finish":
+                self.used_up.add(name)
+        if event.parent and rule_of(outline).effect == "pack":
+            tote, *contents = (name for _, name in names)
+            self.filled |= {it: tote for it in contents if it not in self.filled} | {tote: tote}
 
     @property
     def declarations(self) -> list[PlannedEvent]:
@@ -362,7 +371,8 @@ class WaitingEvents:
                 is_refill = tote in first.items and (item == tote or item not in batch.given)
                 if is_refill and wait.code != BEHIND and wait.goods in {"", tote}:
                     continue  # A tote's late sale may wait for this refill to show that it is back.
-                if wait.code in HELD:
+                is_warm = wait.code == "supply.device_not_attached" and wait.recorded
+                if wait.code in HELD or (is_warm and first.is_item_report):
                     continue  # The member must be able to release, return or destroy the item.
                 if wait.code in CORRECTIVE:
                     continue  # A typing error must not stop the right event, or a shipping.
@@ -394,6 +404,10 @@ class WaitingEvents:
     def given(self) -> set[str]:
         """Returns the items that waiting events dispense or administer."""
         return {item for batch in self._batches for item in batch.given}
+
+    def damaged(self) -> set[str]:
+        """Returns the lots that arrive damaged according to waiting events."""
+        return {lot for batch in self._batches for lot in batch.damaged}
 
 
 def _is_item_report(events: Sequence[PlannedEvent]) -> bool:

@@ -12,7 +12,9 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from chain.types import MINUTE_MS
+from ledger.ids import member_owned
 from ledger.schema.goods import CONTAINER, HELD_EXCURSION, NEVER, Attachment, Span
+from ledger.schema.identity import PRINCIPAL
 from ledger.schema.supply_fields import OUTSIDE_MAX, Reading
 from ledger.supply.devices import save_attachment
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
@@ -78,12 +80,24 @@ def _report(context: EventContext, readings: dict[Reading, Rejected | None]) -> 
     named = dict.fromkeys(context.named())
     opened = (it for it in named if context.container(it).former_mc)
     limits = strictest(_at_risk(context, it, readings)[1] for it in opened)
-    for reading, error in readings.items():
+    for reading in readings:
         if exceeds(reading, limits) or is_outside_for_goods(context, reading):
             context.verdict, context.is_report = "hold", context.rule.effect == "observe"
             context.found_ms = min(context.found_ms, reading.from_ms)
-        elif error and not (is_movement(context.action) or context.is_report):
+    for reading, error in () if is_movement(context.action) else readings.items():
+        if error and (not context.is_report or _awaits_attachment(context, reading, error)):
             raise error
+
+
+def _awaits_attachment(context: EventContext, reading: Reading, error: Rejected) -> bool:
+    """Returns True if a logger's reading would count once its attachment arrives. Its sender then
+    holds the goods with another event (`client.epcis.planning`), and sends this one again."""
+    action = context.action
+    may_wait = action.may_wait and action.step == "sensor_reporting" and not action.quantities
+    if not (may_wait and reading.device and error.code == "supply.device_not_attached"):
+        return False
+    device = member_owned(reading.device, context.organization)
+    return any(PRINCIPAL.get(context.state, it) for it in (device, reading.device))
 
 
 def _around(context: EventContext) -> dict[str, None]:

@@ -148,9 +148,9 @@ async def get_verdict(call: Call) -> Verdict:
         code.identifier, code.lot or given["lot"] or None, code.expires_ms or given["expires_ms"]
     )
     is_current = call.backend.can_commit()
-    member, waiting = call.authenticated.member, call.api.waiting_dispensings
+    member, waiting = call.authenticated.member, call.api.waiting_goods
     # Read before the state, so that a dispensing which stops waiting is in one of the two.
-    given_out = await waiting(member) if waiting else []
+    unusable = await waiting(member) if waiting else []
 
     def serial_key(gtin: str) -> bytes | None:
         # Only the gateway's own staff have this scope, and they can query serial numbers anyway.
@@ -158,7 +158,7 @@ async def get_verdict(call: Call) -> Verdict:
 
     def read(state: StateSnapshot) -> Verdict:
         now_ms, action_at = call.next_block_ms(state), actions_of(call.backend.store)
-        examiner = Examiner(state, member, now_ms, serial_key, action_at, given_out)
+        examiner = Examiner(state, member, now_ms, serial_key, action_at, unusable)
         found = examiner.examine(label)
         step = examiner.next_step(label, found)
         unmeasured = (

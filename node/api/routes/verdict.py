@@ -20,6 +20,7 @@ from ledger.schema.goods import Amendment, LotEntry
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.custody import ORDER, lot_for, origin_at, origin_of
+from ledger.supply.holdings import free_at
 from ledger.supply.naming import is_lot
 from ledger.supply.queries import items
 from ledger.supply.queries.dry_run import dispensing_rejections
@@ -118,7 +119,8 @@ def not_compared(label: Scanned) -> tuple[str, ...]:
 class Examiner:
     """Checks whether `organization` may dispense scanned goods. `serial_key` returns the key with
     which a GTIN's serial numbers are hidden on the ledger, or None if it is unavailable.
-    `waiting` has sets of items whose dispensing waits in the organization's gateway."""
+    `waiting` has sets of items whose dispensing waits in the organization's gateway, and of lots
+    whose damaged arrival does."""
 
     state: StateReader
     organization: str
@@ -207,7 +209,7 @@ class Examiner:
             message = "packs of this lot have serial numbers: scan the full barcode"
             problems.append(Finding("no_serial", message))
         else:
-            problems = self._ledger_findings(name, problems)
+            problems = self._ledger_findings(name, problems) or self._damaged(name)
         return Examined(
             (*_expiry_findings(label, lot), *problems),
             name,
@@ -217,6 +219,14 @@ class Examiner:
             lot.amendment,
             items.vouchers(base, name),
         )
+
+    def _damaged(self, lot: str) -> list[Finding]:
+        """Describes a waiting report of damage, unless the member has other goods unpacked."""
+        is_reported = any(lot in each for each in self.waiting)
+        if not is_reported or free_at(decoded(self.state), lot, self.organization) > 0:
+            return []
+        message = "your site has reported a delivery as damaged, and that event is still waiting"
+        return [Finding("quarantined", message)]
 
     def _has_only_packs(self, name: str, lot: LotEntry) -> bool:
         ours = [

@@ -153,8 +153,8 @@ class ApiState:
     """Rebuilds the gateway's indexes and returns their sizes by name. None without a gateway."""
     serial_key: Callable[[str], bytes | None] = lambda _: None
     """Returns the gateway's key for a GTIN's hidden serial numbers, if any. Does blocking I/O."""
-    waiting_dispensings: Callable[[str], Awaitable[list[set[str]]]] | None = None
-    """Returns the items whose dispensing by a member waits in the gateway, if there is one."""
+    waiting_goods: Callable[[str], Awaitable[list[set[str]]]] | None = None
+    """Returns a member's goods whose dispensing or damaged arrival waits in the gateway, if any."""
     is_capturing: Callable[[str], bool] = lambda _: False
     """Returns whether the gateway may have events of a member that it has not tried to commit."""
     recorded_goods: dict[str, Callable[[StateReader], Recorded | None]] = field(

@@ -90,6 +90,7 @@ class Trip(SupplyHarness):
             made = groups(named[-1:])
             return self.event("transformation", None, "other", named[:-1], outputs=made, **fields)
         if step not in _NESTING:
+            step = "sensor_reporting" if device else step
             is_new = step == "commissioning"
             return self.event("object", "ADD" if is_new else "OBSERVE", step, named, **fields)
         kind: Any = "association" if fields["devices"] else "aggregation"
@@ -185,9 +186,7 @@ def test_any_order_holds_the_same_goods(start: str, shuffled: str, held: str) ->
     for order in permutations(range(known, known + count)):
         trip = Trip(f"{start}, {shuffled}")
         assert trip.play([*range(known), *order]) == [], order
-        # Without its attachment, a warm logger counts as the custodian's own report.
-        is_exact = "attaching" not in shuffled or list(order) == sorted(order)
-        assert (trip.held() if is_exact else trip.held().upper()) == held, order
+        assert trip.held() == held, order
 
 
 DELIVERED = "M packing K a b, M shipping K W, W receiving K"

@@ -1,0 +1,198 @@
+"""Reports of damage and temperatures that arrive before the events that they depend on."""
+
+from functools import partial
+from itertools import permutations
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from chain.types import MINUTE_MS
+from client.wallets.wallet import card, new_wallet
+from gateway.epcis.service.supply import EpcisSettings
+from gateway.epcis.service.waiting import PROMPT_RETRIES
+from ledger.ids import device_of
+from ledger.schema.goods import ProductRegister
+from testnet.goods import events, names
+from tests.gateway.epcis.epcis_client import EpcisClient
+from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, A, B, Market
+from tests.support.waiting import async_until
+
+pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=["grace"])
+
+MAKER, BAGS, OTHER_BAGS = "manufacturer", names.lot(PRODUCT, "L2"), names.lot(PRODUCT, "L3")
+LOST, *PACKS = (names.pack(PRODUCT, f"S{it}") for it in range(PROMPT_RETRIES + 4))
+MADE_MS = AT_MS - 600 * MINUTE_MS
+
+
+async def make(market: Market) -> None:
+    await market.register(PRODUCT)
+    await market.a.captured(
+        events.commissioning(MAKER, [LOST, *PACKS], "L1", "2041-06-30", MADE_MS),
+        *(events.making(MAKER, it, "9", "", "2041-06-30", MADE_MS) for it in (BAGS, OTHER_BAGS)),
+    )
+
+
+def seen(step: str, after_ms: int, *packs: str, bags: int = 0) -> dict[str, Any]:
+    amounts = {"quantityList": [{"epcClass": names.link(BAGS), "quantity": bags}]} if bags else {}
+    return events.receiving(B, packs, MADE_MS + after_ms) | {"bizStep": step} | amounts
+
+
+def damaged(step: str, *packs: str, bags: int = 0) -> dict[str, Any]:
+    return seen(step, 5, *packs, bags=bags) | {"disposition": "damaged"}
+
+
+async def ship_bags(market: Market, lot: str) -> None:
+    await market.a.captured(events.shipping_of_amount(MAKER, lot, "5", "", B, MADE_MS + 1))
+    await market.retried()
+
+
+async def read(client: EpcisClient, path: str, **query: str) -> Any:
+    return (await client.get(f"{client.hospital.runner.url}/v1/{path}", params=query)).document
+
+
+async def findings(market: Market, goods: str) -> list[str]:
+    verdict = await read(market.b, "supply/verdict", code=names.link(goods))
+    return [each["code"] for each in verdict["findings"]]
+
+
+async def stock(market: Market) -> list[tuple[int, int]]:
+    return [(each["usable"], each["held"]) for each in (await read(market.b, "stock"))["rows"]]
+
+
+THREE = PACKS[:3]
+REPORT = damaged("inspecting", *THREE)
+# Each row has documents that keep waiting, and the packs that they report.
+WAITING = {
+    "receipt": ([[damaged("receiving", LOST, *PACKS)]], PACKS),
+    "receipt with bags": ([[damaged("receiving", LOST, *THREE, bags=2)]], THREE),
+    "lacks a pack": ([[seen("receiving", 2, LOST), REPORT]], THREE),
+    "lacks bags": ([[seen("storing", 2, bags=2), REPORT]], THREE),
+    "behind": ([[seen("storing", 2, LOST, *THREE)], [REPORT]], THREE),
+    "alone behind": (
+        [[seen("storing", 2, LOST, PACKS[0])], [damaged("inspecting", PACKS[0])]],
+        PACKS[:1],
+    ),
+}
+
+
+@pytest.mark.parametrize("shape", WAITING)
+async def test_a_waiting_report_holds_each_delivery(market: Market, shape: str) -> None:
+    await make(market)
+    documents, reported = WAITING[shape]
+    for sent in documents:
+        assert (await market.b.capture(*sent))["waiting"]
+    await market.retried()
+    for each in reported:
+        await market.a.captured(events.shipping(MAKER, [each], B, MADE_MS + 1))
+        await market.b.hospital.gateway.supply.captures.retry_due()  # This observes the back-off.
+        await async_until(partial(findings, market, each))
+        assert await findings(market, each) == ["quarantined"]
+
+
+async def test_a_fast_clock_does_not_end_a_waiting_report(market: Market) -> None:
+    await make(market)
+    at_ms = int(market.harness.clock.now_s * 1_000) + 5 * MINUTE_MS
+    await market.b.capture(events.receiving(B, [LOST, *THREE], at_ms) | {"disposition": "damaged"})
+    for each in THREE:
+        await market.a.captured(events.shipping(MAKER, [each], B, MADE_MS + 1))
+        await market.pass_time(2)
+        assert await findings(market, each) == ["quarantined"]
+
+
+@pytest.mark.parametrize("lacking", ["pack", "bags"])
+async def test_a_waiting_document_holds_its_damaged_bags_once(market: Market, lacking: str) -> None:
+    await make(market)
+    await ship_bags(market, BAGS)
+    await market.b.captured(seen("receiving", 2, bags=5))
+    first = seen("receiving", 3, LOST)
+    if lacking == "bags":
+        first = events.shipping_of_amount(B, OTHER_BAGS, "5", "", THIRD, MADE_MS + 3)
+    assert (await market.b.capture(first, damaged("inspecting", bags=2)))["waiting"]
+    assert await stock(market) == [(3, 2)]
+    await market.a.captured(events.shipping(MAKER, [LOST], B, MADE_MS + 1))
+    await ship_bags(market, OTHER_BAGS)
+    assert (await read(market.b, "supply/waiting"))["items"] == []
+    assert await stock(market) == [(3 + (lacking == "pack"), 2)]
+
+
+async def test_scanner_rejects_bags_whose_damaged_receipt_waits(market: Market) -> None:
+    await make(market)
+    assert (await market.b.capture(damaged("receiving", LOST, bags=5)))["waiting"]
+    await ship_bags(market, BAGS)
+    assert await findings(market, BAGS) == ["quarantined"]
+    await ship_bags(market, BAGS)
+    await market.b.captured(seen("receiving", 3, bags=5))
+    assert await findings(market, BAGS) == []
+
+
+CASE, LOGGER, PACK = names.sscc(1), names.asset(1), PACKS[0]
+ATTACHING = events.attaching(MAKER, CASE, LOGGER, MADE_MS + 2)
+
+
+async def make_cold(market: Market) -> None:
+    """Enrolls a logger, and makes a pack that may be warm for an hour."""
+    harness, staff = market.harness, market.harness.a.staff
+    product = ProductRegister(PRODUCT, (2_000, 8_000), 60 * MINUTE_MS, None, False, None, None)
+    await harness.submit(staff["service"], product)
+    wallet = new_wallet("device", A, harness.hospitals.random)
+    builder = harness.builder(staff["administrator"])
+    builder.enroll(card(replace(wallet, principal=device_of(LOGGER, A))))
+    await harness.finish(builder)
+    await market.a.captured(events.commissioning(MAKER, [PACK], "L1", "2041-06-30", MADE_MS))
+
+
+def logged(celsius: str, first: int, last: int) -> dict[str, Any]:
+    span_ms = MADE_MS + first * MINUTE_MS, MADE_MS + last * MINUTE_MS
+    return events.measuring(MAKER, CASE, LOGGER, (celsius, celsius), span_ms)
+
+
+@pytest.mark.parametrize("is_attached", [True, False])
+@pytest.mark.parametrize("is_unpacked", [False, True])
+async def test_early_readings_hold_at_once_and_count_after_the_attachment(
+    market: Market, *, is_attached: bool, is_unpacked: bool
+) -> None:
+    await make_cold(market)
+    await market.a.captured(
+        events.packing(MAKER, CASE, [PACK], MADE_MS + 1),
+        events.shipping(MAKER, [CASE], B, MADE_MS + 3),
+    )
+    if is_unpacked:
+        await market.b.captured(
+            events.receiving(B, [CASE], AT_MS), events.unpacking(B, CASE, AT_MS + 1)
+        )
+    file = logged("25", 10, 80)
+    file["sensorElementList"][:0] = logged("5", 1, 10)["sensorElementList"]
+    await market.a.capture(file)
+    assert await findings(market, PACK) == ["quarantined"]
+    if is_attached:
+        await market.a.captured(ATTACHING)
+    await market.pass_grace_period()
+    assert await findings(market, PACK) == ["excursion"] * is_attached + ["quarantined"]
+    page = await read(market.b if is_unpacked else market.a, "supply/alerts")
+    assert any(each["kind"] == "excursion" for each in page["alerts"]) == is_attached
+
+
+async def test_no_event_waits_behind_readings_that_hold_their_goods(market: Market) -> None:
+    await make_cold(market)
+    await market.a.captured(events.packing(MAKER, CASE, [PACK], MADE_MS + 1))
+    assert (await market.a.capture(logged("25", 1, 80)))["waiting"]
+    await market.a.captured(events.packing(MAKER, names.sscc(2), [CASE], AT_MS))
+
+
+@pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)
+async def test_readings_hold_goods_whose_packing_follows_their_emptying(
+    market: Market, order: tuple[int, ...]
+) -> None:
+    await make_cold(market)
+    await market.a.captured(events.packing(MAKER, CASE, [PACK], MADE_MS + 1), ATTACHING)
+    await market.a.captured(events.unpacking(MAKER, CASE, MADE_MS + 3))
+    trip = (
+        events.packing(MAKER, CASE, [PACK], MADE_MS + 4),
+        logged("25", 1, 80),
+        events.unpacking(MAKER, CASE, AT_MS),
+    )
+    for each in order:
+        await market.a.captured(trip[each])
+    verdict = await read(market.a, "supply/verdict", code=names.link(PACK))
+    assert {"excursion", "quarantined"} & {each["code"] for each in verdict["findings"]}
