@@ -484,6 +484,8 @@ class Captures:
     ) -> None:
         """Lets `batch` wait, or adds the `outcome` of an attempt at its `events` to its job."""
         progress, failure = batch.progress, outcome.failure
+        if failure:
+            self.waiting.agenda.count_failure(progress.job.caller)
         # This comes first because it can fail, and the next attempt would count the events again.
         unkept = [it for it in outcome.leftovers if not await self._keep_leftover(progress.job, it)]
         refused = await self._refused(batch, outcome)

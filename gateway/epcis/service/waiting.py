@@ -5,10 +5,11 @@ Everything here is in memory, and is rebuilt from the unfinished capture jobs at
 
 import asyncio
 from bisect import bisect_left, insort
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import takewhile
+from heapq import merge
+from itertools import chain, islice, takewhile
 from operator import itemgetter
 from typing import Final
 
@@ -39,6 +40,8 @@ PROMPT_RETRIES: Final = 8
 """How often a batch is tried again at once. Later retries back off, so that many events which wait
 for the same lot are not all tried again after each delivery."""
 BACKOFF_S_MAX: Final = 600
+TURN_FAILURES: Final = 16
+"""After this many failed attempts, a caller's woken batches let those of other callers go first."""
 RECHECK_S: Final = 3_600
 """A batch is tried this often even if its fingerprint, which omits histories, stays the same."""
 HELD: Final = ("supply.quarantined", "supply.held_inside")
@@ -250,11 +253,15 @@ class Queued:
 
 class Agenda:
     """The waiting batches by the time of their next retry. Of those that are due, the woken ones go
-    first, so that they never queue behind routine retries. Otherwise, they go by event time."""
+    first, so that they never queue behind routine retries. Otherwise, they go by event time, but
+    callers whose woken batches keep failing take turns with the others."""
 
     def __init__(self) -> None:
         self._later: list[_Place] = []
         self._due: list[_Place] = []
+        self._woken = defaultdict[bytes, list[_Place]](list)
+        self._failures = Counter[bytes]()
+        """How many attempts of each caller have failed since it last had no woken batches."""
         self._places: dict[Batch, tuple[list[_Place], _Place]] = {}
 
     def put(self, batch: Batch, at_s: float) -> None:
@@ -269,12 +276,23 @@ class Agenda:
         while self._later and self._later[0][0] <= now_s:
             batch = self._later[0][2]
             is_urgent = batch.is_woken and batch.retries <= PROMPT_RETRIES
-            self._move(batch, self._due, not is_urgent)
-        return [batch for _, _, batch in self._due[:count]]
+            self._move(batch, self._woken[batch.progress.job.caller] if is_urgent else self._due)
+        for caller in [caller for caller, queue in self._woken.items() if not queue]:
+            del self._woken[caller], self._failures[caller]
 
-    def _move(self, batch: Batch, queue: list[_Place], rank: float) -> None:
+        def turn(place: _Place) -> tuple[int, tuple[int, int]]:
+            return self._failures[place[2].progress.job.caller] // TURN_FAILURES, place[1]
+
+        due = chain(merge(*self._woken.values(), key=turn), self._due)
+        return [batch for _, _, batch in islice(due, count)]
+
+    def count_failure(self, caller: bytes) -> None:
+        if caller in self._woken:
+            self._failures[caller] += 1
+
+    def _move(self, batch: Batch, queue: list[_Place], at_s: float = 0.0) -> None:
         self.discard(batch)
-        self._places[batch] = queue, (place := (rank, batch.order, batch))
+        self._places[batch] = queue, (place := (at_s, batch.order, batch))
         insort(queue, place)
 
 

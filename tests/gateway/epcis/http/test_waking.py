@@ -111,6 +111,33 @@ async def test_event_goes_ahead_of_the_retries_after_a_restart(
         assert len(harness.solo.groups) - before < len(OTHERS) // 5
 
 
+@pytest.mark.parametrize("is_overdue", [False, True])
+async def test_report_does_not_queue_behind_another_callers_flood(
+    market: Market, is_overdue: bool
+) -> None:
+    await make(market)
+    await stop_watching()
+    lot, solo = names.lot(PRODUCT, "BULK"), market.harness.solo
+    await market.a.captured(events.making("manufacturer", lot, "9000", "", "2031-06-30", AT_MS))
+    flood = [events.shipping_of_amount(B, lot, "900", "", THIRD, AT_MS + at) for at in range(2, 62)]
+    for each in flood:
+        assert (await market.b.post("/events", document(each), who="clinician")).status == 202
+    await market.b.capture(events.receiving(B, [ONE], AT_MS + 99) | {"disposition": "damaged"})
+    await market.retried()
+    if is_overdue:
+        market.harness.clock.now_s += market.b.hospital.gateway.supply.captures.grace_ms / 1_000
+        market.a.hospital.tokens.clear()
+    before = len(solo.groups)
+    await market.a.captured(
+        events.shipping_of_amount("manufacturer", lot, "1", "", B, AT_MS + 1),
+        events.shipping("manufacturer", [ONE], B, AT_MS + 1),
+    )
+    running = asyncio.create_task(run_pass(market))
+    await received(market, ONE)
+    assert len(solo.groups) - before < len(flood) * 3 // 4
+    await running
+
+
 async def test_background_task_divides_and_rejects_a_document_in_time(market: Market) -> None:
     captures, clock = market.b.hospital.gateway.supply.captures, market.harness.clock
     await make(market)
