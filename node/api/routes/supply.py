@@ -529,7 +529,7 @@ def _unannounced(
     them to it. `refused` describes the rejected transactions.
 
     Only alerts in which `member` is the receiver or the item's custodian are returned. An alert
-    ends when the item is shipped or the receiver has custody.
+    ends when the item is shipped, the receiver has custody, or its receipt is accepted.
     """
     found: dict[tuple[str, str], SupplyAlert] = {}
     for each in refused:
@@ -565,6 +565,12 @@ def _attempts_at(store: Store, state: StateReader, height: int) -> Iterator[Reje
         }
         position = (ids[index], height, index, block.header.timestamp_ms)
         for it in attempts_of(decoded(state), sender.organization, captures, result):
+            if it.kind == UNANNOUNCED and all(
+                items.event_number(state, each.event, sender.organization, binding=True)
+                for each in captures.values()
+                if isinstance(each, SupplyCapture)
+            ):
+                continue  # The receipt has been accepted since.
             rejection = (it.kind, result.code, result.field, it.subjects)
             yield RejectedAttempt(*position, sender.organization, body.sender, *rejection)
 

@@ -100,6 +100,21 @@ async def test_a_pack_that_was_never_shipped_is_unannounced(market: Market) -> N
     for member in (A, B):
         assert await alerts(market, member) == ([], [])
     await market.b.captured(receipt)
+    await market.b.captured(events.shipping(B, PACKS[:1], THIRD, AT_MS + 2))
+    await market.third.captured(events.receiving(THIRD, PACKS[:1], AT_MS + 3))
+    for member in (B, THIRD):
+        assert await alerts(market, member) == ([], [])
+
+
+async def test_a_quantity_is_unannounced_until_its_receipt_is_accepted(market: Market) -> None:
+    await market.register(PRODUCT)
+    await market.a.captured(events.making("manufacturer", BAGS, "50", "", EXPIRY, AT_MS))
+    receipt = counted(events.receiving(B, [], AT_MS + 2), BAGS, 20)
+    assert not (await market.b.capture(receipt))["success"]
+    assert await alerts(market, B) == ([], ["shipment.unannounced"])
+    await market.a.captured(events.shipping_of_amount("manufacturer", BAGS, "20", "", B, AT_MS + 1))
+    await market.b.captured(receipt)
+    assert await alerts(market, B) == ([], [])
 
 
 async def test_shipments_are_listed_by_their_parties_and_due_times(market: Market) -> None:
