@@ -125,6 +125,7 @@ class Captures:
                 progress.is_tried = True
                 for events, wait in zip(job.batches, job.waits, strict=True):
                     self.waiting.put(await self._batch(progress, events), wait)
+                self.waiting.count_errors(progress)
                 self._schedule(*progress.waiting)
                 continue
             self._quota.take((job.caller,), _size(job))
@@ -284,6 +285,7 @@ class Captures:
     async def _save(self, progress: Progress) -> None:
         async with progress.saving:
             self._unsaved.discard(progress)
+            self.waiting.count_errors(progress)
             waited_ms = self._waited_ms(progress)
             is_stale = progress.waiting and waited_ms > progress.job.waited_ms + UNSAVED_WAIT_MS_MAX
             # Until all of a job's events have been tried, a restart needs all of them.

@@ -46,6 +46,7 @@ RECHECK_S: Final = 3_600
 """A batch is tried this often even if its fingerprint, which omits histories, stays the same."""
 HELD: Final = ("supply.quarantined", "supply.held_inside")
 """The rejections that an event can get if it arrives before the release of its goods."""
+_ERROR_BYTES: Final = 1_000
 _ITEM_BYTES: Final = 400
 _WATCH_BYTES: Final = 1_000
 _ARRIVALS: Final = ("receiving", "accepting", "unpacking", "void_shipping")
@@ -75,13 +76,14 @@ class Uptime:
 class Progress:
     """An unfinished `job` with its results so far, and those of its batches that are `waiting`. It
     `is_tried` once each of its events has had a first attempt, and `has_changed` until saved. Its
-    grace period began at the `Uptime` `since_ms`."""
+    grace period began at the `Uptime` `since_ms`. Its errors take `error_bytes` of the budget."""
 
     job: Job
     since_ms: int
     waiting: dict["Batch", Wait] = field(default_factory=dict)
     is_tried: bool = False
     has_changed: bool = False
+    error_bytes: int = 0
     saving: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     def snapshot(self, now_ms: int) -> Job:
@@ -319,6 +321,12 @@ class WaitingEvents:
 
     def has_room(self, batch: Batch) -> bool:
         return batch.is_waiting or self.budget.available((batch.progress.job.caller,)) >= batch.size
+
+    def count_errors(self, progress: Progress) -> None:
+        """Charges a job's caller for its errors, which stay in memory for as long as it waits."""
+        size = _ERROR_BYTES * len(progress.job.errors) if progress.waiting else 0
+        self.budget.take((progress.job.caller,), size - progress.error_bytes)
+        progress.error_bytes = size
 
     def put(self, batch: Batch, wait: Wait) -> None:
         """Adds `batch`, or changes what it waits for."""

@@ -325,6 +325,28 @@ async def test_flood_is_bounded_per_caller_and_loses_no_patient(market: Market) 
     assert (budget.used, await published(market)) == (0, [])
 
 
+async def test_errors_of_a_waiting_job_count_toward_the_limit(
+    market: Market, tmp_path: Path
+) -> None:
+    await make(market)
+    harness = market.harness
+    misdated = [events.receiving(B, [TWO], 2 * AT_MS + each) for each in range(10)]
+    receipt = events.receiving(B, [ONE], AT_MS + 2)
+    job = await market.b.capture(receipt, *misdated, behaviour="proceed")
+    used = harness.b.gateway.supply.captures.waiting.budget.used
+    assert used > BATCH_BYTES_MIN + len(str(job["errors"])) > BATCH_BYTES_MIN + 1_000
+    await harness.b.stop()
+    async with hospital(
+        harness.hospitals, tmp_path, harness.solo, B, harness.b.session, EpcisSettings()
+    ) as harness.b:
+        await harness.b.gateway.supply.load()
+        budget = harness.b.gateway.supply.captures.waiting.budget
+        assert budget.used == used
+        await ship(market, ONE)
+        await market.retried()
+        assert budget.used == 0
+
+
 async def test_events_about_other_goods_cause_no_attempts(market: Market) -> None:
     await make(market)
     await give(market, "Ann", given(ONE))
