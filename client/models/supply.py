@@ -397,7 +397,7 @@ class WaitingEvent(Record, frozen=True):
 
     `code` and `detail` say why the ledger cannot accept it yet, and `goods` names the item or lot
     concerned, if any. If it is `recorded`, recalls already find it. `events` counts the events that
-    wait together in the capture `job`, including this one.
+    wait together in the capture `job`, including this one, and `caller` has sent them.
 
     The code `capture.queued` marks the first of a job's `events` that have had no attempt yet, for
     example during an outage. They have no time limit, so `until_ms` is null.
@@ -412,6 +412,7 @@ class WaitingEvent(Record, frozen=True):
     recorded: bool
     events: Unsigned
     job: str
+    caller: PrincipalId
     until_ms: Milliseconds | None
 
 

@@ -222,6 +222,7 @@ class Batch:
             wait.recorded,
             len(self.steps),
             job.id.hex(),
+            job.caller,
             deadline_ms(self.progress),
         )
 
@@ -248,8 +249,9 @@ class Queued:
         event, job = self.first.events[0], self.first.progress.job
         detail = "the job waits for the network, or for the caller's earlier jobs"
         step = self.first.steps[event.index]
+        code, name = "capture.queued", job.id.hex()
         return WaitingEvent(
-            event.id, *step, "capture.queued", detail, "", False, self.count, job.id.hex(), None
+            event.id, *step, code, detail, "", False, self.count, name, job.caller, None
         )
 
 

@@ -308,6 +308,8 @@ async def test_member_sees_what_waits_and_its_scanner_rejects_it(
         ("receiving", "supply.not_in_transit", False),
     ]
     assert last["next"] is None
+    callers = [market.b.hospital.staff[it].principal.hex() for it in ("clinician", "service")]
+    assert [it["caller"] for it in first["items"] + last["items"]] == callers
 
 
 async def test_flood_is_bounded_per_caller_and_loses_no_patient(market: Market) -> None:
