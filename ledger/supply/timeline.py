@@ -42,7 +42,11 @@ READS_MAX: Final = 32_768
 HANDED_OVER: Final[tuple[Status, ...]] = ("exported", "dispensed", "administered", "consumed")
 """The statuses of goods whose recipients or products a recall has to find."""
 USED_UP: Final[tuple[Status, ...]] = (*HANDED_OVER, "destroyed")
-_FURTHER_USES: Final = (("consumed", "consumed"), ("destroyed", "destroyed"))
+_FURTHER_USES: Final = (
+    ("consumed", "consumed"),
+    ("destroyed", "destroyed"),
+    ("destroyed", "decommissioned"),
+)
 _RECOMMISSIONED: Final = ("repeated", "commission")
 _STEPS_PER_READ: Final = 4
 """Going through this many moves again, to follow an item, counts as reading one entry."""

@@ -20,6 +20,7 @@ from ledger.schema.goods import (
     ITEM,
     LOT,
     RECEIVERS_MAX,
+    RECORDED_OUTPUT,
     REMARK,
     ContainerEntry,
     Content,
@@ -58,6 +59,7 @@ from ledger.supply.custody import (
     Origin,
     holds_in,
     holds_of_class,
+    item_of,
     lot_of,
     origin_at,
     origin_of,
@@ -72,6 +74,7 @@ from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import Moves, ended, in_transit, note_doses, parts_of
 from ledger.supply.inquiries import refile
 from ledger.supply.naming import names_in
+from ledger.supply.outcomes import own_lot
 from ledger.supply.packed_amounts import keep_filling
 from ledger.supply.quality.conditions import is_unsellable, verdict_of
 from ledger.supply.quality.holds import rejection_for, save_item
@@ -84,7 +87,7 @@ FUTURE_MS: Final = 10 * MINUTE_MS
 """How far ahead of block time an event or a sensor reading may be dated."""
 _SCAN_COST: Final = 16
 """The work of updating an outer container (`ledger.supply.events.metering`)."""
-_OF_OPEN_VIALS: Final = ("observe", "transform")
+_OF_OPEN_VIALS: Final = ("observe", "transform", "use", "finish")
 PACKING: Final = ("pack", "unpack", "detach")
 EMPTY: Final = ContainerEntry(0, 0, 0, 0, (), (), 0, (), None, (), 0)
 
@@ -365,10 +368,18 @@ class EventContext:
 
     def is_open(self, item: str) -> bool:
         """Returns True if the member has used `item` as an ingredient, so that some may be left."""
-        entry = self.state.read(ITEM.key(item), ITEM)
-        if entry is None or not entry.lot:
-            return False
-        return (entry.status, entry.custodian) == ("consumed", self.organization)
+        return self.own_status(item) == "consumed"
+
+    def own_status(self, item: str) -> Status | None:
+        """Returns the status of a pack whose custodian is the member, and None for other items."""
+        entry = item_of(self.state, item)
+        is_own = entry is not None and entry.custodian == self.organization
+        return entry.status if entry and entry.lot and is_own else None
+
+    def has_ended(self, item: str) -> bool:
+        """Returns True if the member has used up or written off a pack. A late transformation can
+        still show that it was an open vial."""
+        return self.own_status(item) not in {None, "active", "exported"}
 
     def in_hand(self, item: str) -> ItemEntry:
         """Returns an item's entry. Rejects the event unless the item is unpacked and in the stock
@@ -524,6 +535,18 @@ class EventContext:
                 self.check_class(content.item_class, origin=origin_of(entry) or None)
             if container.held and not self.onsets.passes_contents:
                 raise Rejected("supply.held_inside")
+            if not entry.lot and is_empty(container):
+                self._check_label(item)
+
+    def _check_label(self, label: str) -> None:
+        """Rejects an empty container whose label stands for a product on hold. The ledger knows the
+        output of a rejected transformation only as a container if a device was attached to it."""
+        makers = [self.organization]
+        if self.hands_over:  # Another member's word must not stop the shipping of a tote.
+            makers += [it.member for it in self.timeline.after(label, -1) if it.is_filling]
+        for maker in dict.fromkeys(makers):
+            if found := RECORDED_OUTPUT.get(self.state, maker, label):
+                self.check_class(own_lot(found.number))
 
     def check_class(self, item_class: str, field: str = "", origin: Origin = None) -> None:
         """Rejects the event if the organization's goods of a lot are on quality hold. `origin`

@@ -15,7 +15,6 @@ from typing import Final, get_args
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from chain.types import DAY_MS
 from ledger.authority import organization_of
 from ledger.schema.goods import (
     HELD_BY_CUSTODIAN,
@@ -45,6 +44,7 @@ from ledger.supply.events.receiving import Arrivals, shipping_of
 from ledger.supply.events.restocking import return_by_lot
 from ledger.supply.events.shipping import read_shipment
 from ledger.supply.events.steps import IN_STOCK, RETURNED, is_export
+from ledger.supply.events.vials import has_rest, is_fresh
 from ledger.supply.holdings import holdings_of, location_of
 from ledger.supply.late import draws, fillings
 from ledger.supply.late.recounting import lots_in
@@ -58,8 +58,6 @@ from ledger.supply.quality.verdicts import quarantined_sources
 from ledger.supply.tallies import Tally
 from ledger.supply.usage import measures
 
-_OPEN_VIAL_MS: Final = 28 * DAY_MS
-"""How long an opened multiple-dose vial may be used (USP <797>). A later use suggests a clone."""
 _ARRIVING: Final = ("receive", "accept", "void")
 _TAKING: Final = ("ship", "finish", "use", "transform", "pack")
 """The kinds of event whose goods without serial numbers must be unpacked and in stock."""
@@ -112,6 +110,7 @@ def is_repeat(context: EventContext) -> bool:
         or action.devices
         or (context.rule.effect == "pack" and context.borrowed is not None)
         or ((context.rule.effect == "pack" or is_export(action)) and bool(context.passed))
+        or (context.rule.is_write_off and any(map(context.is_open, context.passed)))
         or context.rule.who == "dispenser"
         or context.rule.effect == "transform"
     ):
@@ -316,12 +315,12 @@ class _Steps:
                 repeats = is_late or is_here
             case "transform":
                 # One vial serves several preparations, and a factory's drum can last for months.
-                is_fresh = abs(context.at_ms - found.entry.dated_ms) <= _OPEN_VIAL_MS
+                is_usable = is_fresh(context, found.item) or not _is_compounding(context)
                 may_be_refilled = action.may_wait and not found.entry.lot
                 is_open = found.entry.status == "consumed" and not may_be_refilled
-                repeats = is_open and (is_fresh or not _is_compounding(context))
+                repeats = is_open and is_usable and has_rest(context, found.item)
             case _:
-                is_write_off = self._effect == "finish" and rule.held and not action.quantities
+                is_write_off = rule.is_write_off and not action.quantities
                 repeats = is_write_off and found.status in {rule.status, "destroyed"}
         return repeats
 

@@ -39,6 +39,16 @@ class Rule(NamedTuple):
     status: Status = "active"
     before: tuple[Status, ...] = ("active",)
 
+    @property
+    def is_write_off(self) -> bool:
+        return self.effect == "finish" and self.held
+
+    @property
+    def fits_open_vial(self) -> bool:
+        """True for a partial dose or a write-off, which can concern what a compounding has left of
+        a vial. Giving out the whole vial afterward suggests a clone."""
+        return self.effect == "use" or self.is_write_off
+
 
 class Row(NamedTuple):
     """A pattern of EPCIS events, and the `rule` for those that match. If `actions` is empty, the

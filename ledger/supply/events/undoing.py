@@ -46,6 +46,7 @@ from ledger.supply.events.restocking import return_by_lot, reverse_restock
 from ledger.supply.events.shipping import reverse_shipment
 from ledger.supply.events.steps import RETURNED, is_count, is_ending, rule_of
 from ledger.supply.events.transforming import is_draw, reverse_recording, reverse_transformation
+from ledger.supply.events.vials import endings_of
 from ledger.supply.histories import numbers_between
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.late.arranging import Late
@@ -158,10 +159,12 @@ def _check_repeats(context: EventContext, number: int, entry: EventEntry) -> lis
         if not (known := ITEM.get(state, item)) or known.history.events[-1] <= number:
             continue
         found[item] = None
-        # The rest could not see the event.
+        # `reverse_transformation` deals with the events that have ended an open vial.
+        rest = endings_of(context, item) if context.rule.effect == "transform" else []
+        # Any further ones could not see the event.
         for each in islice(events_since(context, number, item), LOOK_BACK_MAX):
             remark, late = REMARK.get(state, each, item), EVENT.get(state, each)
-            if remark is None or remark.packed is not None:
+            if remark is None or remark.packed is not None or each in (it.number for it in rest):
                 continue
             if late and is_effective(late) and _rests_on(context, entry, late, remark.kind):
                 raise Rejected("supply.not_undoable", "event")

@@ -38,6 +38,7 @@ from ledger.supply.events.observing import Observer
 from ledger.supply.events.packing import parent_of
 from ledger.supply.events.picking import custody, is_untouched, pick
 from ledger.supply.events.steps import IN_STOCK, RETURNED, applies_to, is_export
+from ledger.supply.events.vials import reopen, takes_rest
 from ledger.supply.late.draws import drawn_from, is_drawn_later
 from ledger.supply.late.fillings import empty_late, level_at
 from ledger.supply.late.handovers import goods_at
@@ -64,6 +65,8 @@ from ledger.supply.timeline import LATE_MS, Move, Timeline, events_of
 
 _REPACKED_MAX: Final = 256
 """How many scanned items a late receipt puts back into their containers."""
+_STILL_USABLE: Final = ("consumed", "dispensed")
+"""The final statuses of packs from which their member can still give doses."""
 _RECEIPTS: Final = ("receive", "accept")
 _ARRIVALS: Final = (*_RECEIPTS, "void")
 _ORDERED: Final = ("pack", "unpack", "ship", *_ARRIVALS, "finish", "use", "transform")
@@ -100,6 +103,7 @@ class Late:
         items = self._context.subjects
         if not action.vouched:
             settle_missing(self._context)
+        rests = self._take_rests()
         self._find_unsettled()
         uses_up = self._hands_over or self._context.rule.status == "destroyed"
         if self._parent is not None or uses_up or self._effect in {"ship", "void"}:
@@ -107,10 +111,46 @@ class Late:
         if self._parent is not None and self._is_late(self._parent):
             self._arrange_parent(self._parent)
         for item in items:
-            # The order of a vial's uses does not matter.
-            is_draw = self._effect == "transform" and self._context.is_open(item)
-            if not is_draw and (self._is_late(item) or self._voids_guess(item)):
+            is_vial = item in rests or (self._effect == "transform" and self._opens(item))
+            if not is_vial and (self._is_late(item) or self._voids_guess(item)):
                 self._arrange_item(item)
+
+    def _take_rests(self) -> set[str]:
+        """Adds doses from open vials, or their end, to their histories. Returns those vials."""
+        context = self._context
+
+        def take(item: str) -> None:
+            if takes_rest(context, item):
+                if not context.rule.held:
+                    context.check_free(item, context.known(item))
+                context.skipped[item] = None
+                self._add_to_history(item, 1)
+                REMARK.put(context.state, context.number, item, entry=RemarkEntry("passed"))
+
+        if context.rule.fits_open_vial and context.action.parent is None:
+            context.each(context.action.items, "items", take)
+        return set(context.passed)
+
+    def _opens(self, item: str) -> bool:
+        """Returns True if an input is a shared vial, so that the order of its uses is moot."""
+        if self._context.is_open(item):
+            return True
+        if is_first := self._is_first_use(item):
+            reopen(self._context, item)
+        return is_first
+
+    def _is_first_use(self, item: str) -> bool:
+        """Returns True if a late transformation opens a vial that has since only given doses, or
+        been written off, by itself."""
+        context = self._context
+        if not self._had_earlier(item):
+            return False
+        entry, later = context.known(item), self._timeline.after(item, context.at_ms)
+        is_vial = bool(entry.lot) and not (entry.packed or context.container(item).contents)
+        is_kept = all(it.member == self._member and it.rule.fits_open_vial for it in later)
+        has_stayed = (entry.custodian, entry.shipment) == (self._member, None)
+        statuses = [it.status for it in later if it.effect == "finish"] or ["active"]
+        return is_vial and is_kept and has_stayed and bool(later) and entry.status == statuses[-1]
 
     def _arrange_sighting(self) -> None:
         """Adds a late observation to the histories of the items that the member had then. If it
@@ -121,8 +161,8 @@ class Late:
         if context.is_report or context.action.readings:
             observer = Observer(context)
             for item in dict.fromkeys(context.named()):
-                is_open = context.is_open(item)
-                if not observer.may_see(item) and (is_open or self._had_earlier(item)):
+                is_kept = context.own_status(item) in _STILL_USABLE
+                if not observer.may_see(item) and (is_kept or self._had_earlier(item)):
                     self._pass_over(item)
             return
         for item in dict.fromkeys(context.named()):
@@ -133,8 +173,10 @@ class Late:
                 self._arrange_storing(item, is_late=is_late)
 
     def _releases_vial(self, item: str) -> bool:
-        """Returns True if the event releases an open vial that only the member has reported."""
-        if self._context.verdict != "release" or not self._context.is_open(item):
+        """Returns True if the event releases an open vial or a ward's pack that only the member has
+        reported."""
+        is_kept = self._context.own_status(item) in _STILL_USABLE
+        if self._context.verdict != "release" or not is_kept:
             return False
         events = events_of(self._context.state, item) or ()
         return bool(events) and all(
@@ -694,7 +736,7 @@ class Late:
         if self._effect == "use":
             # A pack that is partly used can still be sent back.
             is_sent_back = {it.is_sent_back for it in later if it.effect == "ship"} == {True}
-            return later[-1].status != "active" or is_sent_back
+            return later[-1].status != "active" or is_sent_back or self._context.is_open(item)
         if self._effect == "void" or first.is_filling:
             return self._effect == "void" or self._may_come_back(item)
         is_dispensing = self._context.rule.status == "dispensed"

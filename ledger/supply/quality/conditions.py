@@ -134,6 +134,10 @@ def is_unsellable(event: SupplyCapture | EventEntry) -> bool:
     return event.disposition == RETURNED or verdict_of(event) == "hold"
 
 
+def is_release(event: EventEntry) -> bool:
+    return verdict_of(event) == "release" and not event.reports_problem
+
+
 def adverse_term(event: SupplyCapture | EventEntry) -> str | None:
     """Returns the first EPCIS value in an event, such as `damaged`, that puts its goods on quality
     hold, or None."""

@@ -29,10 +29,12 @@ from ledger.supply.events.event_context import FUTURE_MS, EventContext
 from ledger.supply.events.observing import OBSERVER_ROLES
 from ledger.supply.events.picking import custody
 from ledger.supply.events.steps import rule_of
-from ledger.supply.histories import latest, newest_first
+from ledger.supply.histories import latest, newest_first, numbers_between
 from ledger.supply.late.fillings import held_emptyings
+from ledger.supply.late.relocating import alert_about_lots, holder_of
 from ledger.supply.naming import names_in
 from ledger.supply.quality.cold_chain import Limits, exceeds, limits_of_classes, strictest
+from ledger.supply.quality.conditions import is_release
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.readings import expose, limits_ever, limits_of_stays
 from ledger.supply.quality.roles import may_hold
@@ -45,7 +47,7 @@ from ledger.supply.quality.stays import (
     placements,
     stays_in,
 )
-from ledger.supply.quality.verdicts import first_release_ms, has_later_problem, is_release
+from ledger.supply.quality.verdicts import first_release_ms, has_later_problem
 from ledger.supply.timeline import (
     HANDED_OVER,
     LATE_MS,
@@ -59,6 +61,7 @@ from ledger.supply.timeline import (
 _REPORTING: Final = ("observe", "receive", "accept", "pack", "unpack")
 """The events that leave goods with their member, who may have passed them on since."""
 _RELEASING: Final = (*_REPORTING, "void")
+_WRITTEN_OFF: Final = ("destroyed", "decommissioned")
 _HELD: Final = RemarkEntry("held")
 
 
@@ -98,8 +101,30 @@ def restore_holds(context: EventContext) -> None:
         context.touch_containers(custody(context, item).containers)
         for stay in stays_in(context, Stay(item, at_ms, NEVER), at_ms):
             # A corrective release has the same time.
-            if stay.until_ms <= first_release_ms(context, item, at_ms - 1):
-                _hold(context, stay, at_ms - 1)
+            if stay.until_ms > first_release_ms(context, item, at_ms - 1):
+                continue
+            if not stay.amount and _was_restored(context, stay.goods, found.number):
+                holder = holder_of(context, custody(context, stay.goods))
+                alert_about_lots(context, holder, stay.goods)
+                continue
+            _hold(context, stay, at_ms - 1)
+            if stay.goods == item:
+                REMARK.put(context.state, context.number, item, entry=_HELD)
+
+
+def _was_restored(context: EventContext, item: str, number: int) -> bool:
+    """Returns True if the member has passed `item` on, and has already put it on hold with another
+    declaration since its release `number`. It could otherwise prepare any number of those."""
+    state, member, found = context.state, context.organization, custody(context, item)
+    assert state.history_meter is not None, "only events restore holds"
+    if holder_of(context, found) == member:
+        return False
+    for each in numbers_between(state, item, found.entry.history, number, context.number):
+        state.history_meter.spend(1)
+        event = EVENT.get(state, each) if REMARK.get(state, each, item) == _HELD else None
+        if event and event.declares_error and event.organization == member:
+            return True
+    return False
 
 
 def _only_saw(context: EventContext, before: Timeline, number: int, item: str) -> bool:
@@ -277,7 +302,8 @@ def _concerns(context: EventContext, timeline: Timeline, named: str, stay: Stay)
     the event's ordinary verdict does not reach them."""
     state, member = context.state, context.organization
     found = custody(context, named) if stay.goods == named else None
-    if found and found.status not in HANDED_OVER and may_hold(state, found.outer, member):
+    is_used = found and (found.status in HANDED_OVER or context.has_ended(named))
+    if found and not is_used and may_hold(state, found.outer, member):
         return False
     for at_ms in (min(stay.until_ms, context.at_ms), min(stay.until_ms, context.now_ms)):
         last, _ = timeline.locate(named, at_ms)
@@ -299,16 +325,19 @@ def _hold(context: EventContext, stay: Stay, since_ms: int) -> None:
 
 
 def _is_remainder(context: EventContext, item: str) -> bool:
-    """Returns True if the event's problem with an open vial began after all of its uses."""
-    if not (context.is_named(item) and context.is_open(item)):
+    """Returns True if the event's problem with an open vial, or with a pack that the member has
+    written off, began after all of its uses."""
+    if not (context.is_named(item) and context.has_ended(item)):
         return False
-    timeline = context.timeline
-    return not (timeline.after(item, context.found_ms - FUTURE_MS) or timeline.is_cut(item))
+    later = context.timeline.after(item, context.found_ms - FUTURE_MS)
+    is_unused = all(it.status in _WRITTEN_OFF for it in later) and not context.timeline.is_cut(item)
+    return is_unused and context.known(item).status in {"consumed", *_WRITTEN_OFF}
 
 
 def mark_held(context: EventContext, item: str) -> None:
-    """Puts an item on hold if it can be used again, as an opened vial or a return can."""
-    if custody(context, item).status in {"active", "exported", "dispensed", "consumed"}:
+    """Puts an item on hold if it can be used again, as a return can, or a vial in a late event."""
+    found = custody(context, item)
+    if found.entry.lot or found.status in {"active", "exported", "dispensed", "consumed"}:
         place_hold(context.state, item, HELD_BY_LATE_REPORT)
     if not context.is_named(item):  # Its history has to show why it is on hold.
         context.write(item, context.known(item))
@@ -317,8 +346,8 @@ def mark_held(context: EventContext, item: str) -> None:
 
 def _release(context: EventContext, item: str, answered: list[EventEntry]) -> None:
     """Lifts an item's late hold, if its history has no problem but those of `answered` events. The
-    member's own open vial also loses a hold that was placed before its use was known."""
-    bit = HELD_BY_EVENT if context.is_open(item) else HELD_BY_LATE_REPORT
+    member's own used pack also loses a hold that was placed before its use was known."""
+    bit = HELD_BY_EVENT if context.has_ended(item) else HELD_BY_LATE_REPORT
     if not context.known(item).holds & bit:
         return
     own = events_of(context.state, item)

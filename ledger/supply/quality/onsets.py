@@ -12,7 +12,7 @@ from typing import Final
 
 from chain.types import MINUTE_MS
 from ledger.request import Request
-from ledger.schema.goods import HELD_BY_EVENT, SupplyCapture
+from ledger.schema.goods import HELD_BY_EVENT, EventEntry, SupplyCapture
 from ledger.schema.quality import EXCURSION, QUARANTINE, RECALL, SUSPECT_HOLD, SUSPICION
 from ledger.schema.stock import UNMATCHED
 from ledger.schema.supply_fields import Hold
@@ -23,6 +23,7 @@ from ledger.supply.events.steps import rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.naming import is_class, wider_class
 from ledger.supply.quality.classes import recalls_on
+from ledger.supply.quality.conditions import is_release
 from ledger.supply.timeline import LATE_MS, Timeline, events_of, time_of
 
 _QUARANTINED_MAX: Final = 4
@@ -127,13 +128,19 @@ class Onsets:
             around = events_of(state, container) if container else []
             if around is None or any(it.reports_problem for it in around):
                 return False
-        reports = [it for it in events if it.reports_problem]
-        return bool(reports) and all(
+        reports = [it for it in events if it.reports_problem and not self._ends_rest(it)]
+        releases = (time_of(it) for it in events if it.organization == member and is_release(it))
+        released_ms = max((it for it in releases if it <= self._at_ms), default=0)
+        times = [time_of(it) for it in reports if time_of(it) >= released_ms]
+        return min(times, default=0) > self._at_ms + CLOCK_ERROR_MS and all(
             # Readings show a problem that began before its report.
             (it.organization, rule_of(it).effect, it.min_mc) == (member, "observe", None)
-            and time_of(it) > self._at_ms + CLOCK_ERROR_MS
             for it in reports
         )
+
+    def _ends_rest(self, event: EventEntry) -> bool:
+        is_later = time_of(event) > self._at_ms and event.organization == self._request.member
+        return is_later and rule_of(event).effect == "finish"
 
     def _must_wait(self, name: str) -> bool:
         """Returns True if the event's items would get a lasting hold from a quarantine that a

@@ -26,7 +26,6 @@ from ledger.schema.goods import (
     LOT,
     NEVER,
     Content,
-    EventEntry,
 )
 from ledger.schema.quality import QUARANTINE
 from ledger.schema.stock import (
@@ -64,7 +63,7 @@ from ledger.supply.holdings import (
 from ledger.supply.naming import is_class, names_in
 from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.quality.cold_chain import is_outside_for_lots
-from ledger.supply.quality.conditions import adverse_term, verdict_of
+from ledger.supply.quality.conditions import adverse_term, is_release
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.onsets import CLOCK_ERROR_MS
 from ledger.supply.quality.quarantines import impose, withdraw
@@ -570,10 +569,6 @@ def _yield_to_release(context: EventContext, item: str) -> bool:
     return True
 
 
-def is_release(event: EventEntry) -> bool:
-    return verdict_of(event) == "release" and not event.reports_problem
-
-
 def first_release_ms(context: EventContext, item: str, since_ms: int) -> int:
     """Returns when the member first released `item` after `since_ms`, or `NEVER`. Another member's
     release does not count, because that member did not know of the problem."""
@@ -589,7 +584,11 @@ def first_release_ms(context: EventContext, item: str, since_ms: int) -> int:
 
 def has_later_problem(context: EventContext, item: str) -> bool:
     """Returns True if a problem with `item` was, or may have been, found after the event."""
-    return context.timeline.has_later(item, context.at_ms, lambda it: it.reports_problem)
+    # The write-off of a vial's rest says nothing about its earlier uses.
+    ending = "finish" if context.has_ended(item) else None
+    return context.timeline.has_later(
+        item, context.at_ms, lambda it: it.reports_problem and rule_of(it).effect != ending
+    )
 
 
 def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:

@@ -3,7 +3,7 @@ holds, suspect items and pending verifications.
 
 Alerts are computed from the state, so each lasts as long as its cause. A page examines a limited
 number of possible causes, so a short or empty page is not necessarily the last. Other members'
-causes are found through the member's own goods (docs/supply.md, "What alerts read").
+causes are found through the member's goods (docs/performance.md, "What alerts read").
 """
 
 from bisect import bisect

@@ -376,6 +376,28 @@ async def test_a_late_report_yields_to_a_later_release(
     assert ("shipment.corrected" in kinds) == is_usable
 
 
+@pytest.mark.parametrize("order", [(0, 1, 2), (2, 1, 0)])
+@pytest.mark.parametrize("step", ["destroying", "decommissioning"])
+async def test_the_rest_of_a_shared_vial_leaves_the_stock_once(
+    market: Market, step: str, order: tuple[int, ...]
+) -> None:
+    at_ms, used = await deliver(market), [names.link(ONE)]
+    ending = events.dispensing(B, [ONE], at_ms + 2) | {"bizStep": step}
+    history = [
+        (mixing(at_ms, inputEPCList=used, outputEPCList=[BAG]), {}),
+        (events.dispensing(B, [], at_ms + 1) | {"epcList": [BAG]}, {"Medlock-Patient": "Ann"}),
+        (ending, {}),
+    ]
+    for event, headers in (history[it] for it in order):
+        assert await send(market.b, event, **headers) in {201, 202}
+    await market.retried()
+    assert (await waiting(market), await stock(market.b)) == ([], [(1, 0)])
+    again = mixing(at_ms + 3, inputEPCList=used, outputEPCList=[f"{BAG}0"])
+    assert await send(market.b, again, **{"Medlock-Final": "true"}) == "supply.final"
+    rows = await market.patients(await market.recall(ONE), ["Ann"])
+    assert [it["patient"] for it in rows] == ["Ann"]
+
+
 PARTLY = {"action": "OBSERVE", "disposition": "partially_dispensed"}
 
 

@@ -38,6 +38,8 @@ def event(step: str, goods: str, second: int) -> Event:
         "share": seen | GIVEN | {"disposition": "partially_dispensed"},
         "destroy": seen | {"bizStep": "destroying"},
         "decommission": seen | {"bizStep": "decommissioning"},
+        "damage": seen | {"bizStep": "inspecting", "disposition": "damaged"},
+        "release": seen | {"bizStep": "inspecting", "disposition": "conformant"},
         "return": seen | RETURNED,
         "sell": events.shipping(B, items, THIRD, at_ms),
         "send": events.shipping(B, items, THIRD, at_ms) | RETURNED,
@@ -130,6 +132,16 @@ async def test_a_ward_shares_its_bags(market: Market, order: tuple[int, int]) ->
     assert (await read(market, "supply/alerts"))["attempts"] == []
     rows = await market.patients(await market.recall(BAGS), ["Ann"])
     assert [it["dispensing"]["cautions"] for it in rows if it["patient"]] == [[]]
+
+
+@pytest.mark.parametrize("use", ["share", "compound", "administer"])
+async def test_a_ward_can_report_and_release_its_pack(market: Market, use: str) -> None:
+    await deliver(market)
+    for pack, history in zip(PACKS, ("dispense damage", "dispense damage release"), strict=False):
+        for number, step in enumerate(history.split(), 1):
+            assert await send(market, event(step, pack, 700 * number)) == ""
+    codes = [await send(market, event(use, it, 3_000)) for it in PACKS[:2]]
+    assert codes == ["supply.quarantined", ""]
 
 
 async def test_a_withdrawn_destruction_makes_no_dispensed_pack_new(market: Market) -> None:

@@ -24,6 +24,7 @@ from ledger.state import decoded
 from ledger.supply.custody import custody_of, holds_in
 from ledger.supply.holdings import free_at
 from ledger.supply.queries.alerts import alerts
+from ledger.supply.queries.dry_run import dispensing_rejections
 from ledger.supply.queries.items import holders
 from ledger.supply.queries.recalled import dispensings
 from ledger.supply.timeline import LOOK_BACK_MAX
@@ -44,7 +45,7 @@ ITEMS = PACKS | {it: f"urn:{it}" for it in "KLPij"} | {"z": "urn:".ljust(160, "z
 LOGGER = person("manufacturer-logger")
 _CELSIUS = {"warm": 12_000, "cool": 5_000, "pause": None}
 _NESTING = {"packing": "ADD", "attaching": "ADD", "unpacking": "DELETE", "detaching": "DELETE"}
-_DISPOSITIONS = ("damaged", "conformant", "returned")
+_DISPOSITIONS = ("damaged", "conformant", "returned", "partially_dispensed")
 
 
 class Trip(SupplyHarness):
@@ -420,9 +421,77 @@ def test_compounding_has_one_result_in_any_order(history: str) -> None:
         assert results[-1] == results[0], order
 
 
+DOSE = "H dispensing a partially_dispensed"
+RELEASED = "H inspecting a damaged | H inspecting a conformant"
+
+
+@pytest.mark.parametrize(
+    "history",
+    [
+        "H mixing a i, H mixing a j, H destroying a",
+        "H mixing a i, H decommissioning a, H decommissioning a",
+        "H mixing a i, H destroying a, H decommissioning a",
+        "H dispensing a, H mixing a i, H mixing a j, H destroying a",
+        f"H mixing a i, {DOSE}, H mixing a j",
+        f"{DOSE}, H mixing a i, {DOSE}, H destroying a",
+        "H mixing a i, H inspecting a damaged, H destroying a",
+        f"{RELEASED}, H mixing a i, H destroying a",
+        f"{RELEASED}, {DOSE}, H inspecting a damaged",
+        f"{RELEASED}, H mixing a i, H inspecting a damaged",
+        "H mixing a i, H destroying a b, H declaring 1",
+        "H mixing a i, H destroying a, H declaring 1, H mixing a j",
+        "H mixing a i, H destroying a, H declaring 2",
+        "H mixing a i, H destroying a, H declaring 2, H declaring 2",
+        "H mixing a i, H mixing a j, H destroying a, H declaring 3",
+    ],
+)
+def test_the_rest_of_a_shared_vial_ends_in_any_order(history: str) -> None:
+    text, first = f"{STOCKED}, {history.replace(' |', ',')}", 2 + history.count("|")
+    results = []
+    for order in permutations(range(first, len(text.split(", ")))):
+        trip = Trip(text)
+        assert trip.play([*range(first), *order], waits_end=False) == [], order
+        assert trip.alerted("hospital") == trip.alerted("manufacturer") == set(), order
+        results.append(outcome(trip))
+        assert results[-1] == results[0], order
+
+
+def test_a_use_after_the_end_of_a_vial_raises_an_alert_if_it_arrives_first() -> None:
+    trip = Trip(f"{STOCKED}, H mixing a i, H destroying a, H mixing a j")
+    assert trip.play([0, 1, 2, 4, 3]) == []
+    assert "shipment.unbacked" in trip.alerted("manufacturer")
+
+
+@pytest.mark.parametrize("ending", ["destroying", "decommissioning", "administering"])
+def test_a_report_stops_a_late_use_of_a_vial_that_has_ended(ending: str) -> None:
+    trip = Trip(f"{STOCKED}, H inspecting a damaged, H mixing a i, H {ending} a")
+    assert trip.play([0, 1, 4, 2, 3]) == ["H mixing a i"]
+
+
+@pytest.mark.parametrize("is_open", [False, True])
+def test_a_vial_stays_ended_after_three_days(is_open: bool) -> None:
+    trip = Trip(f"{STOCKED}, H mixing a i, H mixing a j, H destroying a")
+    assert trip.play([0, 1, 2, 4] if is_open else [0, 1, 4]) == []
+    trip.pass_time(4 * DAY_MS)
+    assert trip.play([3]) == ["H mixing a j"]
+
+
 @pytest.mark.parametrize(
     ("history", "rejected"),
     [
+        ("H mixing a i, H destroying a, H mixing a j", "H mixing a j"),
+        ("*H mixing a i, H decommissioning a, *H mixing a j", "H mixing a j"),
+        (f"H mixing a i, H destroying a, {DOSE}", DOSE),
+        ("H mixing a i, H dispensing a", "H dispensing a"),
+        ("H mixing a i, H administering a", "H administering a"),
+        ("*H mixing a i, H administering a", "H mixing a i"),
+        ("H mixing a i, H destroying a, H declaring 2, H mixing a j", "H mixing a j"),
+        (f"H holding a, *{DOSE}, H inspecting a conformant, H holding a", DOSE),
+        (f"H holding a, H inspecting a conformant, H holding a, *{DOSE}, H holding a", DOSE),
+        ("H mixing a i, W destroying a", "W destroying a"),
+        ("*W mixing a i, H destroying a", "W mixing a i"),
+        (f"H mixing a i, H inspecting a damaged, {DOSE}", DOSE),
+        (f"H mixing a i, {DOSE}, H declaring 2, H shipping a W", "H shipping a W"),
         ("H mixing a i, H inspecting a damaged, H mixing a j", "H mixing a j"),
         ("H mixing a i, W inspecting a damaged", "W inspecting a damaged"),
         (
@@ -507,6 +576,31 @@ def test_an_observers_release_neither_restores_nor_ends_a_hold(
     for line, action in zip(trip.lines, trip.actions, strict=True):
         assert trip.capture(observer if "*" in line else "manufacturer", action).ok
     assert trip.held() == held
+
+
+@pytest.mark.parametrize("item", ["a", "K"])
+def test_a_former_holder_restores_a_hold_only_once(item: str) -> None:
+    prepared = ", ".join([f"M holding {item}, M inspecting {item} conformant"] * 2)
+    history = f"M packing K a, {prepared}, M shipping K H, H receiving K, M declaring 3"
+    trip = Trip(f"{history}, H inspecting {item} conformant, M declaring 7")
+    assert (trip.play(range(8)), trip.held()) == ([], "a")
+    assert (trip.play([8]), trip.held()) == ([], "")
+    trip.pass_time(10 * DAY_MS)
+    assert (trip.play([9]), trip.held()) == ([], "")
+    assert "shipment.corrected" in trip.alerted("hospital")
+
+
+@pytest.mark.parametrize("user", ["hospital", "pharmacy"])
+def test_a_recall_blocks_the_label_of_a_rejected_mixing(user: str) -> None:
+    trip = Trip("M shipping 10 H, H mixing 5 i, H attaching i, H inspecting 10 damaged")
+    assert trip.play([0, 2, 3, 1]) == ["H mixing 5 i"]
+    assert trip.capture("hospital", replace(trip.actions[1], binding=False, was_refused=True)).ok
+    if user == "pharmacy":
+        assert trip.ship("hospital", user, ITEMS["i"]).ok
+    assert dispensing_rejections(trip.state, user, ITEMS["i"], trip.timestamp_ms) == []
+    assert trip.submit("regulator-admin", recall(BAGS)).ok
+    found = dispensing_rejections(trip.state, user, ITEMS["i"], trip.timestamp_ms)
+    assert found == ["supply.recalled"]
 
 
 def test_reports_do_not_prolong_an_open_vial() -> None:
