@@ -45,6 +45,7 @@ from ledger.schema.goods import DISPENSING, EXPORT, ITEM, DispensingEntry, Suppl
 from ledger.schema.table import Table
 from ledger.state import StateReader, decoded
 from ledger.supply.custody import custody_of, gtin_of, holds_of_class
+from ledger.supply.events.facts import facts_of
 from ledger.supply.naming import is_class, is_lot, is_pack, is_product, names_in, wider_class
 from ledger.supply.outcomes import all_outcomes
 from ledger.supply.quality.roles import classes_in, manufacturer_of_class
@@ -566,13 +567,20 @@ def _attempts_at(store: Store, state: StateReader, height: int) -> Iterator[Reje
         position = (ids[index], height, index, block.header.timestamp_ms)
         for it in attempts_of(decoded(state), sender.organization, captures, result):
             if it.kind == UNANNOUNCED and all(
-                items.event_number(state, each.event, sender.organization, binding=True)
+                _is_accepted(state, sender.organization, each)
                 for each in captures.values()
                 if isinstance(each, SupplyCapture)
             ):
-                continue  # The receipt has been accepted since.
+                continue
             rejection = (it.kind, result.code, result.field, it.subjects)
             yield RejectedAttempt(*position, sender.organization, body.sender, *rejection)
+
+
+def _is_accepted(state: StateReader, member: str, action: SupplyCapture) -> bool:
+    """Returns True if `member` has since captured `action`, and not another event with its ID."""
+    number = items.event_number(state, action.event, member, binding=True)
+    entry = None if number is None else items.event(state, number)
+    return entry is not None and entry.facts == facts_of(action)
 
 
 def recent_use(call: Call, state: StateReader, member: str, now_ms: int) -> Recent:

@@ -117,6 +117,20 @@ async def test_a_quantity_is_unannounced_until_its_receipt_is_accepted(market: M
     assert await alerts(market, B) == ([], [])
 
 
+async def test_another_event_with_its_id_does_not_end_an_unannounced_receipt(
+    market: Market,
+) -> None:
+    await market.register(PRODUCT)
+    await market.a.captured(
+        events.commissioning("manufacturer", PACKS, "L1", EXPIRY, AT_MS),
+        events.shipping("manufacturer", PACKS[:1], B, AT_MS),
+    )
+    named = {"eventID": "urn:receipt:1"}
+    assert not (await market.b.capture(events.receiving(B, PACKS[1:], AT_MS) | named))["success"]
+    await market.b.captured(events.receiving(B, PACKS[:1], AT_MS) | named)
+    assert await alerts(market, A) == ([], ["shipment.unannounced"])
+
+
 async def test_shipments_are_listed_by_their_parties_and_due_times(market: Market) -> None:
     await market.register(PRODUCT)
     await market.a.captured(events.commissioning("manufacturer", PACKS, "L1", EXPIRY, AT_MS))
