@@ -53,6 +53,7 @@ _ARRIVALS: Final = ("receiving", "accepting", "unpacking", "void_shipping")
 _SENDINGS: Final = ("shipping", "void_shipping")
 _PLACE: Final = itemgetter(0, 1)
 _Place = tuple[float, tuple[int, int], "Batch"]
+_Index = Mapping[tuple[str, str], list["Batch"]]
 
 
 class Uptime:
@@ -300,6 +301,27 @@ class Agenda:
         insort(queue, place)
 
 
+class Waits:
+    """What all waiting batches wait for at one moment. Use it in any thread."""
+
+    def __init__(self, waits: Mapping[Batch, Wait]) -> None:
+        self.of = waits
+        self._index: _Index | None = None
+
+    def index(self, state: EntryReader) -> _Index:
+        """Returns the batches by the goods that they wait for. Blocking, but only once."""
+        if self._index is None:
+            index = defaultdict[tuple[str, str], list[Batch]](list)
+            for batch, wait in self.of.items():
+                keys = [("behind", wait.goods)] if wait.code == BEHIND else []
+                for name in _awaited(batch, wait):
+                    keys += [("name", name), *(("wider", it) for it in _wider(state, name))]
+                for key in keys:
+                    index[key].append(batch)
+            self._index = index
+        return self._index
+
+
 class WaitingEvents:
     """The waiting batches of all callers. Use it only in the event loop."""
 
@@ -313,6 +335,7 @@ class WaitingEvents:
         """The batches that name each item, sorted by event time and arrival."""
         self._moved: set[str] = set()
         """The items whose first batch has changed since the last call of `wake`."""
+        self._waits: Waits | None = None
 
     def __len__(self) -> int:
         return len(self._batches)
@@ -339,7 +362,8 @@ class WaitingEvents:
                 self._by_id.setdefault(each.id, {})[batch] = None
             for item, time_ms in batch.items.items():
                 insort(self._queues.setdefault(item, []), (time_ms, batch.number, batch))
-        batch.progress.has_changed |= batch.progress.waiting.get(batch) != wait
+        if batch.progress.waiting.get(batch) != wait:
+            batch.progress.has_changed, self._waits = True, None
         batch.progress.waiting[batch] = wait
         self._moved.update(it for it in batch.items if self._queues[it][0][2] is batch)
         # The goods may have changed between the attempt and their fingerprint.
@@ -353,6 +377,7 @@ class WaitingEvents:
         behind = (it for it in queued if it.progress.waiting[it].code == BEHIND and not it.is_woken)
         found += [each for each in behind if self.blocked_item(each) is None]
         for each in found:
+            self._waits = None  # The awaited goods may be in another container now.
             if each.progress.waiting[each].goods:
                 each.is_woken = True
             else:  # Any event changes its fingerprint.
@@ -365,6 +390,7 @@ class WaitingEvents:
         if batch.progress.waiting.pop(batch, None) is None:
             return
         self._batches.remove(batch)
+        self._waits = None
         self.agenda.discard(batch)
         self.watches.discard(batch)
         self.budget.give_back((batch.progress.job.caller,), batch.size)
@@ -387,8 +413,10 @@ class WaitingEvents:
     def with_id(self, event_id: str) -> list[Batch]:
         return list(self._by_id.get(event_id, ()))
 
-    def waits(self) -> dict[Batch, Wait]:
-        return {each: each.progress.waiting[each] for each in self._batches}
+    def waits(self) -> Waits:
+        """Returns the same object until a wait changes, so that routine retries share its index."""
+        self._waits = self._waits or Waits({it: it.progress.waiting[it] for it in self._batches})
+        return self._waits
 
     def blocked_item(self, batch: Batch) -> str | None:
         """Returns an item of `batch` for which an earlier event is waiting, if there is one."""
@@ -459,11 +487,11 @@ def _lots_of(event: Event) -> list[str]:
     return [it.epc_class.text for it in (*event.quantities, *event.child_quantities, *transformed)]
 
 
-def may_be_awaited(state: EntryReader, batch: Batch, waits: Mapping[Batch, Wait]) -> bool:
+def may_be_awaited(state: EntryReader, batch: Batch, waits: Waits) -> bool:
     """Returns whether `batch` may itself hold back what it waits for. `waits` has all waiting
     batches. One of the events that it holds back must name the awaited goods, or else send goods,
     since another member's document may wait for those. Blocking."""
-    wait = waits[batch]
+    wait = waits.of[batch]
     earlier = list(takewhile(lambda each: each.index != wait.index, batch.events))
     if not earlier or earlier[0].is_intake:
         return False
@@ -487,31 +515,25 @@ def may_be_awaited(state: EntryReader, batch: Batch, waits: Mapping[Batch, Wait]
 
 
 def _held_back(
-    state: EntryReader, batch: Batch, earlier: list[PlannedEvent], waits: Mapping[Batch, Wait]
+    state: EntryReader, batch: Batch, earlier: list[PlannedEvent], waits: Waits
 ) -> Iterator[Batch]:
     """Yields the batches that queue behind `batch`, or that wait for the goods of its `earlier`
     events, and in turn for the goods of those batches. Each begins before the event that waits."""
-    until_ms = batch.steps[waits[batch].index][1]
-    by_name, by_wider = defaultdict[str, list[Batch]](list), defaultdict[str, list[Batch]](list)
-    pending, seen = list[Batch](), {batch}
-    for other, wait in waits.items():
-        if other.order[0] > until_ms or other.steps[wait.index][1] < batch.order[0]:
-            continue
-        if wait.code == BEHIND and wait.goods in batch.items:
-            pending.append(other)
-        for name in _awaited(other, wait):
-            by_name[name].append(other)
-            for each in _wider(state, name):
-                by_wider[each].append(other)
+    until_ms, index = batch.steps[waits.of[batch].index][1], waits.index(state)
+    pending = [it for item in batch.items for it in index.get(("behind", item), ())]
     names = [name for each in earlier for name in batch.goods[each.index]]
+    seen, used = {batch}, set[tuple[str, str]]()
     while pending or names:
         if not pending:
-            pending += by_wider.pop(name := names.pop(), ())
-            pending += [it for each in _wider(state, name) for it in by_name.pop(each, ())]
+            keys = {("wider", name := names.pop()), *(("name", it) for it in _wider(state, name))}
+            pending += [it for key in keys - used for it in index.get(key, ())]
+            used |= keys
         elif (other := pending.pop()) not in seen:
             seen.add(other)
-            yield other
-            names += [name for goods in other.goods.values() for name in goods]
+            waits_at_ms = other.steps[waits.of[other].index][1]
+            if other.order[0] <= until_ms and waits_at_ms >= batch.order[0]:
+                yield other
+                names += [name for goods in other.goods.values() for name in goods]
 
 
 def _awaited(batch: Batch, wait: Wait) -> list[str]:

@@ -1,17 +1,19 @@
 """Tests that waiting events are tried again in time, even among a flood of unrelated ones."""
 
 import asyncio
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from gateway.epcis.service.supply import EpcisSettings
+from gateway.epcis.service.waiting import RECHECK_S, may_be_awaited
 from ledger.schema.identity import PrincipalBlock
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import document
 from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, B, Market
 from tests.gateway.http.harness import hospital
-from tests.support.calls import counting_calls
+from tests.support.calls import count_calls, counting_calls
 from tests.support.waiting import async_until
 
 pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=["grace"])
@@ -136,6 +138,28 @@ async def test_report_does_not_queue_behind_another_callers_flood(
     await received(market, ONE)
     assert len(solo.groups) - before < len(flood) * 3 // 4
     await running
+
+
+async def test_search_for_deadlocks_is_linear_in_the_waiting_documents(market: Market) -> None:
+    await make(market)
+    await stop_watching()
+    gateway, costs = market.b.hospital.gateway, dict[int, int]()
+    captures = gateway.supply.captures
+    for packs in (OTHERS[:4], OTHERS[4:40]):
+        for first, second in zip(packs[::2], packs[1::2], strict=True):
+            await ship(market, first)
+            await market.b.capture(
+                *(events.receiving(B, [it], AT_MS + 2) for it in (first, second))
+            )
+        await market.pass_time(RECHECK_S)
+        market.harness.clock.now_s += RECHECK_S
+        for batch in captures.waiting.in_order():
+            with gateway.chain.snapshot() as state:
+                search = partial(may_be_awaited, state, batch, captures.waiting.waits())
+                _, costs[len(captures.waiting)] = count_calls(search)
+            await captures.retry([batch])
+        await market.pass_time(0)
+    assert costs[20] < 2 * costs[2]
 
 
 async def test_background_task_divides_and_rejects_a_document_in_time(market: Market) -> None:
