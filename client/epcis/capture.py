@@ -78,6 +78,7 @@ Readers = tuple[str, ...]
 EVENT_EXISTS: Final = "supply.event_exists"
 CONTESTED: Final = "supply.contested"
 _HEAVY: Final = "supply.heavy_event"
+_NOT_ATTACHED: Final = "supply.device_not_attached"
 _UNKNOWN_EVENT: Final = "supply.unknown_event"
 _STALE_KEY: Final = ("category.epoch_", "category.already_open")
 _ACTION: Final = re.compile(r"actions\[(\d+)\]\.?")
@@ -209,6 +210,7 @@ class _Pending:
     size: int = 0
     must_be_first: bool = False
     heavy: bool = False
+    may_wait: bool = True
 
     @property
     def readers(self) -> Readers | None:
@@ -222,7 +224,7 @@ class _Pending:
                 raise CaptureFailed(not_shared(gtin), self.planned)
             hidden[gtin] = secret
         action = self.planned.action(self.event, named, content, self.parties, hidden)
-        return structs.replace(action, heavy=self.heavy)
+        return structs.replace(action, heavy=self.heavy, may_wait=action.may_wait and self.may_wait)
 
 
 async def read_document(
@@ -509,6 +511,8 @@ async def _commit(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[Captur
         except CaptureFailed as failure:
             if failure.code == _HEAVY and await _make_heavy(ledger, missing, failure.event):
                 continue
+            if failure.code == _NOT_ATTACHED and _skip_attachment(missing, failure.event):
+                continue
             # An earlier attempt may have been committed in the meantime, or a key replaced.
             before, missing = missing, await _missing(ledger, missing)
             if len(missing) == len(before):
@@ -531,6 +535,18 @@ async def _make_heavy(
     found.weight = weight_of(await ledger.in_thread(found.action))
     maximum = (await ledger.parameters()).transaction_weight_max
     return len(pending) == 1 or sum(it.weight for it in pending) <= maximum - maximum // _RESERVE
+
+
+def _skip_attachment(pending: Sequence[_Pending], event: PlannedEvent | None) -> bool:
+    """Stops the readings `event` from waiting for their logger's attachment if other steps would
+    have to wait with them. No substitute can hold goods whose packing is one of those. Returns
+    whether it is worth sending all of `pending` again."""
+    readings = [it for it in pending if it.event.biz_step == "sensor_reporting"]
+    found = next((it for it in readings if it.planned is event and it.may_wait), None)
+    if found is None or len(readings) == len(pending) or found.planned.stepwise:
+        return False
+    found.may_wait = False
+    return found.planned.may_wait
 
 
 async def _prepare(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[_Pending]:

@@ -35,6 +35,7 @@ from ledger.schema.goods import NEVER, EventContent, ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, QUANTITIES_MAX, DispenseTag
 from ledger.supply.events.event_context import FUTURE_MS
 from ledger.supply.events.steps import is_given, is_packing, rule_of
+from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.queries.evidence import EARLY
 
@@ -286,12 +287,14 @@ def _stand_ins(
 ) -> tuple[PlannedEvent, ...]:
     """Returns the observation, if any, that applies the report `event` in spite of the rejection
     `code`. That must concern one item, the event's size or date, or something that it waits for."""
-    rule, has_items = rule_of(event.outline(parsed)), bool(_sighting(parsed)["epcList"])
+    outline, has_items = event.outline(parsed), bool(_sighting(parsed)["epcList"])
+    rule = rule_of(outline)
     is_detail = code in _ABOUT_ONE_ITEM or code in {_MISDATED, BEHIND} or code.startswith(_LIMITS)
     is_waiting = code.startswith(_WAITING) and rule.effect in _KEEPING
     if not (is_detail or is_waiting):
         return ()
-    if rule.effect == "observe" and not has_items and (is_waiting or code == BEHIND):
+    may_go_ahead = rule.effect == "observe" and not has_items and verdict_of(outline) != "release"
+    if may_go_ahead and (is_waiting or code == BEHIND):
         return (event,)  # Another event would hold the amounts a second time.
     if code != _MISDATED and _latest_ms(parsed) <= now_ms + FUTURE_MS:
         now_ms = NEVER  # The ledger accepts these times, and each attempt must have the same ones.

@@ -116,6 +116,17 @@ async def test_a_waiting_document_holds_its_damaged_bags_once(market: Market, la
     assert await stock(market) == [(3 + (lacking == "pack"), 2)]
 
 
+async def test_a_waiting_document_releases_no_bags(market: Market) -> None:
+    await make(market)
+    await ship_bags(market, BAGS)
+    await market.b.captured(damaged("receiving", bags=5))
+    release = seen("inspecting", 60 * MINUTE_MS, bags=5) | {"disposition": "conformant"}
+    reports = [{"type": "Temperature", "value": 5, "uom": "CEL"}]
+    release["sensorElementList"] = [{"sensorReport": reports}]
+    assert (await market.b.capture(seen("receiving", 6, LOST), release))["waiting"]
+    assert await stock(market) == [(0, 5)]
+
+
 async def test_scanner_rejects_bags_whose_damaged_receipt_waits(market: Market) -> None:
     await make(market)
     assert (await market.b.capture(damaged("receiving", LOST, bags=5)))["waiting"]
@@ -178,6 +189,18 @@ async def test_no_event_waits_behind_readings_that_hold_their_goods(market: Mark
     await market.a.captured(events.packing(MAKER, CASE, [PACK], MADE_MS + 1))
     assert (await market.a.capture(logged("25", 1, 80)))["waiting"]
     await market.a.captured(events.packing(MAKER, names.sscc(2), [CASE], AT_MS))
+
+
+@pytest.mark.parametrize("celsius", ["5", "25"])
+async def test_warm_readings_do_not_keep_their_goods_packing_waiting(
+    market: Market, celsius: str
+) -> None:
+    await make_cold(market)
+    packing = events.packing(MAKER, CASE, [PACK], MADE_MS + 1)
+    job = await market.a.capture(packing, logged(celsius, 1, 80))
+    verdict = await read(market.a, "supply/verdict", code=names.link(PACK))
+    is_held = "quarantined" in [each["code"] for each in verdict["findings"]]
+    assert (is_held, job["running"]) == (celsius == "25", celsius == "5")
 
 
 @pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)
