@@ -188,6 +188,8 @@ class Timeline:
         self._refills: dict[str, dict[Move, Move]] = {}
         self._guesses: dict[str, list[Move]] = {}
         self._carried: dict[str, list[Move]] = {}
+        self._ward_doses: dict[str, list[int]] = {}
+        """The times of the doses that `_without_paperwork` omits, which still count as uses."""
         self._places: dict[tuple[str, int], tuple[Move | None, list[str]]] = {}
         self._uses: dict[tuple[str, int], int] = {}
         self._cut: set[str] = set()
@@ -545,6 +547,7 @@ class Timeline:
                     is_back = move.is_return and place is not None and place.status == "dispensed"
                     count += is_back or move.effect == "use"
                     last = last if around and move.is_rescan and not is_back else move
+            count += bisect_left(self._ward_doses.get(item, ()), at_ms + 1)
             self._uses[item, at_ms] = count
         return self._uses[item, at_ms]
 
@@ -569,7 +572,9 @@ class Timeline:
                 self._cut.add(item)
             moves = sorted(filter(None, [self._move_of(item, each) for each in numbers]))
             self._guesses[item] = [each for each in moves if each.is_guess]
-            self._moves[item] = _without_paperwork(self._own_moves(item, moves))
+            own = self._own_moves(item, moves)
+            self._moves[item] = kept = _without_paperwork(own)
+            self._ward_doses[item] = [it.at_ms for it in own if it.is_ward_dose and it not in kept]
         return self._moves[item]
 
     def _own_moves(self, item: str, moves: list[Move]) -> list[Move]:

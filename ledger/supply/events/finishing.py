@@ -213,7 +213,7 @@ def finish_all(context: EventContext, status: Status) -> Tally:
             return
         found[entry.status] = None
         context.tally(item, entry, tallies[entry.status])
-        # A reversal may put a ward's pack in stock with the others, but it must not be sold.
+        # A reversal may put a ward's pack in stock (`vials.resumed`), but it must not be sold.
         uses = entry.uses + (entry.status == "dispensed" and not context.uses_up)
         context.write(item, replace(entry, status=status, uses=uses))
 
@@ -283,8 +283,7 @@ def restore_all(context: EventContext, status: Status, before: Status) -> Tally:
         if entry.status != status or entry.custodian != context.organization:
             raise Rejected("supply.not_undoable")
         context.tally(item, entry, tally)
-        uses = max(entry.uses - (before == "dispensed" and not context.uses_up), 0)
-        context.write(item, replace(entry, status=before, uses=uses))
+        context.write(item, replace(entry, status=before))
 
     context.each_subject(restore)
     end_location = ended(context.organization, status)

@@ -68,7 +68,9 @@ def put_back(context: EventContext, number: int, container: str, items: Sequence
     around = custody(context, container)
     if not all(is_untouched(context, number, each) for each in (container, *around.containers)):
         return
-    place = (around.custodian, around.shipment, around.status, around.outer.uses, None)
+    # `finish_all` has counted a use for each pack that it took from a ward.
+    is_used = around.status == "dispensed" and context.rule.status in {"destroyed", "consumed"}
+    place = (around.custodian, around.shipment, around.status, around.outer.uses + is_used, None)
     found = [
         (item, it)
         for item, it in ((item, context.known(item)) for item in items)

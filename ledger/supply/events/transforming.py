@@ -41,7 +41,6 @@ from ledger.supply.events.finishing import (
     stated,
     use_by_lot,
 )
-from ledger.supply.events.vials import close, endings_of
 from ledger.supply.histories import numbers_between
 from ledger.supply.late.relocating import Place, place_of, relocate
 from ledger.supply.naming import ANY_GOODS, SOME_PACKS, gtin_of, is_class, is_pack, names_in
@@ -56,7 +55,7 @@ from ledger.supply.outcomes import (
 from ledger.supply.quality.classes import lot_or_new
 from ledger.supply.quality.recalls import recall_outputs
 from ledger.supply.quality.roles import manufacturer_of_class
-from ledger.supply.timeline import LATE_MS, Move, is_effective, time_of
+from ledger.supply.timeline import LATE_MS, is_effective, time_of
 
 _LINKED_NAME_MAX: Final = 106
 """The longest name of a pack that GS1 allows. A link from a longer one might not fit a key."""
@@ -174,9 +173,8 @@ def add_inputs(context: EventContext, number: int, lots: list[str]) -> None:
 
 def reverse_transformation(context: EventContext, number: int, before: Status) -> None:
     """Reverses the transformation `number`: removes its outputs and restores its inputs. A vial
-    that has had other uses since stays open, and the next of those becomes its first. Otherwise,
-    the write-off of its rest takes effect."""
-    action, state, endings = context.action, context.state, dict[str, list[Move]]()
+    that has had other uses since stays open, and the next of those becomes its first."""
+    action, state = context.action, context.state
 
     def keep_open(item: str) -> None:
         entry = context.known(item)
@@ -187,7 +185,6 @@ def reverse_transformation(context: EventContext, number: int, before: Status) -
                 ITEM.put(state, item, entry=replace(entry, dated_ms=dated_ms))
                 context.skipped[item] = None
                 return
-        endings[item] = endings_of(context, item)
 
     def keep_label(item: str) -> None:
         if (remark := REMARK.get(state, number, item)) and remark.is_late_making:
@@ -208,8 +205,6 @@ def reverse_transformation(context: EventContext, number: int, before: Status) -
     context.settle()
     used = restore_all(context, "consumed", before).classes()
     _link(context, used + _use_skipped(context, -1), made + _recorded_lots(context), -1)
-    for item in filter(endings.get, endings):
-        close(context, item, endings[item])
 
 
 def is_draw(state: EntryReader, number: int, item: str) -> bool:

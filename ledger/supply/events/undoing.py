@@ -46,12 +46,12 @@ from ledger.supply.events.restocking import return_by_lot, reverse_restock
 from ledger.supply.events.shipping import reverse_shipment
 from ledger.supply.events.steps import RETURNED, is_count, is_ending, rule_of
 from ledger.supply.events.transforming import is_draw, reverse_recording, reverse_transformation
-from ledger.supply.events.vials import endings_of
+from ledger.supply.events.vials import resume, resumed
 from ledger.supply.histories import numbers_between
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.late.arranging import Late
 from ledger.supply.late.settling import events_since, is_moot, unsettle
-from ledger.supply.timeline import LOOK_BACK_MAX, is_effective, time_of
+from ledger.supply.timeline import LOOK_BACK_MAX, Move, is_effective, time_of
 
 UNDO_MS: Final = 30 * DAY_MS
 """How long an event can be reversed, in block time."""
@@ -111,7 +111,8 @@ def _restore_holds(context: EventContext, quantity: ClassQuantity, entry: EventE
 def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
     """Reverses the binding event `number`, and the unpacking that it implied."""
     unsettle(context, number)
-    repeated = _check_repeats(context, number, entry)
+    resuming = {it: resumed(context, it) for it in context.named()}
+    repeated = _check_repeats(context, number, entry, resuming)
     context.guard = guard = partial(_check_latest, context, number)
     picked = load_steps(context, number)
     return_by_lot(context)
@@ -124,6 +125,8 @@ def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
     if not is_repeat(context):
         with late.borrowing():
             _reverse(context, number, entry)
+    for item, moves in resuming.items():
+        resume(context, item, moves)
     # An implied receipt is not reversed, because a later one may have been skipped as a repeat.
     if picked:
         context.settle()  # Putting items back needs the counts after the reversal.
@@ -152,19 +155,21 @@ def _check(context: EventContext, entry: EventEntry) -> None:
         raise Rejected("supply.undo_too_late", "event")
 
 
-def _check_repeats(context: EventContext, number: int, entry: EventEntry) -> list[str]:
-    """Returns the items of event `number` that have later events, which may be repeats."""
+def _check_repeats(
+    context: EventContext, number: int, entry: EventEntry, resuming: dict[str, list[Move]]
+) -> list[str]:
+    """Returns the items of event `number` that have later events, which may be repeats. Those among
+    the `resuming` moves will take effect, so they do not prevent the reversal."""
     state, found = context.state, dict[str, None]()
     for item in context.named() if context.rule.effect not in {"observe", "use"} else ():
         if not (known := ITEM.get(state, item)) or known.history.events[-1] <= number:
             continue
         found[item] = None
-        # `reverse_transformation` deals with the events that have ended an open vial.
-        rest = endings_of(context, item) if context.rule.effect == "transform" else []
+        rest = {it.number for it in resuming[item]}
         # Any further ones could not see the event.
         for each in islice(events_since(context, number, item), LOOK_BACK_MAX):
             remark, late = REMARK.get(state, each, item), EVENT.get(state, each)
-            if remark is None or remark.packed is not None or each in (it.number for it in rest):
+            if remark is None or remark.packed is not None or each in rest:
                 continue
             if late and is_effective(late) and _rests_on(context, entry, late, remark.kind):
                 raise Rejected("supply.not_undoable", "event")
@@ -220,6 +225,9 @@ def _check_latest(context: EventContext, number: int, item: str) -> None:
         event = EVENT.get(state, each)
         assert event is not None, "an event in an item's history is missing"
         is_use = each != opened and remark is None and is_draw(state, each, item)
+        # A ward's dose would have been just as valid from the stock.
+        is_dose = each != opened and remark is None and rule_of(event).effect == "use"
+        is_use = is_use or (context.rule.status == "dispensed" and is_dose)
         if event.error is None and not (is_use or is_moot(event, remark)):
             raise Rejected("supply.not_undoable")
 

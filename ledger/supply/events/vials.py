@@ -51,27 +51,51 @@ def takes_rest(context: EventContext, item: str) -> bool:
 
 
 def reopen(context: EventContext, vial: str) -> None:
-    """Takes a vial back into stock for its late first use. Later events then concern its rest."""
+    """Puts a vial back where it was for its late first use. Later events then concern its rest."""
     context.is_late = True
     endings = [it for it in context.timeline.after(vial, context.at_ms) if it.rule.is_write_off]
     if endings:
-        _move(context, vial, "active")
+        last, _ = context.timeline.locate(vial, context.at_ms)
+        _move(context, vial, last.status if last and last.is_applied else "active")
     for each in endings:
         IMPLIED.put(context.state, each.number, vial, entry=ImpliedEntry(None, 0))
         REMARK.put(context.state, each.number, vial, entry=RemarkEntry("passed"))
     context.timeline.forget(vial)
 
 
-def close(context: EventContext, vial: str, endings: list[Move]) -> None:
-    """Applies the `endings` of a vial's rest to the whole vial, which was never an ingredient."""
-    alike = (it for it in endings if it.status == endings[-1].status)
-    number = min(it.number for it in alike)
-    IMPLIED.put(context.state, number, vial, entry=None)
-    REMARK.put(context.state, number, vial, entry=None)
-    _move(context, vial, endings[-1].status)
-    entry = context.known(vial)
-    dated_ms = max(entry.dated_ms, endings[-1].at_ms)
-    ITEM.put(context.state, vial, entry=replace(entry, dated_ms=dated_ms))
+def resumed(context: EventContext, pack: str) -> list[Move]:
+    """Returns the moves that decide the status of a pack once its compounding or destruction is
+    reversed. The event only knows one status that its items had when it arrived."""
+    rule = context.rule
+    if rule.status not in {"consumed", "destroyed"} or context.own_status(pack) != rule.status:
+        return []
+    if rule.effect == "transform" and (endings := endings_of(context, pack)):
+        return endings
+    moves = [it for it in context.timeline.after(pack, -1) if it.effect != "use"]
+    if not moves or any(it.is_applied and it.number > moves[-1].number for it in moves):
+        return []  # A clock was wrong.
+    last = moves[-1]
+    is_ending = last.effect == "finish" and last.status in rule.before
+    decides = is_ending or (last.is_return and not last.is_applied)
+    return [last] if decides and last.member == context.organization else []
+
+
+def resume(context: EventContext, pack: str, moves: list[Move]) -> None:
+    """Gives a pack the status of its `resumed` moves, and lets the first such event be reversed."""
+    if not moves or context.known(pack).status == context.rule.status:
+        return  # The event was only a repeat, or the vial has other uses.
+    last = max(moves, key=lambda it: (it.status == "destroyed", it))
+    if last.effect == "finish" and not last.is_applied:
+        number = min(it.number for it in moves if it.status == last.status)
+        IMPLIED.put(context.state, number, pack, entry=None)
+        REMARK.put(context.state, number, pack, entry=None)
+    if context.known(pack).status != last.status:
+        _move(context, pack, last.status)
+    entry = context.known(pack)
+    # The pack no longer has to count as used, because it is back on the ward.
+    uses = max(entry.uses - (last.status == "dispensed"), 0)
+    dated_ms = max(entry.dated_ms, last.at_ms)
+    ITEM.put(context.state, pack, entry=replace(entry, dated_ms=dated_ms, uses=uses))
 
 
 def _move(context: EventContext, vial: str, status: Status) -> None:

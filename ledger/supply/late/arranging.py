@@ -28,12 +28,8 @@ from ledger.schema.goods import (
 from ledger.schema.stock import DRAWN, Filling
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.amounts import millionths
-from ledger.supply.custody import item_of
-from ledger.supply.events.event_context import (
-    FUTURE_MS,
-    EventContext,
-    alert_corrected,
-)
+from ledger.supply.custody import custody_of, item_of
+from ledger.supply.events.event_context import FUTURE_MS, EventContext, alert_corrected
 from ledger.supply.events.observing import Observer
 from ledger.supply.events.packing import parent_of
 from ledger.supply.events.picking import custody, is_untouched, pick
@@ -65,8 +61,6 @@ from ledger.supply.timeline import LATE_MS, Move, Timeline, events_of
 
 _REPACKED_MAX: Final = 256
 """How many scanned items a late receipt puts back into their containers."""
-_STILL_USABLE: Final = ("consumed", "dispensed")
-"""The final statuses of packs from which their member can still give doses."""
 _RECEIPTS: Final = ("receive", "accept")
 _ARRIVALS: Final = (*_RECEIPTS, "void")
 _ORDERED: Final = ("pack", "unpack", "ship", *_ARRIVALS, "finish", "use", "transform")
@@ -150,7 +144,7 @@ class Late:
         is_kept = all(it.member == self._member and it.rule.fits_open_vial for it in later)
         has_stayed = (entry.custodian, entry.shipment) == (self._member, None)
         statuses = [it.status for it in later if it.effect == "finish"] or ["active"]
-        return is_vial and is_kept and has_stayed and bool(later) and entry.status == statuses[-1]
+        return is_vial and is_kept and has_stayed and bool(later) and entry.status in statuses
 
     def _arrange_sighting(self) -> None:
         """Adds a late observation to the histories of the items that the member had then. If it
@@ -161,8 +155,7 @@ class Late:
         if context.is_report or context.action.readings:
             observer = Observer(context)
             for item in dict.fromkeys(context.named()):
-                is_kept = context.own_status(item) in _STILL_USABLE
-                if not observer.may_see(item) and (is_kept or self._had_earlier(item)):
+                if not observer.may_see(item) and (self._is_kept(item) or self._had_earlier(item)):
                     self._pass_over(item)
             return
         for item in dict.fromkeys(context.named()):
@@ -172,11 +165,16 @@ class Late:
             if context.action.step in IN_STOCK:
                 self._arrange_storing(item, is_late=is_late)
 
+    def _is_kept(self, item: str) -> bool:
+        """Returns True for an open vial, or a pack on one of the member's wards, packed or not."""
+        found = custody_of(self._context.state, item)
+        is_own = found and found.entry.lot and found.custodian == self._member
+        return bool(found and is_own and found.status == "dispensed") or self._context.is_open(item)
+
     def _releases_vial(self, item: str) -> bool:
         """Returns True if the event releases an open vial or a ward's pack that only the member has
         reported."""
-        is_kept = self._context.own_status(item) in _STILL_USABLE
-        if self._context.verdict != "release" or not is_kept:
+        if self._context.verdict != "release" or not self._is_kept(item):
             return False
         events = events_of(self._context.state, item) or ()
         return bool(events) and all(

@@ -135,21 +135,78 @@ async def test_a_ward_shares_its_bags(market: Market, order: tuple[int, int]) ->
 
 
 @pytest.mark.parametrize("use", ["share", "compound", "administer"])
-async def test_a_ward_can_report_and_release_its_pack(market: Market, use: str) -> None:
+@pytest.mark.parametrize("on_ward", [PACKS[:2], [CARTON]], ids=["loose", "packed"])
+async def test_a_ward_can_report_and_release_its_pack(
+    market: Market, use: str, on_ward: list[str]
+) -> None:
     await deliver(market)
-    for pack, history in zip(PACKS, ("dispense damage", "dispense damage release"), strict=False):
-        for number, step in enumerate(history.split(), 1):
+    await market.b.captured(events.packing(B, CARTON, PACKS[:2], START_MS + 1))
+    for each in on_ward:
+        assert await send(market, event("dispense", each, 700)) == ""
+    for pack, history in zip(PACKS, ("damage", "damage release"), strict=False):
+        for number, step in enumerate(history.split(), 2):
             assert await send(market, event(step, pack, 700 * number)) == ""
     codes = [await send(market, event(use, it, 3_000)) for it in PACKS[:2]]
     assert codes == ["supply.quarantined", ""]
 
 
-async def test_a_withdrawn_destruction_makes_no_dispensed_pack_new(market: Market) -> None:
+@pytest.mark.parametrize(("on_ward", "code"), [(PACKS[0], "final"), (CARTON, "in_use")])
+async def test_a_withdrawn_destruction_makes_no_dispensed_pack_new(
+    market: Market, on_ward: str, code: str
+) -> None:
     await deliver(market)
-    mistake = event("destroy", PACKS[0], 2) | {"epcList": list(map(names.link, PACKS[:2]))}
-    for each in (event("dispense", PACKS[0], 1), mistake, mistake | WRONG):
+    mistake = event("destroy", PACKS[0], 3) | {"epcList": list(map(names.link, PACKS[:2]))}
+    for each in (event("pack", PACKS[0], 1), event("dispense", on_ward, 2), mistake):
         assert await send(market, each) == ""
-    assert [await send(market, event("sell", it, 3)) for it in PACKS[:2]] == ["supply.in_use", ""]
+    assert await send(market, mistake | WRONG) == ""
+    codes = [await send(market, event("sell", it, 4)) for it in PACKS[:2]]
+    assert codes == [f"supply.{code}", ""]
+
+
+@pytest.mark.parametrize(
+    ("history", "status", "sale"),
+    [
+        ("dispense:1 compound:2 destroy:3 -2 -3", "dispensed", "supply.final"),
+        ("dispense:1 compound:2 compound:3 -2 -3", "dispensed", "supply.final"),
+        ("compound:2 dispense:1 -2", "dispensed", "supply.final"),
+        ("compound:2 dispense:1 -2 -1", "active", ""),
+        ("dispense:1 destroy:2 -2 -1", "active", ""),
+        ("destroy:2 decommission:1 -2", "decommissioned", "supply.final"),
+        ("dispense:1 destroy:3 return:2 -3", "active", "supply.in_use"),
+        ("share:2 dispense:1 -1", "active", "supply.in_use"),
+        ("dispense:1 share:2 -1", "active", "supply.in_use"),
+        ("share:2 dispense:1 -2 -1", "active", ""),
+    ],
+)
+async def test_a_pack_is_what_its_remaining_events_say(
+    market: Market, history: str, status: str, sale: str
+) -> None:
+    """Each step has its time in seconds. A negative number withdraws the event of that time."""
+    await deliver(market)
+    sent: dict[int, Event] = {}
+    for word in history.split():
+        step, _, second = word.rpartition(":")
+        if step:
+            sent[int(second)] = event(step, PACKS[0], int(second))
+        assert await send(market, sent[abs(int(second))] | ({} if step else WRONG)) == "", word
+    assert market.item(PACKS[0]).status == status
+    assert await send(market, event("sell", PACKS[0], 9)) == sale
+
+
+async def test_a_late_compounding_on_a_ward_counts_once(market: Market) -> None:
+    await deliver(market)
+    for step, second in (("dispense", 1), ("destroy", 3), ("compound", 2)):
+        assert await send(market, event(step, PACKS[0], second)) == ""
+    assert [it["use_per_day"] for it in (await read(market, "stock"))["rows"]] == [1]
+
+
+async def test_a_withdrawn_destruction_leaves_a_pack_in_its_wards_carton(market: Market) -> None:
+    await deliver(market)
+    mistake = event("destroy", PACKS[0], 3)
+    for each in (event("pack", PACKS[0], 1), event("dispense", CARTON, 2), mistake):
+        assert await send(market, each) == ""
+    assert await send(market, mistake | WRONG) == ""
+    assert market.item(PACKS[0]).packed
 
 
 @pytest.mark.parametrize(
