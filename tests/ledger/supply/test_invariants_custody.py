@@ -115,6 +115,14 @@ class Custody(RuleBasedStateMachine):
         outer = self.outermost(name) if name in self.items else None
         return outer is not None and who == (outer.receiver or outer.custodian)
 
+    def may_follow(self, step: str, name: str) -> bool:
+        """Returns True if a business step applies to an item in spite of its final status."""
+        model = self.items[name]
+        if model.status == "dispensed" and step == "destroying":
+            return not self.chain.custody(name).entry.contains and model.lot is not None
+        pairs = {("dispensed", "administering"), ("decommissioned", "destroying")}
+        return (model.status, step) in pairs
+
     def free(self, name: str) -> bool:
         return not ({name, *self.inside(name)} & self.held)
 
@@ -146,7 +154,7 @@ class Custody(RuleBasedStateMachine):
             "ship": outer.receiver == said,
             "receiving": active and outer.receiver is None,
             "void_shipping": active and outer.receiver is None,
-            "write off": outer.status == said,
+            "write off": outer.status in {said, "destroyed"},
         }
         return outer.custodian == who and known.get(effect, False)
 
@@ -379,13 +387,8 @@ class Custody(RuleBasedStateMachine):
             model = self.items.get(name)
             if step in {"destroying", "decommissioning"} and self.has_to_wait(who, name):
                 waiting.append(name)
-            was_dispensed = (
-                step == "administering"
-                and model is not None
-                and model.status == "dispensed"
-                and model.custodian == who
-            )
-            allowed = allowed and (self.in_hand(who, name) or was_dispensed or name in waiting)
+            is_kept = model is not None and model.custodian == who and self.may_follow(step, name)
+            allowed = allowed and (self.in_hand(who, name) or is_kept or name in waiting)
             if step in {"dispensing", "administering"}:
                 allowed = allowed and who in SITES and self.free(name)
             if step == "decommissioning" and model is not None:
@@ -422,6 +425,7 @@ class Custody(RuleBasedStateMachine):
         who = event.who if own else who
         last = all(self.touches[name][-1:] == [event.number] for name in event.touched)
         was = [event.before[name] for name in event.touched]
+        is_mixed = len({model.status for model in was if model is not None}) > 1
         standing = {each.number for each in self.events if each.number > event.number}
         allowed = who == event.who and (
             not event.touched
@@ -437,7 +441,7 @@ class Custody(RuleBasedStateMachine):
                 and not (
                     event.effect == "finish"
                     and (
-                        len({model.status for model in was if model is not None}) > 1
+                        (is_mixed and event.captured.step != "destroying")
                         or any(self.is_relabeled(name) for name in event.touched)
                     )
                 )
