@@ -46,6 +46,7 @@ def takes_rest(context: EventContext, item: str) -> bool:
         return False
     moves = context.timeline.after(item, -1)
     was_open = any(it.effect == "transform" and it.at_ms <= context.at_ms for it in moves)
+    was_open = was_open or context.timeline.is_cut(item)  # Its first use may be out of sight.
     is_usable = is_fresh(context, item) and has_rest(context, item)
     return was_open and (context.rule.is_write_off or is_usable)
 

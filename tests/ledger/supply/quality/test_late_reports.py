@@ -456,6 +456,13 @@ def test_the_rest_of_a_shared_vial_ends_in_any_order(history: str) -> None:
         assert results[-1] == results[0], order
 
 
+def test_a_vial_can_have_more_doses_than_the_ledger_puts_in_order() -> None:
+    doses = ", ".join([DOSE] * (LOOK_BACK_MAX + 1))
+    trip = Trip(f"{STOCKED}, H mixing a i, {doses}, H destroying a, {DOSE}")
+    assert trip.play(range(len(trip.actions))) == [DOSE]
+    assert trip.alerted("hospital") == set()
+
+
 def test_a_use_after_the_end_of_a_vial_raises_an_alert_if_it_arrives_first() -> None:
     trip = Trip(f"{STOCKED}, H mixing a i, H destroying a, H mixing a j")
     assert trip.play([0, 1, 2, 4, 3]) == []
