@@ -44,11 +44,7 @@ from ledger.supply.custody import has_quarantined
 from ledger.supply.debts import exposure_limit
 from ledger.supply.delivery_log import voidable
 from ledger.supply.events.delivering import begin_delivery, note_delivery, pass_on_holds
-from ledger.supply.events.event_context import (
-    FUTURE_MS,
-    EventContext,
-    alert_corrected,
-)
+from ledger.supply.events.event_context import FUTURE_MS, EventContext, alert_corrected
 from ledger.supply.events.observing import Observer, observe_amounts
 from ledger.supply.events.restocking import Restock, complete_return
 from ledger.supply.events.shipping import log_route, read_shipment, write_loose, write_shipment

@@ -41,6 +41,7 @@ class Rule(NamedTuple):
 
     @property
     def is_write_off(self) -> bool:
+        """True for a destruction or decommissioning."""
         return self.effect == "finish" and self.held
 
     @property

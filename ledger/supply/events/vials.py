@@ -21,6 +21,7 @@ _OPEN_VIAL_MS: Final = 28 * DAY_MS
 
 
 def is_fresh(context: EventContext, vial: str) -> bool:
+    """Returns True if the event is close enough to an open vial's first use to share it."""
     return abs(context.at_ms - context.known(vial).dated_ms) <= _OPEN_VIAL_MS
 
 

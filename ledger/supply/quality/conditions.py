@@ -135,6 +135,7 @@ def is_unsellable(event: SupplyCapture | EventEntry) -> bool:
 
 
 def is_release(event: EventEntry) -> bool:
+    """Returns True if an event marks its goods as usable, and its readings did not hold them."""
     return verdict_of(event) == "release" and not event.reports_problem
 
 
