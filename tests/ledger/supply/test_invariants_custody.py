@@ -48,6 +48,8 @@ class Implied:
     """The shipment of each item whose arrival was implied."""
     repeated: list[str] = field(default_factory=list)
     """The items whose histories the event joins without changing them."""
+    skipped: list[str] = field(default_factory=list)
+    """The listed items that the event does not act on."""
 
 
 @dataclass
@@ -166,10 +168,13 @@ class Custody(RuleBasedStateMachine):
         carried = [name for name in known if stays_inside and set(self.around(name)) & set(names)]
         repeated = [it for it in known if it not in carried and self.repeats(who, it, effect, said)]
         left = [name for name in names if name not in carried + repeated]
+        self.implied.skipped = repeated + carried
         if effect != "commission":
             self.implied.repeated = repeated + carried if effect == "receiving" else repeated
         moved = [] if effect in {"commission", "unpack"} else list(left)
-        if effect in {"pack", "unpack"} and said is not None and (left or not names):
+        # Even a repeated unpacking shows that its container has arrived.
+        is_opened = effect == "unpack" and self.may_receive(who, said or "", effect)
+        if effect in {"pack", "unpack"} and said is not None and (left or not names or is_opened):
             moved.append(said)
         moved = [name for name in dict.fromkeys(moved) if name in self.items]
         if effect == "write off":
@@ -422,6 +427,8 @@ class Custody(RuleBasedStateMachine):
         if len(self.events) < recent:
             return
         event = self.events[-recent]
+        if self.has_repeats(event):
+            return
         who = event.who if own else who
         last = all(self.touches[name][-1:] == [event.number] for name in event.touched)
         was = [event.before[name] for name in event.touched]
@@ -458,6 +465,14 @@ class Custody(RuleBasedStateMachine):
         self.restore(event)
         self.put_back(event)
         self.written.update(dict.fromkeys(event.touched, self.number))
+
+    def has_repeats(self, event: Event) -> bool:
+        """Returns True if a repeat may take the place of a reversed event, or has done so. The
+        model in `events/test_corrections.py` covers that."""
+        later = (it.implied for it in self.events if it.number > event.number)
+        involved = {*event.touched, *event.implied.opened, *event.implied.skipped}
+        is_repeated = any(involved & {*it.skipped, *it.repeated} for it in later)
+        return is_repeated or not all(name in self.items for name in event.implied.skipped)
 
     def is_intact(self, event: Event) -> bool:
         """Returns False if the steps that a later, reversed event implied are in the way."""
