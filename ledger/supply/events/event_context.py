@@ -861,7 +861,8 @@ class EventContext:
         consortium or are marked as returned or unsellable. They stay on hold after arrival."""
         if self.action.readings and self.excursion:
             return True  # A rejection would also discard the hold that these readings have placed.
-        return is_unsellable(self.action) or self.action.vouched
+        # The event's readings can set its verdict, although none of its terms reports a problem.
+        return is_unsellable(self.action) or self.verdict == "hold" or self.action.vouched
 
     def check_lots(self, lots: int) -> None:
         """Rejects an event that moves too many lots, to bound its state writes."""

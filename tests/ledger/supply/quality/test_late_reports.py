@@ -412,11 +412,16 @@ def outcome(trip: Trip) -> dict[str, Any]:
     ],
 )
 def test_compounding_has_one_result_in_any_order(history: str) -> None:
+    check_every_order(history, may_alert=True)
+
+
+def check_every_order(history: str, *, may_alert: bool) -> None:
     text, first = f"{STOCKED}, {history.replace(' |', ',')}", 2 + history.count("|")
     results = []
     for order in permutations(range(first, len(text.split(", ")))):
         trip = Trip(text)
         assert trip.play([*range(first), *order], waits_end=False) == [], order
+        assert may_alert or trip.alerted("hospital") == trip.alerted("manufacturer") == set(), order
         results.append(outcome(trip))
         assert results[-1] == results[0], order
 
@@ -446,14 +451,12 @@ RELEASED = "H inspecting a damaged | H inspecting a conformant"
     ],
 )
 def test_the_rest_of_a_shared_vial_ends_in_any_order(history: str) -> None:
-    text, first = f"{STOCKED}, {history.replace(' |', ',')}", 2 + history.count("|")
-    results = []
-    for order in permutations(range(first, len(text.split(", ")))):
-        trip = Trip(text)
-        assert trip.play([*range(first), *order], waits_end=False) == [], order
-        assert trip.alerted("hospital") == trip.alerted("manufacturer") == set(), order
-        results.append(outcome(trip))
-        assert results[-1] == results[0], order
+    check_every_order(history, may_alert=False)
+
+
+def test_held_goods_can_be_shipped_with_readings_that_hold_them() -> None:
+    trip = Trip(f"{STOCKED}, H inspecting a damaged, H shipping a warm W, W receiving a")
+    assert (trip.play(range(len(trip.actions))), trip.held()) == ([], "a")
 
 
 def test_a_vial_can_have_more_doses_than_the_ledger_puts_in_order() -> None:
