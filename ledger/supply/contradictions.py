@@ -114,14 +114,14 @@ def _gaps(timeline: Timeline, item: str, from_ms: int, until: int) -> Iterator[t
         is_sold = move.effect == "ship" and not move.is_sent_back
         is_passed_on = is_sold or move.container not in (None, *around[:1])
         is_resold = is_used and is_passed_on and timeline.uses(item, move.at_ms - 1)
-        is_gone = last.rules_out(move) and not _takes_rest(timeline, item, last, move)
+        is_gone = last.rules_out(move) and not _takes_remainder(timeline, item, last, move)
         is_spent = is_gone or (is_resold and move.number <= until)
         is_impossible = is_spent or not is_allowed
         if is_impossible and not _was_outside(timeline, item, last, move):
             yield last, move
 
 
-def _takes_rest(timeline: Timeline, item: str, last: Move, move: Move) -> bool:
+def _takes_remainder(timeline: Timeline, item: str, last: Move, move: Move) -> bool:
     """Returns True if `move` takes what the move `last` has left of a shared vial."""
     is_drawn = last.effect == "transform" and last in timeline.after(item, -1)
     return is_drawn and move.rule.fits_open_vial

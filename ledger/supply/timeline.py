@@ -83,11 +83,6 @@ class Move(NamedTuple):
     rule: Rule
 
     @property
-    def is_ward_dose(self) -> bool:
-        """True for a dose that leaves its pack where it is, whether in stock or on a ward."""
-        return self.effect == "use" and "dispensed" in self.rule.before
-
-    @property
     def is_receipt(self) -> bool:
         return self.effect in {"receive", "accept"}
 
@@ -153,7 +148,7 @@ def _without_paperwork(moves: list[Move]) -> list[Move]:
         is_booking = (move.is_receipt or move.effect == "void") and not move.is_return
         is_idle = not (move.is_applied or move.is_opened)
         is_booking = is_booking or (move.effect == "unpack" and is_idle)
-        is_booking = is_booking or (move.is_ward_dose and last.status == "dispensed")
+        is_booking = is_booking or (move.rule.is_ward_dose and last.status == "dispensed")
         # An intake's first events are dated before the sale, and its receipt is an ordinary event.
         is_back = last.status == "exported" and (
             move.is_intake or any(it.is_intake and it.number > last.number for it in moves)
@@ -574,7 +569,9 @@ class Timeline:
             self._guesses[item] = [each for each in moves if each.is_guess]
             own = self._own_moves(item, moves)
             self._moves[item] = kept = _without_paperwork(own)
-            self._ward_doses[item] = [it.at_ms for it in own if it.is_ward_dose and it not in kept]
+            self._ward_doses[item] = [
+                it.at_ms for it in own if it.rule.is_ward_dose and it not in kept
+            ]
         return self._moves[item]
 
     def _own_moves(self, item: str, moves: list[Move]) -> list[Move]:

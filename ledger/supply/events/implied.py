@@ -44,7 +44,7 @@ from ledger.supply.events.receiving import Arrivals, shipping_of
 from ledger.supply.events.restocking import return_by_lot
 from ledger.supply.events.shipping import read_shipment
 from ledger.supply.events.steps import IN_STOCK, RETURNED, is_export
-from ledger.supply.events.vials import has_rest, is_fresh
+from ledger.supply.events.vials import has_remainder, is_fresh
 from ledger.supply.holdings import holdings_of, location_of
 from ledger.supply.late import draws, fillings
 from ledger.supply.late.recounting import lots_in
@@ -318,7 +318,7 @@ class _Steps:
                 is_usable = is_fresh(context, found.item) or not _is_compounding(context)
                 may_be_refilled = action.may_wait and not found.entry.lot
                 is_open = found.entry.status == "consumed" and not may_be_refilled
-                repeats = is_open and is_usable and has_rest(context, found.item)
+                repeats = is_open and is_usable and has_remainder(context, found.item)
             case _:
                 is_write_off = rule.is_write_off and not action.quantities
                 repeats = is_write_off and found.status in {rule.status, "destroyed"}
@@ -354,7 +354,7 @@ class _Steps:
         if not is_incoming:
             if effect in {"accept", "observe"}:
                 return
-            if is_outgoing and effect == "finish" and context.rule.held:
+            if is_outgoing and context.rule.is_write_off:
                 return  # The event can only put the item on quality hold.
             if is_outgoing and effect == "receive" and context.action.disposition == RETURNED:
                 # A delivery that comes back undelivered is voided.

@@ -98,7 +98,7 @@ def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally
             there = millionths(holding.amount)
             held = millionths(holding.held) if check_held and holding.held is not None else 0
         card, at_ms = context.card(context.organization, quantity.item_class), context.at_ms
-        if "dispensed" in context.rule.before:  # A ward's dose comes from its own goods first.
+        if context.rule.is_ward_dose:  # A ward's dose comes from its own goods first.
             wanted = max(wanted - balance_at(card, at_ms).ward, 0)
         if there < wanted and context.is_report:
             report = HoldLine(at_ms, wanted)

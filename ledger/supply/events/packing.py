@@ -187,7 +187,7 @@ class Packer:
             raise Rejected("supply.packed_in_itself")
         context = self._context
         entry = context.in_hand(item)
-        if entry.uses and not _is_withdrawn(context, item):
+        if entry.uses and not _is_recalled_or_expired(context, item):
             raise Rejected("supply.in_use")
         levels, inner = 1, None
         if entry.contains:
@@ -379,9 +379,9 @@ class Unpacker:
         context.write(self._parent, replace(entry, contains=True))
 
 
-def _is_withdrawn(context: EventContext, item: str) -> bool:
-    """Returns True if a pack is recalled or has expired. Its custodian cannot lift those holds, so
-    a container cannot pass the pack on as new."""
+def _is_recalled_or_expired(context: EventContext, item: str) -> bool:
+    """Returns True if a pack has a hold that its custodian cannot lift, so that it cannot be sold
+    as new inside a container."""
     found = custody_of(context.state, item)
     holds = holds_on(context.state, found, context.now_ms) if found else ()
     return "recalled" in holds or "expired" in holds

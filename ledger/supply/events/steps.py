@@ -45,6 +45,11 @@ class Rule(NamedTuple):
         return self.effect == "finish" and self.held
 
     @property
+    def is_ward_dose(self) -> bool:
+        """True for a partial dose that can come from a ward's goods as well as from the stock."""
+        return self.effect == "use" and "dispensed" in self.before
+
+    @property
     def fits_open_vial(self) -> bool:
         """True for a partial dose or a write-off, which can concern what a compounding has left of
         a vial. Giving out the whole vial afterward suggests a clone."""

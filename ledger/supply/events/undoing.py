@@ -165,11 +165,11 @@ def _check_repeats(
         if not (known := ITEM.get(state, item)) or known.history.events[-1] <= number:
             continue
         found[item] = None
-        rest = {it.number for it in resuming[item]}
-        # Any further ones could not see the event.
+        resuming_numbers = {it.number for it in resuming[item]}
+        # Events beyond this limit could not see the reversed event.
         for each in islice(events_since(context, number, item), LOOK_BACK_MAX):
             remark, late = REMARK.get(state, each, item), EVENT.get(state, each)
-            if remark is None or remark.packed is not None or each in rest:
+            if remark is None or remark.packed is not None or each in resuming_numbers:
                 continue
             if late and is_effective(late) and _rests_on(context, entry, late, remark.kind):
                 raise Rejected("supply.not_undoable", "event")

@@ -1,7 +1,7 @@
 """Lets a vial have several uses, until what is left of it is written off.
 
 A vial that has been an ingredient has left the stock as `consumed`, in whatever order its events
-arrive. Its partial doses, and the write-off of its rest, only join its history.
+arrive. Its partial doses and the write-off of its remainder only join its history.
 """
 
 from itertools import takewhile
@@ -26,14 +26,14 @@ def is_fresh(context: EventContext, vial: str) -> bool:
 
 
 def endings_of(context: EventContext, vial: str) -> list[Move]:
-    """Returns the events that have written off the rest of an open vial."""
+    """Returns the events that have written off the remainder of an open vial."""
     moves = context.timeline.after(vial, -1) if context.is_open(vial) else []
     # An earlier write-off was followed by a return.
     since_return = takewhile(lambda it: not it.is_return, reversed(moves))
     return sorted(it for it in since_return if it.rule.is_write_off and not it.is_applied)
 
 
-def has_rest(context: EventContext, vial: str) -> bool:
+def has_remainder(context: EventContext, vial: str) -> bool:
     """Returns True if an open vial had not been written off at the event's time."""
     return all(
         context.at_ms < it.at_ms and context.now_ms <= it.recorded_ms + LATE_MS
@@ -41,19 +41,20 @@ def has_rest(context: EventContext, vial: str) -> bool:
     )
 
 
-def takes_rest(context: EventContext, item: str) -> bool:
-    """Returns True if the event gives a dose from an open vial, or writes off its rest."""
+def takes_remainder(context: EventContext, item: str) -> bool:
+    """Returns True if the event gives a dose from an open vial, or writes off its remainder."""
     if not context.is_open(item) or context.container(item).contents:
         return False
     moves = context.timeline.after(item, -1)
     was_open = any(it.effect == "transform" and it.at_ms <= context.at_ms for it in moves)
     was_open = was_open or context.timeline.is_cut(item)  # Its first use may be out of sight.
-    is_usable = is_fresh(context, item) and has_rest(context, item)
+    is_usable = is_fresh(context, item) and has_remainder(context, item)
     return was_open and (context.rule.is_write_off or is_usable)
 
 
 def reopen(context: EventContext, vial: str) -> None:
-    """Puts a vial back where it was for its late first use. Later events then concern its rest."""
+    """Restores the status that a vial had at the time of its late first use. Its later events then
+    concern its remainder."""
     context.is_late = True
     endings = [it for it in context.timeline.after(vial, context.at_ms) if it.rule.is_write_off]
     if endings:
@@ -67,7 +68,7 @@ def reopen(context: EventContext, vial: str) -> None:
 
 def resumed(context: EventContext, pack: str) -> list[Move]:
     """Returns the moves that decide the status of a pack once its compounding or destruction is
-    reversed. The event only knows one status that its items had when it arrived."""
+    reversed. The event itself stores just one previous status for all of its items."""
     rule = context.rule
     if rule.status not in {"consumed", "destroyed"} or context.own_status(pack) != rule.status:
         return []
@@ -75,7 +76,7 @@ def resumed(context: EventContext, pack: str) -> list[Move]:
         return endings
     moves = [it for it in context.timeline.after(pack, -1) if it.effect != "use"]
     if not moves or any(it.is_applied and it.number > moves[-1].number for it in moves):
-        return []  # A clock was wrong.
+        return []  # The ledger applied these out of order, assuming that a clock was wrong.
     last = moves[-1]
     is_ending = last.effect == "finish" and last.status in rule.before
     decides = is_ending or (last.is_return and not last.is_applied)

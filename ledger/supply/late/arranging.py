@@ -34,7 +34,7 @@ from ledger.supply.events.observing import Observer
 from ledger.supply.events.packing import parent_of
 from ledger.supply.events.picking import custody, is_untouched, pick
 from ledger.supply.events.steps import IN_STOCK, RETURNED, applies_to, is_export
-from ledger.supply.events.vials import reopen, takes_rest
+from ledger.supply.events.vials import reopen, takes_remainder
 from ledger.supply.late.draws import drawn_from, is_drawn_later
 from ledger.supply.late.fillings import empty_late, level_at
 from ledger.supply.late.handovers import goods_at
@@ -97,7 +97,7 @@ class Late:
         items = self._context.subjects
         if not action.vouched:
             settle_missing(self._context)
-        rests = self._take_rests()
+        open_vials = self._take_remainders()
         self._find_unsettled()
         uses_up = self._hands_over or self._context.rule.status == "destroyed"
         if self._parent is not None or uses_up or self._effect in {"ship", "void"}:
@@ -105,16 +105,16 @@ class Late:
         if self._parent is not None and self._is_late(self._parent):
             self._arrange_parent(self._parent)
         for item in items:
-            is_vial = item in rests or (self._effect == "transform" and self._opens(item))
+            is_vial = item in open_vials or (self._effect == "transform" and self._opens(item))
             if not is_vial and (self._is_late(item) or self._voids_guess(item)):
                 self._arrange_item(item)
 
-    def _take_rests(self) -> set[str]:
-        """Adds doses from open vials, or their end, to their histories. Returns those vials."""
+    def _take_remainders(self) -> set[str]:
+        """Adds a dose or write-off to the histories of its open vials, and returns those vials."""
         context = self._context
 
         def take(item: str) -> None:
-            if takes_rest(context, item):
+            if takes_remainder(context, item):
                 if not context.rule.held:
                     context.check_free(item, context.known(item))
                 context.skipped[item] = None
@@ -126,7 +126,7 @@ class Late:
         return set(context.passed)
 
     def _opens(self, item: str) -> bool:
-        """Returns True if an input is a shared vial, so that the order of its uses is moot."""
+        """Returns True if an input is a shared vial, whose uses can arrive in any order."""
         if self._context.is_open(item):
             return True
         if is_first := self._is_first_use(item):
@@ -155,26 +155,28 @@ class Late:
         if context.is_report or context.action.readings:
             observer = Observer(context)
             for item in dict.fromkeys(context.named()):
-                if not observer.may_see(item) and (self._is_kept(item) or self._had_earlier(item)):
+                if not observer.may_see(item) and (
+                    self._may_have_doses(item) or self._had_earlier(item)
+                ):
                     self._pass_over(item)
             return
         for item in dict.fromkeys(context.named()):
             is_late = self._is_late(item)
-            if self._releases_vial(item) or (is_late and self._had(item)):
+            if self._releases_used_pack(item) or (is_late and self._had(item)):
                 self._pass_over(item)
             if context.action.step in IN_STOCK:
                 self._arrange_storing(item, is_late=is_late)
 
-    def _is_kept(self, item: str) -> bool:
+    def _may_have_doses(self, item: str) -> bool:
         """Returns True for an open vial, or a pack on one of the member's wards, packed or not."""
         found = custody_of(self._context.state, item)
         is_own = found and found.entry.lot and found.custodian == self._member
         return bool(found and is_own and found.status == "dispensed") or self._context.is_open(item)
 
-    def _releases_vial(self, item: str) -> bool:
+    def _releases_used_pack(self, item: str) -> bool:
         """Returns True if the event releases an open vial or a ward's pack that only the member has
         reported."""
-        if self._context.verdict != "release" or not self._is_kept(item):
+        if self._context.verdict != "release" or not self._may_have_doses(item):
             return False
         events = events_of(self._context.state, item) or ()
         return bool(events) and all(
@@ -586,7 +588,7 @@ class Late:
         at_ms, member = self._context.at_ms, self._member
         later = self._timeline.after(item, at_ms)
         if self._context.rule.status == "dispensed":
-            later = list(dropwhile(lambda it: it.is_ward_dose and it.member == member, later))
+            later = list(dropwhile(lambda it: it.rule.is_ward_dose and it.member == member, later))
         # A use would block the events that have yet to bring the item here.
         is_use = self._context.rule.who == "dispenser"
         course = course_of(self._context, item) if later and (is_use or self._has(item)) else None

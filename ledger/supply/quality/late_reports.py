@@ -61,7 +61,6 @@ from ledger.supply.timeline import (
 _REPORTING: Final = ("observe", "receive", "accept", "pack", "unpack")
 """The events that leave goods with their member, who may have passed them on since."""
 _RELEASING: Final = (*_REPORTING, "void")
-_WRITTEN_OFF: Final = ("destroyed", "decommissioned")
 _HELD: Final = RemarkEntry("held")
 
 
@@ -330,8 +329,8 @@ def _is_remainder(context: EventContext, item: str) -> bool:
     if not (context.is_named(item) and context.has_ended(item)):
         return False
     later = context.timeline.after(item, context.found_ms - FUTURE_MS)
-    is_unused = all(it.status in _WRITTEN_OFF for it in later) and not context.timeline.is_cut(item)
-    return is_unused and context.known(item).status in {"consumed", *_WRITTEN_OFF}
+    is_unused = all(it.rule.is_write_off for it in later) and not context.timeline.is_cut(item)
+    return is_unused and context.known(item).status in {"consumed", "destroyed", "decommissioned"}
 
 
 def mark_held(context: EventContext, item: str) -> None:

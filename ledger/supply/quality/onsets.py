@@ -128,7 +128,7 @@ class Onsets:
             around = events_of(state, container) if container else []
             if around is None or any(it.reports_problem for it in around):
                 return False
-        reports = [it for it in events if it.reports_problem and not self._ends_rest(it)]
+        reports = [it for it in events if it.reports_problem and not self._is_later_ending(it)]
         releases = (time_of(it) for it in events if it.organization == member and is_release(it))
         released_ms = max((it for it in releases if it <= self._at_ms), default=0)
         times = [time_of(it) for it in reports if time_of(it) >= released_ms]
@@ -138,7 +138,7 @@ class Onsets:
             for it in reports
         )
 
-    def _ends_rest(self, event: EventEntry) -> bool:
+    def _is_later_ending(self, event: EventEntry) -> bool:
         is_later = time_of(event) > self._at_ms and event.organization == self._request.member
         return is_later and rule_of(event).effect == "finish"
 

@@ -584,7 +584,7 @@ def first_release_ms(context: EventContext, item: str, since_ms: int) -> int:
 
 def has_later_problem(context: EventContext, item: str) -> bool:
     """Returns True if a problem with `item` was, or may have been, found after the event."""
-    # The write-off of a vial's rest says nothing about its earlier uses.
+    # The write-off of a vial's remainder says nothing about its earlier uses.
     ending = "finish" if context.has_ended(item) else None
     return context.timeline.has_later(
         item, context.at_ms, lambda it: it.reports_problem and rule_of(it).effect != ending

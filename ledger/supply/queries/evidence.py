@@ -175,7 +175,7 @@ def _lacks_return(
     already dispensed, implanted or decommissioned."""
     rule = rule_of(action)
     is_sent_back = rule.effect == "ship" and is_unsellable(action)
-    if not (is_sent_back or rule.status in {"destroyed", "decommissioned", "consumed"}):
+    if not (is_sent_back or rule.is_write_off or rule.effect == "transform"):
         return False
     if code == "supply.final":
         # Explanted and written-off goods can be disposed of, but they are no ingredients.
