@@ -33,8 +33,8 @@ Order = Callable[[list[Report]], list[Report]]
 with_grace_period = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=[""])
 
 
-async def begin(market: Market, number: int, **habits: bool) -> History:
-    history = History(number, STEPS, **habits)
+async def begin(market: Market, number: int, *, is_ambiguous: bool = False) -> History:
+    history = History(number, STEPS, is_ambiguous=is_ambiguous)
     for product in history.products:
         await market.register(product)
     return history
@@ -203,7 +203,13 @@ async def test_the_order_of_arrival_does_not_matter(
 async def test_a_ward_can_share_compound_and_discard_its_packs(
     market: Market, number: int, order: Order
 ) -> None:
-    history = await begin(market, number, has_busy_ward=True)
+    while True:  # In many histories, no scanned pack reaches the ward.
+        history = History(number, STEPS, has_busy_ward=True)
+        terms = {it.event.get(key) for it in history.reports for key in ("bizStep", "disposition")}
+        if terms >= {"destroying", "partially_dispensed"}:
+            break
+    for product in history.products:
+        await market.register(product)
     await arrive(market, order(history.reports))
     await market.pass_grace_period()
     assert await attempts(market) == set()
