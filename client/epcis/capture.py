@@ -465,11 +465,22 @@ async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str)
         if (options or claims) and event.binding and await is_captured(ledger, [event]):
             continue
         for substitute in (*claims, *options):
-            if await _commit_parts(ledger, substitute):
+            is_stand_in = substitute.binding and substitute.id != event.id
+            facts = await _facts(ledger, event) if is_stand_in else None
+            if await _commit_parts(ledger, structs.replace(substitute, stands_for=facts)):
                 recorded = True
                 if substitute.id == event.id:
                     break  # The remaining options stand for the same event.
     return recorded
+
+
+async def _facts(ledger: Ledger, event: PlannedEvent) -> bytes | None:
+    """Returns the hash by which the ledger will know `event`, or None if it cannot be sent."""
+    try:
+        (pending,) = await _prepare(ledger, [event])
+        return await ledger.in_thread(lambda: facts_of(pending.action()))
+    except (CaptureFailed, InvalidMessage):
+        return None
 
 
 async def _record_packings(ledger: Ledger, events: Sequence[PlannedEvent], code: str) -> None:

@@ -16,7 +16,7 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from chain import errors
-from chain.types import Milliseconds, RecordId, Unsigned
+from chain.types import Hash, Milliseconds, RecordId, Unsigned
 from client.dispensing import tags_of
 from client.epcis.digital_link import DOMAIN
 from client.epcis.document import DOCUMENT_BYTES_MAX, parse_document
@@ -35,7 +35,7 @@ from ledger.schema.goods import NEVER, EventContent, ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, QUANTITIES_MAX, DispenseTag
 from ledger.supply.events.event_context import FUTURE_MS
 from ledger.supply.events.steps import is_given, is_packing, rule_of
-from ledger.supply.quality.conditions import verdict_of
+from ledger.supply.quality.conditions import DISPOSITIONS
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.queries.evidence import EARLY
 
@@ -132,6 +132,7 @@ class PlannedEvent(Redacted, frozen=True):
     disputes: bool = False
     was_refused: bool = False
     is_report: bool = False
+    stands_for: Hash | None = None
 
     @property
     def label(self) -> str:
@@ -182,6 +183,7 @@ class PlannedEvent(Redacted, frozen=True):
             awaits_sale=self.binding and self.may_wait and (self.is_intake or self.is_from_outside),
             disputes=self.disputes,
             was_refused=self.was_refused,
+            stands_for=self.stands_for,
         )
 
 
@@ -293,9 +295,6 @@ def _stand_ins(
     is_waiting = code.startswith(_WAITING) and rule.effect in _KEEPING
     if not (is_detail or is_waiting):
         return ()
-    may_go_ahead = rule.effect == "observe" and not has_items and verdict_of(outline) != "release"
-    if may_go_ahead and (is_waiting or code == BEHIND):
-        return (event,)  # Another event would hold the amounts a second time.
     if code != _MISDATED and _latest_ms(parsed) <= now_ms + FUTURE_MS:
         now_ms = NEVER  # The ledger accepts these times, and each attempt must have the same ones.
     # An amount that is not there yet gets its hold when the event is accepted.
@@ -317,10 +316,12 @@ def report_about(event: PlannedEvent, items: Collection[Identifier]) -> PlannedE
     """Returns an observation that repeats the captured report `event` for only some `items`."""
     parsed = event.parsed()
     listed = cast("list[str]", _sighting(parsed)["epcList"])
-    kept: list[Value] = [it for it in listed if parse_identifier(it) in items]
+    kept: dict[str, Value] = {"epcList": [it for it in listed if parse_identifier(it) in items]}
+    if "bizStep" in parsed.raw and DISPOSITIONS.get(parsed.disposition or "") == "hold":
+        kept["bizStep"] = parsed.raw["bizStep"]  # Traces show the step that the member reported.
     label = " ".join(sorted(it.text for it in items))
     # The ledger has accepted the report's times, so they stay even if its clock is fast.
-    return _observation(replace(event, stepwise=False), parsed, NEVER, label, {"epcList": kept})
+    return _observation(replace(event, stepwise=False), parsed, NEVER, label, kept)
 
 
 def is_about_goods(code: str) -> bool:

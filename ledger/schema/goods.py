@@ -189,7 +189,8 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     says that the sender has items which another member's late event took, and makes them suspect.
     An intake, or a receipt from outside, that `awaits_sale` is rejected without blame if a member
     has yet to export its goods. A recorded packing or transformation that `was_refused` stands in
-    for a binding event, so other members' recalls follow it.
+    for a binding event, so other members' recalls follow it. An observation that holds the goods of
+    a rejected report `stands_for` the facts of that report (`ledger.supply.quality.stand_ins`).
 
     Sender: an administrator, clinician, device or service of an organization that may perform the
     event's business step.
@@ -226,6 +227,7 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     disputes: bool = False
     awaits_sale: bool = False
     was_refused: bool = False
+    stands_for: Hash | None = None
 
     @property
     def declares_error(self) -> bool:
@@ -709,7 +711,7 @@ class EventEntry(Record, frozen=True):
     lot. `excursion` is true if it revealed a temperature excursion, and `reports_problem` if its
     terms or manual readings mark its goods as unusable.
     `late` is true if it was put before events that had arrived first, and `only_devices` if it
-    lists measuring devices but no goods.
+    lists measuring devices but no goods. It `stands_for` the rejected report with those `facts`.
     """
 
     transaction: Hash
@@ -742,6 +744,7 @@ class EventEntry(Record, frozen=True):
     excursion: bool = False
     only_devices: bool = False
     reports_problem: bool = False
+    stands_for: Hash | None = None
 
 
 class LinksEntry(Record, frozen=True):
@@ -948,6 +951,10 @@ EVENT_NUMBER: Final = Table(
     "event-number/", NumberEntry, binary("event key") + binary("organization") + _BINDING
 )
 """The sequence number of each captured event, by the hash of its eventID and its organization."""
+STAND_IN: Final = Table(
+    "stand-in/", NumberEntry, binary("facts") + terminated("member") + text("class")
+)
+"""The millionths of each lot that are on hold for a report which has yet to be accepted."""
 EVENT_COUNT: Final = Table("events", NumberEntry, SINGLETON)
 """The number of captured events."""
 ATTACHED_DEVICE: Final = Table("device/", AttachedEntry, binary("device"))

@@ -50,6 +50,7 @@ from ledger.supply.late import draws, handovers, refills, returns, reviewing, se
 from ledger.supply.late.arranging import Late
 from ledger.supply.late.relocating import note_corrections
 from ledger.supply.naming import subjects_at
+from ledger.supply.quality import stand_ins
 from ledger.supply.quality.late_reports import follow_packing, follow_verdict, restore_holds
 from ledger.supply.quality.readings import measure
 from ledger.supply.quality.spoiled import follow_products
@@ -216,6 +217,8 @@ def apply_event(context: EventContext) -> int | None:
     elif context.action.binding:
         effect = context.rule.effect
         observing.skip_strays(context)
+        stand_ins.take_over(context)
+        stand_ins.remember(context)
         if effect not in _ADDING:
             measure(context)
         hold_unmatched(context)
@@ -321,6 +324,7 @@ def _record(context: EventContext, error: int | None) -> None:
         excursion=context.excursion,
         only_devices=action.only_devices,
         reports_problem=context.verdict == "hold",
+        stands_for=action.stands_for,
     )
     number = NumberEntry(context.number)
     EVENT.put(state, context.number, entry=entry)

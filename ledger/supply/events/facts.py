@@ -24,5 +24,5 @@ def facts_of(action: SupplyCapture) -> bytes:
         action, event=_NO_KEY, declaration=None, content=_NO_CONTENT, labels=(), due_ms=None
     )
     bare = replace(bare, binding=True, may_wait=False, awaits_sale=False, heavy=False)
-    bare = replace(bare, despite_hold=False, disputes=False, was_refused=False)
+    bare = replace(bare, despite_hold=False, disputes=False, was_refused=False, stands_for=None)
     return sha256(_CAPTURE.encode(bare)).digest()

@@ -370,7 +370,7 @@ def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
         had_any = bool(holdings) or has_used(context, quantity)
         return had_any and not can_hold(context, member, name, report)
     total = sum([millionths(each.amount) for each in holdings if each.amount is not None])
-    return wanted <= total and not (effect == "finish" and _can_write_off(context, quantity))
+    return wanted <= total and not _can_take(context, quantity)
 
 
 def has_used(context: EventContext, quantity: ClassQuantity) -> bool:
@@ -384,9 +384,9 @@ def has_used(context: EventContext, quantity: ClassQuantity) -> bool:
     return any(it.pieces for it in found) or 0 < had <= used
 
 
-def _can_write_off(context: EventContext, quantity: ClassQuantity) -> bool:
-    """Returns True if a write-off can take its goods like any other event: from cases, deliveries
-    or the stock at its time. Otherwise, it may mean goods that the organization has shipped."""
+def _can_take(context: EventContext, quantity: ClassQuantity) -> bool:
+    """Returns True if a write-off or packing can take its goods like any other event: from cases,
+    deliveries or the stock at its time. Otherwise, it may mean goods that have been shipped."""
     action, member, lot = context.action, context.organization, quantity.item_class
     if any(context.container(each).contents for each in context.named()):
         return False  # The quantity may only describe those contents.

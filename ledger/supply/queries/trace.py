@@ -36,6 +36,7 @@ from ledger.supply.events.event_context import PACKING
 from ledger.supply.events.steps import NESTING, is_export, rule_of
 from ledger.supply.histories import latest, numbers_between
 from ledger.supply.naming import names_in
+from ledger.supply.quality.stand_ins import replaces
 from ledger.supply.timeline import (
     HANDED_OVER,
     LATE_MS,
@@ -188,7 +189,7 @@ class _Tracer:
             self._next = kept[-1].number
         cut = cut or self._has_gap  # The next page would not fill a gap.
         self.cut = self.cut or cut
-        kept = tuple(sorted(kept, key=lambda each: _moment(each.number, each.event)))
+        kept = tuple(sorted(_once(kept), key=lambda each: _moment(each.number, each.event)))
         self.legs.append(Leg(branch.subject, branch.way, branch.of, kept, cut))
         return found
 
@@ -434,6 +435,15 @@ def stays_packed(state: StateReader, item: str, number: int, event: EventEntry) 
     return _remark(state, item, number) in {"passed", "repeated", "borrowed", "emptied"} or _stayed(
         state, item, number, event
     )
+
+
+def _once(steps: tuple[Step, ...]) -> Iterator[Step]:
+    """Yields `steps` without the stand-ins whose reports are among them."""
+    reports = {it.event.facts: it.event for it in steps if it.event.stands_for is None}
+    for each in steps:
+        report = reports.get(each.event.stands_for or b"")
+        if not (report and replaces(report, each.event)):
+            yield each
 
 
 def _remark(state: StateReader, item: str, number: int) -> str | None:

@@ -3,6 +3,7 @@
 from functools import partial
 from itertools import permutations
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 from msgspec.structs import replace
@@ -219,3 +220,75 @@ async def test_readings_hold_goods_whose_packing_follows_their_emptying(
         await market.a.captured(trip[each])
     verdict = await read(market.a, "supply/verdict", code=names.link(PACK))
     assert {"excursion", "quarantined"} & {each["code"] for each in verdict["findings"]}
+
+
+def report(step: str, packs: list[str], bags: list[Any], number: int) -> dict[str, Any]:
+    """Returns the hospital's event that marks `packs` and `bags` as damaged."""
+    at_ms, tote = MADE_MS + 10, names.sscc(number, B)
+    if step == "packing":
+        event = events.packing(B, tote, packs, at_ms) | {"childQuantityList": bags}
+    elif step == "shipping":
+        event = events.shipping(B, packs, THIRD, at_ms) | {"quantityList": bags}
+    else:
+        event = events.receiving(B, packs, at_ms) | {"bizStep": step, "quantityList": bags}
+    return event | {"disposition": "damaged"}
+
+
+@pytest.mark.parametrize("step", ["inspecting", "receiving", "packing", "shipping", "destroying"])
+@pytest.mark.parametrize("goods", ["pack", "bags", "pack and bags"])
+@pytest.mark.parametrize("cause", ["lacks", "document", "behind", "overdue"])
+@pytest.mark.parametrize("bags", ["unpacked", "packed", "late"])
+async def test_a_report_that_has_waited_counts_once(
+    market: Market, step: str, goods: str, cause: str, bags: str
+) -> None:
+    """Compares the same events for two products, of which only one has a late shipping."""
+    results = []
+    for number, is_late in enumerate((False, True), 1):
+        await market.register(product := names.gtin(number))
+        pack, other = (names.pack(product, it) for it in ("S1", "S2"))
+        lot = names.lot(product, "L2")
+        nine, two = ([{"epcClass": names.link(lot), "quantity": it}] for it in (9, 2))
+        await market.a.captured(
+            events.commissioning(MAKER, [pack, other], "L1", "2041-06-30", MADE_MS),
+            events.making(MAKER, lot, "11", "", "2041-06-30", MADE_MS),
+        )
+        is_arrival, is_lacking = step == "receiving", cause in {"lacks", "overdue"}
+        if bags != "late":
+            await market.a.captured(
+                events.shipping(MAKER, [], B, MADE_MS + 1) | {"quantityList": nine}
+            )
+            await market.b.captured(seen("receiving", 2) | {"quantityList": nine})
+        if bags == "packed":
+            case = events.packing(B, names.sscc(10 + number, B), [], MADE_MS + 3)
+            await market.b.captured(case | {"childQuantityList": nine})
+        early, late = ([], [pack, other]) if is_lacking else ([pack], [other])
+        if early:
+            await market.a.captured(events.shipping(MAKER, early, B, MADE_MS + 3))
+        shipping = events.shipping(MAKER, late, B, MADE_MS + 4)
+        shipping["quantityList"] = two if is_arrival else nine if bags == "late" else []
+        packs = [pack] if "pack" in goods else []
+        sent = [report(step, packs, two if "bags" in goods else [], number)]
+        before = seen("storing", 5, *([other] if is_arrival else [pack, other]))
+        documents = {"document": [[before, *sent]], "behind": [[before], sent]}.get(cause, [sent])
+        if not is_arrival and is_lacking:
+            documents.insert(0, [seen("receiving", 5, pack)])
+        if bags == "late" and not is_arrival:
+            documents.insert(0, [seen("receiving", 6) | {"quantityList": nine}])
+        for each in documents if is_late else ():
+            await market.b.capture(*each)
+        if cause == "overdue":
+            await market.pass_grace_period()
+        await market.a.captured(shipping)
+        await market.retried()
+        for each in documents if cause == "overdue" or not is_late else ():
+            await market.b.captured(*each)
+        assert (await read(market.b, "supply/waiting"))["items"] == []
+        rows = [(await read(it, "stock"))["rows"] for it in (market.b, market.third)]
+        levels = [
+            [(it["usable"], it["held"], it["on_the_way"]) for it in each if product in it["id"]]
+            for each in rows
+        ]
+        traced = await read(market.b, f"items/{quote(pack, safe='')}/trace")
+        steps = [it["event"]["step"] for it in traced["trace"]["legs"][0]["steps"]]
+        results.append((levels, steps))
+    assert results[1] == results[0]
