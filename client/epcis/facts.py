@@ -44,7 +44,7 @@ from ledger.schema.supply_fields import (
     Reading,
 )
 from ledger.supply.amounts import amount_of, millionths, rounded
-from ledger.supply.events.steps import is_given, is_movement, names_patient, rule_of
+from ledger.supply.events.steps import can_be_on_ward, is_given, is_movement, names_patient, rule_of
 from ledger.supply.naming import is_pack
 from ledger.supply.quality.conditions import terms_of, verdict_of
 
@@ -145,6 +145,11 @@ def capture_of(
     elif quantities and action.step in {"receiving", "accepting"}:
         with suppress(InvalidMessage):  # One receipt can cover several senders' deliveries.
             action = replace(action, shipper=_member_among(event.sources, parties))
+    elif can_be_on_ward(action):
+        # Only a place can be a ward. Systems also name the goods' owner, wherever those are.
+        places = [each for each in event.sources if each.type == "location"]
+        with suppress(InvalidMessage):
+            action = replace(action, shipper=_member_among(places, parties))
     is_optional = not binding or is_movement(action) or verdict_of(action) == "hold"
     action = replace(action, readings=_readings(event, is_optional=is_optional))
     is_report = bool(action.readings) or verdict_of(action) == "hold"

@@ -184,7 +184,8 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     `due_ms` says when a shipment should arrive, instead of the consortium's default. If an event
     `may_wait`, a rejection that a missing earlier event could explain is not treated as evidence.
     A `heavy` event weighs more, and may therefore move more lots and search more containers.
-    `shipper` is the member whose goods are received or voided. `despite_hold` admits that goods on
+    `shipper` is the member whose goods are received or voided. A member that names itself there
+    receives, writes off or transforms the goods on a ward. `despite_hold` admits that goods on
     quality hold were given to a patient, so that they leave the stock. A recording that `disputes`
     says that the sender has items which another member's late event took, and makes them suspect.
     An intake, or a receipt from outside, that `awaits_sale` is rejected without blame if a member
@@ -575,6 +576,7 @@ class RemarkEntry(Record, frozen=True):
     - `emptied`: the event took out its old contents after it had been refilled
     - `held`: the event only put it on hold, because it could not write it off or did not name it
     - `taken`: the event took it back from `custodian`, where the ledger had it `packed`
+    - `noted`: the event concerns an explant, or is a ward's receipt (`ledger.supply.events.noting`)
     """
 
     kind: Literal[
@@ -589,6 +591,7 @@ class RemarkEntry(Record, frozen=True):
         "emptied",
         "held",
         "taken",
+        "noted",
     ]
     custodian: MemberId | None = None
     packed: Packed | None = None

@@ -259,7 +259,10 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "The organization does not have enough of the lot, the amount is packed in a "
                 "container, or the lot's packs have serial numbers."
             ),
-            "Correct the amount, unpack the container, or list the serial numbers.",
+            (
+                "Correct the amount, unpack the container, or list the serial numbers. If the "
+                "goods are on a ward, name one of your GLNs as a location in sourceList."
+            ),
         ),
         "supply.not_in_container": Explanation(
             "The item is not in the container that the event names.",
@@ -274,7 +277,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             (
                 "Check the item's location with GET /v1/items/{epc}. If an outside customer "
                 "returns goods, name it in sourceList. If a quantity came in a container, "
-                "receive the container."
+                "receive the container. If a ward receives it from your pharmacy, name one of "
+                "your GLNs as a location in sourceList."
             ),
         ),
         "supply.not_manufacturer": Explanation(

@@ -23,6 +23,7 @@ from ledger.schema.stock import (
     RECOUNT,
     UNNAMED,
     DoseLine,
+    Doses,
     HoldLine,
     RecountEntry,
 )
@@ -228,6 +229,12 @@ def ask_for_count(state: Overlay, member: str, lot: str, at_ms: int) -> None:
     old = RECOUNT.get(state, member, lot)
     if old is None or old.at_ms < at_ms:
         RECOUNT.put(state, member, lot, entry=RecountEntry(at_ms))
+
+
+def doses_at(state: EntryReader, member: str, lot: str) -> Doses:
+    """Returns the totals of a member's reports about a serialized lot."""
+    known = UNNAMED.get(state, member, lot) or NO_DOSES
+    return doses_of(known.opening, known.lines)
 
 
 def note_doses(state: Overlay, member: str, lot: str, line: DoseLine) -> None:

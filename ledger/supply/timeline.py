@@ -622,7 +622,11 @@ class Timeline:
         elif kind in ("arrived", "stocked") or (kind == "unnamed" and event.step in IN_STOCK):
             rule = rule._replace(effect="accept")
         effect, is_guess = rule.effect, kind == "unnamed"
-        if not is_effective(event) or effect in ("observe", "detach") or kind == "retracted":
+        if (
+            not is_effective(event)
+            or effect in ("observe", "detach")
+            or kind in ("retracted", "noted")
+        ):
             return None
         if (kind == "held" and rule.status != "destroyed") or (kind, effect) == _RECOMMISSIONED:
             return None

@@ -33,6 +33,7 @@ from ledger.supply.events import (
     finishing,
     gaps,
     implied,
+    noting,
     observing,
     packing,
     receiving,
@@ -219,6 +220,7 @@ def apply_event(context: EventContext) -> int | None:
         observing.skip_strays(context)
         stand_ins.take_over(context)
         stand_ins.remember(context)
+        noting.note_used(context)
         if effect not in _ADDING:
             measure(context)
         hold_unmatched(context)

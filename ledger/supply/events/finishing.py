@@ -8,31 +8,28 @@ status, but cannot be sold.
 """
 
 from collections import Counter
-from typing import Final
 
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from chain.types import Role
 from ledger.authority import organization_of
 from ledger.schema.goods import RECORDED_OUTPUT, REMARK, ItemEntry, RemarkEntry
 from ledger.schema.stock import DoseLine
 from ledger.schema.supply_fields import Status
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
+from ledger.supply.cards import balance_at
 from ledger.supply.custody import claim_on, custody_of, item_of, lot_of
 from ledger.supply.dispensings import add_dispensing, indexes_of, remove_dispensing
-from ledger.supply.events.event_context import EventContext, is_empty
+from ledger.supply.events.event_context import DISPENSER_ROLES, EventContext, is_empty
 from ledger.supply.events.observing import observe_amounts
 from ledger.supply.events.steps import applies_to, is_export, names_patient
-from ledger.supply.holdings import ended, location_of, note_doses
+from ledger.supply.holdings import ask_for_count, doses_at, ended, location_of, note_doses
 from ledger.supply.naming import ANY_GOODS, gtin_of, names_in, wider_class
 from ledger.supply.outcomes import own_lot
 from ledger.supply.quality.conditions import terms_of
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.tallies import Tally
 from ledger.supply.usage import PIECE
-
-DISPENSER_ROLES: Final[tuple[Role, ...]] = ("hospital", "clinic", "pharmacy")
 
 
 def finish(context: EventContext) -> None:
@@ -99,6 +96,8 @@ def use_by_lot(context: EventContext, sign: int) -> None:
     stock, or subtracts them if `sign` is -1."""
     state, member, given = context.state, context.organization, by_lot(context)
     kind = "sold" if context.action.step == "retail_selling" else context.rule.status
+    if context.is_on_ward:
+        kind = "administered"  # Like a dose, the ingredient may have been dispensed already.
     for lot, count in given.amounts.items():
         if not given.units[lot]:
             line = DoseLine(context.action.event_time_ms, **{kind: sign * count})
@@ -192,6 +191,7 @@ def finish_all(context: EventContext, status: Status) -> Tally:
     """
     tallies = {each: Tally() for each in context.rule.before}
     found: dict[Status | None, None] = {}
+    ward_cases: list[str] = []
     may_be_held = context.ships_held if status == "exported" else context.rule.held
 
     def end(item: str) -> None:
@@ -214,11 +214,13 @@ def finish_all(context: EventContext, status: Status) -> Tally:
         found[entry.status] = None
         context.tally(item, entry, tallies[entry.status])
         # A reversal may put a ward's pack in stock (`vials.resumed`), but it must not be sold.
-        uses = entry.uses + (entry.status == "dispensed" and not context.uses_up)
-        context.write(item, replace(entry, status=status, uses=uses))
+        is_from_ward = entry.status == "dispensed" and not context.uses_up
+        ward_cases.extend([item] if is_from_ward and entry.contains else ())
+        context.write(item, replace(entry, status=status, uses=entry.uses + is_from_ward))
 
     context.each_subject(end)
     end_location = ended(context.organization, status)
+    _doubt_contents(context, ward_cases)
     for each, tally in tallies.items():
         context.moves.carry(tally, location_of(context.organization, each), end_location)
     context.check_lots(sum(len(tally.classes()) for tally in tallies.values()))
@@ -227,17 +229,32 @@ def finish_all(context: EventContext, status: Status) -> Tally:
     context.note_issued(status, loose, 1)
     if len(found) < 2:
         context.before = next(iter(found), "active")
-    elif None not in found and not context.uses_up:
+    elif None not in found and not (context.uses_up or ward_cases):
         context.before = "active"
     return _sum(*tallies.values(), loose)
 
 
 def _end_amounts(context: EventContext, loose: Tally, location: str) -> None:
     """Moves unpacked amounts to their final `location`. A write-off takes those on hold first."""
+    if context.is_on_ward:
+        context.moves.move_loose(loose, ended(context.organization, "dispensed"), location)
+        context.note_issued("dispensed", loose, -1)
+        return
     context.moves.move_loose(loose, context.organization, location)
     # A loss does not say which goods are missing, so assume that those on hold are still here.
     if context.rule.held and context.action.disposition != "unknown":
         context.moves.report(loose, context.organization, context.at_ms, -1)
+
+
+def _doubt_contents(context: EventContext, cases: list[str]) -> None:
+    """Asks for a count if a ward's doses may have come from the `cases` that it destroys."""
+    state, member = context.state, context.organization
+    lots = dict.fromkeys(it.item_class for case in cases for it in context.container(case).contents)
+    context.check_lots(len(lots))
+    for lot in lots:
+        drawn = balance_at(context.card(member, lot), context.now_ms).drawn
+        if drawn or doses_at(state, member, lot).matched:
+            ask_for_count(state, member, lot, context.at_ms)
 
 
 def _is_full(context: EventContext, item: str) -> bool:
@@ -289,8 +306,10 @@ def restore_all(context: EventContext, status: Status, before: Status) -> Tally:
     end_location = ended(context.organization, status)
     context.moves.carry(tally, end_location, location_of(context.organization, before))
     loose = context.amounts(check_held=False)
-    context.moves.move_loose(loose, end_location, context.organization)
+    source: Status = "dispensed" if context.is_on_ward else "active"
+    context.moves.move_loose(loose, end_location, location_of(context.organization, source))
     context.note_issued(status, loose, -1)
+    context.note_issued(source, loose, 1)
     return _sum(tally, loose)
 
 

@@ -36,16 +36,15 @@ from ledger.supply.custody import Custody, custody_of, gtin_of, lot_for, lot_of
 from ledger.supply.debts import unbacked
 from ledger.supply.events.commissioning import class_of
 from ledger.supply.events.delivering import pass_on_holds
-from ledger.supply.events.event_context import PACKING, EventContext, is_empty
-from ledger.supply.events.finishing import DISPENSER_ROLES
+from ledger.supply.events.event_context import DISPENSER_ROLES, PACKING, EventContext, is_empty
 from ledger.supply.events.packing import Unpacker
 from ledger.supply.events.picking import custody, pick
 from ledger.supply.events.receiving import Arrivals, shipping_of
-from ledger.supply.events.restocking import return_by_lot
+from ledger.supply.events.restocking import Restock, return_by_lot
 from ledger.supply.events.shipping import read_shipment
 from ledger.supply.events.steps import IN_STOCK, RETURNED, is_export
 from ledger.supply.events.vials import has_remainder, is_fresh
-from ledger.supply.holdings import holdings_of, location_of
+from ledger.supply.holdings import doses_at, holdings_of, in_transit, location_of, loose_at
 from ledger.supply.late import draws, fillings
 from ledger.supply.late.recounting import lots_in
 from ledger.supply.late.sources import Source, Sources
@@ -77,15 +76,35 @@ def imply(context: EventContext) -> None:
             if context.rule.effect == "transform" and _needs_held_packs(context, quantity):
                 raise Rejected("supply.quarantined", f"quantities[{index}].amount")
             context.skipped[quantity.item_class] = None
+        elif context.is_on_ward and context.action.parent is None:
+            _find_on_ward(context, quantity, f"quantities[{index}].amount")
     action, effect = context.action, context.rule.effect
-    if effect in _TAKING:
-        for item in context.named():
-            draws.refill(context, item)
-    if effect in _TAKING and not action.vouched and (action.parent is None or effect in PACKING):
+    for item in context.named() if effect in _TAKING else ():
+        draws.refill(context, item)
+    is_stock = not (action.vouched or context.is_on_ward)
+    if effect in _TAKING and is_stock and (action.parent is None or effect in PACKING):
         _Amounts(context).gather()
     return_by_lot(context)
     for name in context.skipped:
         IMPLIED.put(context.state, context.number, name, entry=_SKIPPED)
+
+
+def _find_on_ward(context: EventContext, quantity: ClassQuantity, field: str) -> None:
+    """Skips a quantity that a ward receives from its pharmacy. Unpacks one that it uses up."""
+    state, member, lot = context.state, context.organization, quantity.item_class
+    wanted = millionths(quantity.amount)
+    there = balance_at(context.card(member, lot), context.action.event_time_ms).ward
+    if context.rule.who != "receiver":
+        is_short = wanted > there or Restock(context).free(lot, "dispensed", wanted) < wanted
+        if is_short and lot not in context.unmatched:
+            raise Rejected("supply.not_enough", field)
+        return
+    doses = doses_at(state, member, lot)
+    there += doses.ward + doses.named_ward
+    is_shipped = wanted <= loose_at(state, lot, in_transit(member, member))
+    if wanted <= there and not is_shipped and context.verdict != "hold":
+        context.skipped[lot] = None
+        context.verdict = None  # A release would fall on held goods in the pharmacy.
 
 
 def unpack_loss(context: EventContext, lot: str, unit: str) -> None:

@@ -11,18 +11,16 @@ from msgspec.structs import replace
 
 from ledger.authority import organization_of
 from ledger.schema.goods import EXPORT_RETURN, DispensingEntry, ItemEntry
-from ledger.schema.stock import UNNAMED, CardLine, DoseLine
+from ledger.schema.stock import CardLine, DoseLine
 from ledger.schema.supply_fields import Status
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.cards import balance_at, dispensed_after
 from ledger.supply.custody import custody_of
-from ledger.supply.doses import NO_DOSES, doses_of
-from ledger.supply.events.event_context import EventContext
-from ledger.supply.events.finishing import DISPENSER_ROLES
+from ledger.supply.events.event_context import DISPENSER_ROLES, EventContext
 from ledger.supply.events.steps import RETURNED, SURPLUS
 from ledger.supply.events.vouching import break_up
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import ended, note_doses
+from ledger.supply.holdings import doses_at, ended, note_doses
 from ledger.supply.packed_amounts import containers_at, update_index
 from ledger.supply.tallies import Tally
 
@@ -75,7 +73,7 @@ class Restock:
         context, found = self._context, 0
         for status in self._order:
             source = ended(context.organization, status)
-            part = self._free(item_class, status, wanted - found)
+            part = self.free(item_class, status, wanted - found)
             amount = amount_of(part, unit)
             if amount is not None:
                 tally = Tally()
@@ -89,7 +87,7 @@ class Restock:
                     HoldLog(context.state, item_class, context.organization).forget_releases()
         return found
 
-    def _free(self, lot: str, status: Status, wanted: int) -> int:
+    def free(self, lot: str, status: Status, wanted: int) -> int:
         """Returns how much of the `wanted` amount can come back from the goods with `status`. Opens
         dispensed containers as needed, since a ward returns what is left of a case."""
         context, member = self._context, self._context.organization
@@ -183,10 +181,9 @@ def return_by_lot(context: EventContext) -> None:
     for quantity in action.quantities if action.parent is None else ():
         lot, count = quantity.item_class, millionths(quantity.amount)
         key, at_ms = (context.state, context.organization, lot), action.event_time_ms
-        given = UNNAMED.get(*key) or NO_DOSES
         if action.declares_error:
             if lot in context.skipped:
                 note_doses(*key, DoseLine(at_ms, dispensed=count))
-        elif count <= doses_of(given.opening, given.lines).issued and not quantity.amount.unit:
+        elif count <= doses_at(*key).issued and not quantity.amount.unit:
             note_doses(*key, DoseLine(at_ms, dispensed=-count))
             context.skipped[lot] = None

@@ -196,8 +196,8 @@ def rule_of(event: SupplyCapture | EventEntry) -> Rule:
 
 def applies_to(rule: Rule, entry: ItemEntry, status: Status) -> bool:
     """Returns True if `rule` applies to the item `entry` while it has `status`. Wards do not report
-    what they take out of a dispensed container, so its destruction need not mean its contents."""
-    is_whole = status != "dispensed" or rule.status == "administered"
+    what they take out of a dispensed container, so only a single pack can be shared."""
+    is_whole = status != "dispensed" or rule.effect == "finish"
     return status in rule.before and (is_whole or (bool(entry.lot) and not entry.contains))
 
 
@@ -209,6 +209,14 @@ def names_patient(event: SupplyCapture | EventEntry) -> bool:
 def is_given(event: SupplyCapture | EventEntry) -> bool:
     """Returns True if an event gives its goods, or part of them, to a patient or a ward."""
     return rule_of(event).who == "dispenser"
+
+
+def can_be_on_ward(event: SupplyCapture) -> bool:
+    """Returns True for a write-off, a transformation or a receipt that is no return. Nothing but
+    its source tells whether such an event concerns a ward's goods or the stock."""
+    rule = rule_of(event)
+    is_receipt = rule.who == "receiver" and event.disposition != RETURNED
+    return not event.vouched and (is_receipt or rule.is_write_off or rule.effect == "transform")
 
 
 def is_packing(event: SupplyCapture | EventEntry) -> bool:

@@ -360,7 +360,7 @@ def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
     if effect == "observe" and context.action.parent is not None:
         return not context.is_inside_parent(quantity) and has_goods(state, name, member)
     is_loose = effect in {"observe", "finish"} and context.action.parent is None
-    if not is_loose and effect != "pack":
+    if context.is_on_ward or not (is_loose or effect == "pack"):
         return False
     if context.lack(quantity) <= 0:
         return False

@@ -13,6 +13,7 @@ from ledger.state import DecodedState
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import gtin_of
 from ledger.supply.events.commissioning import class_of
+from ledger.supply.events.event_context import is_on_ward
 from ledger.supply.events.steps import RETURNED, is_export, rule_of
 from ledger.supply.histories import next_event, numbers_between
 from ledger.supply.naming import names_in
@@ -94,10 +95,18 @@ class EventMovements:
             yield from self._goods("seen")
 
     def _taken_from_ward(self) -> Iterator[Movement]:
-        """Cancels the dispensing of the packs that a ward has destroyed or compounded."""
-        for each in self._goods("dispensed") if self._event.before == "dispensed" else ():
-            if each.by_serial:
-                yield each._replace(quantity=-each.quantity)
+        """Cancels the dispensing of the goods that a ward has written off or compounded."""
+        event, action = self._event, self._manifest.action(self._event)
+        is_marked = is_on_ward(self._state, event.organization, action) and not event.holds_stock
+        top = self._manifest.top()
+        items = top.items if event.before == "dispensed" else ()
+        taken = replace(
+            top,
+            items=tuple(it for it in items if not self._is_skipped(it)),
+            amounts=top.amounts if is_marked else (),
+        )
+        for each in self._loaded("dispensed", taken):
+            yield each._replace(quantity=-each.quantity)
 
     def _made(self) -> Iterator[Movement]:
         action = self._manifest.action(self._event)

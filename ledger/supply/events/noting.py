@@ -1,0 +1,56 @@
+"""Adds an event to the history of an item that has left the stock, without moving the item.
+
+A ward's receipt leaves a pack `dispensed`. An implant that is removed, sent back or destroyed stays
+`administered` at the member that installed it, so no one can use it, and recalls find its patient.
+"""
+
+from ledger.schema.goods import REMARK, RemarkEntry
+from ledger.supply.custody import item_of
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.steps import names_patient
+from ledger.supply.late.relocating import overtaken
+from ledger.supply.quality.conditions import is_unsellable
+from ledger.supply.timeline import events_of, time_of
+
+
+def note_used(context: EventContext) -> None:
+    """Has the rest of the event's execution leave out the items that it cannot move."""
+    action, rule = context.action, context.rule
+    is_sent_back = rule.effect == "ship" and is_unsellable(action)
+    is_kept = rule.effect in {"observe", "receive", "accept"}
+    if action.vouched or not (is_sent_back or is_kept or rule.is_write_off):
+        return
+    for item in list(context.subjects):
+        if _reaches_ward(context, item) or (not action.parent and _is_explant(context, item)):
+            del context.subjects[item]
+            context.skipped[item] = None
+            context.write(item, context.known(item))
+            REMARK.put(context.state, context.number, item, entry=RemarkEntry("noted"))
+
+
+def _reaches_ward(context: EventContext, item: str) -> bool:
+    """Returns True if a ward receives an item that was dispensed. If it was still in stock, the
+    event waits for its dispensing, or for a shipping between the member's own sites."""
+    if not context.is_on_ward or context.rule.who != "receiver" or context.verdict == "hold":
+        return False
+    last, _ = context.timeline.locate(item, context.at_ms)
+    if last is None or last.holder != context.organization or last.is_underway:
+        return False
+    if last.status == "active" and context.action.may_wait:
+        raise overtaken()
+    return last.status in {"dispensed", "administered"}
+
+
+def _is_explant(context: EventContext, item: str) -> bool:
+    """Returns True if `item` was installed before the event, and the member has had it since."""
+    entry = item_of(context.state, item)
+    if entry is None or entry.status != "administered":
+        return False
+    members = list[str | None]()
+    for event in sorted(events_of(context.state, item) or (), key=time_of):
+        is_installed = event.step == "installing" and event.organization == entry.custodian
+        if is_installed and names_patient(event) and time_of(event) <= context.at_ms:
+            members.append(event.organization)
+        elif event.organization in members:
+            members.append(event.receiver)
+    return context.organization in members
