@@ -120,10 +120,8 @@ class Custody(RuleBasedStateMachine):
     def may_follow(self, step: str, name: str) -> bool:
         """Returns True if a business step applies to an item in spite of its final status."""
         model = self.items[name]
-        if model.status == "dispensed" and step == "destroying":
-            return not self.chain.custody(name).entry.contains and model.lot is not None
         pairs = {("dispensed", "administering"), ("decommissioned", "destroying")}
-        return (model.status, step) in pairs
+        return (model.status, step) in {*pairs, ("dispensed", "destroying")}
 
     def free(self, name: str) -> bool:
         return not ({name, *self.inside(name)} & self.held)
