@@ -568,7 +568,8 @@ class RemarkEntry(Record, frozen=True):
     - `stocked`: like `arrived`, but it came in a container that the event names too, or the ledger
       learned of its arrival too late for the event to move it
     - `unnamed`: the event only implied a step for it, such as opening it
-    - `retracted`: a late event has shown that such a step did not happen
+    - `retracted`: a late event has shown that such a step did not happen, or the event needed none
+      because it only repeated the shipping or write-off of an item inside
     - `repeated`: the event said what the ledger already knew, or named it together with a
       container around it, in which case the ledger had it `packed`
     - `passed`: the item had a later event, so this one only completed its history

@@ -139,13 +139,13 @@ def with_confirmation(card: CardEntry, at_ms: int, parts: Mapping[int, int]) -> 
     return with_line(replace(card, lines=tuple(lines)), receipt)
 
 
-def with_receipt(card: CardEntry, at_ms: int, count: int) -> CardEntry:
-    """Returns `card` with up to `count` of the implied arrivals in containers moved to `at_ms`, the
-    time at which the containers really arrived."""
+def with_receipt(card: CardEntry, at_ms: int, count: int, since_ms: int = 0) -> CardEntry:
+    """Returns `card` with up to `count` of the implied arrivals in containers since `since_ms`
+    moved to `at_ms`, the time at which the containers really arrived."""
     lines, moved = [], 0
     # An earlier event may have drawn on this delivery because its own was still missing.
     for line in sorted(card.lines, key=lambda each: each.at_ms <= at_ms):
-        part = min(line.carried, count - moved)
+        part = min(line.carried, count - moved) if line.at_ms >= since_ms else 0
         rest = replace(line, carried=line.carried - part, packed=line.packed - part)
         lines.append(replace(rest, change=line.change - part))
         moved += part

@@ -101,7 +101,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.already_commissioned": Explanation(
             "The item is already commissioned, and a serial number can be used only once.",
-            "If your label is genuine, it may have been copied. Report the item as suspect.",
+            "If your label is genuine, it may have been copied. Report the item as suspect. To "
+            "correct your own event, first declare it and the item's later events errors.",
         ),
         "supply.amount_too_large": Explanation(
             "The event would raise the amount of a lot above 10^9 units.",
@@ -276,9 +277,10 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             (
                 "Check the item's location with GET /v1/items/{epc}. If an outside customer "
-                "returns goods, name it in sourceList. If a quantity came in a container, "
-                "receive the container. If a ward receives it from your pharmacy, name one of "
-                "your GLNs as a location in sourceList."
+                "returns goods, name it in sourceList. If damaged or returned goods came in a "
+                "container, receive the container. If your own shipment has come back, capture "
+                "`void_shipping` for it. If a ward receives a quantity from your pharmacy, name "
+                "one of your GLNs as a location in sourceList."
             ),
         ),
         "supply.not_manufacturer": Explanation(
@@ -288,7 +290,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.not_receiver": Explanation(
             "The shipment is addressed to another member.",
-            "Let that member receive it, or ask the sender to void the shipment and ship to you.",
+            "Let that member receive it, or ask the sender to void the shipment and ship to you. "
+            "If your own shipment has come back, capture `void_shipping` for it.",
         ),
         "supply.not_sender": Explanation(
             "Another member shipped the goods.",

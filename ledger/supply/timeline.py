@@ -222,6 +222,13 @@ class Timeline:
         self._moves_of(item)
         return self._carried[item]
 
+    def is_output(self, item: str, member: str) -> bool:
+        """Returns True if a transformation by `member` has made `item`."""
+        own = (
+            it for it in self._moves_of(item) if (it.effect, it.member) == ("commission", member)
+        )
+        return any(REMARK.get(self._state, it.number, item) for it in own)
+
     def seemed_inside(self, item: str, number: int) -> bool:
         """Returns True if the ledger has had `item` in a container that event `number` names."""
         remark = REMARK.get(self._state, number, item)

@@ -137,6 +137,7 @@ class EventContext:
         "passed",
         "passed_goods",
         "posted",
+        "received_packed",
         "refilled",
         "refusal",
         "request",
@@ -221,6 +222,8 @@ class EventContext:
         """The lots whose stock cards the event has changed."""
         self.unreviewed: dict[tuple[str, str], int] = {}
         """The time from which the event has changed the past of each card, by (member, lot)."""
+        self.received_packed = Tally()
+        """The part of a receipt's quantities that came in containers."""
         self.refilled: dict[str, None] = {}
         """The containers into which the event has put back a draw."""
         self.returned: dict[str, list[str]] = {}

@@ -28,7 +28,7 @@ from ledger.schema.goods import (
     PackedItemsEntry,
     RemarkEntry,
 )
-from ledger.schema.stock import BLOCKED, FOUND, Draw, Filling
+from ledger.schema.stock import BLOCKED, FOUND, CardLine, Draw, Filling
 from ledger.schema.supply_fields import Amount, ClassQuantity, Status
 from ledger.supply.amounts import millionths
 from ledger.supply.cards import balance_at, past_stock, with_receipt
@@ -39,14 +39,14 @@ from ledger.supply.events.delivering import pass_on_holds
 from ledger.supply.events.event_context import DISPENSER_ROLES, PACKING, EventContext, is_empty
 from ledger.supply.events.packing import Unpacker
 from ledger.supply.events.picking import custody, pick
-from ledger.supply.events.receiving import Arrivals, shipping_of
+from ledger.supply.events.receiving import Arrivals, receivable, shipping_of
 from ledger.supply.events.restocking import Restock, return_by_lot
 from ledger.supply.events.shipping import read_shipment
-from ledger.supply.events.steps import IN_STOCK, RETURNED, is_export
+from ledger.supply.events.steps import IN_STOCK, RETURNED, Effect, is_export
 from ledger.supply.events.vials import has_remainder, is_fresh
 from ledger.supply.holdings import doses_at, holdings_of, in_transit, location_of, loose_at
 from ledger.supply.late import draws, fillings
-from ledger.supply.late.recounting import lots_in
+from ledger.supply.late.recounting import containers_of, lots_in
 from ledger.supply.late.sources import Source, Sources
 from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import containers_at, incoming, update_index
@@ -55,6 +55,7 @@ from ledger.supply.quality.holds import place_hold
 from ledger.supply.quality.roles import classes_in, manufacturer_of_class
 from ledger.supply.quality.verdicts import quarantined_sources
 from ledger.supply.tallies import Tally
+from ledger.supply.timeline import LATE_MS
 from ledger.supply.usage import measures
 
 _ARRIVING: Final = ("receive", "accept", "void")
@@ -84,6 +85,7 @@ def imply(context: EventContext) -> None:
     is_stock = not (action.vouched or context.is_on_ward)
     if effect in _TAKING and is_stock and (action.parent is None or effect in PACKING):
         _Amounts(context).gather()
+    _receive_packed(context)
     return_by_lot(context)
     for name in context.skipped:
         IMPLIED.put(context.state, context.number, name, entry=_SKIPPED)
@@ -178,9 +180,9 @@ def _may_imply(context: EventContext) -> bool:
 class _Steps:
     """Finds and performs the unreported unpacking and receiving that one event's items need."""
 
-    def __init__(self, context: EventContext) -> None:
+    def __init__(self, context: EventContext, effect: Effect | None = None) -> None:
         self._context = context
-        self._effect = context.rule.effect
+        self._effect = effect or context.rule.effect
         self._dated: dict[int, None] = {}
         self._picked: dict[str, list[str]] = {}
         self._arriving: dict[str, bool] = {}
@@ -274,8 +276,15 @@ class _Steps:
             remark = RemarkEntry("repeated", packed=found.entry.packed if is_inside else None)
             REMARK.put(context.state, context.number, found.item, entry=remark)
             # It may turn out to have left its container, or the container to have come back first.
-            if self._effect == "ship" or (is_inside and self._effect not in {"receive", "accept"}):
+            is_leaving = self._effect == "ship" or context.rule.is_write_off
+            if is_leaving or (is_inside and self._effect not in {"receive", "accept"}):
                 context.note_ahead(found.containers, context.at_ms)
+            if is_leaving and found.containers and not is_inside:
+                # Reversing the container's event would also bring this item back into stock.
+                entry = context.known(outer := found.outermost)
+                history = context.history(outer, entry.history)
+                ITEM.put(context.state, outer, entry=replace(entry, history=history))
+                REMARK.put(context.state, context.number, outer, entry=RemarkEntry("retracted"))
 
     def fetch(self, found: Custody) -> None:
         """Unpacks and receives the container `found`, although no event reported that, because the
@@ -595,6 +604,105 @@ class _Amounts:
         pass_on_holds(context)
         context.shipment = None
         return bool(taken and unbacked(context.state, quantity.item_class, context.organization))
+
+
+def _receive_packed(context: EventContext) -> None:
+    """Receives the containers that a receipt's quantities came in. The receipt has to wait first,
+    or it would take a container in place of an unpacked delivery whose shipping is late."""
+    action, effect = context.action, context.rule.effect
+    is_receipt = effect == "receive" or (effect == "accept" and not action.items)
+    # A hold could not reach the right goods, and a return may come from a ward.
+    is_plain = context.verdict != "hold" and action.disposition != RETURNED
+    if is_receipt and is_plain and not (action.may_wait or action.vouched or action.parent):
+        for quantity in action.quantities:
+            _PackedReceipt(context, quantity).perform()
+
+
+class _PackedReceipt:
+    """Matches the part of a received quantity that no unpacked delivery explains with containers.
+    They arrive whole, and the stock card keeps the rest as `carried` for further receipts."""
+
+    def __init__(self, context: EventContext, quantity: ClassQuantity) -> None:
+        self._context, self._member = context, context.organization
+        self._lot, self._wanted = quantity.item_class, millionths(quantity.amount)
+        self._sender = None if context.action.shipper == self._member else context.action.shipper
+
+    def perform(self) -> None:
+        context, key = self._context, (self._member, self._lot)
+        left = short = self._wanted - receivable(context, self._lot, self._sender)
+        if short <= 0 or self._lot in context.skipped or self._lot in context.unmatched:
+            return
+        at_ms, lines = context.action.event_time_ms, context.card(*key).lines
+        left -= min(left, self._reported())
+        later = min(left, sum([it.carried for it in lines if it.at_ms > at_ms]))
+        since_ms = at_ms - LATE_MS  # An older arrival belongs to another delivery.
+        earlier = sum([it.carried for it in lines if since_ms <= it.at_ms <= at_ms])
+        left = self._fetch(left - later, earlier)
+        if confirmed := later + min(left, earlier):
+            context.cards[key] = with_receipt(context.card(*key), at_ms, confirmed, since_ms)
+            for case in filter(None, [it.container for it in context.card(*key).draws]):
+                if self._was_underway(case):
+                    self._note_receipt(case, RemarkEntry("stocked"))
+        if found := short - max(left - earlier, 0):
+            context.received_packed.add(context.goods(self._lot, found).contents())
+
+    def _was_underway(self, container: str) -> bool:
+        last, _ = self._context.timeline.locate(container, self._context.at_ms)
+        is_incoming = last and last.is_underway and last.holder == self._member
+        return bool(last and is_incoming and self._sender in {None, last.member})
+
+    def _reported(self) -> int:
+        """Returns the amount in the containers that this receipt or a later one lists."""
+        context, at_ms, count = self._context, self._context.at_ms, 0
+        may_have = context.action.items or context.precedes(self._member, self._lot)
+        for case in containers_of(context, self._lot) if may_have else ():
+            found = custody(context, case)
+            is_named = any(map(context.is_named, (case, *found.containers)))
+            if (is_named or found.outer.dated_ms > at_ms) and self._was_underway(case):
+                chain = (case, *context.timeline.locate(case, at_ms)[1])
+                if is_named or any(map(self._is_listed_later, chain)):
+                    count += max(fillings.level_at(context, case, self._lot, at_ms), 0)
+        return count
+
+    def _is_listed_later(self, container: str) -> bool:
+        state, moves = (
+            self._context.state,
+            self._context.timeline.after(container, self._context.at_ms),
+        )
+        receipts = (it.number for it in moves if it.is_receipt and it.member == self._member)
+        implied = (RemarkEntry("arrived"), RemarkEntry("stocked"))  # These count as `carried`.
+        return any(REMARK.get(state, it, container) not in implied for it in receipts)
+
+    def _fetch(self, wanted: int, spare: int) -> int:
+        """Receives the containers that best match `wanted`, and returns what is still missing. Only
+        an exact match goes before the `spare` amount in containers that have already arrived."""
+        context, lot = self._context, self._lot
+        update_index(context.state)
+        found = containers_at(context.state, lot, incoming(self._member)) if wanted else ()
+        sizes = {it: count for it, count in found if self._was_underway(it)}
+        while wanted and sizes:
+            _, item = min((abs(count - wanted), it) for it, count in sizes.items())
+            case, size = custody(context, item), sizes.pop(item)
+            is_named = any(map(context.is_named, (item, *case.containers)))
+            if is_named or case.shipment is None or size != wanted <= spare:
+                continue
+            if Tally(context.container(case.outermost).contents).amounts[lot] <= wanted:
+                item = case.outermost
+            context.touch_containers([item])
+            rest = Tally(context.container(item).contents).amounts
+            part = min(rest[lot], wanted)
+            rest[lot], wanted = rest[lot] - part, wanted - part
+            _Steps(context, "observe").fetch(custody(context, item))
+            self._note_receipt(item, RemarkEntry("arrived"))
+            for name, count in rest.items():
+                line = CardLine(context.action.event_time_ms, carried=count)
+                context.note(self._member, name, line)
+        return wanted
+
+    def _note_receipt(self, container: str, remark: RemarkEntry) -> None:
+        """Makes an arrival more than a guess, so that the sender cannot void the container."""
+        self._context.write(container, self._context.known(container))
+        REMARK.put(self._context.state, self._context.number, container, entry=remark)
 
 
 def _has_lot(context: EventContext, found: Custody) -> bool:

@@ -151,7 +151,7 @@ class Arrivals:
         self._context = context
         self._returning = returning
         self._arrivals: dict[int, _Arrival] = {}
-        self._confirms = False
+        self._confirms = bool(context.received_packed)
         self._lots_read = 0
         shipper = context.action.shipper
         # A ward's receipt waits for its dispensing, instead of taking a supplier's delivery.
@@ -189,6 +189,7 @@ class Arrivals:
         deliveries, which may be in transit at the same time, are matched last.
         """
         wanted, action = self._context.amounts(check_held=False), self._context.action
+        wanted.add(self._context.received_packed.contents(), -1)
         for index, quantity in enumerate(action.quantities):
             item_class = quantity.item_class
             left, may_draw = wanted.amounts.get(item_class, 0), True
@@ -745,6 +746,15 @@ def _substituted(context: EventContext, receiver: str, lot: str) -> list[Voiding
     return [it for it in found if context.now_ms <= it.until_ms + _SUBSTITUTED_MS]
 
 
+def receivable(context: EventContext, lot: str, sender: str | None = None) -> int:
+    """Returns the unpacked amount of a lot, from `sender` or anyone, that awaits its receipt."""
+    state, member = context.state, context.organization
+    routes = routes_to(state, lot, member) if sender is None else [in_transit(sender, member)]
+    implied = UNCONFIRMED.get(state, member, lot)
+    count = sum([loose_at(state, lot, it) for it in routes])
+    return count + (millionths(implied.amount) if implied else 0)
+
+
 def reopen_substitutes(context: EventContext) -> None:
     """Reopens the shipments that were closed for other members' voidings, as far as a receipt that
     has stopped waiting needs them. Those voidings then await their goods again."""
@@ -757,10 +767,7 @@ def reopen_substitutes(context: EventContext) -> None:
         lot, short = quantity.item_class, millionths(quantity.amount)
         if not (substituted := _substituted(context, member, lot)):
             continue
-        routes = routes_to(context.state, lot, member)
-        short -= sum([loose_at(context.state, lot, it) for it in routes])
-        if implied := UNCONFIRMED.get(context.state, member, lot):
-            short -= millionths(implied.amount)
+        short -= receivable(context, lot)
         for voiding in substituted[::-1]:
             other = read_shipment(context.state, voiding.shipment).sender
             is_meant = action.shipper in {None, member, voiding.sender, other}

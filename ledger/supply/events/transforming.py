@@ -87,7 +87,7 @@ def transform(context: EventContext) -> None:
 
 def _make_outputs(context: EventContext) -> list[str]:
     """Commissions the outputs, and returns their lots."""
-    action = context.action
+    action, timeline, member = context.action, context.timeline, context.organization
 
     def check(item: str) -> None:
         entry = item_of(context.state, item)
@@ -95,7 +95,7 @@ def _make_outputs(context: EventContext) -> list[str]:
             return
         if not entry.lot and _is_unmade(context, item):
             context.labels[item] = entry.custodian
-        elif action.may_wait and _is_own_output(context, item):
+        elif action.may_wait and entry.status == "active" and timeline.is_output(item, member):
             raise Rejected("supply.overtaken")  # It may correct an event that is not declared yet.
 
     context.each(action.outputs, "outputs", check)
@@ -135,16 +135,6 @@ def _is_unmade(context: EventContext, label: str) -> bool:
         and context.now_ms <= it.recorded_ms + LATE_MS
         and it.effect != "commission"
         for it in moves
-    )
-
-
-def _is_own_output(context: EventContext, item: str) -> bool:
-    """Returns True if one of the member's transformations has made an item that is still active."""
-    return context.known(item).status == "active" and any(
-        it.effect == "commission"
-        and it.member == context.organization
-        and REMARK.get(context.state, it.number, item)
-        for it in context.timeline.after(item, -1)
     )
 
 

@@ -293,7 +293,7 @@ class Late:
             entry = context.known(item)
             context.watch(item)
             is_carried = self._timeline.carried(item, context.at_ms) or self._joins_parent(item)
-            if is_carried or (entry.packed and self._is_shipped_alone(item)):
+            if is_carried or (entry.packed and self._has_left_alone(item)):
                 context.unsettled[item] = None
             if self._parent is None and not self._hands_over:
                 continue  # `_touch_contents` finds what a shipping has to settle.
@@ -315,10 +315,12 @@ class Late:
         outer = self._timeline.moves_since(self._parent, self._context.at_ms)
         return any(it.number in numbers and not it.is_filling for it in outer)
 
-    def _is_shipped_alone(self, item: str) -> bool:
-        """Returns True if a later shipping of a packed item was taken for a repeat."""
+    def _has_left_alone(self, item: str) -> bool:
+        """Returns True if a later shipping or write-off of a packed item was taken for a repeat."""
         later = self._timeline.after(item, self._context.at_ms)
-        return any(it.effect == "ship" and not it.is_applied for it in later)
+        return any(
+            (it.effect == "ship" or it.rule.is_write_off) and not it.is_applied for it in later
+        )
 
     def _search(self, items: list[str]) -> Iterator[tuple[str, bool]]:
         """Yields each of `items` and their contents that has later moves, and whether any is

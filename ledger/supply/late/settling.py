@@ -467,7 +467,7 @@ def _destination(context: EventContext, item: str) -> Place | None:
     if last.at_ms > found.entry.dated_ms:  # An event before its container's emptying is late.
         ITEM.put(context.state, item, entry=replace(found.entry, dated_ms=last.at_ms))
     if last.status != "active":
-        is_overdue = last.status == "destroyed" and not last.is_applied
+        is_overdue = last.rule.is_write_off and not last.is_applied
         was_inside = course.end.container or context.timeline.seemed_inside(item, last.number)
         return _place_after(last) if was_inside or is_overdue else None
     return _loose_destination(context, item, course, last)

@@ -610,6 +610,7 @@ def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: boo
         if each.item_class not in context.unmatched and (lots is None or each.item_class in lots):
             amounts.add_amount(each.item_class, each.amount)
     if not holds:
+        amounts.add(context.received_packed.contents(), -1)  # Other goods must keep their holds.
         _release(context, amounts)
     elif lots or effect == "ship" or context.now_ms > context.at_ms + LATE_MS:
         for lot, count in amounts.amounts.items():

@@ -161,6 +161,10 @@ def may_be_innocent(
     if path is None or not isinstance(action := actions.get(int(path["action"])), SupplyCapture):
         return False
     names = subjects_at(action, path["field"])
+    if result.code == "supply.not_receiver":  # An undelivered shipment may have come back.
+        return any(it and it.custodian == member for it in (custody_of(state, it) for it in names))
+    if result.code == "supply.already_commissioned" and path["field"].startswith("outputs"):
+        return any(Timeline(state).is_output(it, member) for it in names)  # It may be a correction.
     if result.code not in HOLD_CODES:
         return _lacks_return(state, member, action, result.code, names)
     # The event may only be late, unless a hold had begun when it happened.

@@ -228,7 +228,8 @@ def test_receipt_and_unpacking_of_quantities_are_implied(bulk: SupplyHarness) ->
     # The receipt arrives late, and confirms the loose bags only once.
     assert bulk.receive("hospital", PALLET, quantities=bags(10)) == OK
     assert queries.shipments_to(bulk.state, "hospital", limit=9) == ()
-    assert bulk.receive("hospital", quantities=bags(1)).code == "supply.not_in_transit"
+    # The case that had left the pallet can still explain a receipt of 10.
+    assert bulk.receive("hospital", quantities=bags(11)).code == "supply.not_in_transit"
     # Nothing is taken from a container that the event ships.
     assert bulk.ship("hospital", "pharmacy", PALLET, quantities=bags(8)).code == "supply.not_enough"
     assert bulk.ship("hospital", "pharmacy", PALLET, quantities=bags(7)) == OK
