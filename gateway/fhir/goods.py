@@ -22,6 +22,9 @@ _GTIN_SYSTEM: Final = re.compile(
     r"https?://(www\.)?gs1\.org(/gtin)?/?|urn:oid:(2\.51\.1\.1|1\.3\.160)|.*/NamingSystem/gs1(-di)?"
 )
 _LEADING_GTIN: Final = re.compile(r"(?:\]..)?\W?01[)}]? ?([0-9]{14})")
+_SCANNED: Final = re.compile(rf"{_LEADING_GTIN.pattern}|urn:epc:|https?://.*/(01|gtin)/[0-9]{{8}}")
+_LOT_EXTENSION: Final = re.compile(r"((lot|batch)[-_]?number|[-_/](lot|batch))$", re.IGNORECASE)
+"""R4 has no element for the lot of an administration, so vendors define their own."""
 _NEXT_FIELD: Final = re.compile(".(10.|21.|1[17][0-9]{6})")
 _CODINGS: Final = tuple(
     f"{each}.coding"
@@ -52,16 +55,16 @@ _VALUES: Final = (
     "valueString",
     *(f"{_CONCEPT}.text", f"{_CONCEPT}.coding.code", f"{_CONCEPT}.coding.display"),
 )
-_LOINC_LOT, _LOINC_UDI = "30959-1", "74711-3"
+LOINC_LOT, LOINC_UDI = "30959-1", "74711-3"
 _ANY_YEAR: Final = 2_000
 
 
 def goods_in(resource: Resource) -> Iterator[Goods]:
     """Yields the goods that `resource` and the resources inside it state. If elements contradict
     each other, it yields every combination, so the caller must limit how many it takes."""
-    yield from _combined(*_stated(resource))
+    yield from _stated(resource)
     for _, related in objects_at(resource, _RELATED):
-        yield from _combined(*_stated({"identifier": related}))
+        yield from _stated({"identifier": related})
     for used in goods_used(resource):
         yield from goods_named(used)
     for _, inner in objects_at(resource, ("contained", "entry.resource", "component")):
@@ -103,12 +106,18 @@ def identifiers_used(resource: Resource) -> Iterator[tuple[str, str]]:
         yield from (("".join(_texts(each, "system")), it) for it in _texts(each, "value"))
 
 
+def is_scanned(code: str) -> bool:
+    """Returns whether `code` looks like a whole GS1 barcode or URI."""
+    return _SCANNED.match(code) is not None
+
+
 def _combined(
     gtins: list[str], lots: list[str], serials: list[str], barcodes: list[str]
 ) -> Iterator[Goods]:
     # Staff scan a whole barcode into the element for a lot or serial number.
+    typed = {each.strip() for it in lots for each in re.split("[,;]", it)} - {""}
     for text in (each for it in (*lots, *serials) for each in re.split("[,;]", it)):
-        if _LEADING_GTIN.match(text := text.strip()) or text.startswith(("http", "urn:")):
+        if is_scanned(text := text.strip()):
             yield from _combined([], [], [], [text])
     for barcode in barcodes:
         gtin, lot, serial = _scanned(barcode.replace(" ", ""))
@@ -126,6 +135,8 @@ def _combined(
     columns = (map(_gtin, gtins), map(str.strip, lots), map(str.strip, serials))
     gtins, lots, serials = (sorted(set(each) - {""}) or [""] for each in columns)
     yield from filter(any, product(gtins, lots, serials))
+    if len(typed) > 1 and any(gtins):  # The GTIN may be that of only one of them.
+        yield from (("", it, "") for it in sorted(typed))
 
 
 def bare(lot: str) -> str:
@@ -135,13 +146,13 @@ def bare(lot: str) -> str:
 
 def readings(lot: str) -> set[str]:
     """Returns the `bare` lot numbers that typed text, such as `Lot# A-1/B2`, may stand for."""
-    words = re.split(r"[\s/#:+&()|]+", lot, maxsplit=8)
+    words = re.split(r"[\s/#:+&()\[\]|]+", lot, maxsplit=8)
     whole = lot, _DATED_LOT.sub("", lot), _TITLE.sub("", lot), unicodedata.normalize("NFKC", lot)
     return set(map(bare, (*whole, *words))) - {""}
 
 
-def _stated(resource: Resource) -> tuple[list[str], list[str], list[str], list[str]]:
-    """Returns the unchecked GTINs, lots, serial numbers and barcodes in a resource itself."""
+def _stated(resource: Resource) -> Iterator[Goods]:
+    """Yields the goods in a resource itself."""
     gtins = _texts(resource, "udiCarrier.deviceIdentifier")
     lots = _texts(resource, "lotNumber", "batch.lotNumber", "instance.identifier.value")
     serials = _texts(resource, "serialNumber")
@@ -149,23 +160,35 @@ def _stated(resource: Resource) -> tuple[list[str], list[str], list[str], list[s
     for text in _texts(resource, "udiCarrier.carrierAIDC"):
         with suppress(ValueError):  # Only a record that bypassed the gateway has invalid base64.
             barcodes.append(b64decode(text).decode("latin-1"))
-    codes = set[str]()
+    codes, loose = set[str](), list[str]()
     for place, each in objects_at(resource, (*_CODINGS, "identifier", *_USED)):
         values, kinds = _texts(each, "code", "value"), _texts(each, "type.coding.code")
         if "SNO" in kinds:
             serials += values
-        elif "LOT" in kinds and place.startswith("identifier"):
-            lots += values  # In a reference, it could rule out the GTIN of another reference.
+        elif "LOT" in kinds:
+            (lots if place.startswith("identifier") else loose).extend(values)
         elif "UDI" in kinds or _GTIN_SYSTEM.fullmatch(str(each.get("system"))):
             gtins += values
             barcodes += values
         else:
             codes.update(values)
-    if _LOINC_LOT in codes:
+    if LOINC_LOT in codes:
         lots += _texts(resource, *_VALUES)
-    if _LOINC_UDI in codes:
+    if LOINC_UDI in codes:
         barcodes += _texts(resource, *_VALUES)
-    return gtins, lots, serials, barcodes
+    yield from _combined(gtins, lots, serials, barcodes)
+    yield from _loose(resource, loose, codes)
+
+
+def _loose(resource: Resource, lots: list[str], codes: set[str]) -> Iterator[Goods]:
+    """Yields the `lots`, lot extensions and scanned `codes` whose place does not say what they
+    belong to. Each stands alone, so that it cannot rule out other goods."""
+    for _, each in objects_at(resource, ("extension",)):
+        lots += _texts(each, "valueString") if _LOT_EXTENSION.search(str(each.get("url"))) else ()
+    if lots:
+        yield from _combined([], lots, [], [])
+    for code in sorted(filter(_SCANNED.match, codes)):
+        yield from _combined([], [], [], [code])
 
 
 def _texts(element: Resource, *paths: str) -> list[str]:

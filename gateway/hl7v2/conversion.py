@@ -24,7 +24,7 @@ from node.operator.hl7_senders import NEVER_IGNORED, Sender
 MERGES: Final = ("ADT^A34", "ADT^A40", "ADT^A47")
 _PERSONS_MAX: Final = 16
 _ADMISSIONS: Final = [f"ADT^A{each:02}" for each in (*range(1, 9), 11, 12, 13, 28, 31, 38, 60)]
-_ONLY_GOODS: Final = ("RAS^O01", "RAS^O17", "RDS^O01", "RDS^O13")
+_ONLY_GOODS: Final = ("RAS^O01", "RAS^O17", "RDS^O01", "RDS^O13", "RGV^O01", "RGV^O15")
 """Administrations and dispensings, of which only the lots and barcodes are kept, for recalls."""
 _MAPPERS: Final = {
     **dict.fromkeys(_ONLY_GOODS, warn_of_doses),
@@ -82,7 +82,8 @@ def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
     if event in _MAPPERS:
         builder.patient = {"reference": persons[0].patient.placeholder}
         _MAPPERS[event](builder, message)
-        add_other_goods(builder, message)
+        has_results = _MAPPERS[event] not in (warn_of_doses, add_document)
+        add_other_goods(builder, message, has_results=has_results)
     return Conversion(
         event,
         persons,

@@ -6,12 +6,15 @@ A message rarely says whether a device is an implant or an analyzer, so none bec
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from gateway.fhir.goods import LOINC_LOT, LOINC_UDI, is_scanned
 from gateway.fhir.names import GOODS_USED
 from gateway.hl7v2.datatypes import Element, identity, words
 from gateway.hl7v2.message import Segment
 
-BARCODE_FIELDS: Final = {"OBX": 18, "PRT": 10, "RXA": 25}
-LOT_FIELDS: Final = {"RXA": 15, "RXD": 18}
+BARCODE_FIELDS: Final = {"OBX": 18, "PRT": 10, "RXA": 25, "RXG": 25}
+LOT_FIELDS: Final = {"RXA": 15, "RXD": 18, "RXG": 19}
+DRUG_FIELDS: Final = {"RXA": 5, "RXD": 2, "RXG": 4}
+_RESULTS: Final = {LOINC_LOT: "lot", LOINC_UDI: "identifier"}
 _DETAILS: Final = {
     "PRT": {"identifier": 16, "lot": 19, "serial": 20},
     **{name: {"lot": position} for name, position in LOT_FIELDS.items()},
@@ -21,6 +24,21 @@ _DETAILS: Final = {
 def has_unread_goods(segment: Segment) -> bool:
     positions = BARCODE_FIELDS.get(segment.name), *_DETAILS.get(segment.name, {}).values()
     return any(map(segment.is_unread, filter(None, positions)))
+
+
+def coded_goods(segment: Segment) -> Iterator[Element]:
+    """Yields a `GOODS_USED` extension for a drug whose code is a scanned barcode, and for each
+    value of a result that is a lot or barcode. It is for segments that become no resource."""
+    name, texts = "identifier", []
+    if position := DRUG_FIELDS.get(segment.name):
+        texts = [*filter(is_scanned, [segment.value(position)])]
+    elif segment.name == "OBX" and (name := _RESULTS.get(segment.value(3), "")):
+        is_withdrawn = segment.value(11) in ("D", "W")
+        texts = (
+            [] if is_withdrawn else [it.component() or words(it) for it in segment.repetitions(5)]
+        )
+    for text in filter(str.strip, texts):
+        yield {"url": GOODS_USED, "extension": [{"url": name, "valueString": text}]}
 
 
 def unread_goods(segments: Iterable[Segment]) -> Iterator[Element]:

@@ -15,7 +15,14 @@ from gateway.fhir.goods import goods_in
 from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import DELETED, Builder, comment, is_restricted, key_of, required
 from gateway.hl7v2.datatypes import Element, coded, identity, quantity
-from gateway.hl7v2.devices import BARCODE_FIELDS, LOT_FIELDS, has_unread_goods, unread_goods
+from gateway.hl7v2.devices import (
+    BARCODE_FIELDS,
+    DRUG_FIELDS,
+    LOT_FIELDS,
+    coded_goods,
+    has_unread_goods,
+    unread_goods,
+)
 from gateway.hl7v2.message import SEGMENTS_MAX, Field, Message, Rejected, Segment
 from gateway.hl7v2.report_context import ReportContext
 from gateway.hl7v2.resources import ADDENDUM, NO_CONTENT, UNNAMED, Fact, placeholder_of
@@ -26,7 +33,6 @@ _COMPARATORS: Final = ("", "=", "<", "<=", ">", ">=")
 _WITHDRAWN: Final = ("D", "W")
 _AMENDING: Final = frozenset("ABCDMNUWX")
 """The statuses (OBR-25, OBX-11) that refer to an earlier report or result."""
-_DRUG_FIELDS: Final = {"RXA": 5, "RXD": 2}
 _DOCUMENT_CHANGES: Final = ("T03", "T04", "T07", "T08", "T11")
 _DEFAULTS: Final = {"status": "unknown", "code": {"text": UNNAMED}}
 _DOCUMENT_DEFAULTS: Final = {"status": "current", "content": NO_CONTENT}
@@ -176,31 +182,32 @@ def add_observations(
 
 
 def warn_of_doses(builder: Builder, message: Message) -> None:
-    """Tells the sender of an administration (RAS) or dispensing (RDS) how little is stored."""
+    """Tells the sender of a RAS, RDS or RGV message how little is stored."""
     text = "doses are not stored, only lots and barcodes for recalls; use the FHIR API for doses"
     builder.warn(message.header, 9, "hl7v2.left_out", text)
-    for segment in filter(_may_be_given, message.all(*_DRUG_FIELDS)):
-        if not has_unread_goods(segment):
+    for segment in filter(_may_be_given, message.all(*DRUG_FIELDS)):
+        if not (has_unread_goods(segment) or any(coded_goods(segment))):
             text = "the drug has no lot or barcode, so no recall can find the patient; send its lot"
             builder.warn(segment, LOT_FIELDS[segment.name], "hl7v2.left_out", text)
 
 
-def add_other_goods(builder: Builder, message: Message) -> None:
-    """Adds an Observation for each device or drug that belongs to no result or vaccination."""
+def add_other_goods(builder: Builder, message: Message, *, has_results: bool) -> None:
+    """Adds an Observation for each device or drug that belongs to no result or vaccination.
+    `has_results` is false if the message's OBX and RXA segments become no resources."""
     options = {"per_patient": True, "is_restricted": is_restricted(message.segments)}
-    for segment in filter(_may_be_given, message.all("OBX", "PRT", *_DRUG_FIELDS)):
-        for used in unread_goods([segment]):
+    for segment in filter(_may_be_given, message.all("OBX", "PRT", *DRUG_FIELDS)):
+        for used in (*unread_goods([segment]), *(() if has_results else coded_goods(segment))):
             text = ", ".join(f"{it['url']} {it['valueString']}" for it in used["extension"])
-            key, time, goods = text, None, [used]
-            if drug := _DRUG_FIELDS.get(segment.name):
+            key, time = text, None
+            if drug := DRUG_FIELDS.get(segment.name):
                 text = f"{datatypes.label(segment.field(drug)) or UNNAMED}, {text}"
                 # Another dose of a lot is new care, even after an erasure or an acknowledgment.
-                key, time = key_of(text, segment.value(3)), builder.time(segment, 3)
-                lots = [it for it in used["extension"] if it["url"] == "lot"]
-                if 1 < len(lots) < len(used["extension"]):  # The barcode is only one ingredient's.
-                    goods.append({**used, "extension": lots})
+                if segment.name == "RXG":  # It has no time of its own.
+                    key = key_of(text, message.header.value(7))
+                else:
+                    key, time = key_of(text, segment.value(3)), builder.time(segment, 3)
             elements: Element = {
-                "extension": goods,
+                "extension": [used],
                 "status": "final",
                 "code": {"text": f"{'Drug' if drug else 'Device'} named in a message"},
                 "subject": builder.patient,

@@ -84,6 +84,11 @@ def noted(**value: Any) -> Any:
     return use("Observation", status="final", code={"text": "Dose"}, component=[part])
 
 
+def extended(name: str) -> Any:
+    lot = {"url": f"https://example.org/{name}", "valueString": "L1"}
+    return given({"display": "Heparin"}, extension=[lot])
+
+
 def around(kind: str, inner: Any, **more: Any) -> Any:
     link = {"url": "https://example.org/part", "valueReference": {"reference": "#i"}}
     return use(kind, code={"text": "x"}, contained=[inner | {"id": "i"}], extension=[link], **more)
@@ -144,6 +149,18 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Contained": ([given({"reference": "#d"}, contained=[DRUG | {"id": "d"}])], "", "", NO_SERIAL),
     "Mixed": ([DRUG, MIXTURE, given(SECOND)], "", "", NO_SERIAL),
     "Withdrawn": ([DRUG, given(FIRST, status="entered-in-error")], None, None, None),
+    "Diluent": ([shot("V7, L1", OTHER)], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Bracketed": ([shot("L1[diluent D7]", PRODUCT)], NO_LOT, "", NO_SERIAL),
+    "Untyped": ([device(identifier=[{"value": f"(01){PRODUCT}(10)L1"}])], "", "", NO_SERIAL),
+    "Linked": ([given({"identifier": {"value": f"https://id.gs1.org/{PACK}"}})], "", "", ""),
+    "Bedside": ([device(type={"coding": [{"code": f"01{PRODUCT}10L1"}]})], "", "", NO_SERIAL),
+    "Referred": ([given({"identifier": LOT_IDENTIFIER})], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Vendor": ([extended("medicationLotNumber")], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Slot": ([extended("slot")], None, None, None),
+    "Lookalike": (
+        [shot("L1", identifier=[{"value": f"01{OTHER}"}])],
+        *(NO_PRODUCT, NO_PRODUCT, NEITHER),
+    ),
     "Flood": ([shot(",".join(map(str, range(300))))], *("partly_indexed",) * 3),
 }
 
@@ -452,6 +469,15 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
         "Refused": (None, administration("L1", "RE")),
         "Visited": (NO_PRODUCT, administration("L1", kind="ADT^A08")),
         "Compounded": (NO_PRODUCT, administration("L2~L1", f"CP|||||{OTHER}")),
+        "Given": (NO_PRODUCT, ("RGV^O15", 1, "ORC|RE|1", f"RXG|1|||7^Heparin{'|' * 15}L1")),
+        "Labeled": ("", ("RGV^O15", 1, "ORC|RE|1", f"RXG|1|||7^Heparin{'|' * 21}{bad}")),
+        "Bedside": ("", ("RAS^O17", 1, "ORC|RE|1", f"RXA|0|1|20230201||{bad}^Heparin")),
+        "Noted": (NO_PRODUCT, (*administration(""), "OBX|1|ST|30959-1^^LN||L2~L1||||||F")),
+        "Struck": (None, (*administration(""), "OBX|1|ST|30959-1^^LN||L1||||||W")),
+        "Operated": (
+            "",
+            ("MDM^T02", 1, f"TXA|1|OP{'|' * 10}9", f"OBX|1|ST|74711-3^^LN||{bad}||||||F"),
+        ),
         "Wrapped": (NO_PRODUCT, ("RDS^O13", 1, f"ORC|RE|1\nRXD|1|7^Heparin{'|' * 16}L1")),
         "Dispensed": (NO_PRODUCT, ("RDS^O13", 1, "ORC|RE|1", f"RXD|1|7^Heparin{'|' * 16}L1")),
     }
