@@ -147,6 +147,7 @@ def extension_of(gateway: Gateway) -> Extension:
             gateway.index_status,
             gateway.chain.member,
             gateway.supply.products.key,
+            cleared=gateway.cleared_recalls,
         )
         app[API].waiting_goods = gateway.supply.waiting_goods
         app[API].is_capturing = gateway.supply.is_capturing

@@ -6,7 +6,7 @@ caller, and one that cannot be read is counted, so that the caller knows that th
 
 import hmac
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import cache, partial
 from typing import Final, NamedTuple
@@ -21,6 +21,7 @@ from gateway.fhir.search.entry import Entry
 from gateway.fhir.search.extract import goods_tokens
 from gateway.fhir.search.parameters import WITHOUT_GTIN
 from gateway.fhir.supported import DRUG_TYPES, USING_TYPES
+from gateway.index.cleared_recalls import ClearedRecalls, Input
 from gateway.index.record_index import RecordIndex
 from gateway.records.reading import Opened
 from gateway.repository.context import Context
@@ -30,9 +31,9 @@ from gateway.repository.search_results import open_and_index
 from ledger import queries
 from ledger.identity.links import person_of
 from ledger.ids import owner_of
-from ledger.schema.goods import NEVER
+from ledger.schema.goods import NEVER, PRODUCT_SHARE
 from ledger.schema.quality import ACKNOWLEDGMENT
-from ledger.state import StateReader, decoded
+from ledger.state import NotingState, StateReader, decoded
 from ledger.supply.queries.alerts import Recorded, SupplyAlertKind
 from ledger.supply.queries.given import Kits, RecordedPackings
 
@@ -99,38 +100,60 @@ def recall_alerts(
     member: str,
     key_of: Callable[[str], bytes | None],
     state: StateReader,
+    height: int = 0,
+    *,
+    cleared: ClearedRecalls | None = None,
 ) -> Recorded | None:
-    """Returns a function for one query, which returns an alert if a patient's record that was
-    written since a time may name a recall's goods. It identifies nobody, so no read is logged.
-    Returns None if no record can name goods, which spares the query from checking every recall."""
-    is_complete = status.is_complete()
+    """Returns the alerts of one query about the patients' records that may name recalled goods. It
+    identifies nobody, so no read is logged. `state` is that of the block at `height`. Returns None
+    if no record can name goods."""
+    is_complete, start = status.is_complete(), None
     with suppress(DatabaseProblem):
         if is_complete and not index.may_have_goods():
             return None
-    view = decoded(state)
+        start = cleared.start(state, height) if cleared and is_complete else None
+    view = decoded(shared := NotingState(state))
     packings, serials = RecordedPackings(view, member), cache(partial(_serials, index))
+    kit_terms, plain = set[Input](), decoded(state)
 
-    def newest_ms(goods: RecalledGoods) -> int:
-        found = _matches(index, view, goods, serials())
-        own = (it for it in found if not queries.organization_of_owner(view, owner_of(it.record)))
+    def noted_key_of(gtin: str) -> bytes | None:
+        shared.prefixes.add(PRODUCT_SHARE.prefix)
+        return key_of(gtin)
+
+    def newest_ms(goods: RecalledGoods, inputs: set[Input]) -> int | None:
+        """Returns None if no record has the terms of `goods`, which it adds to `inputs`."""
+        inputs |= (terms := set(goods.terms(serials())))
+        if not (candidates := list(index.with_goods(terms))):
+            return None
+        found = _matches(index, plain, goods, candidates)
+        own = (it for it in found if not queries.organization_of_owner(plain, owner_of(it.record)))
         return max((it.changed_ms for it in own), default=-1)
 
     @cache  # Any member can record packings that concern every recall.
-    def newest_kit_ms(kits: Kits) -> int:
-        (goods := RecalledGoods(view, key_of)).add_kits(kits)
-        return newest_ms(goods)
+    def newest_kit_ms(kits: Kits) -> int | None:
+        (goods := RecalledGoods(view, noted_key_of)).add_kits(kits)
+        return newest_ms(goods, kit_terms)
 
     def alert(recall: bytes, since_ms: int) -> SupplyAlertKind | None:
+        goods, inputs = (
+            RecalledGoods(decoded(own := NotingState(state)), noted_key_of),
+            set[Input](),
+        )
         try:
-            groups = (goods := RecalledGoods(view, key_of)).add_recall(recall, packings)
-            times = [newest_ms(goods), *map(newest_kit_ms, groups)]
+            groups = goods.add_recall(recall, packings)
+            found = newest_ms(goods, inputs), *map(newest_kit_ms, groups)
         except DatabaseProblem:  # The ledger's own alerts must still be listed.
             return "recall.unclear"
-        if max(times) >= since_ms:
+        times = [it for it in found if it is not None]
+        if cleared and start and not times:
+            cleared.clear(start, recall, inputs | own.prefixes, kit_terms | shared.prefixes)
+            kit_terms.clear()
+            shared.prefixes.clear()
+        if max(times, default=-1) >= since_ms:
             return "recall.dispensed"
         return None if is_complete else "recall.unclear"
 
-    return alert
+    return Recorded(alert, start.recalls if start else None)
 
 
 def _people(
@@ -142,7 +165,10 @@ def _people(
         recalled = RecalledGoods(state, key_of)
         for kits in recalled.add_recall(recall, RecordedPackings(state, store.chain.member)):
             recalled.add_kits(kits)
-        for match in _matches(store.record_index, state, recalled, _serials(store.record_index)):
+        candidates = store.record_index.with_goods(
+            set(recalled.terms(_serials(store.record_index)))
+        )
+        for match in _matches(store.record_index, state, recalled, candidates):
             if queries.organization_of_owner(state, owner := owner_of(match.record)) is None:
                 by_ids[person_of(state, owner).merged(owner)].append(match)
     # A page token must not reveal a patient whose records the caller may not read.
@@ -162,12 +188,16 @@ def _serials(index: RecordIndex) -> Serials:
 
 
 def _matches(
-    index: RecordIndex, state: StateReader, recalled: RecalledGoods, serials: Serials
+    index: RecordIndex,
+    state: StateReader,
+    recalled: RecalledGoods,
+    candidates: Iterable[tuple[bytes, Entry]],
 ) -> list[_Match]:
-    """Returns the records that say that recalled goods were used, each with its surest match."""
+    """Returns the records that say that recalled goods were used, each with its surest match.
+    `candidates` are those that have the goods' terms."""
     cautions_of = cache(lambda goods: list(recalled.matches(goods)))
     pending: list[tuple[_Match, Entry]] = []
-    for record, entry in index.with_goods(set(recalled.terms(serials))):
+    for record, entry in candidates:
         stated = [
             # A copied lot may have been a typing error, unless the shared Medication still has it.
             (it, each if _is_stated(it, entry) else _doubted(each))

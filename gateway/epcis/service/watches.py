@@ -6,7 +6,7 @@ the result, and the store remembers which keys its latest blocks wrote.
 
 import asyncio
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from hashlib import sha256
 from typing import Final, Generic, NamedTuple, TypeVar
 
@@ -14,7 +14,7 @@ from gateway.core.chain import Chain
 from ledger import queries
 from ledger.schema.goods import CONTAINER, EVENT_COUNT, HOLDING
 from ledger.schema.stock import BLOCKED, CARD, HOLD_LOG, UNMATCHED, UNNAMED
-from ledger.state import DecodedState, Overlay, StateReader
+from ledger.state import DecodedState, NotingState, Overlay
 from ledger.supply.custody import custody_of
 from ledger.supply.debts import unbacked
 from ledger.supply.holdings import holdings_of, parts_of
@@ -31,22 +31,6 @@ class Subject(NamedTuple):
     caller: bytes
     term: int
     goods: tuple[str, ...]
-
-
-class _NotingState:
-    """A `StateReader` that notes the `prefixes` that it scans. A key counts as a prefix."""
-
-    def __init__(self, state: StateReader) -> None:
-        self._state = state
-        self.prefixes: set[bytes] = set()
-
-    def get(self, key: bytes) -> bytes | None:
-        self.prefixes.add(key)
-        return self._state.get(key)
-
-    def scan(self, prefix: bytes, after: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        self.prefixes.add(prefix)
-        return self._state.scan(prefix, after)
 
 
 class _Watch(Generic[T]):
@@ -146,7 +130,7 @@ class Watches(Generic[T]):
         found = []
         with self._chain.snapshot() as snapshot:
             for caller, term, goods in subjects:
-                state = DecodedState(noting := _NotingState(snapshot))
+                state = DecodedState(noting := NotingState(snapshot))
                 is_active = queries.is_active(state, caller, term)
                 text = repr((is_active, [_entries(state, self._chain.member, it) for it in goods]))
                 found.append((sha256(text.encode()).digest()[:FINGERPRINT_BYTES], noting.prefixes))

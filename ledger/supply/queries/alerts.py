@@ -195,8 +195,12 @@ class AlertPage(NamedTuple):
     next: bytes | None
 
 
-Recorded: TypeAlias = Callable[[bytes, int], SupplyAlertKind | None]
-"""A function that returns a recall's alert, if any, for medical records written since a time."""
+class Recorded(NamedTuple):
+    """A member's medical records. `alert` returns a recall's alert, if any, for those written since
+    a time. `recalls` has those that they may match, as sources, or is None if any may."""
+
+    alert: Callable[[bytes, int], SupplyAlertKind | None]
+    recalls: set[str] | None
 
 
 class View:
@@ -273,9 +277,9 @@ def _recalls(view: View, after: bytes) -> Found:
     """Yields the alerts of open recalls, class I first."""
     packings = RecordedPackings(view.state, view.member)
     near = _near_recalls(view, packings)
-    # A medical record can name a lot without its product, so it may match any recall.
+    of_records = view.recorded.recalls if view.recorded else set()
     every = sources_of(view.state, ANY_GOODS, after)
-    for source in every if near is None or view.recorded else sorted(near):
+    for source in every if near is None or of_records is None else sorted(near | of_records):
         key, recall = source.encode(), recall_in(source)
         if key <= after:
             continue
@@ -354,7 +358,7 @@ def _of_recall(
             if any(listed(view.state, recall, index, lot, view.member, new)):
                 lots.setdefault(kind, {})[lot.removesuffix(SOME_PACKS)] = None
     since_ms = answer.acknowledged_ms if answer and answer.covered == entry.covered else 0
-    if view.recorded and (of_records := view.recorded(recall, since_ms)):
+    if view.recorded and (of_records := view.recorded.alert(recall, since_ms)):
         lots[of_records] = lots.get(of_records) or dict.fromkeys(entry.scope)
     return tuple(
         SupplyAlert(kind, recall.hex(), entry.opened_ms, _details(found))

@@ -494,7 +494,7 @@ async def list_supply_alerts(call: Call) -> SupplyAlerts:
         of_stock = stock_alerts(recent_use(call, state, member, now_ms))
         is_own = member == call.authenticated.member  # Medical records are not common data.
         records = call.api.recorded_goods.get(member) if is_own else None
-        recorded = records(state) if records else None
+        recorded = records(state, state.header.height) if records else None
         page = open_alerts(
             state, member, now_ms, ALERTS_LISTED_MAX, after, of_stock, recorded=recorded
         )

@@ -157,7 +157,7 @@ class ApiState:
     """Returns a member's goods whose dispensing or damaged arrival waits in the gateway, if any."""
     is_capturing: Callable[[str], bool] = lambda _: False
     """Returns whether the gateway may have events of a member that it has not tried to commit."""
-    recorded_goods: dict[str, Callable[[StateReader], Recorded | None]] = field(
+    recorded_goods: dict[str, Callable[[StateReader, int], Recorded | None]] = field(
         default_factory=dict
     )
     """Compares recalls with medical records, for the member whose gateway this node runs."""

@@ -936,3 +936,95 @@ def test_the_index_terms_find_every_record_that_matches(scope: str) -> None:
             assert indexed & set(recalled.terms(Serials(entry.goods))), (gtin, lot, serial)
             matched += 1
     assert matched
+
+
+def unchecked(market: Market) -> set[str]:
+    """Returns the recalls that the next query of alerts checks against B's records."""
+    with market.harness.solo.store.snapshot() as state:
+        start = market.harness.b.gateway.cleared_recalls.start(state, state.header.height)
+    return {it.partition(" ")[2] for it in start.recalls}
+
+
+async def test_unrelated_recalls_are_checked_against_the_records_once(market: Market) -> None:
+    await write(market, "Ames", shot("L1"), device(serialNumber="7"))
+    await market.register(PRODUCT)
+    await market.register(OTHER)
+    matching, *others = [await market.recall(names.lot(PRODUCT, f"L{it}")) for it in range(1, 21)]
+    assert unchecked(market) == {matching, *others}
+    assert await alert_kinds(market) == ["recall.dispensed"]
+    await write(market, "Bell", shot("K1"), shot("K2", OTHER))
+    for number in range(70):  # The store forgets the keys of older blocks.
+        await market.a.captured(commissioning(names.pack(OTHER, str(number))))
+    assert unchecked(market) == {matching}
+    assert await alert_kinds(market) == ["recall.dispensed"]
+    await write(market, "Cole", shot("l-2"))
+    assert unchecked(market) == {matching, others[0]}
+    assert await alert_kinds(market) == ["recall.dispensed"] * 2
+
+
+def cause(name: str) -> Any:
+    """Returns an event after which the lot K1 of `OTHER` may contain `PACK`."""
+    kit = names.pack(OTHER, "S0")
+    if name == "mixing":
+        return {it: commissioning()[it] for it in ("eventTime", "eventTimeZoneOffset")} | {
+            "type": "TransformationEvent",
+            "inputQuantityList": [{"epcClass": names.link(LOT), "quantity": 1}],
+            "outputQuantityList": [{"epcClass": names.link(names.lot(OTHER, "K1")), "quantity": 1}],
+        }
+    unknown = [names.pack(PRODUCT, "UNKNOWN")] if name == "rejected" else []
+    return events.packing("manufacturer", kit, [PACK, *unknown], AT_MS + 1)
+
+
+@pytest.mark.parametrize(
+    ("scope", "before", "after"),
+    [
+        (LOT, [], [shot("L1")]),
+        (LOT, [], [device(serialNumber=SERIAL)]),
+        (LOT, [], [shot(",".join(map(str, range(300))))]),
+        (LOT, [shot("K1")], ["mixing"]),
+        (LOT, [shot("K1")], ["rejected"]),
+        (LOT, ["rejected"], [shot("K1")]),
+        (LOT, [device(serialNumber="NEW")], ["L1"]),
+        (f"01/{PRODUCT}", [shot("L7")], ["L7"]),
+        (names.pack(PRODUCT, "NEW"), [shot("L7")], ["L7"]),
+    ],
+)
+async def test_a_checked_recall_alerts_once_a_record_matches(
+    market: Market, scope: str, before: list[Any], after: list[Any]
+) -> None:
+    await market.register(PRODUCT)
+    await market.register(OTHER)
+    kits = events.commissioning(
+        "manufacturer", [names.pack(OTHER, "S0")], "K1", "2031-06-30", AT_MS
+    )
+    await market.a.captured(commissioning(), kits)
+    await write(market, "Spared", shot("M1"))
+    await market.recall(scope)
+    for steps, kinds in ((before, []), (after, ["recall.dispensed"])):
+        for each in steps:
+            if isinstance(each, dict):
+                await write(market, "Ames", each)
+            elif each.startswith("L"):
+                new = [names.pack(PRODUCT, "NEW")]
+                made = events.commissioning("manufacturer", new, each, "2031-06-30", AT_MS)
+                await market.a.captured(made)
+            else:
+                await market.a.post("/events", document(cause(each)))
+        assert await alert_kinds(market) == kinds
+        assert len(unchecked(market)) == len(kinds)
+
+
+async def test_a_slow_query_does_not_clear_a_recall_that_now_matches(market: Market) -> None:
+    gateway, store = market.harness.b.gateway, market.harness.solo.store
+    await write(market, "Ames", shot("L7"))
+    await market.register(PRODUCT)
+    recall = await market.recall(f"01/{PRODUCT}")
+    sources = gateway.record_index, gateway.index_status, B, lambda _: None
+    with store.snapshot() as state:
+        slow = recall_alerts(*sources, state, state.header.height, cleared=gateway.cleared_recalls)
+        made = events.commissioning("manufacturer", [PACK], "L7", "2031-06-30", AT_MS)
+        await market.a.captured(made)
+        assert unchecked(market) == {recall}
+        assert slow is not None
+        assert slow.alert(bytes.fromhex(recall), 0) is None
+    assert unchecked(market) == {recall}
