@@ -175,7 +175,9 @@ def _stated(resource: Resource) -> Iterator[Goods]:
     if LOINC_LOT in codes:
         lots += _texts(resource, *_VALUES)
     if LOINC_UDI in codes:
-        barcodes += _texts(resource, *_VALUES)
+        values = _texts(resource, *_VALUES)
+        barcodes += values
+        codes.update(it.strip() for each in values for it in re.split("[\n,;~]", each))
     yield from _combined(gtins, lots, serials, barcodes)
     yield from _loose(resource, loose, codes)
 

@@ -11,7 +11,7 @@ from itertools import groupby
 from typing import Any, Final
 
 from client.fhir_json import Number
-from gateway.fhir.goods import goods_in
+from gateway.fhir.goods import LOINC_LOT, LOINC_UDI, goods_in
 from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import DELETED, Builder, comment, is_restricted, key_of, required
 from gateway.hl7v2.datatypes import Element, coded, identity, quantity
@@ -174,7 +174,10 @@ def add_observations(
         own = builder.numbered("file", key, identity(obx.field(3)), obx.value(4))
         files = _Files(builder, own)
         if not files.add(obx):
-            _add_observation(builder, each, Fact(series=parent), shared, options)
+            # Another lot or device must not replace the one that a recall may have to find.
+            is_goods = obx.value(3) in (LOINC_LOT, LOINC_UDI)
+            series = key_of(parent, _text(each)) if is_goods else parent
+            _add_observation(builder, each, Fact(series=series), shared, options)
         else:
             status = "current" if files.binaries else "entered-in-error"
             elements = {"status": status, "type": builder.concept(obx, 3)}

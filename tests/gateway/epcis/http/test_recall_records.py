@@ -440,8 +440,11 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
     def administration(lot: str, status: str = "CP", kind: str = "RAS^O17") -> Any:
         return kind, 1, "ORC|RE|1", f"RXA|0|1|20230201||7^Heparin{'|' * 10}{lot}|||||{status}"
 
+    def noting(*barcodes: str, status: str = "F", at: int = 1) -> Any:
+        return "ADT^A08", at, f"OBX|1|ST|74711-3^^LN||{'~'.join(barcodes)}||||||{status}"
+
     bad, good, prt = f"(01){PRODUCT}(10)L1", f"(01){PRODUCT}(10)L2", "PRT|1|AD||EQUIP||||||"
-    feeds = {
+    feeds: dict[str, Any] = {
         "Scanned": ("", dose(bad)),
         "Separated": (NO_LOT, dose(f"01{PRODUCT}10L1\\X1D\\21S")),
         "Typed": ("", dose(PRODUCT, "L1")),
@@ -478,6 +481,10 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
             "",
             ("MDM^T02", 1, f"TXA|1|OP{'|' * 10}9", f"OBX|1|ST|74711-3^^LN||{bad}||||||F"),
         ),
+        "Listed": ("", noting(good, bad)),
+        "Twice": ("", noting(bad), noting(good, at=2)),
+        "Resent": ("", noting(bad), noting(bad, at=2)),
+        "Retracted": (None, noting(bad), noting(bad, status="W", at=2)),
         "Wrapped": (NO_PRODUCT, ("RDS^O13", 1, f"ORC|RE|1\nRXD|1|7^Heparin{'|' * 16}L1")),
         "Dispensed": (NO_PRODUCT, ("RDS^O13", 1, "ORC|RE|1", f"RXD|1|7^Heparin{'|' * 16}L1")),
     }
