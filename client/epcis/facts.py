@@ -44,7 +44,14 @@ from ledger.schema.supply_fields import (
     Reading,
 )
 from ledger.supply.amounts import amount_of, millionths, rounded
-from ledger.supply.events.steps import can_be_on_ward, is_given, is_movement, names_patient, rule_of
+from ledger.supply.events.steps import (
+    WARD,
+    can_be_on_ward,
+    is_given,
+    is_movement,
+    names_patient,
+    rule_of,
+)
 from ledger.supply.naming import is_pack
 from ledger.supply.quality.conditions import terms_of, verdict_of
 
@@ -149,11 +156,8 @@ def capture_of(
     elif quantities and action.step in {"receiving", "accepting"}:
         with suppress(InvalidMessage):  # One receipt can cover several senders' deliveries.
             action = replace(action, shipper=_member_among(event.sources, parties))
-    elif can_be_on_ward(action):
-        # Only a place can be a ward. Systems also name the goods' owner, wherever those are.
-        places = [each for each in event.sources if each.type == "location"]
-        with suppress(InvalidMessage):
-            action = replace(action, shipper=_member_among(places, parties))
+    if can_be_on_ward(action) and any(_known_term(it.type, (), [WARD]) for it in event.sources):
+        action = replace(action, conditions=tuple(sorted((*action.conditions, WARD))))
     is_optional = not binding or is_movement(action) or verdict_of(action) == "hold"
     action = replace(action, readings=_readings(event, is_optional=is_optional))
     is_report = bool(action.readings) or verdict_of(action) == "hold"

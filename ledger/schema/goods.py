@@ -174,18 +174,17 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     quantity list. Transformations also have `outputs` and `output_quantities`; events with the same
     `transformation` (a hash of its id) describe one transformation together. A `binding` event must
     be consistent with the state and changes it; a non-binding event is only recorded. `conditions`
-    lists persistent dispositions and sensor alerts, sorted. `receiver` is a shipment's recipient,
-    and `tag` an opaque reference to the patient who got the goods. `event` is the event's ledger
-    key, a hash of its eventID. An error declaration copies the event that it reverses, and has its
-    own ledger key in `declaration`.
+    lists persistent dispositions, sensor alerts and `ward_stock`, sorted. `receiver` is a
+    shipment's recipient, and `tag` an opaque reference to the patient who got the goods. `event` is
+    the event's ledger key, a hash of its eventID. An error declaration copies the event that it
+    reverses, and has its own ledger key in `declaration`.
 
     A `vouched` event reports goods delivered or returned by a company outside the consortium, and
     the sender is responsible for it. `labels` names the unregistered products that it commissions.
     `due_ms` says when a shipment should arrive, instead of the consortium's default. If an event
     `may_wait`, a rejection that a missing earlier event could explain is not treated as evidence.
     A `heavy` event weighs more, and may therefore move more lots and search more containers.
-    `shipper` is the member whose goods are received or voided. A member that names itself there
-    receives, writes off or transforms the goods on a ward. `despite_hold` admits that goods on
+    `shipper` is the member whose goods are received or voided. `despite_hold` admits that goods on
     quality hold were given to a patient, so that they leave the stock. A recording that `disputes`
     says that the sender has items which another member's late event took, and makes them suspect.
     An intake, or a receipt from outside, that `awaits_sale` is rejected without blame if a member

@@ -102,7 +102,8 @@ MilliCelsiusRange = tuple[MilliCelsius, MilliCelsius]
 ENDS: Final = "-"
 CONDITIONS_MAX: Final = 80
 Condition = Annotated[str, Meta(max_length=64, pattern=r"^-?[A-Za-z_]+\Z")]
-"""An EPCIS persistent disposition or a sensor alert. A leading "-" unsets the disposition."""
+"""An EPCIS persistent disposition, a sensor alert or `ward_stock`. A leading "-" unsets the
+disposition."""
 
 
 class Amount(Record, frozen=True):

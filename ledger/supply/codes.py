@@ -262,7 +262,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             (
                 "Correct the amount, unpack the container, or list the serial numbers. If the "
-                "goods are on a ward, name one of your GLNs as a location in sourceList."
+                "goods are on a ward, add a source of the type `ward_stock`."
             ),
         ),
         "supply.not_in_container": Explanation(
@@ -277,10 +277,10 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             ),
             (
                 "Check the item's location with GET /v1/items/{epc}. If an outside customer "
-                "returns goods, name it in sourceList. If damaged or returned goods came in a "
-                "container, receive the container. If your own shipment has come back, capture "
-                "`void_shipping` for it. If a ward receives a quantity from your pharmacy, name "
-                "one of your GLNs as a location in sourceList."
+                "returns goods, name it in sourceList. If a quantity came in a container, "
+                "receive the container. If your own shipment has come back, capture "
+                "`void_shipping` for it. If a ward receives a quantity from your pharmacy, add "
+                "a source of the type `ward_stock`."
             ),
         ),
         "supply.not_manufacturer": Explanation(

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from chain.types import DAY_MS, MINUTE_MS, Role
-from ledger.authority import organization_of
 from ledger.request import Request
 from ledger.schema.goods import (
     CONTAINER,
@@ -51,7 +50,7 @@ from ledger.schema.supply_fields import (
     ItemGroups,
     Status,
 )
-from ledger.state import EntryReader, Overlay
+from ledger.state import Overlay
 from ledger.supply import cards
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.blocked import blocked_in
@@ -72,9 +71,9 @@ from ledger.supply.events.metering import reject_excess
 from ledger.supply.events.steps import (
     Rule,
     applies_to,
-    can_be_on_ward,
     is_count,
     is_export,
+    is_on_ward,
     keeps_packed,
 )
 from ledger.supply.histories import append_event
@@ -232,7 +231,7 @@ class EventContext:
         """Whether an event that is marked `despite_hold` has met a quality hold."""
         self.refusal: Rejected | None = None
         """The first hold that a dose has met, if the dose may still turn out to lack goods."""
-        self.is_on_ward = is_on_ward(self.state, organization, action)
+        self.is_on_ward = is_on_ward(action)
         """Whether the event concerns goods that have been dispensed, instead of the stock."""
         self.is_report = False
         """Whether the event is an observation that goods are unusable or out of their range."""
@@ -896,12 +895,6 @@ def alert_corrected(
     if is_loss:
         taken = (taken[0] if taken else context.number), context.number
     CORRECTED.put(context.state, *key, entry=CorrectedEntry(context.now_ms, taken))
-
-
-def is_on_ward(state: EntryReader, member: str, action: SupplyCapture) -> bool:
-    """Returns True if a member with wards names itself as the source of an event's goods."""
-    is_own = action.shipper == member and can_be_on_ward(action)
-    return is_own and organization_of(state, member).role in DISPENSER_ROLES
 
 
 def is_empty(container: ContainerEntry) -> bool:

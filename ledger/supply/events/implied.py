@@ -8,7 +8,7 @@ An implied step never grants custody that a receiving event could not. It may un
 member's item, but the event's own rule then rejects the event, which discards all changes.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import pairwise
 from typing import Final, get_args
 
@@ -44,7 +44,7 @@ from ledger.supply.events.restocking import Restock, return_by_lot
 from ledger.supply.events.shipping import read_shipment
 from ledger.supply.events.steps import IN_STOCK, RETURNED, Effect, is_export
 from ledger.supply.events.vials import has_remainder, is_fresh
-from ledger.supply.holdings import doses_at, holdings_of, in_transit, location_of, loose_at
+from ledger.supply.holdings import doses_at, holdings_of, location_of
 from ledger.supply.late import draws, fillings
 from ledger.supply.late.recounting import containers_of, lots_in
 from ledger.supply.late.sources import Source, Sources
@@ -92,7 +92,8 @@ def imply(context: EventContext) -> None:
 
 
 def _find_on_ward(context: EventContext, quantity: ClassQuantity, field: str) -> None:
-    """Skips a quantity that a ward receives from its pharmacy. Unpacks one that it uses up."""
+    """Checks that the wards had a quantity. Then skips it if they only receive it, or opens
+    dispensed containers for it if they use it up."""
     state, member, lot = context.state, context.organization, quantity.item_class
     wanted = millionths(quantity.amount)
     there = balance_at(context.card(member, lot), context.action.event_time_ms).ward
@@ -103,10 +104,10 @@ def _find_on_ward(context: EventContext, quantity: ClassQuantity, field: str) ->
         return
     doses = doses_at(state, member, lot)
     there += doses.ward + doses.named_ward
-    is_shipped = wanted <= loose_at(state, lot, in_transit(member, member))
-    if wanted <= there and not is_shipped and context.verdict != "hold":
-        context.skipped[lot] = None
-        context.verdict = None  # A release would fall on held goods in the pharmacy.
+    if wanted > there or context.verdict == "hold":  # A ward's quantity cannot be put on hold.
+        raise Rejected("supply.not_in_transit", field)
+    context.skipped[lot] = None
+    context.verdict = None  # A release would fall on held goods in the pharmacy.
 
 
 def unpack_loss(context: EventContext, lot: str, unit: str) -> None:
@@ -619,8 +620,9 @@ def _receive_packed(context: EventContext) -> None:
 
 
 class _PackedReceipt:
-    """Matches the part of a received quantity that no unpacked delivery explains with containers.
-    They arrive whole, and the stock card keeps the rest as `carried` for further receipts."""
+    """Matches a received quantity with whole containers, if unpacked deliveries fall short. A part
+    of a container matches nothing, because receiving the container would hide that goods are
+    missing. The stock card keeps a container's other lots as `carried` for their own receipts."""
 
     def __init__(self, context: EventContext, quantity: ClassQuantity) -> None:
         self._context, self._member = context, context.organization
@@ -628,32 +630,45 @@ class _PackedReceipt:
         self._sender = None if context.action.shipper == self._member else context.action.shipper
 
     def perform(self) -> None:
-        context, key = self._context, (self._member, self._lot)
-        left = short = self._wanted - receivable(context, self._lot, self._sender)
+        context = self._context
+        short = self._wanted - receivable(context, self._lot, self._sender)
         if short <= 0 or self._lot in context.skipped or self._lot in context.unmatched:
             return
+        for count in dict.fromkeys((short, self._wanted)):
+            if self._match(count):
+                context.received_packed.add(context.goods(self._lot, count).contents())
+                return
+
+    def _match(self, wanted: int) -> bool:
+        """Receives containers with exactly the `wanted` amount. Returns False if it finds none."""
+        context, key = self._context, (self._member, self._lot)
         at_ms, lines = context.action.event_time_ms, context.card(*key).lines
-        left -= min(left, self._reported())
-        later = min(left, sum([it.carried for it in lines if it.at_ms > at_ms]))
         since_ms = at_ms - LATE_MS  # An older arrival belongs to another delivery.
-        earlier = sum([it.carried for it in lines if since_ms <= it.at_ms <= at_ms])
-        left = self._fetch(left - later, earlier)
-        if confirmed := later + min(left, earlier):
+        wanted -= _fitting(self._reported(), wanted)
+        confirmed = _fitting([it.carried for it in lines if it.at_ms > at_ms], wanted)
+        cases = self._incoming(wanted - confirmed)
+        wanted -= sum(cases.values())
+        earlier = [it.carried for it in lines if since_ms <= it.at_ms <= at_ms]
+        confirmed += _fitting(earlier, wanted - confirmed)
+        if confirmed < wanted:
+            return False
+        for case in cases:
+            self._fetch(case)
+        if confirmed:
             context.cards[key] = with_receipt(context.card(*key), at_ms, confirmed, since_ms)
             for case in filter(None, [it.container for it in context.card(*key).draws]):
                 if self._was_underway(case):
                     self._note_receipt(case, RemarkEntry("stocked"))
-        if found := short - max(left - earlier, 0):
-            context.received_packed.add(context.goods(self._lot, found).contents())
+        return True
 
     def _was_underway(self, container: str) -> bool:
         last, _ = self._context.timeline.locate(container, self._context.at_ms)
         is_incoming = last and last.is_underway and last.holder == self._member
         return bool(last and is_incoming and self._sender in {None, last.member})
 
-    def _reported(self) -> int:
-        """Returns the amount in the containers that this receipt or a later one lists."""
-        context, at_ms, count = self._context, self._context.at_ms, 0
+    def _reported(self) -> Iterator[int]:
+        """Yields the amount in each container that this receipt or a later one lists."""
+        context, at_ms = self._context, self._context.at_ms
         may_have = context.action.items or context.precedes(self._member, self._lot)
         for case in containers_of(context, self._lot) if may_have else ():
             found = custody(context, case)
@@ -661,48 +676,53 @@ class _PackedReceipt:
             if (is_named or found.outer.dated_ms > at_ms) and self._was_underway(case):
                 chain = (case, *context.timeline.locate(case, at_ms)[1])
                 if is_named or any(map(self._is_listed_later, chain)):
-                    count += max(fillings.level_at(context, case, self._lot, at_ms), 0)
-        return count
+                    yield max(fillings.level_at(context, case, self._lot, at_ms), 0)
 
     def _is_listed_later(self, container: str) -> bool:
-        state, moves = (
-            self._context.state,
-            self._context.timeline.after(container, self._context.at_ms),
-        )
+        state, at_ms = self._context.state, self._context.at_ms
+        moves = self._context.timeline.after(container, at_ms)
         receipts = (it.number for it in moves if it.is_receipt and it.member == self._member)
         implied = (RemarkEntry("arrived"), RemarkEntry("stocked"))  # These count as `carried`.
         return any(REMARK.get(state, it, container) not in implied for it in receipts)
 
-    def _fetch(self, wanted: int, spare: int) -> int:
-        """Receives the containers that best match `wanted`, and returns what is still missing. Only
-        an exact match goes before the `spare` amount in containers that have already arrived."""
-        context, lot = self._context, self._lot
+    def _incoming(self, wanted: int) -> dict[str, int]:
+        """Returns containers in transit whose amounts fit in `wanted`, the largest first."""
+        context, lot, found = self._context, self._lot, dict[str, int]()
         update_index(context.state)
-        found = containers_at(context.state, lot, incoming(self._member)) if wanted else ()
-        sizes = {it: count for it, count in found if self._was_underway(it)}
-        while wanted and sizes:
-            _, item = min((abs(count - wanted), it) for it, count in sizes.items())
-            case, size = custody(context, item), sizes.pop(item)
-            is_named = any(map(context.is_named, (item, *case.containers)))
-            if is_named or case.shipment is None or size != wanted <= spare:
+        rows = containers_at(context.state, lot, incoming(self._member)) if wanted else ()
+        for item, count in sorted(rows, key=lambda it: -it[1]):
+            if count > wanted or not self._was_underway(item):
                 continue
-            if Tally(context.container(case.outermost).contents).amounts[lot] <= wanted:
-                item = case.outermost
-            context.touch_containers([item])
-            rest = Tally(context.container(item).contents).amounts
-            part = min(rest[lot], wanted)
-            rest[lot], wanted = rest[lot] - part, wanted - part
-            _Steps(context, "observe").fetch(custody(context, item))
-            self._note_receipt(item, RemarkEntry("arrived"))
-            for name, count in rest.items():
-                line = CardLine(context.action.event_time_ms, carried=count)
-                context.note(self._member, name, line)
-        return wanted
+            chain = (item, *custody(context, item).containers)
+            if any(it in found or context.is_named(it) for it in chain):
+                continue
+            for each in reversed(chain):  # A pallet arrives with its cases if they all fit.
+                if (size := Tally(context.container(each).contents).amounts[lot]) <= wanted:
+                    found[each], wanted = size, wanted - size
+                    break
+        return found
+
+    def _fetch(self, container: str) -> None:
+        context = self._context
+        context.touch_containers([container])
+        others = Tally(context.container(container).contents).amounts | {self._lot: 0}
+        _Steps(context, "observe").fetch(custody(context, container))
+        self._note_receipt(container, RemarkEntry("arrived"))
+        for lot, count in others.items():
+            context.note(self._member, lot, CardLine(context.action.event_time_ms, carried=count))
 
     def _note_receipt(self, container: str, remark: RemarkEntry) -> None:
         """Makes an arrival more than a guess, so that the sender cannot void the container."""
         self._context.write(container, self._context.known(container))
         REMARK.put(self._context.state, self._context.number, container, entry=remark)
+
+
+def _fitting(amounts: Iterable[int], limit: int) -> int:
+    """Returns the sum of as many `amounts` as fit in `limit`, taking the largest first."""
+    total = 0
+    for count in sorted(amounts, reverse=True) if limit else ():
+        total += count if total + count <= limit else 0
+    return total
 
 
 def _has_lot(context: EventContext, found: Custody) -> bool:

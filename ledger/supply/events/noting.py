@@ -14,7 +14,7 @@ from ledger.supply.timeline import events_of, time_of
 
 
 def note_used(context: EventContext) -> None:
-    """Has the rest of the event's execution leave out the items that it cannot move."""
+    """Adds the event to the histories of the items that it cannot move, and skips them."""
     action, rule = context.action, context.rule
     is_sent_back = rule.effect == "ship" and is_unsellable(action)
     is_kept = rule.effect in {"observe", "receive", "accept"}
@@ -30,7 +30,7 @@ def note_used(context: EventContext) -> None:
 
 def _reaches_ward(context: EventContext, item: str) -> bool:
     """Returns True if a ward receives an item that was dispensed. If it was still in stock, the
-    event waits for its dispensing, or for a shipping between the member's own sites."""
+    event waits for its dispensing."""
     if not context.is_on_ward or context.rule.who != "receiver" or context.verdict == "hold":
         return False
     last, _ = context.timeline.locate(item, context.at_ms)

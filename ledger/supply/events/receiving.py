@@ -154,9 +154,9 @@ class Arrivals:
         self._confirms = bool(context.received_packed)
         self._lots_read = 0
         shipper = context.action.shipper
-        # A ward's receipt waits for its dispensing, instead of taking a supplier's delivery.
-        is_own = shipper == context.organization and not context.is_on_ward
-        self._shipper = None if is_own or context.action.vouched else shipper
+        self._shipper = (
+            None if shipper == context.organization or context.action.vouched else shipper
+        )
 
     def take(self, item: str) -> None:
         """Marks one shipped item as arrived, and gives its receiver or its sender custody of it."""

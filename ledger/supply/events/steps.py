@@ -175,6 +175,9 @@ RETURNED: Final = "returned"
 
 SURPLUS: Final = "mismatch_quantity"
 """The persistent disposition with which a return takes back goods that were found again."""
+WARD: Final = "ward_stock"
+"""The condition of an event whose goods are on a ward. In EPCIS, it is a custom source type,
+because any standard term also occurs in events about the pharmacy's stock."""
 
 
 def rule_of(event: SupplyCapture | EventEntry) -> Rule:
@@ -196,7 +199,7 @@ def rule_of(event: SupplyCapture | EventEntry) -> Rule:
 
 def applies_to(rule: Rule, entry: ItemEntry, status: Status) -> bool:
     """Returns True if `rule` applies to the item `entry` while it has `status`. Wards do not report
-    what they take out of a dispensed container, so only a single pack can be shared."""
+    what they take out of a dispensed container, so it cannot be shared or compounded."""
     is_whole = status != "dispensed" or rule.effect == "finish"
     return status in rule.before and (is_whole or (bool(entry.lot) and not entry.contains))
 
@@ -212,11 +215,15 @@ def is_given(event: SupplyCapture | EventEntry) -> bool:
 
 
 def can_be_on_ward(event: SupplyCapture) -> bool:
-    """Returns True for a write-off, a transformation or a receipt that is no return. Nothing but
-    its source tells whether such an event concerns a ward's goods or the stock."""
+    """Returns True for a write-off, a transformation, or a receipt other than a return."""
     rule = rule_of(event)
     is_receipt = rule.who == "receiver" and event.disposition != RETURNED
     return not event.vouched and (is_receipt or rule.is_write_off or rule.effect == "transform")
+
+
+def is_on_ward(event: SupplyCapture) -> bool:
+    """Returns True if an event says that it concerns dispensed goods instead of the stock."""
+    return WARD in event.conditions and can_be_on_ward(event)
 
 
 def is_packing(event: SupplyCapture | EventEntry) -> bool:

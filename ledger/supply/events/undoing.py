@@ -115,6 +115,7 @@ def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
     repeated = _check_repeats(context, number, entry, resuming)
     context.guard = guard = partial(_check_latest, context, number)
     picked = load_steps(context, number)
+    _check_overdue(context)
     return_by_lot(context)
     late = Late(context)
     late.load(number)
@@ -174,6 +175,16 @@ def _check_repeats(
             if late and is_effective(late) and _rests_on(context, entry, late, remark.kind):
                 raise Rejected("supply.not_undoable", "event")
     return list(found)
+
+
+def _check_overdue(context: EventContext) -> None:
+    """Rejects the reversal of a write-off that was skipped as a repeat of its container's, if a
+    late unpacking has since carried it out. The reversal would leave the item written off."""
+    for item in context.named() if context.rule.is_write_off else ():
+        if item in context.skipped and context.known(item).status == context.rule.status:
+            last, _ = context.timeline.locate(item, context.now_ms)
+            if last and last.status == "active":
+                raise Rejected("supply.not_undoable", "event")
 
 
 def _keep_repeated(

@@ -13,8 +13,7 @@ from ledger.state import DecodedState
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import gtin_of
 from ledger.supply.events.commissioning import class_of
-from ledger.supply.events.event_context import is_on_ward
-from ledger.supply.events.steps import RETURNED, is_export, rule_of
+from ledger.supply.events.steps import RETURNED, is_export, is_on_ward, rule_of
 from ledger.supply.histories import next_event, numbers_between
 from ledger.supply.naming import names_in
 from ledger.supply.quality.conditions import verdict_of
@@ -97,7 +96,7 @@ class EventMovements:
     def _taken_from_ward(self) -> Iterator[Movement]:
         """Cancels the dispensing of the goods that a ward has written off or compounded."""
         event, action = self._event, self._manifest.action(self._event)
-        is_marked = is_on_ward(self._state, event.organization, action) and not event.holds_stock
+        is_marked = is_on_ward(action) and not event.holds_stock
         top = self._manifest.top()
         items = top.items if event.before == "dispensed" else ()
         taken = replace(

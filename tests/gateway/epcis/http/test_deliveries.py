@@ -160,13 +160,25 @@ async def test_both_events_of_a_packed_pack_can_be_withdrawn(market: Market, ver
 
 
 @with_grace_period
+@pytest.mark.parametrize("verb", ["destroy", "decommission"])
+async def test_a_withdrawal_does_not_leave_a_pack_written_off(market: Market, verb: str) -> None:
+    await market.register(PRODUCT)
+    story = Story(market, 1, f"b.fill-tote.pack b.unpack.tote b.destroy.tote b.{verb}.pack -4")
+    await story.begin(at_hospital=True)
+    assert [await story.send(it) for it in (1, 3, 4, 2)] == [""] * 4
+    sent = document(story.event(story.steps[3], 4) | WRONG)
+    reply = await market.b.post("/events", sent, headers=FINAL)
+    assert problem(reply)["code"] == "supply.not_undoable"
+
+
+@with_grace_period
 @pytest.mark.parametrize(
     ("steps", "stock", "on_the_way"),
     [
         ("a.ship.case b.receive.100", 100, 0),
         ("a.ship.case+box b.receive.100", 100, 100),
         ("a.ship.case+box b.receive.200", 200, 0),
-        ("a.ship.case+box b.receive.40 b.receive.60", 100, 100),
+        ("a.ship.case+50 b.receive.100", 100, 50),
         ("a.ship.case+50 b.receive.150", 150, 0),
         ("a.ship.case+box b.receive.case+100", 100, 100),
         ("a.ship.case+box b.receive.100 b.receive.case", 100, 100),
@@ -199,7 +211,9 @@ async def test_a_quantity_is_received_in_its_case(
         ("b.receive.101", "not_in_transit", 0),
         ("b.damaged.100", "not_in_transit", 0),
         ("b.receive.100 b.receive.100", "not_in_transit", 100),
-        ("b.receive.40 b.receive.61", "not_in_transit", 100),
+        ("b.receive.40", "not_in_transit", 0),
+        ("a.ship.50 b.receive.51", "not_in_transit", 0),
+        ("b.dispense.10 b.receive.40", "not_in_transit", 90),
         ("a.void.case b.receive.100", "not_in_transit", 0),
         ("b.receive.100 a.void.case", "not_in_transit", 100),
         ("b.receive.100 b.dispense.10 -3 a.void.case", "not_in_transit", 100),

@@ -23,20 +23,21 @@ GOODS = {
 MAKER = "manufacturer"
 START_MS = AT_MS - 3_600_000
 GIVEN = "https://ward.example/administering"
+SOURCES = {"ward": "https://ward.example/ward_stock"}
 WRONG = {"errorDeclaration": {"declarationTime": "2024-01-01T00:00:00Z"}}
 with_grace_period = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=[""])
 
 
 def event(words: str, second: int, member: str = B) -> Event:
     """Returns the event for words such as `destroy 4 ward`. A number is a quantity of bags, and
-    `lot` is a pack without its serial number."""
-    step, goods, *ward = words.split()
+    `lot` is a pack without its serial number. A third word is the type of the event's source."""
+    step, goods, *source = words.split()
     at_ms, items = START_MS + 1_000 * second, GOODS.get(goods, [])
     lot, count = (BAGS, int(goods)) if goods.isdigit() else (LOT, 1)
     amounts = [] if items else [{"epcClass": names.link(lot), "quantity": count}]
     seen = events.receiving(member, items, at_ms) | {"quantityList": amounts}
-    if ward:
-        seen["sourceList"] = [{"type": "location", "source": names.party(member)}]
+    for kind in source:
+        seen["sourceList"] = [{"type": SOURCES.get(kind, kind), "source": names.party(member)}]
     if step == "compound":
         kept = {"eventTime", "eventTimeZoneOffset", "sourceList"}
         return {name: seen[name] for name in seen if name in kept} | {
@@ -56,6 +57,8 @@ def event(words: str, second: int, member: str = B) -> Event:
         "receive": seen,
         "shelve": seen | {"disposition": "sellable_accessible"},
         "return": seen | {"disposition": "returned"},
+        "spoil": seen | {"disposition": "damaged"},
+        "move": events.shipping(member, items, member, at_ms) | {"quantityList": amounts},
         "sell": events.shipping(member, items, THIRD, at_ms),
         "send": events.shipping(member, items, MAKER, at_ms) | {"disposition": "returned"},
         "assemble": events.packing(member, PACKS[2], items, at_ms),
@@ -120,6 +123,9 @@ STORIES = [
     ("dispense 16, waste 4 ward", 4),
     ("dispense 10, compound 4 ward", 10),
     ("dispense 10, destroy 4", 6),
+    ("dispense 10, destroy 4 location", 6),
+    ("dispense 10, compound 4 location", 6),
+    ("dispense 10, move 5, receive 5 location", 10),
     ("dispense 10, destroy 4 ward, administer 8", 8),
     ("dispense 10, compound 4 ward, return 6", 16),
     ("dispense lot, compound lot ward", 19),
@@ -173,6 +179,9 @@ async def test_a_wards_goods_leave_the_stock_once(
         ("dispense 10, damage 6, administer 10 @9, destroy 4 ward, -4", "", 4, 10),
         ("dispense 4, damage 2, shelve 4 ward", "", 14, 4),
         ("dispense 4, receive 4 ward, -2, -1", "", 20, 0),
+        ("dispense 2, receive 4 ward", "supply.not_in_transit", 18, 2),
+        ("dispense 4, spoil 4 ward", "supply.not_in_transit", 12, 4),
+        ("dispense 4, receive 4 owning_party", "", 20, 4),
         ("dispense pack, receive pack ward, -2, -1", "", 20, 0),
         ("dispense pack, return pack, receive pack ward @1, sell pack", "supply.in_use", 20, 0),
         ("assemble both, dispense kit, destroy kit", "", 17, 0),
