@@ -46,11 +46,15 @@ def _is_explant(context: EventContext, item: str) -> bool:
     entry = item_of(context.state, item)
     if entry is None or entry.status != "administered":
         return False
-    members = list[str | None]()
+    members, is_out = list[str | None](), False
     for event in sorted(events_of(context.state, item) or (), key=time_of):
         is_installed = event.step == "installing" and event.organization == entry.custodian
         if is_installed and names_patient(event) and time_of(event) <= context.at_ms:
             members.append(event.organization)
         elif event.organization in members:
             members.append(event.receiver)
-    return context.organization in members
+            is_removal = event.step in {"removing", "shipping"}
+            is_out |= is_removal and time_of(event) <= context.at_ms
+    # A new delivery with the serial number of an implant that is still in its patient is a clone.
+    is_delivery = context.rule.who == "receiver" and not is_unsellable(context.action)
+    return context.organization in members and (is_out or not is_delivery)
