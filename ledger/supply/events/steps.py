@@ -199,9 +199,11 @@ def rule_of(event: SupplyCapture | EventEntry) -> Rule:
 
 def applies_to(rule: Rule, entry: ItemEntry, status: Status) -> bool:
     """Returns True if `rule` applies to the item `entry` while it has `status`. Wards do not report
-    what they take out of a dispensed container, so it cannot be shared or compounded."""
-    is_whole = status != "dispensed" or rule.effect == "finish"
-    return status in rule.before and (is_whole or (bool(entry.lot) and not entry.contains))
+    what they take out of a dispensed container, so it cannot be shared or compounded. A destroyed
+    tote or carton, unlike a kit, has probably been emptied."""
+    is_whole = status != "dispensed" or rule.status == "administered"
+    is_product = bool(entry.lot) and (rule.effect == "finish" or not entry.contains)
+    return status in rule.before and (is_whole or is_product)
 
 
 def names_patient(event: SupplyCapture | EventEntry) -> bool:

@@ -120,8 +120,10 @@ class Custody(RuleBasedStateMachine):
     def may_follow(self, step: str, name: str) -> bool:
         """Returns True if a business step applies to an item in spite of its final status."""
         model = self.items[name]
+        if model.status == "dispensed" and step == "destroying":
+            return model.lot is not None
         pairs = {("dispensed", "administering"), ("decommissioned", "destroying")}
-        return (model.status, step) in {*pairs, ("dispensed", "destroying")}
+        return (model.status, step) in pairs
 
     def free(self, name: str) -> bool:
         return not ({name, *self.inside(name)} & self.held)

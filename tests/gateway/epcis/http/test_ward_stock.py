@@ -18,7 +18,7 @@ GOODS = {
     "both": PACKS[:2],
     "kit": [PACKS[2]],
     "carton": [CARTON],
-    "mixed": [CARTON, PACKS[0]],
+    "mixed": [PACKS[2], PACKS[0]],
 }
 MAKER = "manufacturer"
 START_MS = AT_MS - 3_600_000
@@ -61,7 +61,7 @@ def event(words: str, second: int, member: str = B) -> Event:
         "move": events.shipping(member, items, member, at_ms) | {"quantityList": amounts},
         "sell": events.shipping(member, items, THIRD, at_ms),
         "send": events.shipping(member, items, MAKER, at_ms) | {"disposition": "returned"},
-        "assemble": events.packing(member, PACKS[2], items, at_ms),
+        "assemble": events.packing(member, PACKS[2], items, at_ms) | {"childQuantityList": amounts},
         "fill": events.packing(member, CARTON, items, at_ms) | {"childQuantityList": amounts},
     }[step]
     return found
@@ -134,8 +134,8 @@ STORIES = [
     ("dispense both, receive both ward, administer pack", 18),
     ("dispense lot, receive lot ward", 19),
     ("fill both, dispense carton, receive carton ward", 18),
-    ("fill both, dispense carton, destroy carton", 18),
-    ("fill 10, dispense carton, destroy carton", 10),
+    ("assemble both, dispense kit, destroy kit", 17),
+    ("assemble 10, dispense kit, destroy kit", 9),
 ]
 
 
@@ -187,22 +187,22 @@ async def test_a_wards_goods_leave_the_stock_once(
         ("assemble both, dispense kit, destroy kit", "", 17, 0),
         ("assemble both, dispense kit, destroy kit, administer kit", "supply.final", 17, 0),
         ("assemble both, destroy kit @9, dispense kit, -2, sell pack", "supply.final", 17, 3),
+        ("fill both, dispense carton, destroy carton", "supply.final", 18, 2),
         ("dispense pack, receive pack", "supply.final", 19, 1),
         ("dispense pack, receive pack ward, sell pack", "supply.final", 19, 1),
-        ("fill both, dispense carton, destroy carton, return carton", "supply.final", 18, 0),
-        ("fill both, dispense carton, destroy carton, administer pack", "supply.final", 18, 0),
-        ("fill both, dispense carton, destroy carton, -3, administer pack", "", 18, 2),
-        ("fill both, dispense carton, destroy carton, -3, sell pack", "supply.final", 18, 2),
-        ("fill both, dispense carton, destroy carton @9, administer pack", "", 18, 2),
-        ("fill both, dispense carton, destroy carton @9, sell pack", "supply.final", 18, 0),
+        ("assemble both, dispense kit, destroy kit, return kit", "supply.final", 17, 0),
+        ("assemble both, dispense kit, destroy kit, administer pack", "supply.final", 17, 0),
+        ("assemble both, dispense kit, destroy kit, -3, administer pack", "", 17, 3),
+        ("assemble both, dispense kit, destroy kit, -3, sell pack", "supply.final", 17, 3),
+        ("assemble both, dispense kit, destroy kit @9, administer pack", "", 17, 2),
+        ("assemble both, dispense kit, destroy kit @9, sell pack", "supply.final", 17, 0),
         (
-            "fill both, dispense carton, destroy carton @9, administer pack, -4, sell pack",
+            "assemble both, dispense kit, destroy kit @9, administer pack, -4, sell pack",
             "supply.final",
-            18,
+            17,
             0,
         ),
-        ("fill both, destroy carton @9, dispense carton, -2", "supply.not_undoable", 18, 0),
-        ("fill 10, dispense carton, destroy mixed, -3", "supply.not_undoable", 9, 10),
+        ("assemble 10, dispense kit, destroy mixed, -3", "supply.not_undoable", 8, 11),
     ],
 )
 async def test_the_last_step_of_a_wards_story(
@@ -215,11 +215,11 @@ async def test_the_last_step_of_a_wards_story(
 
 
 @pytest.mark.parametrize(("goods", "dose"), [("10", "4"), ("both", "lot")])
-async def test_a_destroyed_carton_may_have_given_the_wards_doses(
+async def test_a_destroyed_kit_may_have_given_the_wards_doses(
     market: Market, goods: str, dose: str
 ) -> None:
     await deliver(market)
-    story = f"fill {goods}, dispense carton, administer {dose}, destroy carton"
+    story = f"assemble {goods}, dispense kit, administer {dose}, destroy kit"
     assert set(await tell(market, story)) == {""}
     assert await alerts(market) == ["stock.uncertain"]
     rows = await market.patients(await market.recall(LOT, BAGS), ["Ann"])
