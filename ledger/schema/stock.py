@@ -129,13 +129,16 @@ class HoldLine(Record, frozen=True):
     """A `change` in the unpacked amount that is on hold, in millionths. If the holds came to more
     than there was at that time, `limit` is the whole unpacked amount. `caused_by` is the number of
     the event behind a provisional hold, and behind its limit (`ledger.supply.hold_log`).
-    `delivered_ms` is the time of the `DeliveryLine` that brought the hold."""
+    `delivered_ms` is the time of the `DeliveryLine` that brought the hold. A return ends holds like
+    a release, and has so far `passed` that much of them to the member that it is `returned_to`."""
 
     at_ms: Milliseconds
     change: int
     limit: Unsigned | None = None
     caused_by: Unsigned | None = None
     delivered_ms: Milliseconds | None = None
+    returned_to: MemberId | None = None
+    passed: Unsigned = 0
 
 
 class HoldLogEntry(Record, frozen=True):

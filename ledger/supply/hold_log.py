@@ -1,21 +1,21 @@
 """Keeps the latest holds and releases of an unpacked amount in the order of their event times.
 
-A release or a write-off ends only the holds that came before it, whichever is reported first. All
-quantities are in millionths of the lot's unit.
+A release, write-off or return ends only the holds that came before it, whichever is reported first.
+All quantities are in millionths of the lot's unit.
 
 If a member seems to have too little for its holds, the goods that leave it get a *provisional*
 hold. That ends when late events show that the member had other goods for the hold to cover.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
-from itertools import dropwhile, takewhile
+from itertools import takewhile
 from typing import Final
 
 from msgspec.structs import replace
 
 from chain.types import DAY_MS
 from ledger.schema.goods import EVENT
-from ledger.schema.stock import HOLD_LINES_MAX, HOLD_LOG, HoldLine, HoldLogEntry
+from ledger.schema.stock import HOLD_LINES_MAX, HOLD_LOG, UNMATCHED, HoldLine, HoldLogEntry
 from ledger.state import Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 
@@ -35,11 +35,14 @@ class HoldLog:
         return self._lines[-1].at_ms if self._lines else 0
 
     def held(self, *more: HoldLine) -> int:
-        """Returns the amount that is on hold, or that would be with `more` lines. These replace the
-        provisional holds that they have caused."""
+        """Returns the amount that is on hold, or that would be with `more` lines."""
+        return _total(self._with(*more))
+
+    def _with(self, *more: HoldLine) -> list[HoldLine]:
+        """Returns the lines, with `more` instead of the provisional holds that those caused."""
         causes = {it.caused_by for it in more} - {None}
         lines = [it for it in self._lines if it.caused_by not in causes]
-        return _total(sorted([*lines, *more], key=lambda it: it.at_ms))
+        return sorted([*lines, *more], key=lambda it: it.at_ms)
 
     def held_for(self, times: Collection[int]) -> int:
         """Returns how much less would be on hold without the reports at `times`."""
@@ -73,11 +76,7 @@ class HoldLog:
         causes = {it.caused_by for it in reports}
         lines = [it for it in self._lines if it.caused_by not in causes]
         lines = [it for it in lines if it.caused_by is None or it.limit is not None]
-        before, after = (
-            _total(replace(it, limit=None) for it in each) - _total(each)
-            for each in (lines, sorted([*lines, *reports], key=lambda it: it.at_ms))
-        )
-        return before < after
+        return _excess(lines) < _excess(sorted([*lines, *reports], key=lambda it: it.at_ms))
 
     def ended_by(self, line: HoldLine) -> int:
         """Returns how much a write-off takes off the holds, including those that moved away."""
@@ -89,7 +88,8 @@ class HoldLog:
         have been for."""
         found, released = [], 0
         for line in reversed(self._lines):
-            if line.caused_by is not None or (line.change < 0 and line.at_ms >= since_ms):
+            is_release = line.change < 0 and line.at_ms >= since_ms and not line.returned_to
+            if line.caused_by is not None or is_release:
                 if line.change > released:
                     found.append((line, line.change - released))
                 released = max(released - line.change, 0)
@@ -163,25 +163,45 @@ class HoldLog:
 
     def held_at(self, at_ms: int, *more: HoldLine) -> int:
         """Like `held`, as of `at_ms`."""
-        causes = {it.caused_by for it in more} - {None}
-        lines = [it for it in self._lines if it.caused_by not in causes]
-        lines = sorted([*lines, *more], key=lambda it: it.at_ms)
-        return _total(it for it in lines if it.at_ms <= at_ms)
+        return _total(it for it in self._with(*more) if it.at_ms <= at_ms)
 
-    def held_before(self, at_ms: int, *more: HoldLine) -> int:
-        """Returns the most that can have been on hold when goods left at `at_ms`. The last limits
-        do not count, because they may be that low only for lack of those goods."""
-        lines = sorted([*self._lines, *more], key=lambda it: it.at_ms)
-        lines = [it for it in lines if it.at_ms < at_ms or (it.at_ms == at_ms and it.change > 0)]
-        ended_ms = max((it.at_ms for it in lines if it.change < 0), default=0)
-        return _total(it if it.at_ms < ended_ms else replace(it, limit=None) for it in lines)
+    def stale_returns(self) -> list[tuple[HoldLine, int]]:
+        """Returns the returns that have not passed on exactly the holds that they end, each with
+        the amount of those holds."""
+        has_any = any(it.returned_to for it in self._lines)
+        return [it for it in self._returns() if it[1] != it[0].passed] if has_any else []
 
-    def may_end_later_hold(self, at_ms: int) -> bool:
-        """Returns True if goods that left at `at_ms` may have taken a later hold along, because
-        their line was appended instead of being inserted as of its time."""
-        later = dropwhile(lambda it: it.at_ms <= at_ms or it.change <= 0, self._lines)
-        is_in_order = any(it.at_ms == at_ms and it.change < 0 for it in self._lines)
-        return not is_in_order and any(it.change < 0 for it in later)
+    def _returns(self, *more: HoldLine) -> Iterator[tuple[HoldLine, int]]:
+        """Yields each return with the amount of holds that it ends, including unmatched reports."""
+        held, known = 0, UNMATCHED.get(*self._key) or HoldLogEntry(())
+        for line in self._with(*known.lines, *more):
+            before, held = held, _total([line], held)
+            if line.returned_to:
+                yield line, before - held
+
+    def add_return(self, line: HoldLine) -> int:
+        """Adds a return as of its time. Returns the amount that it takes along on hold."""
+        count = next(count for it, count in self._returns(line) if it is line)
+        self.insert(replace(line, passed=count))
+        return count
+
+    def passed_at(self, at_ms: int) -> int:
+        """Returns the amount on hold in the last return at `at_ms`."""
+        lines = (it for it in self._lines[::-1] if it.returned_to and it.at_ms == at_ms)
+        return next((it.passed for it in lines), 0)
+
+    def drop_reports(self) -> None:
+        """Forgets the member's unmatched reports. What its returns hold for them stays on hold."""
+        UNMATCHED.put(*self._key, entry=None)
+        for line, count in self.stale_returns():
+            self.note_passed(line, min(count, line.passed))
+
+    def note_passed(self, line: HoldLine, count: int) -> None:
+        """Notes that the return in `line` has passed on holds of `count`."""
+        self._lines[len(self._lines) - 1 - self._lines[::-1].index(line)] = replace(
+            line, passed=count
+        )
+        self._save(self._lines)
 
     def cancellations(self) -> list[HoldLine]:
         """Returns the lines with which `held` ignores the provisional holds."""
@@ -209,19 +229,32 @@ class HoldLog:
             own = min(own + max(line.change, 0) if line.delivered_ms is None else own, held)
         return own
 
-    def deliver(self, at_ms: int, change: int) -> None:
-        """Changes the hold that a delivery brought at `at_ms`."""
+    def deliver(self, at_ms: int, change: int, shipped_ms: int = 0) -> None:
+        """Changes the hold that a delivery brought at `at_ms`. It begins no earlier than it was
+        shipped, or a misdated return could send it around in a circle."""
         if change > 0:
-            # The hold precedes its own event's release, but follows the limits, like `inherit`.
-            limits = (index + 1 for index, it in enumerate(self._lines) if it.limit is not None)
-            at = max([sum(it.at_ms < at_ms for it in self._lines), *limits])
-            since_ms = max([at_ms, *(it.at_ms for it in self._lines[:at])])
+            # The hold precedes its own event's release.
+            since_ms = max(at_ms, shipped_ms)
+            at = sum(it.at_ms < since_ms for it in self._lines)
+            if self._would_lose(HoldLine(since_ms, change)):
+                limits = (index for index, it in enumerate(self._lines) if it.limit is not None)
+                at = max([at, *(it + 1 for it in limits)])
+            since_ms = max([since_ms, *(it.at_ms for it in self._lines[:at])])
             line = HoldLine(since_ms, change, delivered_ms=at_ms)
             self._save([*self._lines[:at], line, *self._lines[at:]])
         for line in self._lines[::-1]:
             if change < 0 and line.delivered_ms == at_ms:
                 self.reduce(line, -change)
                 change += line.change
+
+    def redeliver(self, shipped_ms: int) -> None:
+        """Moves the holds of deliveries ahead of the returns that they turn out to precede."""
+        returns = [it.at_ms for it in self._lines if it.returned_to]
+        for line in [it for it in self._lines if it.delivered_ms is not None]:
+            at_ms = line.delivered_ms or 0
+            if any(max(at_ms, shipped_ms) < it <= line.at_ms for it in returns):
+                self.reduce(line, line.change)
+                self.deliver(at_ms, line.change, shipped_ms)
 
     def insert(self, line: HoldLine) -> None:
         """Adds a line as of its time."""
@@ -231,11 +264,20 @@ class HoldLog:
         """Adds the hold of goods that come in. It follows every limit, which would cut it off.
         Returns how much of it later releases and write-offs have ended."""
         expected = self.held() + line.change
-        if any(it.limit is not None and it.at_ms >= line.at_ms for it in self._lines):
+        if self._would_lose(line):
             self.append(line)
         else:
             self.insert(line)
         return expected - self.held()
+
+    def _would_lose(self, line: HoldLine) -> bool:
+        """Returns True if a later limit may cut `line` off. If goods were returned meanwhile, they
+        must get their part of it, so this then checks whether one really would."""
+        later = [it for it in self._lines if it.at_ms >= line.at_ms]
+        if not any(it.returned_to for it in later):
+            return any(it.limit is not None for it in later)
+        lines = sorted([line, *self._lines], key=lambda it: it.at_ms)
+        return _excess(lines) > _excess(self._lines)
 
     def append(self, line: HoldLine) -> None:
         """Adds a line that comes after all the others, whatever its time."""
@@ -275,12 +317,13 @@ class HoldLog:
 
     def forget_releases(self, at_ms: int | None = None) -> None:
         """Keeps the releases and write-offs at `at_ms`, or else all past ones, from ending any hold
-        that has yet to arrive."""
+        that has yet to arrive. That includes a return at `at_ms`."""
         lines = list(self._lines)
         for index, line in enumerate(lines):
-            if line.change < 0 and at_ms in {None, line.at_ms}:
+            is_meant = at_ms == line.at_ms or (at_ms is None and not line.returned_to)
+            if line.change < 0 and is_meant:
                 ended = min(-line.change, _total(lines[:index]))
-                lines[index] = replace(line, change=-ended)
+                lines[index] = HoldLine(line.at_ms, -ended)
         if lines != self._lines:
             self._save(lines)
 
@@ -307,6 +350,11 @@ def _cut_off(lines: list[HoldLine], *causes: int) -> int:
             cut += held - line.limit if has_begun else 0
             held = line.limit
     return cut
+
+
+def _excess(lines: list[HoldLine]) -> int:
+    """Returns how much more would be on hold without the limits."""
+    return _total(replace(it, limit=None) for it in lines) - _total(lines)
 
 
 def _total(lines: Iterable[HoldLine], held: int = 0) -> int:

@@ -349,12 +349,17 @@ class Moves:
                 line = HoldLine(at_ms, count, caused_by=cause)
                 self._holds.setdefault((item_class, location), []).append(line)
 
-    def report(self, tally: Tally, location: str, at_ms: int, sign: int) -> None:
+    def report(
+        self, tally: Tally, location: str, at_ms: int, sign: int, returned_to: str | None = None
+    ) -> None:
         """Puts the unpacked amounts in `tally` on hold at `location` as of `at_ms`, or releases
-        them if `sign` is -1. Goods that also leave `location` take their hold along instead."""
+        them if `sign` is -1. Goods that also leave `location` take their hold along instead. If
+        they are `returned_to` a member, that includes the earlier holds that arrive later."""
         for item_class, count in tally.amounts.items():
             self._change(item_class, location, 0, 0, 0)
-            self._reports[item_class, location] = HoldLine(at_ms, sign * count)
+            self._reports[item_class, location] = HoldLine(
+                at_ms, sign * count, returned_to=returned_to
+            )
 
     def pack(self, tally: Tally, location: str, sign: int = 1) -> None:
         """Marks the amounts in `tally` at `location` as packed, or as unpacked if `sign` is -1."""
@@ -478,7 +483,9 @@ class Moves:
         gain = self._changes[at][1] - self._changes[at][2]
         if (room := gain + self._explained.get(at, 0)) > 0:
             log.make_room(at_ms, room)
-        if at in self._reports:
+        if at in self._reports and self._reports[at].returned_to:
+            taken = log.add_return(self._reports[at])
+        elif at in self._reports:
             before, taken = log.held(), log.ended_by(self._reports[at])
             log.insert(self._reports[at])
             taken = max(taken, before - log.held())

@@ -47,7 +47,7 @@ from ledger.supply.events.facts import facts_of
 from ledger.supply.events.metering import metered
 from ledger.supply.events.steps import is_count, is_given, is_packing, rule_of
 from ledger.supply.histories import next_event
-from ledger.supply.late import draws, handovers, refills, returns, reviewing, settling, wards
+from ledger.supply.late import draws, handovers, refills, reviewing, settling, wards
 from ledger.supply.late.arranging import Late
 from ledger.supply.late.relocating import note_corrections
 from ledger.supply.naming import subjects_at
@@ -127,7 +127,6 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     reviewing.review(context)
     handovers.update_indexes(context)
     note_corrections(context)
-    returns.check_returns(context)
     settling.note_contradictions(context)
 
 

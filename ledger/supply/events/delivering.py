@@ -9,7 +9,6 @@ from itertools import product
 
 from msgspec.structs import replace
 
-from ledger.schema.identity import ORGANIZATION
 from ledger.schema.stock import (
     DELIVERY_LINES_MAX,
     DELIVERY_LOG,
@@ -32,7 +31,6 @@ from ledger.supply.holdings import (
     save_held,
 )
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import LATE_MS
 
 
 def begin_delivery(context: EventContext, receiver: str, lot: str) -> None:
@@ -74,18 +72,21 @@ def note_reversal(context: EventContext, receiver: str, lot: str, count: int) ->
         note_delivery(context, receiver, lot, replace(line, kind="voided"))
 
 
-def recent_returns(context: EventContext, lot: str) -> list[tuple[str, DeliveryLine]]:
-    """Returns the receiver and the line of each recent return of a lot, oldest first."""
-    state, found = context.state, list[tuple[str, DeliveryLine]]()
-    assert state.meter is not None, "only events check returns"
-    for key, _ in state.scan(ORGANIZATION.prefix, ORGANIZATION):
-        receiver = key.removeprefix(ORGANIZATION.prefix).decode()
-        log = DELIVERY_LOG.get(state, receiver, lot)
-        recent = (it for it in (log.lines if log else ()) if context.now_ms <= it.at_ms + LATE_MS)
-        returns = [(receiver, it) for it in recent if it.kind == "returned"]
-        state.meter.spend(1 + 4 * len(returns))
-        found += returns
-    return sorted(found, key=lambda it: it[1].at_ms)
+def has_only_returns(context: EventContext, sender: str, receiver: str, lot: str) -> bool:
+    """Returns True if all the unpacked goods of a lot that a sender is known to have shipped to a
+    receiver were returns."""
+    log = DELIVERY_LOG.get(context.state, receiver, lot) or DeliveryLogEntry((), 0)
+    kinds = {it.kind for it in log.lines if it.is_shipping and it.sender in {None, sender}}
+    return kinds == {"returned"}
+
+
+def hold_return(
+    context: EventContext, sender: str, lot: str, sent: HoldLine, count: int
+) -> int | None:
+    """Puts `count` of the return in a sender's line `sent` on hold, instead of what it has passed.
+    Returns how much of the holds finds no goods, or None if the receiver's log lacks the return."""
+    assert sent.returned_to is not None, "only a return has a receiver"
+    return _Deliveries(context, sent.returned_to, lot).hold_return(sender, sent, count)
 
 
 def pass_on_holds(context: EventContext) -> None:
@@ -133,6 +134,18 @@ class _Deliveries:
                 return True
         return False
 
+    def hold_return(self, sender: str, sent: HoldLine, count: int) -> int | None:
+        wanted = DeliveryLine(sent.at_ms, "returned", sender, -sent.change)
+        for index, line in enumerate(self._lines):
+            if replace(line, held=0) == wanted and line.held >= sent.passed:
+                # A greater hold has another cause, such as a quarantine of the sender's stock.
+                held = max(line.held, count) if line.held > sent.passed else count
+                self._lines[index] = replace(line, held=held)
+                lost = self._correct_holds()
+                self._save()
+                return lost
+        return None
+
     def extend(self, lines: list[DeliveryLine]) -> None:
         """Adds `lines`, of which there may be none, and corrects the holds."""
         for line in lines:
@@ -158,6 +171,8 @@ class _Deliveries:
             # The route was cleared, so these goods brought all its holds.
             route = in_transit(line.sender, self._receiver)
             held = min(HoldLog(self._state, self._lot, route).firm(), abs(line.count))
+        if line.sender and line.kind == "returned":  # Provisional holds can overlap its own.
+            held = max(held, HoldLog(self._state, self._lot, line.sender).passed_at(line.at_ms))
         if line.kind == "marked" and self._context.rule.effect != "void":
             member = self._receiver
             places = member, ended(member, "destroyed"), ended(member, "decommissioned")
@@ -188,7 +203,8 @@ class _Deliveries:
                 count -= part
         return count
 
-    def _correct_holds(self) -> None:
+    def _correct_holds(self) -> int:
+        """Returns how much of the holds finds no goods, because those were used as sound ones."""
         assert self._state.meter is not None, "only events deliver goods"
         takers = defaultdict[str, list[int]](list, {self._receiver: []})
         for index, line in enumerate(self._lines):
@@ -206,6 +222,7 @@ class _Deliveries:
             coming[None] += self._hold_stock(member, own, max(room - coming[None], 0))
         self._hold_routes(coming)
         self._context.settle()
+        return max(coming[None] - room, 0)
 
     def _share(
         self, takers: dict[str, list[int]], room: int
@@ -237,8 +254,10 @@ class _Deliveries:
         log, loose = HoldLog(state, lot, member), loose_at(state, lot, member)
         before, own, waiting = log.held(), log.own(), 0
         changes = [(share - lines[index].held, index) for index, share in shares.items()]
+        shipped_ms = min((it.at_ms for it in lines if it.is_shipping and it.held), default=0)
+        log.redeliver(shipped_ms)
         for change, index in sorted(it for it in changes if it[0]):
-            log.deliver(lines[index].at_ms, change)
+            log.deliver(lines[index].at_ms, change, shipped_ms)
             excess = log.held() + self._marked[member] - loose
             part = max(min(change, excess, room - waiting), 0)
             log.deliver(lines[index].at_ms, -part)

@@ -69,6 +69,7 @@ from ledger.supply.custody import (
 from ledger.supply.debts import Debts
 from ledger.supply.events.metering import reject_excess
 from ledger.supply.events.steps import (
+    RETURNED,
     Rule,
     applies_to,
     is_count,
@@ -868,6 +869,12 @@ class EventContext:
         """True if the event gives its goods to a patient or an outsider, or consumes them."""
         rule = self.rule
         return rule.who == "dispenser" or rule.effect == "transform" or is_export(self.action)
+
+    @property
+    def is_return(self) -> bool:
+        """True for a shipping to a member that takes held goods first, and holds no others."""
+        is_shipping = self.rule.effect == "ship" and self.action.receiver is not None
+        return is_shipping and self.action.disposition == RETURNED and self.verdict != "hold"
 
     @property
     def ships_held(self) -> bool:

@@ -17,7 +17,6 @@ from ledger.schema.stock import UNMATCHED, HoldLine
 from ledger.supply.amounts import millionths
 from ledger.supply.cards import balance_at
 from ledger.supply.custody import custody_of
-from ledger.supply.events.delivering import recent_returns
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import has_goods, loose_at, routes_from
@@ -103,7 +102,6 @@ def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally
         if there < wanted and context.is_report:
             report = HoldLine(at_ms, wanted)
             had_them = can_hold(context, context.organization, quantity.item_class, report)
-            had_them = had_them or _were_returned(context, quantity.item_class, wanted)
             there = wanted if had_them else 0
         elif there < wanted and at_ms > card.opening.at_ms:
             then = balance_at(card, at_ms)
@@ -114,15 +112,6 @@ def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally
         if there - held < wanted:
             raise Rejected("supply.quarantined", f"quantities[{index}].amount")
     return amounts
-
-
-def _were_returned(context: EventContext, lot: str, count: int) -> bool:
-    """Returns True if a final report may mean goods that the member has returned since. Rejecting
-    it would leave their receiver unwarned. Until then, it waits, because they may be back."""
-    member, at_ms = context.organization, context.at_ms
-    if context.action.may_wait or balance_at(context.card(member, lot), at_ms - 1).stock < count:
-        return False
-    return any(it.sender == member and it.at_ms >= at_ms for _, it in recent_returns(context, lot))
 
 
 def _reported(context: EventContext, lot: str) -> int:

@@ -38,7 +38,6 @@ from ledger.supply.dispensings import add_dispensing
 from ledger.supply.events.delivering import note_delivery, note_reversal
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.finishing import finish_all
-from ledger.supply.events.steps import RETURNED
 from ledger.supply.holdings import ask_for_count, in_transit
 from ledger.supply.tallies import Tally
 
@@ -78,8 +77,9 @@ def ship(context: EventContext) -> None:
         # Like a write-off, this takes the earlier holds along, even those that are reported later.
         context.moves.report(loose, context.organization, context.at_ms, -1)
         context.moves.hold(loose, way, context.at_ms)
-    is_return = context.action.disposition == RETURNED and context.verdict != "hold"
-    kind: Final = "returned" if is_return else "shipped"
+    elif context.is_return:
+        context.moves.report(loose, context.organization, context.at_ms, -1, receiver)
+    kind: Final = "returned" if context.is_return else "shipped"
     for lot, sent in loose.amounts.items():
         line = DeliveryLine(context.at_ms, kind, context.organization, sent)
         note_delivery(context, receiver, lot, line)

@@ -1,67 +1,67 @@
-"""Warns members if a returned amount has taken other holds than it would have in time order.
+"""Gives a returned amount the holds that it would have taken in time order.
 
-A return takes its sender's held goods first, going by the holds that the ledger knows of when it
-arrives. Those holds are not moved again, because the events that are still missing may undo that.
+A return takes its sender's held goods first. In the sender's log, it ends the holds before it like
+a release, whenever those arrive. What it ends there is what it carries to its receiver.
 """
 
-from collections import defaultdict
-from typing import Final
-
-from ledger.schema.stock import CORRECTED, HOLD_LOG, UNMATCHED, HoldLine
-from ledger.supply.events.delivering import recent_returns
+from ledger.schema.stock import HOLD_LINES_MAX, HoldLine
+from ledger.supply.events.delivering import hold_return
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
-from ledger.supply.events.steps import RETURNED
 from ledger.supply.hold_log import HoldLog
+from ledger.supply.quality.verdicts import match_lot
+from ledger.supply.timeline import LATE_MS
 
-_MISSED_MAX: Final = 8
-"""How many of a member's missed holds are kept apart. Each of its returns has to add them up."""
 
-
-def check_returns(context: EventContext) -> None:
-    """Alerts the members that may have damaged goods in their usable stock because of a return."""
+def update_returns(context: EventContext) -> None:
+    """Corrects the holds of the returns that the event makes or precedes, oldest first."""
     named = (it.item_class for it in context.action.quantities)
     for lot in dict.fromkeys([*named, *context.posted]) if context.action.binding else ():
-        if not _may_matter(context, lot):
-            continue
-        if is_nearly_spent(context.state, context.action):
-            # Any member can add returns, and they must not get another's event rejected.
-            alert_corrected(context, context.organization, lot, is_loss=False)
-        else:
-            _check(context, lot)
+        _Returns(context, lot).update()
 
 
-def _may_matter(context: EventContext, lot: str) -> bool:
-    """Returns True if the event is a return that may carry a hold, or may precede such a return."""
-    state, action = context.state, context.action
-    is_return = context.rule.effect == "ship" and action.disposition == RETURNED
-    members = context.organization, action.receiver, action.shipper, *context.corrected
-    for member in dict.fromkeys(filter(None, members)):
-        has_holds = HOLD_LOG.get(state, lot, member) or UNMATCHED.get(state, lot, member)
-        if has_holds and (is_return or context.precedes(member, lot)):
-            return True
-    return is_return and any(state.scan(CORRECTED.prefix_for(context.organization, lot), CORRECTED))
+class _Returns:
+    """The returns of one lot that an event concerns."""
 
+    def __init__(self, context: EventContext, lot: str) -> None:
+        self._context = context
+        self._lot = lot
+        action, member = context.action, context.organization
+        self._senders = dict.fromkeys(filter(None, (member, action.receiver, action.shipper)))
+        is_taking = context.rule.effect in {"ship", "finish"} and context.verdict == "hold"
+        ends_holds = is_taking or context.is_return or context.verdict == "release"
+        self._freed = {member} if ends_holds else set()
+        """The members of which the event has ended holds. Those of others can have moved to a later
+        receipt, where they may find no goods, so their returns stay on hold."""
 
-def _check(context: EventContext, lot: str) -> None:
-    # The holds that each member may be missing, which its own returns would have passed on.
-    missed = defaultdict[str, list[HoldLine]](list)
-    for receiver, line in recent_returns(context, lot):
-        sender = line.sender
-        assert sender is not None, "a return must have a sender"
-        log, known = HoldLog(context.state, lot, sender), UNMATCHED.get(context.state, lot, sender)
-        held = log.held_before(line.at_ms, *(known.lines if known else ()), *missed[sender])
-        if (count := min(held, line.count) - line.held) > 0:
-            _add(missed[receiver], HoldLine(line.at_ms, count))
+    def update(self) -> None:
+        while stale := [
+            (sender, line, count)
+            for sender in dict.fromkeys([*self._senders, *self._context.corrected])
+            for line, count in HoldLog(self._context.state, self._lot, sender).stale_returns()
+        ]:
+            sender, line, count = min(stale, key=lambda it: it[1].at_ms)
+            HoldLog(self._context.state, self._lot, sender).note_passed(line, count)
+            if count > line.passed or sender in self._freed:
+                self._pass_on(sender, line, count)
+
+    def _pass_on(self, sender: str, line: HoldLine, count: int) -> None:
+        """Holds `count` of the return in `line`. What finds no goods stays with the sender."""
+        context, lot, receiver = self._context, self._lot, line.returned_to
+        more = count - line.passed
+        assert context.state.meter is not None, "only events correct returns"
+        assert receiver is not None, "a return must have a receiver"
+        # Any member can add returns, and they must not get another's event rejected.
+        is_open = context.now_ms <= line.at_ms + LATE_MS
+        is_open = is_open and not is_nearly_spent(context.state, context.action)
+        lost = hold_return(context, sender, lot, line, count) if is_open else None
+        if lost is not None:
+            context.state.meter.spend(HOLD_LINES_MAX)
+            self._senders[receiver] = None
+            if more < 0:
+                self._freed.add(receiver)
+            match_lot(context, receiver if more < 0 else sender, lot)  # Its holds are fewer now.
+        if (kept := more if lost is None else min(lost, more)) > 0:
+            context.moves.hold(context.goods(lot, kept), sender, line.at_ms)
+            context.settle()
             alert_corrected(context, receiver, lot, is_loss=False, sender=sender)
-        if line.held and log.may_end_later_hold(line.at_ms):
-            _add(missed[sender], HoldLine(line.at_ms, line.held))
-            alert_corrected(context, sender, lot, is_loss=False, sender=sender)
-
-
-def _add(missed: list[HoldLine], line: HoldLine) -> None:
-    missed.append(line)
-    if len(missed) > _MISSED_MAX:
-        # Fewer releases can end a hold with a later time, so merging never loses an alert.
-        first, second = missed[:2]
-        missed[:2] = [HoldLine(second.at_ms, first.change + second.change)]

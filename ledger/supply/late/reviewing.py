@@ -41,6 +41,7 @@ from ledger.supply.late.recounting import (
     recount,
     review_moved,
 )
+from ledger.supply.late.returns import update_returns
 from ledger.supply.late.sources import Source, Sources
 from ledger.supply.late.wards import review_returned, review_wards
 from ledger.supply.quality.verdicts import match_reports
@@ -55,8 +56,13 @@ def review(context: EventContext) -> None:
     review_moved(context)
     review_returned(context)
     _review_cards(context)
+    # A hold that returns bring back must be in place before a provisional one can end.
+    update_returns(context)
     match_reports(context)
-    _review_cards(context)
+    update_returns(context)
+    while context.unreviewed:
+        _review_cards(context)
+        update_returns(context)
 
 
 def _review_cards(context: EventContext) -> None:

@@ -27,6 +27,7 @@ from ledger.schema.stock import UNMATCHED
 from ledger.schema.supply_fields import Right
 from ledger.supply.custody import custody_of, item_of, product_of
 from ledger.supply.debts import pledge
+from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import has_goods, hold_amount
 from ledger.supply.inquiries import close_inquiries, open_inquiry
 from ledger.supply.naming import is_class
@@ -58,7 +59,7 @@ def place(request: Request, action: QuarantinePlace) -> None:
     known = QUARANTINE.get(request.state, action.subject, request.author)
     if is_class(action.subject) and UNMATCHED.get(request.state, action.subject, organization):
         known = None  # A late event could end that quarantine, but must not end this one.
-        UNMATCHED.put(request.state, action.subject, organization, entry=None)
+        HoldLog(request.state, action.subject, organization).drop_reports()
     # A manufacturer's or regulator's event may have quarantined only its own stock.
     if known is not None and not (is_class(action.subject) and known.right != rights[0]):
         raise Rejected("quarantine.exists", "subject")
@@ -79,6 +80,7 @@ def impose(request: Request, subject: str, right: Right, reason: str, note: byte
 
 def withdraw(request: Request, lot: str, member: str) -> None:
     """Ends the quarantine that a member's events placed on its own stock of a lot."""
+    UNMATCHED.put(request.state, lot, member, entry=None)
     _remove(request, lot, member)
     if "custodian" not in _placed(request, lot):
         _lift(request, lot, HELD_BY_CUSTODIAN)
@@ -102,6 +104,7 @@ def lift(request: Request, action: QuarantineLift) -> None:
     )
     lifted: tuple[Right, ...] = ()
     if entry is not None:
+        HoldLog(request.state, action.subject, action.organization).drop_reports()
         _remove(request, action.subject, action.organization)
         lifted = (entry.right,)
     elif not amount_lifted:
@@ -118,7 +121,6 @@ def lift(request: Request, action: QuarantineLift) -> None:
 
 def _remove(request: Request, subject: str, organization: str) -> None:
     QUARANTINE.put(request.state, subject, organization_owner(organization), entry=None)
-    UNMATCHED.put(request.state, subject, organization, entry=None)
     pledge(request, subject, organization, is_owed=False)
     if not _placed(request, subject):
         close_inquiries(request.state, "quarantine", subject)

@@ -43,6 +43,7 @@ from ledger.supply.cards import balance_at, credit, past_stock, stand_ins
 from ledger.supply.contradictions import long_timeline
 from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
 from ledger.supply.debts import pledge
+from ledger.supply.events.delivering import has_only_returns
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.steps import IN_STOCK, is_export, rule_of
 from ledger.supply.hold_log import HoldLog
@@ -109,7 +110,10 @@ def _await_goods(context: EventContext, quantity: ClassQuantity) -> None:
         line = HoldLine(context.at_ms, count, caused_by=context.number)
         lines = (*(known.lines if known else ()), line)
         entry = HoldLogEntry(lines) if len(lines) <= HOLD_LINES_MAX else None
-    UNMATCHED.put(state, name, context.organization, entry=entry)
+    if entry is None:
+        HoldLog(state, name, context.organization).drop_reports()
+    else:
+        UNMATCHED.put(state, name, context.organization, entry=entry)
 
 
 def defer_holds(context: EventContext) -> None:
@@ -179,11 +183,16 @@ def match_reports(context: EventContext) -> None:
     named = [*(it.item_class for it in context.action.quantities), *context.onsets.deferred]
     lots = [it for it in dict.fromkeys([*named, *context.posted]) if is_class(it)]
     for member, lot in product(dict.fromkeys(filter(None, (context.organization, sender))), lots):
-        # A hold on a surplus would vanish with it, and leave the real goods free.
-        if lot not in context.unmatched and not context.card(member, lot).unverified:
-            _match(context, member, lot)
-        elif _has_only_stand_ins(context, member, lot):
-            _trim(context, member, lot, 0)
+        match_lot(context, member, lot)
+
+
+def match_lot(context: EventContext, member: str, lot: str) -> None:
+    """Like `match_reports`, for one member's stock of a lot."""
+    # A hold on a surplus would vanish with it, and leave the real goods free.
+    if lot not in context.unmatched and not context.card(member, lot).unverified:
+        _match(context, member, lot)
+    elif _has_only_stand_ins(context, member, lot):
+        _trim(context, member, lot, 0)
 
 
 def _has_only_stand_ins(context: EventContext, member: str, lot: str) -> bool:
@@ -414,12 +423,19 @@ def quarantined_sources(context: EventContext) -> Leaving:
     quarantine of the member's whole stock of the lot counts."""
     found: Leaving = {}
     for lot, location in context.moves.sources():
-        member, _, status = parts_of(location)
+        member, receiver, status = parts_of(location)
         if status == "active" and has_quarantined(context.state, member, lot):
             known = UNMATCHED.get(context.state, lot, member)
+            is_loose = not (context.action.items or context.action.parent)
+            if known and receiver and is_loose and has_only_returns(context, member, receiver, lot):
+                continue  # These goods already have their part of the reports' holds.
             if known and location != member:
                 _await_match(context, member, known.lines)
             is_marked = context.ships_held and context.rule.effect != "finish"
+            if context.verdict != "hold" and not (
+                context.action.vouched or is_export(context.action)
+            ):
+                is_marked = context.excursion  # The word `returned` alone reports no problem.
             if known is None or lot in found or is_marked:
                 found[lot] = context.at_ms, None
             else:
@@ -607,7 +623,7 @@ def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: boo
         location = in_transit(location, receiver) if receiver else ended(location, "exported")
     amounts = Tally()
     for each in action.output_quantities if effect == "transform" else action.quantities:
-        if each.item_class not in context.unmatched and (lots is None or each.item_class in lots):
+        if _is_affected(context, each.item_class, lots):
             amounts.add_amount(each.item_class, each.amount)
     if not holds:
         amounts.add(context.received_packed.contents(), -1)  # Other goods must keep their holds.
@@ -619,3 +635,10 @@ def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: boo
     else:
         _hold_as_of(context, location, amounts, context.at_ms)
     context.settle()
+
+
+def _is_affected(context: EventContext, lot: str, lots: Leaving | None) -> bool:
+    if lot in context.unmatched or lots is None:
+        return lot not in context.unmatched
+    # A return has already taken its part of the unmatched reports, which cause provisional holds.
+    return lot in lots and not (context.is_return and lots[lot][1])

@@ -1,8 +1,7 @@
 """Quantities add up in any order of arrival, and backdating creates no usable goods (ADR 0077)."""
 
 from collections import Counter
-from functools import partial
-from itertools import permutations, product
+from itertools import permutations
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -26,13 +25,11 @@ from ledger.schema.stock import (
     DEBTS,
     DEBTS_MAX,
     DELIVERY_LINES_MAX,
-    DELIVERY_LOG,
     DOSE_LINES_MAX,
     DRAWS_MAX,
+    HOLD_LINES_MAX,
     ROUTE_LINES_MAX,
     UNMATCHED,
-    DeliveryLine,
-    DeliveryLogEntry,
 )
 from ledger.state import decoded
 from ledger.supply import cards, packed_amounts, timeline
@@ -85,7 +82,6 @@ from tests.ledger.supply.harness import (
 )
 from tests.ledger.supply.quality_harness import quarantine, quarantine_lift
 from tests.support import campaign
-from tests.support.calls import count_calls
 
 
 def debtors(chain: SupplyHarness, who: str = "manufacturer") -> list[str]:
@@ -769,14 +765,6 @@ def test_a_timely_return_takes_damaged_goods_first(chain: SupplyHarness, seed: i
     assert not any(correctors(chain, it) for it in MEMBERS.values()), lines
 
 
-def check_warned(chain: SupplyHarness, lines: list[str], order: list[int], real: Bags) -> None:
-    """Checks that every member whose damaged bags count as usable has an alert."""
-    faults(chain, lines, order, real, waits_end=True)
-    for who, member in MEMBERS.items():
-        if real.damaged[who] and usable(chain, member) > real.total(who) - real.damaged[who]:
-            assert correctors(chain, member), (who, lines, order)
-
-
 RETURN = "H shipping 5 returned W, W receiving 5 returned from H"
 
 
@@ -789,24 +777,28 @@ RETURN = "H shipping 5 returned W, W receiving 5 returned from H"
         "H inspecting 6 damaged, H shipping 9 returned W, H inspecting 1 damaged",
         f"H inspecting 3 damaged, {RETURN}, W shipping 4 returned P, P receiving 4",
         f"H shipping 2 P, P void_shipping 2 from H, {RETURN}",
+        f"H inspecting 3 damaged, H inspecting 2 conformant, {RETURN}",
+        f"H inspecting 3 damaged, H destroying 3, {RETURN}",
+        f"H inspecting 3 damaged, {RETURN}, W inspecting 3 conformant",
+        "H inspecting 3 damaged, H shipping 2 returned P, H shipping 5 returned W, P receiving 2",
     ],
 )
-def test_a_return_of_damaged_goods_is_held_or_raises_an_alert(
-    chain: SupplyHarness, text: str
-) -> None:
+def test_a_return_takes_damaged_goods_first_in_any_order(chain: SupplyHarness, text: str) -> None:
     lines, real, start = text.split(", "), Bags(), dict(chain.state.scan(b""))
     assert all(map(real.happen, lines))
     for order in permutations(range(len(lines))):
         chain.state = DictState(dict(start))
-        check_warned(chain, lines, list(order), real)
+        assert not faults(chain, lines, list(order), real), order
 
 
 @pytest.mark.parametrize("seed", sorted({*range(campaign.examples(6)), 110, 151, 156, 215, 20098}))
-def test_shuffled_returns_are_held_or_raise_an_alert(chain: SupplyHarness, seed: int) -> None:
+def test_shuffled_returns_free_no_damaged_goods(chain: SupplyHarness, seed: int) -> None:
     kinds = RETURNS[:2] * 3 + RETURNS[2:4] + HOLDS[:1] * 2 + HOLDS[1:] + REFUSALS[:1]
     rng = Random(seed)
     lines, real = history(rng, kinds + WRITE_OFFS[:1], 12)
-    check_warned(chain, lines, rng.sample(range(len(lines)), len(lines)), real)
+    faults(chain, lines, rng.sample(range(len(lines)), len(lines)), real, waits_end=True)
+    for who, member in MEMBERS.items():
+        assert usable(chain, member) <= real.total(who) - real.damaged[who], lines
 
 
 @pytest.mark.parametrize(
@@ -817,7 +809,7 @@ def test_shuffled_returns_are_held_or_raise_an_alert(chain: SupplyHarness, seed:
         (f"P inspecting 2 damaged, {RETURN}", 0),
     ],
 )
-def test_a_late_report_alerts_only_for_its_members_recent_returns(
+def test_a_late_report_reaches_only_its_members_recent_returns(
     chain: SupplyHarness, text: str, late_ms: int
 ) -> None:
     story = begin(chain, f"H shipping 2 P, P receiving 2, {text}")
@@ -825,6 +817,7 @@ def test_a_late_report_alerts_only_for_its_members_recent_returns(
     assert all(chain.capture(*each).ok for each in story)
     chain.pass_time(late_ms)
     assert (chain.capture(*report), correctors(chain, "wholesaler")) == (OK, [])
+    assert usable(chain, "wholesaler") == 5
 
 
 def test_a_final_report_of_returned_goods_cannot_exceed_the_stock(chain: SupplyHarness) -> None:
@@ -834,40 +827,42 @@ def test_a_final_report_of_returned_goods_cannot_exceed_the_stock(chain: SupplyH
     assert chain.capture(who, replace(report, may_wait=False)).code == "supply.not_enough"
 
 
-def test_other_members_returns_cannot_block_a_return() -> None:
-    clinics, lots = [f"clinic-{it}" for it in range(17)], [lot(f"L{it}") for it in range(64)]
-    chain = SupplyHarness(more=dict.fromkeys(clinics, "clinic"))
-    bags = quantities(*((it, 1, 0, "") for it in lots))
-    assert chain.commission("manufacturer", quantities=bags, lot=None).ok
-    assert chain.observe("manufacturer", "inspecting", quantities=bags, disposition="damaged").ok
-    # It would take minutes to capture this many returns.
-    line = DeliveryLine(chain.timestamp_ms, "returned", "rival", 1)
-    log = DeliveryLogEntry((line,) * DELIVERY_LINES_MAX, 0)
-    for key in product(clinics, lots):
-        chain.change(partial(lambda key, state: DELIVERY_LOG.put(state, *key, entry=log), key))
-    fields: dict[str, Any] = {"quantities": bags, "disposition": "returned", "heavy": True}
-    assert chain.ship("manufacturer", "wholesaler", **fields) == OK
-    assert correctors(chain, "manufacturer")
+@pytest.mark.parametrize("use", ["shipping 5 P", "packing case 5", "shipping 5 outside"])
+def test_a_late_hold_stays_with_its_sender_if_the_return_is_gone(
+    chain: SupplyHarness, use: str
+) -> None:
+    report, *story = begin(chain, f"H inspecting 3 damaged, {RETURN}, W {use}")
+    assert all(chain.capture(*each).ok for each in (*story, report))
+    assert (usable(chain, "hospital"), correctors(chain, "wholesaler")) == (2, ["hospital"])
 
 
-def test_each_earlier_return_costs_the_same() -> None:
-    def cost(receivers: int) -> int:
-        clinics = [f"clinic-{it}" for it in range(receivers)]
-        chain = SupplyHarness(more=dict.fromkeys(clinics, "clinic"))
-        who, bags = "manufacturer", quantities((lot("L"), 9, 0, ""))
-        line = DeliveryLine(chain.timestamp_ms - 1_000, "returned", who, 1, 1)
-        log = DeliveryLogEntry((line,) * DELIVERY_LINES_MAX, 0)
-        assert chain.commission(who, quantities=bags, lot=None).ok
-        assert chain.observe(who, "inspecting", quantities=bags, disposition="damaged").ok
-        for each in clinics:
-            chain.change(partial(lambda it, s: DELIVERY_LOG.put(s, it, lot("L"), entry=log), each))
-        fields: dict[str, Any] = {"quantities": bags, "disposition": "returned"}
-        result, calls = count_calls(lambda: chain.ship(who, "wholesaler", **fields))
-        assert result == OK
-        assert correctors(chain, who)
-        return calls
+@pytest.mark.parametrize("is_placed", [False, True])
+def test_lifting_a_quarantine_frees_no_return(chain: SupplyHarness, *, is_placed: bool) -> None:
+    text = f"H packing case 5, H inspecting 7 damaged, {RETURN}, H unpacking case"
+    *story, unpacking, release = begin(chain, f"{text}, H inspecting 1 conformant")
+    assert all(chain.capture(*each).ok for each in story)
+    if is_placed:
+        assert chain.submit("hospital-admin", quarantine(lot())) == OK
+    assert chain.submit("hospital-admin", quarantine_lift(lot(), "hospital")) == OK
+    assert all(chain.capture(*each).ok for each in (unpacking, release))
+    assert (usable(chain, "hospital"), usable(chain, "wholesaler")) == (5, 0)
 
-    assert cost(8) < 4 * cost(2)
+
+def test_many_returns_cannot_block_a_late_report(chain: SupplyHarness) -> None:
+    who, lots, count = "manufacturer", [lot(f"L{it}") for it in range(16)], HOLD_LINES_MAX - 2
+    at_ms = chain.timestamp_ms - 1_000
+    one, made = (quantities(*((it, size, 0, "") for it in lots)) for size in (1, count))
+    assert chain.commission(who, quantities=made, lot=None, event_time_ms=at_ms).ok
+    for _ in range(count):
+        assert chain.ship(who, "wholesaler", quantities=one, disposition="returned").ok
+    fields: dict[str, Any] = {"disposition": "damaged", "event_time_ms": at_ms + 1, "heavy": True}
+    assert chain.observe(who, "inspecting", quantities=made, **fields) == OK
+    found = alerts(chain.state, "wholesaler", chain.timestamp_ms, 99).alerts
+    told = {it.subject for it in found if it.kind == "shipment.corrected"}
+    routes = {it: HOLDING.get(decoded(chain.state), it, f"{who}>wholesaler") for it in lots}
+    held = {name for name, it in routes.items() if it and it.held == it.amount}
+    assert held
+    assert held | told == set(lots)
 
 
 TRIPS = [
