@@ -838,14 +838,14 @@ def test_a_late_hold_stays_with_its_sender_if_the_return_is_gone(
 
 @pytest.mark.parametrize("is_placed", [False, True])
 def test_lifting_a_quarantine_frees_no_return(chain: SupplyHarness, *, is_placed: bool) -> None:
-    text = f"H packing case 5, H inspecting 7 damaged, {RETURN}, H unpacking case"
-    *story, unpacking, release = begin(chain, f"{text}, H inspecting 1 conformant")
+    text = f"H packing case 5, H inspecting 7 damaged, {RETURN}, H destroying 1"
+    *story, write_off = begin(chain, text)
     assert all(chain.capture(*each).ok for each in story)
     if is_placed:
         assert chain.submit("hospital-admin", quarantine(lot())) == OK
     assert chain.submit("hospital-admin", quarantine_lift(lot(), "hospital")) == OK
-    assert all(chain.capture(*each).ok for each in (unpacking, release))
-    assert (usable(chain, "hospital"), usable(chain, "wholesaler")) == (5, 0)
+    assert chain.capture(*write_off) == OK
+    assert (usable(chain, "hospital"), usable(chain, "wholesaler")) == (4, 0)
 
 
 def test_many_returns_cannot_block_a_late_report(chain: SupplyHarness) -> None:
