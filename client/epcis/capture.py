@@ -48,6 +48,7 @@ from client.event_capture import (
     NO_CONTENT,
     EventToCapture,
     add_event,
+    event_key,
     event_names,
     readers_of,
 )
@@ -69,6 +70,7 @@ from ledger.schema.supply_fields import NAMES_MAX, Amount
 from ledger.supply.events.facts import facts_of
 from ledger.supply.events.steps import rule_of
 from ledger.supply.naming import subjects_at
+from ledger.supply.quality import stand_ins
 from ledger.supply.queries.evidence import EARLY
 
 T = TypeVar("T")
@@ -466,19 +468,21 @@ async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str)
             continue
         for substitute in (*claims, *options):
             is_stand_in = substitute.binding and substitute.id != event.id
-            facts = await _facts(ledger, event) if is_stand_in else None
-            if await _commit_parts(ledger, structs.replace(substitute, stands_for=facts)):
+            key = await _report_key(ledger, event) if is_stand_in else None
+            if await _commit_parts(ledger, structs.replace(substitute, stands_for=key)):
                 recorded = True
                 if substitute.id == event.id:
                     break  # The remaining options stand for the same event.
     return recorded
 
 
-async def _facts(ledger: Ledger, event: PlannedEvent) -> bytes | None:
+async def _report_key(ledger: Ledger, event: PlannedEvent) -> bytes | None:
     """Returns the hash by which the ledger will know `event`, or None if it cannot be sent."""
     try:
         (pending,) = await _prepare(ledger, [event])
-        return await ledger.in_thread(lambda: facts_of(pending.action()))
+        with _blaming(event):
+            named = event_key(event.id, await ledger.write_key(pending.readers, ledger.builder()))
+        return await ledger.in_thread(lambda: stand_ins.key_of(named, facts_of(pending.action())))
     except (CaptureFailed, InvalidMessage):
         return None
 

@@ -190,7 +190,7 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     An intake, or a receipt from outside, that `awaits_sale` is rejected without blame if a member
     has yet to export its goods. A recorded packing or transformation that `was_refused` stands in
     for a binding event, so other members' recalls follow it. An observation that holds the goods of
-    a rejected report `stands_for` the facts of that report (`ledger.supply.quality.stand_ins`).
+    a rejected report `stands_for` the key of that report (`ledger.supply.quality.stand_ins`).
 
     Sender: an administrator, clinician, device or service of an organization that may perform the
     event's business step.
@@ -714,7 +714,7 @@ class EventEntry(Record, frozen=True):
     lot. `excursion` is true if it revealed a temperature excursion, and `reports_problem` if its
     terms or manual readings mark its goods as unusable.
     `late` is true if it was put before events that had arrived first, and `only_devices` if it
-    lists measuring devices but no goods. It `stands_for` the rejected report with those `facts`.
+    lists measuring devices but no goods. It `stands_for` the rejected report with that key.
     """
 
     transaction: Hash
@@ -955,7 +955,7 @@ EVENT_NUMBER: Final = Table(
 )
 """The sequence number of each captured event, by the hash of its eventID and its organization."""
 STAND_IN: Final = Table(
-    "stand-in/", NumberEntry, binary("facts") + terminated("member") + text("class")
+    "stand-in/", NumberEntry, binary("report") + terminated("member") + text("class")
 )
 """The millionths of each lot that are on hold for a report which has yet to be accepted."""
 EVENT_COUNT: Final = Table("events", NumberEntry, SINGLETON)

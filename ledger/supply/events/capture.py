@@ -217,11 +217,11 @@ def apply_event(context: EventContext) -> int | None:
     elif context.action.binding:
         effect = context.rule.effect
         observing.skip_strays(context)
-        stand_ins.take_over(context)
-        stand_ins.remember(context)
         noting.note_used(context)
         if effect not in _ADDING:
             measure(context)
+        stand_ins.take_over(context)
+        stand_ins.remember(context)
         hold_unmatched(context)
         vouching.take_container(context)
         draws.yield_to_unpacking(context)

@@ -36,7 +36,7 @@ from ledger.supply.events.event_context import PACKING
 from ledger.supply.events.steps import NESTING, is_export, rule_of
 from ledger.supply.histories import latest, numbers_between
 from ledger.supply.naming import names_in
-from ledger.supply.quality.stand_ins import replaces
+from ledger.supply.quality.stand_ins import key_of, replaces
 from ledger.supply.timeline import (
     HANDED_OVER,
     LATE_MS,
@@ -439,7 +439,8 @@ def stays_packed(state: StateReader, item: str, number: int, event: EventEntry) 
 
 def _once(steps: tuple[Step, ...]) -> Iterator[Step]:
     """Yields `steps` without the stand-ins whose reports are among them."""
-    reports = {it.event.facts: it.event for it in steps if it.event.stands_for is None}
+    originals = (it.event for it in steps if it.event.stands_for is None)
+    reports = {key_of(it.event, it.facts): it for it in originals}
     for each in steps:
         report = reports.get(each.event.stands_for or b"")
         if not (report and replaces(report, each.event)):

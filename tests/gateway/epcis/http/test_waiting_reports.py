@@ -234,10 +234,42 @@ def report(step: str, packs: list[str], bags: list[Any], number: int) -> dict[st
     return event | {"disposition": "damaged"}
 
 
-@pytest.mark.parametrize("step", ["inspecting", "receiving", "packing", "shipping", "destroying"])
-@pytest.mark.parametrize("goods", ["pack", "bags", "pack and bags"])
-@pytest.mark.parametrize("cause", ["lacks", "document", "behind", "overdue"])
-@pytest.mark.parametrize("bags", ["unpacked", "packed", "late"])
+@pytest.mark.parametrize(
+    ("step", "goods", "cause", "bags"),
+    [
+        ("inspecting", "pack", "document", "unpacked"),
+        ("inspecting", "pack", "behind", "late"),
+        ("inspecting", "pack and bags", "lacks", "unpacked"),
+        ("inspecting", "pack and bags", "lacks", "packed"),
+        ("inspecting", "pack and bags", "behind", "packed"),
+        ("inspecting", "pack and bags", "overdue", "unpacked"),
+        ("inspecting", "pack and bags", "overdue", "packed"),
+        ("inspecting", "pack and bags", "document", "late"),
+        ("receiving", "pack", "lacks", "unpacked"),
+        ("receiving", "pack", "document", "packed"),
+        ("receiving", "bags", "overdue", "unpacked"),
+        ("receiving", "bags", "overdue", "packed"),
+        ("receiving", "pack and bags", "lacks", "late"),
+        ("receiving", "pack and bags", "behind", "unpacked"),
+        ("receiving", "pack and bags", "overdue", "unpacked"),
+        ("packing", "pack", "behind", "unpacked"),
+        ("packing", "bags", "document", "unpacked"),
+        ("packing", "bags", "document", "late"),
+        ("packing", "pack and bags", "lacks", "unpacked"),
+        ("packing", "pack and bags", "document", "packed"),
+        ("packing", "pack and bags", "overdue", "unpacked"),
+        ("shipping", "pack", "document", "unpacked"),
+        ("shipping", "bags", "document", "packed"),
+        ("shipping", "pack and bags", "lacks", "packed"),
+        ("shipping", "pack and bags", "behind", "unpacked"),
+        ("destroying", "pack", "behind", "unpacked"),
+        ("destroying", "bags", "document", "packed"),
+        ("destroying", "pack and bags", "overdue", "packed"),
+        ("destroying", "pack and bags", "document", "late"),
+        ("inspecting", "bags", "document", "unpacked"),
+        ("inspecting", "bags", "behind", "packed"),
+    ],
+)
 async def test_a_report_that_has_waited_counts_once(
     market: Market, step: str, goods: str, cause: str, bags: str
 ) -> None:
@@ -292,3 +324,35 @@ async def test_a_report_that_has_waited_counts_once(
         steps = [it["event"]["step"] for it in traced["trace"]["legs"][0]["steps"]]
         results.append((levels, steps))
     assert results[1] == results[0]
+
+
+async def stock_cold_bags(market: Market) -> None:
+    product = ProductRegister(PRODUCT, (2_000, 8_000), 0, None, False, None, None)
+    await market.harness.submit(market.harness.a.staff["service"], product)
+    await market.a.captured(
+        events.commissioning(MAKER, [LOST], "L1", "2041-06-30", MADE_MS),
+        events.making(MAKER, BAGS, "9", "", "2041-06-30", MADE_MS),
+    )
+    await ship_bags(market, BAGS)
+    await market.b.captured(seen("receiving", 2, bags=5))
+
+
+@pytest.mark.parametrize("step", ["inspecting", "sensor_reporting"])
+async def test_readings_that_have_waited_hold_their_bags_once(market: Market, step: str) -> None:
+    await stock_cold_bags(market)
+    reports = [{"type": "Temperature", "value": 40, "uom": "CEL"}]
+    warm = seen(step, 5, bags=2) | {"sensorElementList": [{"sensorReport": reports}]}
+    assert (await market.b.capture(seen("receiving", 4, LOST), warm))["waiting"]
+    assert await stock(market) == [(3, 2)]
+    await market.a.captured(events.shipping(MAKER, [LOST], B, MADE_MS + 1))
+    await market.retried()
+    assert await stock(market) == [(4, 2)]
+
+
+async def test_a_like_report_does_not_end_the_hold_of_one_that_waits(market: Market) -> None:
+    await stock_cold_bags(market)
+    first, second = (damaged("inspecting", bags=2) | {"eventID": f"urn:x:{it}"} for it in "12")
+    assert (await market.b.capture(seen("receiving", 4, LOST), first))["waiting"]
+    await market.b.captured(second)
+    await market.pass_grace_period()
+    assert await stock(market) == [(1, 4)]

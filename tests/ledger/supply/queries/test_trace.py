@@ -1,8 +1,15 @@
 """Tracing an item through the ledger's histories."""
 
+from functools import partial
+from typing import Any
+
+import pytest
+
 from chain.block import OK
 from ledger.schema.goods import RECENT_EVENTS_MAX
 from ledger.schema.supply_fields import READINGS_MAX, Reading
+from ledger.supply.events.facts import facts_of
+from ledger.supply.quality.stand_ins import key_of
 from ledger.supply.queries.items import exports
 from ledger.supply.queries.quality import temperature_range
 from ledger.supply.queries.trace import LEGS_MAX, STEPS_MAX, Trace, trace
@@ -269,3 +276,26 @@ def test_a_later_page_finds_the_container_after_many_observations() -> None:
     seen = [state.add_event("inspecting", "pack") for _ in range(300)]
     moved = state.add_event("shipping", "crate")
     assert numbers(state.trace("pack", after=seen[-1])) == [moved]
+
+
+@pytest.mark.parametrize(
+    ("step", "fields", "is_shown"),
+    [
+        ("holding", {"disposition": "damaged"}, False),
+        ("holding", {"disposition": "stolen"}, True),
+        ("holding", {"conditions": ("expired",)}, True),
+        ("inspecting", {"disposition": "conformant"}, True),
+        ("repairing", {}, True),
+    ],
+)
+def test_a_false_stand_in_stays_in_the_trace(
+    chain: SupplyHarness, step: str, fields: dict[str, Any], is_shown: bool
+) -> None:
+    assert chain.commission("manufacturer", pack("1")).ok
+    seen = partial(chain.event, "object", "OBSERVE", event_time_ms=chain.timestamp_ms)
+    report = seen("inspecting", [pack("1")], disposition="damaged")
+    other = seen(step, [pack("1")], stands_for=key_of(report.event, facts_of(report)), **fields)
+    assert [chain.capture("manufacturer", it) for it in (report, other)] == [OK, OK]
+    found = trace(chain.state, pack("1"), lambda *_: None)
+    assert found is not None
+    assert numbers(found) == [1, 2, 3][: 2 + is_shown]
