@@ -198,21 +198,25 @@ def add_other_goods(builder: Builder, message: Message, *, has_results: bool) ->
     """Adds an Observation for each device or drug that belongs to no result or vaccination.
     `has_results` is false if the message's OBX and RXA segments become no resources."""
     options = {"per_patient": True, "is_restricted": is_restricted(message.segments)}
+    starts = (it.value(7) for it in message.all("TQ1"))
+    planned = max(starts, default="") or message.header.value(7)
+    dosed = ""
     for segment in filter(_may_be_given, message.all("OBX", "PRT", *DRUG_FIELDS)):
-        for used in (*unread_goods([segment]), *(() if has_results else coded_goods(segment))):
+        if segment.name in DRUG_FIELDS:  # An RXG is an order, so its time is only a planned one.
+            dosed = (segment.value(3, 4) or planned) if segment.name == "RXG" else segment.value(3)
+        named = [] if has_results else list(coded_goods(segment))
+        for used in (*unread_goods([segment]), *named):
             text = ", ".join(f"{it['url']} {it['valueString']}" for it in used["extension"])
-            key, time = text, None
+            kind, time = "Goods" if named else "Device", None  # An OBX can name either.
             if drug := DRUG_FIELDS.get(segment.name):
-                text = f"{datatypes.label(segment.field(drug)) or UNNAMED}, {text}"
-                # Another dose of a lot is new care, even after an erasure or an acknowledgment.
-                if segment.name == "RXG":  # It has no time of its own.
-                    key = key_of(text, message.header.value(7))
-                else:
-                    key, time = key_of(text, segment.value(3)), builder.time(segment, 3)
+                kind, text = "Drug", f"{datatypes.label(segment.field(drug)) or UNNAMED}, {text}"
+                time = None if segment.name == "RXG" else builder.time(segment, 3)
+            # Another dose of a lot is new care, even after an erasure or an acknowledgment.
+            key = text if kind == "Device" else key_of(text, dosed)
             elements: Element = {
                 "extension": [used],
                 "status": "final",
-                "code": {"text": f"{'Drug' if drug else 'Device'} named in a message"},
+                "code": {"text": f"{kind} named in a message"},
                 "subject": builder.patient,
                 "effectiveDateTime": time,
                 "valueString": text,

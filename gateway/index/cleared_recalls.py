@@ -19,7 +19,7 @@ from ledger.supply.lineage import recall_in, sources_of
 from ledger.supply.naming import ANY_GOODS
 
 INPUTS_MAX: Final = 500_000
-"""Once this many keys and terms are remembered, no more recalls are cleared."""
+"""The most keys and terms that are remembered, counted once for each recall that has them."""
 NEW_RECORDS_MAX: Final = 5_000
 """With this many new records, it costs less to check every recall again than to read them."""
 _OPEN: Final = LINEAGE.prefix_for(ANY_GOODS)
@@ -44,7 +44,7 @@ class ClearedRecalls:
 
     def __init__(self, chain: Chain, index: RecordIndex) -> None:
         self._chain, self._index, self._lock = chain, index, RLock()
-        self._generation = self._height = self._stamp = 0
+        self._generation = self._height = self._stamp = self._count = 0
         self._unchecked: dict[bytes, str] | None = None
         self._readers: dict[int, tuple[str, ...]] = {}
         """The recalls that depend on each input, by its hash. A collision only costs a check."""
@@ -87,8 +87,12 @@ class ClearedRecalls:
         with self._lock:
             if self._unchecked is None or start.generation != self._generation:
                 return
+            if self._count + len(shared) > INPUTS_MAX:
+                # The query's other recalls would be cleared without these inputs.
+                self._generation += 1
+                return
             self._depend(_EVERY, (*shared, *_MATCH_ANY))
-            if len(self._readers) < INPUTS_MAX and (source := self._unchecked.pop(recall, None)):
+            if self._count + len(own) <= INPUTS_MAX and (source := self._unchecked.pop(recall, "")):
                 self._depend(source, own)
             # The check has not seen what happened since its query started, so read that again.
             self._height = min(self._height, start.height)
@@ -98,6 +102,7 @@ class ClearedRecalls:
         for each in inputs:
             if source not in (known := self._readers.get(hash(each), ())):
                 self._readers[hash(each)] = (*known, source)
+                self._count += 1
             if isinstance(each, bytes):
                 self._lengths[each.partition(b"/")[0]].add(len(each))
 
@@ -114,7 +119,9 @@ class ClearedRecalls:
         return None
 
     def _wake(self, inputs: Iterable[Input]) -> None:
-        for source in {it for each in inputs for it in self._readers.pop(hash(each), ())}:
+        woken = [it for each in inputs for it in self._readers.pop(hash(each), ())]
+        self._count -= len(woken)
+        for source in set(woken):
             if source == _EVERY:
                 self._forget()
             elif self._unchecked is not None:
@@ -122,6 +129,6 @@ class ClearedRecalls:
 
     def _forget(self) -> None:
         self._generation += 1
-        self._unchecked = None
+        self._unchecked, self._count = None, 0
         self._readers.clear()
         self._lengths.clear()

@@ -66,6 +66,8 @@ class RecalledGoods:
     def __init__(self, state: DecodedState, key_of: Callable[[str], bytes | None]) -> None:
         self._state = state
         self._key_of = cache(key_of)
+        self.lacks_key = False
+        """True if `terms` had to skip serial numbers for lack of a product's key."""
         self._parts: defaultdict[str, _Part] = defaultdict(_Part)
 
     def add_recall(self, recall: bytes, packings: RecordedPackings) -> set[Kits]:
@@ -130,7 +132,9 @@ class RecalledGoods:
         """Returns those `serials` that the recall or the ledger may know as packs of a product."""
         product = PRODUCT.get(self._state, gtin)
         if product is not None and product.seals is not None:
-            return serials.encoded if self._key_of(gtin) else set()
+            key = self._key_of(gtin)
+            self.lacks_key |= bool(serials.encoded and not key)
+            return serials.encoded if key else set()
         stem = f"{product_name(gtin)}/21/"
         named = serials.folded & {it.removeprefix(stem) for it in self._parts[gtin].items}
         # Either list can be very long, so the shorter one decides how many entries are read.

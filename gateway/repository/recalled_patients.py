@@ -124,7 +124,7 @@ def recall_alerts(
         """Returns None if no record has the terms of `goods`, which it adds to `inputs`."""
         inputs |= (terms := set(goods.terms(serials())))
         if not (candidates := list(index.with_goods(terms))):
-            return None
+            return -1 if goods.lacks_key else None  # A damaged key is repaired without a block.
         found = _matches(index, plain, goods, candidates)
         own = (it for it in found if not queries.organization_of_owner(plain, owner_of(it.record)))
         return max((it.changed_ms for it in own), default=-1)

@@ -15,7 +15,7 @@ from gateway.database import Database, Rows
 from gateway.database.errors import DamagedRow
 from gateway.fhir.search.entry import ENTRY, Entry, Token, decode_trusted
 from gateway.fhir.search.index import Group, SearchItem
-from gateway.index.search.stamps import next_stamp, stamp_row
+from gateway.index.search.stamps import latest_stamp, next_stamp, stamp_row
 from gateway.index.search.tables import (
     DETAILS,
     LISTS,
@@ -73,6 +73,8 @@ class Index:
         self._organization = organization
         self._keyed = keyed or database.keys.number
         self.keys = Keys(self._keyed)
+        self._removed_stamp = 0
+        """The latest stamp before a removal. A corrected clock must not lead to its reuse."""
 
     def count(self, rows: Rows) -> int:
         """Counts the searchable records with a full table scan."""
@@ -206,7 +208,8 @@ class Index:
     def add(self, rows: Rows, listings: Iterable[SearchItem], groups: Mapping[Group, int]) -> None:
         """Indexes the record versions in `listings`, replacing older ones. `groups` maps each
         record's (owner, category, author) to its permission group."""
-        latest, stamp = {each.record: each for each in listings}, next_stamp(rows)
+        latest = {each.record: each for each in listings}
+        stamp = max(next_stamp(rows), self._removed_stamp + 1)
         for known in self.known(rows, list(latest)).values():
             self._delete(rows, known)
         builder = RowBuilder(self._keyed)
@@ -306,6 +309,7 @@ class Index:
 
     def remove(self, rows: Rows, records: Sequence[bytes]) -> None:
         """Deletes all search index rows of `records`, ignoring those that are not indexed."""
+        self._removed_stamp = max(self._removed_stamp, latest_stamp(rows))
         for record, known in self.known(rows, records).items():
             self._delete(rows, known)
             rows.run("DELETE FROM history WHERE record = ?", (record,))

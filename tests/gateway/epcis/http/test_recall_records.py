@@ -7,6 +7,7 @@ from base64 import b64encode
 from datetime import UTC
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -21,7 +22,9 @@ from gateway.fhir.goods import as_used, goods_in
 from gateway.fhir.names import extensions
 from gateway.fhir.search.extract import Extractor
 from gateway.hl7v2.message import parse
+from gateway.index import cleared_recalls
 from gateway.index.record_index_follower import RecordIndexUpdater
+from gateway.index.search import stamps
 from gateway.index.search.index import Index
 from gateway.index.search.tables import CURSOR
 from gateway.repository.recalled_goods import RecalledGoods, Serials
@@ -31,6 +34,7 @@ from ledger.schema.record import RecordRetract
 from ledger.state import decoded
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.given import RecordedPackings
+from storage.errors import AttachmentDamaged
 from testnet.goods import events, names
 from tests.cli.member_commands import settings
 from tests.cli.terminal import Terminal
@@ -1035,3 +1039,79 @@ async def test_a_slow_query_does_not_clear_a_recall_that_now_matches(market: Mar
         assert slow is not None
         assert slow.alert(bytes.fromhex(recall), 0) is None
     assert unchecked(market) == {recall}
+
+
+async def test_a_recall_is_checked_again_once_its_product_key_is_readable(
+    market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def damaged(digest: bytes) -> bytes:
+        raise AttachmentDamaged(digest.hex())
+
+    secret = await market.hide()
+    await market.a.captured(commissioning())
+    await write(market, "Ames", device(serialNumber=SERIAL))
+    await market.recall(LOT)
+    assert await alert_kinds(market) == []
+    with monkeypatch.context() as patch:  # A repair writes no block.
+        patch.setattr(market.harness.b.gateway.chain, "sealed_key", damaged)
+        await market.share(secret, B)
+        assert await alert_kinds(market) == []
+    assert await alert_kinds(market) == ["recall.dispensed"]
+
+
+async def test_a_clock_correction_hides_no_record_from_a_checked_recall(
+    market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    harness, _ = market.harness, await recalled_lot(market)
+    await write(market, "Ames", shot("K1"))
+    with monkeypatch.context() as patch:
+        patch.setattr(stamps, "time", SimpleNamespace(time_ns=lambda: 1 << 62))
+        await write(market, "Bell", shot("K2"))
+    newest = await write(market, "Cole", shot("K3"))
+    assert await alert_kinds(market) == []
+    harness.a, harness.b = harness.b, harness.a  # `erase` acts for hospital A.
+    await erase(harness, newest)
+    await harness.settled()
+    harness.a, harness.b = harness.b, harness.a
+    await write(market, "Dale", shot("L1"))
+    assert await alert_kinds(market) == ["recall.dispensed"]
+
+
+async def test_recalls_that_share_their_inputs_count_toward_the_memory_limit(
+    market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cleared_recalls, "INPUTS_MAX", 300)
+    await write(market, "Ames", shot("K1"))
+    await market.register(PRODUCT)
+    packs = {f"L{it}": [names.pack(PRODUCT, str(it))] for it in range(40)}
+    made = (
+        events.commissioning("manufacturer", packs[it], it, "2031-06-30", AT_MS) for it in packs
+    )
+    await market.a.captured(*made)
+    for _ in range(8):
+        await market.recall(f"01/{PRODUCT}")
+    assert await alert_kinds(market) == []
+    assert 0 < len(unchecked(market)) < 8
+
+
+@pytest.mark.parametrize("timing", ["RXG|1||^^^{}", "TQ1|1||||||{}"])
+async def test_a_give_order_is_known_by_its_planned_time(market: Market, timing: str) -> None:
+    recall = await recalled_lot(market)
+    for sent, day, count in ((1, "20230301", 1), (2, "20230301", 1), (3, "20230302", 2)):
+        give = timing.format(day) if timing.startswith("RXG") else "RXG|1||"
+        more = [] if timing.startswith("RXG") else [timing.format(day)]
+        data = message("RGV^O15", sent, pid(), "ORC|RE|1", f"{give}|7^Heparin{'|' * 15}L1", *more)
+        await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
+        (records,) = (await listed(market, recall))[0].values()
+        assert [it["reference"].partition("/")[0] for it in records] == ["Observation"] * count
+
+
+async def test_a_lot_in_an_obx_is_new_care_with_each_dose(market: Market) -> None:
+    recall, lot = await recalled_lot(market), "OBX|1|ST|30959-1^^LN||L1||||||F"
+    for sent, day, count in ((1, "20230301", 1), (2, "20230301", 1), (3, "20230302", 2)):
+        data = message("RAS^O17", sent, pid(), f"RXA|0|1|{day}||7^Heparin", lot)
+        await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
+        (records,) = (await listed(market, recall))[0].values()
+        assert len(records) == count
+        reply = await market.harness.b.get(f"/{records[0]['reference']}")
+        assert reply.document["code"] == {"text": "Goods named in a message"}
