@@ -177,6 +177,10 @@ def add_observations(
             # Another lot or device must not replace the one that a recall may have to find.
             is_goods = obx.value(3) in (LOINC_LOT, LOINC_UDI)
             series = key_of(parent, _text(each)) if is_goods else parent
+            status = obx.value(11).upper()
+            if is_goods and (status == "C" or (status in _WITHDRAWN and not obx.value(5))):
+                text = "an earlier lot or barcode stays; to withdraw it, repeat it with status W"
+                builder.warn(obx, 11, "hl7v2.left_out", text)
             _add_observation(builder, each, Fact(series=series), shared, options)
         else:
             status = "current" if files.binaries else "entered-in-error"

@@ -284,6 +284,18 @@ def test_the_reply_says_that_doses_are_left_out(event: str, drug: str, places: l
     assert [each.place for each in warnings if each.code == "hl7v2.left_out"] == places
 
 
+@pytest.mark.parametrize(
+    ("value", "status", "is_warned"),
+    [("L2", "F", False), ("L1", "W", False), ("L2", "C", True), ("", "D", True)],
+)
+def test_the_reply_says_that_an_earlier_lot_stays(
+    value: str, status: str, *, is_warned: bool
+) -> None:
+    sent = frame("ADT^A08", f"OBX|1|ST|30959-1^^LN||{value}||||||{status}")
+    codes = [each.code for each in converted(sent).warnings if each.place == "OBX-11"]
+    assert codes == ["hl7v2.left_out"] * is_warned
+
+
 CLINICAL = {
     "AL1": (3, 5),
     "DG1": (3, 4),
