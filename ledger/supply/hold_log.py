@@ -34,6 +34,11 @@ class HoldLog:
     def last_ms(self) -> int:
         return self._lines[-1].at_ms if self._lines else 0
 
+    @property
+    def settled_ms(self) -> int:
+        """Like `last_ms`, apart from returns, which pass a hold on instead of ending it."""
+        return max((it.at_ms for it in self._lines if not it.returned_to), default=0)
+
     def held(self, *more: HoldLine) -> int:
         """Returns the amount that is on hold, or that would be with `more` lines."""
         return _total(self._with(*more))
@@ -80,8 +85,9 @@ class HoldLog:
 
     def ended_by(self, line: HoldLine) -> int:
         """Returns how much a write-off takes off the holds, including those that moved away."""
-        lines = [replace(it, limit=None) for it in self._lines]
-        return _total(lines) - _total(sorted([*lines, line], key=lambda it: it.at_ms))
+        before = [replace(it, limit=None) for it in self._lines]
+        after = sorted([*before, line], key=lambda it: it.at_ms)
+        return _total(before) - _total(after) + sum(_returned(before)) - sum(_returned(after))
 
     def provisional(self, since_ms: int = 0) -> list[tuple[HoldLine, int]]:
         """Returns the provisional holds, each with the part that no release from `since_ms` on can
@@ -165,25 +171,30 @@ class HoldLog:
         """Like `held`, as of `at_ms`."""
         return _total(it for it in self._with(*more) if it.at_ms <= at_ms)
 
-    def stale_returns(self) -> list[tuple[HoldLine, int]]:
-        """Returns the returns that have not passed on exactly the holds that they end, each with
-        the amount of those holds."""
-        has_any = any(it.returned_to for it in self._lines)
-        return [it for it in self._returns() if it[1] != it[0].passed] if has_any else []
-
-    def _returns(self, *more: HoldLine) -> Iterator[tuple[HoldLine, int]]:
-        """Yields each return with the amount of holds that it ends, including unmatched reports."""
-        held, known = 0, UNMATCHED.get(*self._key) or HoldLogEntry(())
-        for line in self._with(*known.lines, *more):
-            before, held = held, _total([line], held)
-            if line.returned_to:
-                yield line, before - held
+    def stale_returns(self) -> list[tuple[int, HoldLine, int]]:
+        """Returns the index and line of each return that has not passed on exactly the holds that
+        it ends, and the amount of those. They include the member's unmatched reports."""
+        returns = [(index, it) for index, it in enumerate(self._lines) if it.returned_to]
+        if not returns:
+            return []
+        known = UNMATCHED.get(*self._key) or HoldLogEntry(())
+        found = zip(returns, _returned(self._with(*known.lines)), strict=True)
+        return [(index, line, count) for (index, line), count in found if count != line.passed]
 
     def add_return(self, line: HoldLine) -> int:
         """Adds a return as of its time. Returns the amount that it takes along on hold."""
-        count = next(count for it, count in self._returns(line) if it is line)
+        known = UNMATCHED.get(*self._key) or HoldLogEntry(())
+        count = min(self.held_at(line.at_ms, *known.lines), -line.change)
         self.insert(replace(line, passed=count))
         return count
+
+    def forget_return(self, sent: HoldLine) -> None:
+        """Like `forget_releases`, for the last return like `sent`."""
+        for index, line in reversed(list(enumerate(self._lines))):
+            if replace(line, passed=0) == sent:
+                ended = min(-line.change, _total(self._lines[:index]))
+                self._replace(index, HoldLine(line.at_ms, -ended))
+                return
 
     def passed_at(self, at_ms: int) -> int:
         """Returns the amount on hold in the last return at `at_ms`."""
@@ -193,15 +204,15 @@ class HoldLog:
     def drop_reports(self) -> None:
         """Forgets the member's unmatched reports. What its returns hold for them stays on hold."""
         UNMATCHED.put(*self._key, entry=None)
-        for line, count in self.stale_returns():
-            self.note_passed(line, min(count, line.passed))
+        for index, line, count in self.stale_returns():
+            self.note_passed(index, min(count, line.passed))
 
-    def note_passed(self, line: HoldLine, count: int) -> None:
-        """Notes that the return in `line` has passed on holds of `count`."""
-        self._lines[len(self._lines) - 1 - self._lines[::-1].index(line)] = replace(
-            line, passed=count
-        )
-        self._save(self._lines)
+    def note_passed(self, index: int, count: int) -> None:
+        """Notes that the return at `index` has passed on holds of `count`."""
+        self._replace(index, replace(self._lines[index], passed=count))
+
+    def _replace(self, index: int, line: HoldLine) -> None:
+        self._save([*self._lines[:index], line, *self._lines[index + 1 :]])
 
     def cancellations(self) -> list[HoldLine]:
         """Returns the lines with which `held` ignores the provisional holds."""
@@ -310,18 +321,18 @@ class HoldLog:
         that left then look alike, so this begins with the last line, which holds the most."""
         lines = list(self._lines)
         for index, line in reversed(list(enumerate(lines))):
-            if line.at_ms == at_ms and (part := min(count, -line.change)) > 0:
+            is_meant = line.at_ms == at_ms and not line.returned_to
+            if is_meant and (part := min(count, -line.change)) > 0:
                 lines[index], count = replace(line, change=line.change + part), count - part
         if lines != self._lines:
             self._save(lines)
 
     def forget_releases(self, at_ms: int | None = None) -> None:
         """Keeps the releases and write-offs at `at_ms`, or else all past ones, from ending any hold
-        that has yet to arrive. That includes a return at `at_ms`."""
+        that has yet to arrive."""
         lines = list(self._lines)
         for index, line in enumerate(lines):
-            is_meant = at_ms == line.at_ms or (at_ms is None and not line.returned_to)
-            if line.change < 0 and is_meant:
+            if line.change < 0 and at_ms in {None, line.at_ms} and not line.returned_to:
                 ended = min(-line.change, _total(lines[:index]))
                 lines[index] = HoldLine(line.at_ms, -ended)
         if lines != self._lines:
@@ -355,6 +366,15 @@ def _cut_off(lines: list[HoldLine], *causes: int) -> int:
 def _excess(lines: list[HoldLine]) -> int:
     """Returns how much more would be on hold without the limits."""
     return _total(replace(it, limit=None) for it in lines) - _total(lines)
+
+
+def _returned(lines: list[HoldLine]) -> Iterator[int]:
+    """Yields the amount of holds that each return ends."""
+    held = 0
+    for line in lines:
+        before, held = held, _total([line], held)
+        if line.returned_to:
+            yield before - held
 
 
 def _total(lines: Iterable[HoldLine], held: int = 0) -> int:

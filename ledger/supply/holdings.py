@@ -495,7 +495,7 @@ class Moves:
             if (taken := count - sum([it.change for it in gone])) > 0:
                 log.append(HoldLine(since_ms, -taken))
         if taken > 0:
-            gone.append(HoldLine(since_ms, taken))
+            gone.append(HoldLine(max(log.settled_ms, at_ms), taken))
         if at in self._targets:
             # A write-off's own line ends holds, so taking others along would count it twice.
             if at not in self._reports:
@@ -531,9 +531,13 @@ def _on_arrival(
     state: Overlay, at: tuple[str, str], target: str, holds: list[HoldLine]
 ) -> list[HoldLine]:
     """Dates `holds` that move from a (lot, location) after the known releases and write-offs of
-    `target`. The exception is a late delivery, for which those may have been meant."""
-    is_delivery = parts_of(at[1])[1] is not None and _is_stock(target)
-    since_ms = 0 if is_delivery else HoldLog(state, at[0], target).last_ms
+    `target`. The exception is a late delivery, for which those may have been meant. Goods that were
+    not destroyed after all were there for later returns to take."""
+    _, receiver, status = parts_of(at[1])
+    if receiver is not None and _is_stock(target):
+        return holds
+    log = HoldLog(state, at[0], target)
+    since_ms = log.settled_ms if status == "destroyed" else log.last_ms
     return [replace(it, at_ms=max(it.at_ms, since_ms)) for it in holds]
 
 

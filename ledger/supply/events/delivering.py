@@ -6,6 +6,7 @@ Each event adds to the receiver's log, from which all of the holds are worked ou
 
 from collections import Counter, defaultdict
 from itertools import product
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -65,7 +66,8 @@ def _provisional(context: EventContext, receiver: str, lot: str, arrival: Delive
 
 def note_reversal(context: EventContext, receiver: str, lot: str, count: int) -> None:
     """Notes that the event takes back a shipping of `count`, before its goods move."""
-    line = DeliveryLine(context.at_ms, "shipped", context.organization, count)
+    kind: Final = "returned" if context.is_return else "shipped"
+    line = DeliveryLine(context.at_ms, kind, context.organization, count)
     if _Deliveries(context, receiver, lot).unship(line):
         context.delivered[receiver, lot] = []
     else:
@@ -125,9 +127,8 @@ class _Deliveries:
         Returns False if that is not possible."""
         route = self._state, self._lot, in_transit(self._context.organization, self._receiver)
         free, firm = free_at(*route), HoldLog(*route).firm()
-        for line in self._lines:
-            is_same = line.is_shipping and replace(line, kind="shipped", held=0) == shipping
-            if is_same and line.count - free <= line.held <= free + firm:
+        for line in self._lines[::-1]:
+            if replace(line, held=0) == shipping and line.count - free <= line.held <= free + firm:
                 self._lines.remove(line)
                 self._hold_route(route[2], line.held)
                 self._save()
@@ -136,15 +137,16 @@ class _Deliveries:
 
     def hold_return(self, sender: str, sent: HoldLine, count: int) -> int | None:
         wanted = DeliveryLine(sent.at_ms, "returned", sender, -sent.change)
-        for index, line in enumerate(self._lines):
-            if replace(line, held=0) == wanted and line.held >= sent.passed:
-                # A greater hold has another cause, such as a quarantine of the sender's stock.
-                held = max(line.held, count) if line.held > sent.passed else count
-                self._lines[index] = replace(line, held=held)
-                lost = self._correct_holds()
-                self._save()
-                return lost
-        return None
+        alike = (it for it in self._lines if replace(it, held=0) == wanted)
+        held = min((it.held for it in alike if it.held >= sent.passed), default=None)
+        if held is None:
+            return None
+        # A greater hold has another cause, such as a quarantine of the sender's stock.
+        line = replace(wanted, held=max(held, count) if held > sent.passed else count)
+        self._lines[self._lines.index(replace(wanted, held=held))] = line
+        lost = self._correct_holds()
+        self._save()
+        return lost
 
     def extend(self, lines: list[DeliveryLine]) -> None:
         """Adds `lines`, of which there may be none, and corrects the holds."""

@@ -24,6 +24,7 @@ from ledger.schema.goods import (
     REMARK,
     EventEntry,
 )
+from ledger.schema.stock import HoldLine
 from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply.amounts import millionths
 from ledger.supply.dispensings import remove_dispensing
@@ -101,6 +102,9 @@ def _restore_holds(context: EventContext, quantity: ClassQuantity, entry: EventE
     before = log.held()
     if context.verdict == "release":
         log.withdraw_release(at_ms, millionths(quantity.amount))
+    elif context.is_return:
+        sent = HoldLine(at_ms, -millionths(quantity.amount), returned_to=context.action.receiver)
+        log.forget_return(sent)
     else:
         log.forget_releases(at_ms)
     if log.held() > before:  # This updates the stock, which may now be too small for the holds.

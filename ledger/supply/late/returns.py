@@ -4,6 +4,9 @@ A return takes its sender's held goods first. In the sender's log, it ends the h
 a release, whenever those arrive. What it ends there is what it carries to its receiver.
 """
 
+from collections import Counter
+from typing import Final
+
 from ledger.schema.stock import HOLD_LINES_MAX, HoldLine
 from ledger.supply.events.delivering import hold_return
 from ledger.supply.events.event_context import EventContext, alert_corrected
@@ -11,6 +14,9 @@ from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.quality.verdicts import match_lot
 from ledger.supply.timeline import LATE_MS
+
+_ROUNDS_MAX: Final = 4
+"""How often a return is corrected. False dates can send a hold around in a circle."""
 
 
 def update_returns(context: EventContext) -> None:
@@ -35,24 +41,26 @@ class _Returns:
         receipt, where they may find no goods, so their returns stay on hold."""
 
     def update(self) -> None:
+        state, rounds = self._context.state, Counter[tuple[str, int]]()
         while stale := [
-            (sender, line, count)
+            (sender, *each)
             for sender in dict.fromkeys([*self._senders, *self._context.corrected])
-            for line, count in HoldLog(self._context.state, self._lot, sender).stale_returns()
+            for each in HoldLog(state, self._lot, sender).stale_returns()
         ]:
-            sender, line, count = min(stale, key=lambda it: it[1].at_ms)
-            HoldLog(self._context.state, self._lot, sender).note_passed(line, count)
+            sender, index, line, count = min(stale, key=lambda it: it[2].at_ms)
+            HoldLog(state, self._lot, sender).note_passed(index, count)
             if count > line.passed or sender in self._freed:
-                self._pass_on(sender, line, count)
+                rounds[sender, index] += 1
+                self._pass_on(sender, line, count, is_open=rounds[sender, index] <= _ROUNDS_MAX)
 
-    def _pass_on(self, sender: str, line: HoldLine, count: int) -> None:
+    def _pass_on(self, sender: str, line: HoldLine, count: int, *, is_open: bool) -> None:
         """Holds `count` of the return in `line`. What finds no goods stays with the sender."""
         context, lot, receiver = self._context, self._lot, line.returned_to
         more = count - line.passed
         assert context.state.meter is not None, "only events correct returns"
         assert receiver is not None, "a return must have a receiver"
+        is_open = is_open and context.now_ms <= line.at_ms + LATE_MS
         # Any member can add returns, and they must not get another's event rejected.
-        is_open = context.now_ms <= line.at_ms + LATE_MS
         is_open = is_open and not is_nearly_spent(context.state, context.action)
         lost = hold_return(context, sender, lot, line, count) if is_open else None
         if lost is not None:

@@ -848,6 +848,45 @@ def test_lifting_a_quarantine_frees_no_return(chain: SupplyHarness, *, is_placed
     assert (usable(chain, "hospital"), usable(chain, "wholesaler")) == (4, 0)
 
 
+TWINS = "H shipping 5 returned W, H shipping 5 returned W, W receiving 10"
+
+
+@pytest.mark.parametrize(
+    ("text", "order", "is_tied", "left"),
+    [
+        (f"H holding 7, {TWINS}", "1 2 3 0", True, [0, 3]),
+        (f"H holding 3, {TWINS}", "1 2 3 0", True, [0, 7]),
+        (f"H holding 3, {TWINS[:-2]}5", "1 2 -2 3 0", True, [5, 2]),
+        (f"H holding 3, {TWINS[:-2]}5", "0 1 2 -1 3", True, [5, 2]),
+        (f"H holding 3, H inspecting 3 conformant, {RETURN}", "0 1 2 3 -1", True, [5, 2]),
+        (f"H holding 3, H storing 1, {RETURN}", "1 2 3 -1 0", True, [5, 2]),
+        (f"H holding 3, H destroying 3, {RETURN}", "0 1 2 3 -1", False, [5, 2]),
+        (f"H holding 3, H destroying 3, {RETURN}", "0 2 3 1 -1", False, [5, 2]),
+        (f"H holding 3, H destroying 3, {RETURN}", "1 2 3 0 -1", False, [5, 2]),
+        (f"H holding 3, H shipping 2 returned P, {RETURN}", "0 1 2 3 -1", False, [5, 2]),
+    ],
+)
+def test_a_return_keeps_its_holds_among_simultaneous_and_reversed_events(
+    chain: SupplyHarness, text: str, order: str, is_tied: bool, left: list[int]
+) -> None:
+    """If `is_tied`, events 1 and 2 have the same time. A minus sign reverses an event."""
+    story = begin(chain, text)
+    if is_tied:
+        story[2] = story[2][0], replace(story[2][1], event_time_ms=story[1][1].event_time_ms)
+    for at in map(int, order.split()):
+        assert (chain.declare if at < 0 else chain.capture)(*story[abs(at)]) == OK
+    assert [usable(chain, MEMBERS[it]) for it in "HW"] == left
+
+
+def test_a_circle_of_misdated_returns_does_not_burden_a_late_report(chain: SupplyHarness) -> None:
+    (who, report), *story, receipt, circle = begin(
+        chain, f"H holding 1, {RETURN}, W receiving 5 from W, W shipping 5 returned W"
+    )
+    assert all(chain.capture(*each).ok for each in (*story, circle, receipt))
+    assert chain.capture(who, replace(report, quantities=quantities((lot(), 1, -3, "")))) == OK
+    assert [usable(chain, MEMBERS[it]) for it in "HW"] == [5, 4.999]
+
+
 def test_many_returns_cannot_block_a_late_report(chain: SupplyHarness) -> None:
     who, lots, count = "manufacturer", [lot(f"L{it}") for it in range(16)], HOLD_LINES_MAX - 2
     at_ms = chain.timestamp_ms - 1_000
