@@ -91,6 +91,13 @@ def hold_return(
     return _Deliveries(context, sent.returned_to, lot).hold_return(sender, sent, count)
 
 
+def restore_holds(context: EventContext, receiver: str, lot: str) -> None:
+    """Puts the logged holds back on goods in transit, once those have lost a provisional one."""
+    log = DELIVERY_LOG.get(context.state, receiver, lot)
+    if log and any(it.held for it in log.lines):
+        _Deliveries(context, receiver, lot).extend([])
+
+
 def pass_on_holds(context: EventContext) -> None:
     """Logs the lines that were noted, once their goods have moved, and corrects the holds."""
     for (receiver, lot), lines in context.delivered.items():

@@ -35,7 +35,10 @@ class _Returns:
         action, member = context.action, context.organization
         self._senders = dict.fromkeys(filter(None, (member, action.receiver, action.shipper)))
         is_taking = context.rule.effect in {"ship", "finish"} and context.verdict == "hold"
-        ends_holds = is_taking or context.is_return or context.verdict == "release"
+        if is_taking or context.is_return:
+            # If its goods were needed for other holds, they cannot stand for a return's as well.
+            is_taking = context.number not in HoldLog(context.state, lot, member).causes()
+        ends_holds = is_taking or context.verdict == "release"
         self._freed = {member} if ends_holds else set()
         """The members of which the event has ended holds. Those of others can have moved to a later
         receipt, where they may find no goods, so their returns stay on hold."""

@@ -43,7 +43,7 @@ from ledger.supply.cards import balance_at, credit, past_stock, stand_ins
 from ledger.supply.contradictions import long_timeline
 from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
 from ledger.supply.debts import pledge
-from ledger.supply.events.delivering import has_only_returns
+from ledger.supply.events.delivering import has_only_returns, restore_holds
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.steps import IN_STOCK, is_export, rule_of
 from ledger.supply.hold_log import HoldLog
@@ -208,6 +208,8 @@ def _review_freed(context: EventContext, lot: str, locations: list[str]) -> None
         member = receiver or sender
         if status != "active":
             continue
+        if receiver:
+            restore_holds(context, receiver, lot)
         if stand_ins(context.state, member, lot):  # Posting the card ends those without a hold.
             context.cards[member, lot] = context.card(member, lot)
             context.settle(is_correction=True)
