@@ -394,6 +394,7 @@ class Moves:
         cause: int,
         held_too: bool,
         held_first: Callable[[str, str], int] | None,
+        is_reversal: bool = False,
     ) -> None:
         """Saves the new quantities, or raises `Rejected` if a location has too little stock.
 
@@ -443,7 +444,7 @@ class Moves:
                 sums.held = log.held()
                 if gone and target:
                     gone = [it for it in gone if not self._replaces((at[0], target), it)]
-                    gone = _on_arrival(state, at, target, gone)
+                    gone = _on_arrival(state, at, target, gone, is_reversal=is_reversal)
                     arrived.setdefault((at[0], target), []).extend(gone)
             assert sums.pieces >= 0, "a member's count of serialized items must not be negative"
             assert sums.packed >= 0, "a member's packed amount must not be negative"
@@ -528,16 +529,15 @@ class Moves:
 
 
 def _on_arrival(
-    state: Overlay, at: tuple[str, str], target: str, holds: list[HoldLine]
+    state: Overlay, at: tuple[str, str], target: str, holds: list[HoldLine], *, is_reversal: bool
 ) -> list[HoldLine]:
     """Dates `holds` that move from a (lot, location) after the known releases and write-offs of
-    `target`. The exception is a late delivery, for which those may have been meant. Goods that were
-    not destroyed after all were there for later returns to take."""
-    _, receiver, status = parts_of(at[1])
-    if receiver is not None and _is_stock(target):
+    `target`. The exception is a late delivery, for which those may have been meant. After a reversal,
+    the goods have never left, so later returns take them."""
+    if parts_of(at[1])[1] is not None and _is_stock(target):
         return holds
     log = HoldLog(state, at[0], target)
-    since_ms = log.settled_ms if status == "destroyed" else log.last_ms
+    since_ms = log.settled_ms if is_reversal else log.last_ms
     return [replace(it, at_ms=max(it.at_ms, since_ms)) for it in holds]
 
 

@@ -714,6 +714,7 @@ class EventContext:
             cause=self.number,
             held_too=held_too,
             held_first=held_first,
+            is_reversal=self.action.declares_error and not is_correction,
         )
         for (lot, location), (count, _) in self.moves.amounts().items():
             changes[lot][location] += count

@@ -356,3 +356,24 @@ async def test_a_like_report_does_not_end_the_hold_of_one_that_waits(market: Mar
     await market.b.captured(second)
     await market.pass_grace_period()
     assert await stock(market) == [(1, 4)]
+
+
+@pytest.mark.parametrize("order", ["0123", "2301", "3120", "0312", "1032"])
+async def test_a_return_takes_damaged_bags_first(market: Market, order: str) -> None:
+    await make(market)
+    await ship_bags(market, BAGS)
+    sent = events.shipping_of_amount(B, BAGS, "4", "", THIRD, MADE_MS + 6)
+    receipt = events.receiving(THIRD, [], MADE_MS + 7) | {"quantityList": sent["quantityList"]}
+    story = [
+        (market.b, seen("receiving", 2, bags=5)),
+        (market.b, damaged("inspecting", bags=3)),
+        (market.b, sent | {"disposition": "returned"}),
+        (market.third, receipt),
+    ]
+    for client, event in (story[int(it)] for it in order):
+        await client.capture(event)
+        await market.retried()
+    await market.pass_grace_period()
+    rows = (await read(market.third, "stock"))["rows"]
+    assert [(it["usable"], it["held"]) for it in rows] == [(1, 3)]
+    assert await stock(market) == [(1, 0)]

@@ -863,6 +863,8 @@ TWINS = "H shipping 5 returned W, H shipping 5 returned W, W receiving 10"
         (f"H holding 3, H destroying 3, {RETURN}", "0 1 2 3 -1", False, [5, 2]),
         (f"H holding 3, H destroying 3, {RETURN}", "0 2 3 1 -1", False, [5, 2]),
         (f"H holding 3, H destroying 3, {RETURN}", "1 2 3 0 -1", False, [5, 2]),
+        (f"H holding 3, H decommissioning 2, {RETURN}", "0 2 3 1 -1", False, [5, 2]),
+        (f"H holding 3, H decommissioning 2, {TWINS}", "2 3 4 0 1 -1", False, [0, 7]),
         (f"H holding 3, H shipping 2 returned P, {RETURN}", "0 1 2 3 -1", False, [5, 2]),
     ],
 )
