@@ -234,10 +234,12 @@ class HoldLog:
 
     def own(self) -> int:
         """Returns the most that can be on hold for other reasons than a sender's word."""
-        held = own = 0
+        held = own = placed = 0
         for line in self._lines:
-            held = _total([line], held)
-            own = min(own + max(line.change, 0) if line.delivered_ms is None else own, held)
+            held, added = _total([line], held), max(line.change, 0) * (line.delivered_ms is None)
+            # Otherwise, a sender could pile up holds by withdrawing its own again and again.
+            placed += 0 if line.is_renewed else added
+            own = min(own + added, held, placed)
         return own
 
     def deliver(self, at_ms: int, change: int, shipped_ms: int = 0) -> None:
@@ -251,8 +253,11 @@ class HoldLog:
                 limits = (index for index, it in enumerate(self._lines) if it.limit is not None)
                 at = max([at, *(it + 1 for it in limits)])
             since_ms = max([since_ms, *(it.at_ms for it in self._lines[:at])])
-            line = HoldLine(since_ms, change, delivered_ms=at_ms)
-            self._save([*self._lines[:at], line, *self._lines[at:]])
+            line, later = HoldLine(since_ms, change, delivered_ms=at_ms), self._lines[at:]
+            if later and replace(later[0], change=change) == line:
+                # A sender must not fill the log, whose oldest holds could then not be withdrawn.
+                line = replace(line, change=change + later.pop(0).change)
+            self._save([*self._lines[:at], line, *later])
         for line in self._lines[::-1]:
             if change < 0 and line.delivered_ms == at_ms:
                 self.reduce(line, -change)

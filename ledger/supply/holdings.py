@@ -532,8 +532,8 @@ def _on_arrival(
     state: Overlay, at: tuple[str, str], target: str, holds: list[HoldLine], *, is_reversal: bool
 ) -> list[HoldLine]:
     """Dates `holds` that move from a (lot, location) after the known releases and write-offs of
-    `target`. The exception is a late delivery, for which those may have been meant. After a reversal,
-    the goods have never left, so later returns take them."""
+    `target`. The exception is a late delivery, for which those may have been meant. After a
+    reversal, the goods have never left, so later returns take them."""
     if parts_of(at[1])[1] is not None and _is_stock(target):
         return holds
     log = HoldLog(state, at[0], target)

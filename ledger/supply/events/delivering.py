@@ -274,7 +274,7 @@ class _Deliveries:
             waiting += part
         # A release that was meant for a withdrawn hold must not end the member's own instead.
         if (freed := own - log.own()) > 0:
-            log.append(HoldLine(0, freed))
+            log.append(HoldLine(0, freed, is_renewed=True))
         if (short := log.held() - loose) > 0:
             log.append(HoldLine(context.at_ms, 0, loose))
             if member != context.organization:  # The event took the goods that stood in for these.

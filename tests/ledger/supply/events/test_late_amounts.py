@@ -880,6 +880,37 @@ def test_a_return_keeps_its_holds_among_simultaneous_and_reversed_events(
     assert [usable(chain, MEMBERS[it]) for it in "HW"] == left
 
 
+@pytest.mark.parametrize(
+    ("lies", "own", "left"),
+    [
+        ("H holding 2, H inspecting 2 conformant, " * 4, ", P holding 1, P destroying 1", 8),
+        (
+            "H holding 2, H inspecting 2 conformant, " * 4,
+            ", P holding 1, P shipping 1 returned W",
+            8,
+        ),
+        (
+            "H holding 1, " + "H holding 0, " * HOLD_LINES_MAX + "H inspecting 2 conformant, ",
+            "",
+            10,
+        ),
+    ],
+    ids=["write-off", "return", "full log"],
+)
+def test_a_sender_cannot_pile_up_holds_on_its_return(
+    chain: SupplyHarness, lies: str, own: str, left: int
+) -> None:
+    """A quantity of 0 stands for a tiny one."""
+    others = "H shipping 8 M, M receiving 8, M shipping 8 P, P receiving 8"
+    story = begin(chain, f"{others}, {lies}H shipping 2 returned P, P receiving 2 from H{own}")
+    end = 4 + lies.count(",")
+    for who, event in (*story[:4], *story[end:], *story[4:end]):
+        tiny = not event.quantities[0].amount.mantissa
+        sizes = quantities((lot(), 1, -2, "")) if tiny else event.quantities
+        assert chain.capture(who, replace(event, quantities=sizes)) == OK
+    assert usable(chain, "pharmacy") == left
+
+
 def test_a_circle_of_misdated_returns_does_not_burden_a_late_report(chain: SupplyHarness) -> None:
     (who, report), *story, receipt, circle = begin(
         chain, f"H holding 1, {RETURN}, W receiving 5 from W, W shipping 5 returned W"
