@@ -630,13 +630,26 @@ def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: boo
     if not holds:
         amounts.add(context.received_packed.contents(), -1)  # Other goods must keep their holds.
         _release(context, amounts)
-    elif lots or effect == "ship" or context.now_ms > context.at_ms + LATE_MS:
+    elif lots or effect == "ship":
         for lot, count in amounts.amounts.items():
             since_ms, cause = lots[lot] if lots else (context.at_ms, None)
             context.moves.hold(context.goods(lot, count), location, since_ms, cause)
+    elif context.now_ms > context.at_ms + LATE_MS:
+        for lot, count in amounts.amounts.items():
+            _hold_overdue(context, lot, count)
     else:
         _hold_as_of(context, location, amounts, context.at_ms)
     context.settle()
+
+
+def _hold_overdue(context: EventContext, lot: str, count: int) -> None:
+    """Places a hold that is too old for any known release to end. Recent returns still take it."""
+    member, goods = context.organization, context.goods(lot, count)
+    log = HoldLog(context.state, lot, member)
+    if log.settled_ms < log.last_ms >= context.now_ms - LATE_MS:
+        _hold_as_of(context, member, goods, max(context.at_ms, log.settled_ms))
+    else:
+        context.moves.hold(goods, member, context.at_ms)
 
 
 def _is_affected(context: EventContext, lot: str, lots: Leaving | None) -> bool:

@@ -911,6 +911,15 @@ def test_a_sender_cannot_pile_up_holds_on_its_return(
     assert usable(chain, "pharmacy") == left
 
 
+def test_an_old_report_reaches_a_recent_return(chain: SupplyHarness) -> None:
+    report, *story = begin(chain, f"H holding 3, {RETURN}")
+    chain.pass_time(4 * DAY_MS)
+    for who, event in story:
+        assert chain.capture(who, replace(event, event_time_ms=chain.timestamp_ms)) == OK
+    assert chain.capture(*report) == OK
+    assert [usable(chain, MEMBERS[it]) for it in "HW"] == [5, 2]
+
+
 def test_a_circle_of_misdated_returns_does_not_burden_a_late_report(chain: SupplyHarness) -> None:
     (who, report), *story, receipt, circle = begin(
         chain, f"H holding 1, {RETURN}, W receiving 5 from W, W shipping 5 returned W"
