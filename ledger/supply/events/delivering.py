@@ -118,6 +118,8 @@ class _Deliveries:
         self._forgotten_ms = entry.forgotten_ms
         self._marked = Counter[str]()
         """The goods that the event itself is about to hold, which can take no other hold."""
+        self._dropped = 0
+        """The holds for which the stock of the event's own member was too small."""
 
     def clear_routes(self) -> list[str]:
         """Takes the logged holds off the goods in transit, so that they do not move twice. Returns
@@ -231,7 +233,7 @@ class _Deliveries:
             coming[None] += self._hold_stock(member, own, max(room - coming[None], 0))
         self._hold_routes(coming)
         self._context.settle()
-        return max(coming[None] - room, 0)
+        return max(coming[None] - room, 0) + self._dropped
 
     def _share(
         self, takers: dict[str, list[int]], room: int
@@ -283,6 +285,8 @@ class _Deliveries:
                 hold_written_off(
                     state, lot, context.organization, lost, context.at_ms, lost_too=True
                 )
+            else:
+                self._dropped += short
         save_held(state, lot, member, log)
         total = sum([change for change, _ in changes])
         gone = before + total - waiting - log.held()
