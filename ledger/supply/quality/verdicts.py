@@ -634,22 +634,24 @@ def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: boo
         for lot, count in amounts.amounts.items():
             since_ms, cause = lots[lot] if lots else (context.at_ms, None)
             context.moves.hold(context.goods(lot, count), location, since_ms, cause)
-    elif context.now_ms > context.at_ms + LATE_MS:
-        for lot, count in amounts.amounts.items():
-            _hold_overdue(context, lot, count)
     else:
-        _hold_as_of(context, location, amounts, context.at_ms)
+        _hold_own(context, amounts)
     context.settle()
 
 
-def _hold_overdue(context: EventContext, lot: str, count: int) -> None:
-    """Places a hold that is too old for any known release to end. Recent returns still take it."""
-    member, goods = context.organization, context.goods(lot, count)
-    log = HoldLog(context.state, lot, member)
-    if log.settled_ms < log.last_ms >= context.now_ms - LATE_MS:
-        _hold_as_of(context, member, goods, max(context.at_ms, log.settled_ms))
-    else:
-        context.moves.hold(goods, member, context.at_ms)
+def _hold_own(context: EventContext, amounts: Tally) -> None:
+    """Holds `amounts` of the member's stock. If the event is overdue, no known release can end
+    that hold, but recent returns still take it."""
+    member, at_ms, recent_ms = context.organization, context.at_ms, context.now_ms - LATE_MS
+    if at_ms >= recent_ms:
+        _hold_as_of(context, member, amounts, at_ms)
+        return
+    for lot, count in amounts.amounts.items():
+        log, goods = HoldLog(context.state, lot, member), context.goods(lot, count)
+        if log.last_ms > log.settled_ms and log.last_ms >= recent_ms:
+            _hold_as_of(context, member, goods, max(at_ms, log.settled_ms))
+        else:
+            context.moves.hold(goods, member, at_ms)
 
 
 def _is_affected(context: EventContext, lot: str, lots: Leaving | None) -> bool:
