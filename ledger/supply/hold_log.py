@@ -268,7 +268,8 @@ class HoldLog:
         returns = [it.at_ms for it in self._lines if it.returned_to]
         for line in [it for it in self._lines if it.delivered_ms is not None]:
             at_ms = line.delivered_ms or 0
-            if any(max(at_ms, shipped_ms) < it <= line.at_ms for it in returns):
+            is_behind = any(max(at_ms, shipped_ms) < it <= line.at_ms for it in returns)
+            if is_behind and line in self._lines:  # It may have been merged with one that moved.
                 self.reduce(line, line.change)
                 self.deliver(at_ms, line.change, shipped_ms)
 

@@ -1109,7 +1109,9 @@ def test_lies_free_no_held_goods(chain: SupplyHarness, seed: int) -> None:
     check_lies(chain, seed, LIES, RESENDS)
 
 
-@pytest.mark.parametrize("seed", [*DELIVERY_SEEDS, 787, 1464, 2139, 2427, 2489, 2820, 7273, 21962])
+@pytest.mark.parametrize(
+    "seed", [*DELIVERY_SEEDS, 787, 1464, 2139, 2427, 2489, 2820, 4122, 7273, 21962]
+)
 def test_false_deliveries_free_no_held_goods(chain: SupplyHarness, seed: int) -> None:
     check_lies(chain, seed, DELIVERIES, DELIVERIES[1:4])
 
