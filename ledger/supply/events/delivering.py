@@ -82,6 +82,16 @@ def has_only_returns(context: EventContext, sender: str, receiver: str, lot: str
     return kinds == {"returned"}
 
 
+def is_overtaken(context: EventContext, sender: str, lot: str, count: int, sent_ms: int) -> bool:
+    """Returns True if a refusal can mean `count` that a sender had on its way at the time, because
+    a receipt of what it sent at `sent_ms` may have taken those goods first."""
+    log = DELIVERY_LOG.get(context.state, context.organization, lot) or DeliveryLogEntry((), 0)
+    lines = [it for it in log.lines if it.sender in {None, sender}]
+    before = (it.count if it.is_shipping else -it.count for it in lines if it.at_ms < context.at_ms)
+    later = (it.count for it in lines if it.kind == "received" and it.at_ms > sent_ms)
+    return sum(before) >= count and any(later)
+
+
 def hold_return(
     context: EventContext, sender: str, lot: str, sent: HoldLine, count: int
 ) -> int | None:

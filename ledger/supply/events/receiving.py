@@ -43,7 +43,12 @@ from ledger.supply.cards import underway, with_confirmation, without_draw
 from ledger.supply.custody import has_quarantined
 from ledger.supply.debts import exposure_limit
 from ledger.supply.delivery_log import voidable
-from ledger.supply.events.delivering import begin_delivery, note_delivery, pass_on_holds
+from ledger.supply.events.delivering import (
+    begin_delivery,
+    is_overtaken,
+    note_delivery,
+    pass_on_holds,
+)
 from ledger.supply.events.event_context import FUTURE_MS, EventContext, alert_corrected
 from ledger.supply.events.observing import Observer, observe_amounts
 from ledger.supply.events.restocking import Restock, complete_return
@@ -486,6 +491,20 @@ class Arrivals:
         number of its shipping event."""
         return [number for number, each in self._arrivals.items() if each.items or each.loose]
 
+    def _refused_ms(self, number: int) -> int:
+        """Returns when the hold on the refused goods of a shipment begins. A marked shipping ends
+        earlier holds, so a slow clock must not put this one first. But the refusal may be that of
+        an earlier shipping, whose goods a return has then taken along with their hold."""
+        context, arrival = self._context, self._arrivals[number]
+        shipping, shipment = shipping_of(context.state, number), arrival.shipment
+        if time_of(shipping) <= context.at_ms or not is_unsellable(shipping):
+            return context.at_ms
+        is_earlier = not shipping.reports_problem and all(
+            is_overtaken(context, shipment.sender, lot, count, time_of(shipping))
+            for lot, count in arrival.loose.amounts.items()
+        )
+        return context.at_ms if is_earlier else time_of(shipping)
+
     def close(self) -> None:
         """Saves the updated shipments, and moves the goods into the organization's stock."""
         context, lots = self._context, 0
@@ -498,10 +517,7 @@ class Arrivals:
             context.moves.carry(arrival.carried, way, custodian)
             context.moves.move_loose(arrival.loose, way, custodian)
             if custodian != context.organization:
-                # A marked shipping ends earlier holds, so a slow clock must not put this one first.
-                shipping = shipping_of(context.state, number)
-                since_ms = time_of(shipping) if is_unsellable(shipping) else 0
-                context.moves.report(arrival.loose, custodian, max(context.at_ms, since_ms), 1)
+                context.moves.report(arrival.loose, custodian, self._refused_ms(number), 1)
             for name in (*arrival.carried.classes(), *arrival.loose.classes()):
                 _pass_on_expiry(context, name, shipment.sender, custodian)
             for lot in arrival.loose.amounts:

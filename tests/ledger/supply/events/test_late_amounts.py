@@ -777,6 +777,7 @@ RETURN = "H shipping 5 returned W, W receiving 5 returned from H"
         "H inspecting 6 damaged, H shipping 9 returned W, H inspecting 1 damaged",
         f"H inspecting 3 damaged, {RETURN}, W shipping 4 returned P, P receiving 4",
         f"H shipping 2 P, P void_shipping 2 from H, {RETURN}",
+        "H shipping 10 P, P void_shipping 10 from H, H shipping 10 returned P, P receiving 10",
         f"H inspecting 3 damaged, H inspecting 2 conformant, {RETURN}",
         f"H inspecting 3 damaged, H destroying 3, {RETURN}",
         f"H inspecting 3 damaged, {RETURN}, W inspecting 3 conformant",
@@ -834,6 +835,16 @@ def test_a_late_hold_stays_with_its_sender_if_the_return_is_gone(
     report, *story = begin(chain, f"H inspecting 3 damaged, {RETURN}, W {use}")
     assert all(chain.capture(*each).ok for each in (*story, report))
     assert (usable(chain, "hospital"), correctors(chain, "wholesaler")) == (2, ["hospital"])
+
+
+@pytest.mark.parametrize("then", ["P dispensing 5", "P receiving 5"])
+def test_a_refusal_that_is_dated_before_its_return_holds_the_goods(
+    chain: SupplyHarness, then: str
+) -> None:
+    text = f"H shipping 5 P, {then}, P void_shipping 3 from H, H shipping 3 returned P"
+    *story, refusal, shipping = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (*story, shipping, refusal))
+    assert usable(chain, "hospital") == 2
 
 
 @pytest.mark.parametrize("is_placed", [False, True])
