@@ -202,6 +202,7 @@ def supply_scenario(chain: SupplyHarness) -> None:
     assert chain.receive("pharmacy", quantities=five).ok
     complete = "completeness_verified"
     assert chain.observe("pharmacy", "stock_taking", disposition=complete, quantities=ten).ok
+    assert chain.observe("pharmacy", "holding", quantities=five, stands_for=bytes(32)).ok
     actions = (
         recall(lot(gtin=COLD), late),
         acknowledgment(),
