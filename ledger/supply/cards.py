@@ -231,7 +231,7 @@ def voided_after(card: CardEntry, at_ms: int) -> list[int]:
     return [it.at_ms for it in lines if it.shipped_ms is not None and it.change <= 0]
 
 
-def stand_ins(state: EntryReader, member: str, lot: str) -> int:
+def held_surplus(state: EntryReader, member: str, lot: str) -> int:
     """Returns how much of a member's unpacked stock its card does not show. Those goods only carry
     the hold of a voiding, because an earlier event has taken the real ones."""
     if HOLD_LOG.get(state, lot, member) is None:
@@ -266,7 +266,7 @@ def post(  # noqa: PLR0913 - the options are keywords
     gain = balance.stock - count
     if loose < 0 and may_overdraw:
         gain = max(gain, -loose)
-    left, standing = max(loose + gain, 0), stand_ins(state, member, lot)
+    left, standing = max(loose + gain, 0), held_surplus(state, member, lot)
     if (standing or passed) and (log := HoldLog(state, lot, member)).held() > left:
         stay = standing if may_refill else min(standing, max(loose - left, 0))
         if (kept := min(log.held() - left, log.held_for(passed) + stay)) > 0:

@@ -20,7 +20,7 @@ from ledger.schema.goods import LOT, NumberEntry
 from ledger.schema.stock import DEBT_PARTY, DEBTS, DEBTS_MAX, DEBTS_STORED_MAX, Debt, DebtsEntry
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import millionths
-from ledger.supply.cards import card_of, kept_by, peak_stock, stand_ins
+from ledger.supply.cards import card_of, held_surplus, kept_by, peak_stock
 from ledger.supply.holdings import Moves, ended, parts_of
 
 _UNUSED: Final = ("active", "decommissioned", "destroyed")
@@ -121,7 +121,7 @@ class Debts:
     def _balance(self, member: str, *, may_borrow: bool, must_give: bool) -> None:
         """Makes a member's debt equal to what it has passed on without having got it."""
         card = card_of(self._state, member, self._lot)
-        lacking = stand_ins(self._state, member, self._lot)
+        lacking = held_surplus(self._state, member, self._lot)
         if not (self._debts or card.unverified or card.barred or lacking):
             return
         # Unbacked goods that come back to their debtor are no longer owed to anyone.

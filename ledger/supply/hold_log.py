@@ -172,21 +172,22 @@ class HoldLog:
         return _total(it for it in self._with(*more) if it.at_ms <= at_ms)
 
     def stale_returns(self) -> list[tuple[int, HoldLine, int]]:
-        """Returns the index and line of each return that has not passed on exactly the holds that
-        it ends, and the amount of those. They include the member's unmatched reports."""
+        """Lists each return whose `passed` amount is out of date, as (index, line, right amount).
+        The member's unmatched reports count as holds."""
         returns = [(index, it) for index, it in enumerate(self._lines) if it.returned_to]
         if not returns:
             return []
-        known = UNMATCHED.get(*self._key) or HoldLogEntry(())
-        found = zip(returns, _returned(self._with(*known.lines)), strict=True)
+        found = zip(returns, _returned(self._with(*self._unmatched())), strict=True)
         return [(index, line, count) for (index, line), count in found if count != line.passed]
 
     def add_return(self, line: HoldLine) -> int:
         """Adds a return as of its time. Returns the amount that it takes along on hold."""
-        known = UNMATCHED.get(*self._key) or HoldLogEntry(())
-        count = min(self.held_at(line.at_ms, *known.lines), -line.change)
+        count = min(self.held_at(line.at_ms, *self._unmatched()), -line.change)
         self.insert(replace(line, passed=count))
         return count
+
+    def _unmatched(self) -> tuple[HoldLine, ...]:
+        return (UNMATCHED.get(*self._key) or HoldLogEntry(())).lines
 
     def forget_return(self, sent: HoldLine) -> None:
         """Like `forget_releases`, for the last return like `sent`."""
@@ -288,8 +289,8 @@ class HoldLog:
         return expected - self.held()
 
     def _would_lose(self, line: HoldLine) -> bool:
-        """Returns True if a later limit may cut `line` off. If goods were returned meanwhile, they
-        must get their part of it, so this then checks whether one really would."""
+        """Returns True if a later limit may cut `line` off. If there is a later return, this checks
+        whether a limit really would, because the return must get its part of the hold."""
         later = [it for it in self._lines if it.at_ms >= line.at_ms]
         if not any(it.returned_to for it in later):
             return any(it.limit is not None for it in later)

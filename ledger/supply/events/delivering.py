@@ -101,7 +101,7 @@ def hold_return(
     return _Deliveries(context, sent.returned_to, lot).hold_return(sender, sent, count)
 
 
-def restore_holds(context: EventContext, receiver: str, lot: str) -> None:
+def hold_routes_again(context: EventContext, receiver: str, lot: str) -> None:
     """Puts the logged holds back on goods in transit, once those have lost a provisional one."""
     log = DELIVERY_LOG.get(context.state, receiver, lot)
     if log and any(it.held for it in log.lines):

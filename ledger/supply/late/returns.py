@@ -40,8 +40,8 @@ class _Returns:
             is_taking = context.number not in HoldLog(context.state, lot, member).causes()
         ends_holds = is_taking or context.verdict == "release"
         self._freed = {member} if ends_holds else set()
-        """The members of which the event has ended holds. Those of others can have moved to a later
-        receipt, where they may find no goods, so their returns stay on hold."""
+        """The members whose holds the event has ended. Only their returns can lose a hold. Another
+        member's hold may just have moved to a later receipt, which may have no goods left."""
 
     def update(self) -> None:
         state, rounds = self._context.state, Counter[tuple[str, int]]()

@@ -39,11 +39,11 @@ from ledger.schema.stock import (
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
-from ledger.supply.cards import balance_at, credit, past_stock, stand_ins
+from ledger.supply.cards import balance_at, credit, held_surplus, past_stock
 from ledger.supply.contradictions import long_timeline
 from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
 from ledger.supply.debts import pledge
-from ledger.supply.events.delivering import has_only_returns, restore_holds
+from ledger.supply.events.delivering import has_only_returns, hold_routes_again
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.steps import IN_STOCK, is_export, rule_of
 from ledger.supply.hold_log import HoldLog
@@ -191,14 +191,14 @@ def match_lot(context: EventContext, member: str, lot: str) -> None:
     # A hold on a surplus would vanish with it, and leave the real goods free.
     if lot not in context.unmatched and not context.card(member, lot).unverified:
         _match(context, member, lot)
-    elif _has_only_stand_ins(context, member, lot):
+    elif _has_only_held_surplus(context, member, lot):
         _trim(context, member, lot, 0)
 
 
-def _has_only_stand_ins(context: EventContext, member: str, lot: str) -> bool:
+def _has_only_held_surplus(context: EventContext, member: str, lot: str) -> bool:
     """Returns True if a member's surplus lasts as long as its hold, and no report is unmatched."""
     state = context.state
-    is_whole = 0 < context.card(member, lot).unverified == stand_ins(state, member, lot)
+    is_whole = 0 < context.card(member, lot).unverified == held_surplus(state, member, lot)
     return is_whole and not has_quarantined(state, member, lot)
 
 
@@ -209,8 +209,8 @@ def _review_freed(context: EventContext, lot: str, locations: list[str]) -> None
         if status != "active":
             continue
         if receiver:
-            restore_holds(context, receiver, lot)
-        if stand_ins(context.state, member, lot):  # Posting the card ends those without a hold.
+            hold_routes_again(context, receiver, lot)
+        if held_surplus(context.state, member, lot):  # Posting the card ends those without a hold.
             context.cards[member, lot] = context.card(member, lot)
             context.settle(is_correction=True)
         card = context.card(member, lot)

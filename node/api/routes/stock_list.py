@@ -19,7 +19,7 @@ from ledger.schema.stock import BLOCKED, DEBTS, NOTICE, NOTICE_END, NoticeKind
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths
-from ledger.supply.cards import stand_ins
+from ledger.supply.cards import held_surplus
 from ledger.supply.custody import gtin_of, holds_of_class, lot_for, origin_at
 from ledger.supply.debts import unbacked
 from ledger.supply.naming import is_product, product_name
@@ -146,7 +146,7 @@ def _lots(
             in_hand, free = total, unheld
             if unit == lot.unit and (holding.packed or DEBTS.get(reader, name)):
                 # Refused goods that a late event has packed or shipped still count as unpacked.
-                doubled = min(stand_ins(reader, member, name), unheld)
+                doubled = min(held_surplus(reader, member, name), unheld)
                 in_hand -= doubled
                 free = max(unheld - doubled - unbacked(reader, name, member), 0)
             if in_hand:
