@@ -20,6 +20,7 @@ from client.epcis.keys import KEYS, Identifier, Kind, from_elements
 DOMAIN: Final = "https://id.gs1.org/"
 
 _GS1_HOST: Final = "id.gs1.org"
+_ON_GS1: Final = re.compile(re.escape(DOMAIN[:-1]) + r"(/[^?#\s]*)\Z")
 _LEADING_DIGITS: Final = re.compile(r"[0-9]{6}")
 _BAD_ESCAPE: Final = re.compile(r"%(?![0-9A-Fa-f]{2})")
 _COMPRESSED: Final = re.compile(r"[A-Za-z0-9_-]{8,}\Z")
@@ -68,6 +69,9 @@ def parse_path(path: str, where: str = "") -> Identifier:
 
 
 def _split(text: str, where: str) -> tuple[str, str]:
+    # A file can have 40,000 such links, and `urlsplit` would take a third of their parsing time.
+    if plain := _ON_GS1.match(text):
+        return _GS1_HOST, plain[1]
     try:
         parts = urlsplit(text)
         if parts.hostname and "@" not in parts.netloc:
