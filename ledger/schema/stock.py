@@ -93,9 +93,11 @@ class RouteLine(Record, frozen=True):
 
 
 class RouteLogEntry(Record, frozen=True):
-    """The latest shippings and voidings, oldest first."""
+    """The latest shippings and voidings of unpacked amounts, oldest first. `carried_ms` is the
+    event time of the last shipping of packs or containers with the lot."""
 
     lines: Annotated[tuple[RouteLine, ...], Meta(max_length=ROUTE_LINES_MAX)]
+    carried_ms: Milliseconds = 0
 
 
 class DeliveryLine(Record, frozen=True):
@@ -380,8 +382,10 @@ PACKED_AMOUNT: Final = Table(
     "bulk/", PackedAmountEntry, terminated("container") + uint64("event") + text("class")
 )
 """How each event changed the amount of a lot directly in a container, for shipment files."""
-ROUTE_LOG: Final = Table("route-log/", RouteLogEntry, terminated("route") + text("class"))
-"""What each sender has shipped of a lot to each receiver, so that a voiding finds its shipping."""
+ROUTE_LOG: Final = Table(
+    "route-log/", RouteLogEntry, terminated("sender") + terminated("class") + text("receiver")
+)
+"""What each sender has shipped of a lot to each receiver, for voidings and late reports."""
 DELIVERY_LOG: Final = Table("delivery-log/", DeliveryLogEntry, terminated("member") + text("class"))
 """What each member was sent and has received of a lot, so that holds find their goods."""
 HOLD_LOG: Final = Table("hold-log/", HoldLogEntry, terminated("class") + text("location"))

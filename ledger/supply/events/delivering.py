@@ -13,12 +13,14 @@ from msgspec.structs import replace
 from ledger.schema.stock import (
     DELIVERY_LINES_MAX,
     DELIVERY_LOG,
+    ROUTE_LOG,
     DeliveryLine,
     DeliveryLogEntry,
     HoldLine,
 )
 from ledger.supply.delivery_log import oldest_first, share_holds, summarize
 from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import (
     ask_for_count,
@@ -31,7 +33,12 @@ from ledger.supply.holdings import (
     routes_to,
     save_held,
 )
+from ledger.supply.naming import is_product
 from ledger.supply.tallies import Tally
+from ledger.supply.timeline import LATE_MS
+
+_RECEIVER_COST: Final = 16
+"""The work of alerting a receiver (`ledger.supply.events.metering`)."""
 
 
 def begin_delivery(context: EventContext, receiver: str, lot: str) -> None:
@@ -80,6 +87,27 @@ def has_only_returns(context: EventContext, sender: str, receiver: str, lot: str
     log = DELIVERY_LOG.get(context.state, receiver, lot) or DeliveryLogEntry((), 0)
     kinds = {it.kind for it in log.lines if it.is_shipping and it.sender in {None, sender}}
     return kinds == {"returned"}
+
+
+def receivers_since(
+    context: EventContext, sender: str, name: str, since_ms: int, *, loose: bool
+) -> list[tuple[str, str]]:
+    """Lists each (lot, receiver) to which `sender` has shipped packs or containers of the lot or
+    product `name`, from `since_ms` on and in the last three days. With `loose`, unpacked amounts
+    count too. If there are too many routes to search, the list ends with `name` and the sender."""
+    state, since_ms, found = context.state, max(since_ms, context.now_ms - LATE_MS), []
+    assert state.meter is not None, "only events search routes"
+    prefix = ROUTE_LOG.prefix_for(sender, name)
+    for key, log in state.scan(prefix[:-1] if is_product(name) else prefix, ROUTE_LOG):
+        if is_nearly_spent(state, context.action):  # A rejection would lose the report.
+            return [*found, (name, sender)]
+        state.meter.spend(1)
+        times = [log.carried_ms, *(it.at_ms for it in log.lines if loose and it.sent > 0)]
+        if max(times) >= since_ms:
+            state.meter.spend(_RECEIVER_COST)
+            _, lot, receiver = key.decode().split("\0")
+            found.append((lot, receiver))
+    return found
 
 
 def is_overtaken(context: EventContext, sender: str, lot: str, count: int, sent_ms: int) -> bool:

@@ -79,7 +79,7 @@ from ledger.supply.events.steps import (
 )
 from ledger.supply.histories import append_event
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import Moves, ended, in_transit, note_doses, parts_of
+from ledger.supply.holdings import Moves, ended, note_doses, parts_of
 from ledger.supply.inquiries import refile
 from ledger.supply.naming import names_in
 from ledger.supply.outcomes import own_lot
@@ -798,7 +798,7 @@ class EventContext:
     def sent_before(self, lot: str, receiver: str, sender: str = "") -> int:
         """Returns the unpacked amount that `sender`, or else the member, shipped to `receiver`
         before the event, less any voided."""
-        log = ROUTE_LOG.get(self.state, in_transit(sender or self.organization, receiver), lot)
+        log = ROUTE_LOG.get(self.state, sender or self.organization, lot, receiver)
         return sum([it.sent for it in (log.lines if log else ()) if it.at_ms < self.at_ms])
 
     def _note_named_doses(self) -> None:

@@ -24,7 +24,7 @@ from ledger.supply.quality.cold_chain import is_outside, measured
 from ledger.supply.quality.losses import Losses
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.quality.suspects import mark_suspect
-from ledger.supply.quality.verdicts import can_hold, has_used
+from ledger.supply.quality.verdicts import can_hold, may_be_gone
 from ledger.supply.tallies import Tally
 
 OBSERVER_ROLES: Final[tuple[Role, ...]] = ("carrier", "regulator")
@@ -78,7 +78,7 @@ def skip_strays(context: EventContext) -> None:
     has_rest = len(context.skipped) < len(items)
     for quantity in action.quantities:
         is_own = has_goods(context.state, quantity.item_class, context.organization)
-        is_own = is_own or has_used(context, quantity)
+        is_own = is_own or may_be_gone(context, quantity)
         has_rest = has_rest or is_own
         if not (is_own if action.parent is None else context.is_inside_parent(quantity)):
             context.skipped[quantity.item_class] = None

@@ -88,9 +88,14 @@ def ship(context: EventContext) -> None:
 
 def _open(context: EventContext, receiver: str, count: int, carried: Tally, loose: Tally) -> None:
     number, state = context.number, context.state
+    carried_lots = carried.classes()
     carried.add(loose.contents())
     contents = carried.contents()
     context.check_lots(len(contents))
+    for lot in carried_lots:
+        log = ROUTE_LOG.get(state, context.organization, lot, receiver) or RouteLogEntry(())
+        log = replace(log, carried_ms=max(log.carried_ms, context.at_ms))
+        ROUTE_LOG.put(state, context.organization, lot, receiver, entry=log)
     due_ms = context.action.due_ms
     if due_ms is None:
         due_ms = context.now_ms + TRANSIT_MS
@@ -108,8 +113,9 @@ def log_route(context: EventContext, sender: str, receiver: str, loose: Tally, s
     """Notes that the event sends the unpacked amounts `loose` to `receiver`, or takes
     them back if `sign` is -1. Dates the route's voidings again on the sender's stock card."""
     for lot, count in loose.amounts.items():
-        key = context.state, in_transit(sender, receiver), lot
-        lines = (ROUTE_LOG.get(*key) or RouteLogEntry(())).lines
+        key = context.state, sender, lot, receiver
+        log = ROUTE_LOG.get(*key) or RouteLogEntry(())
+        lines = log.lines
         sent = Counter({it.at_ms: it.sent for it in lines})
         before, own_ms = _backdated(sent), context.action.event_time_ms
         sent[own_ms] += sign * count
@@ -124,7 +130,7 @@ def log_route(context: EventContext, sender: str, receiver: str, loose: Tally, s
             if change:
                 context.note(sender, lot, CardLine(at_ms, change))
         lines = tuple([RouteLine(*it) for it in sorted(sent.items()) if it[1]])
-        ROUTE_LOG.put(*key, entry=RouteLogEntry(lines[-ROUTE_LINES_MAX:]) if lines else None)
+        ROUTE_LOG.put(*key, entry=replace(log, lines=lines[-ROUTE_LINES_MAX:]))
 
 
 def _backdated(sent: Counter[int]) -> Counter[int]:

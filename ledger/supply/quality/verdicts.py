@@ -43,7 +43,7 @@ from ledger.supply.cards import balance_at, credit, held_surplus, past_stock
 from ledger.supply.contradictions import long_timeline
 from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
 from ledger.supply.debts import pledge
-from ledger.supply.events.delivering import has_only_returns, hold_routes_again
+from ledger.supply.events.delivering import has_only_returns, hold_routes_again, receivers_since
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.steps import IN_STOCK, is_export, rule_of
 from ledger.supply.hold_log import HoldLog
@@ -91,11 +91,22 @@ def hold_unmatched(context: EventContext) -> None:
         name = quantity.item_class
         context.unmatched.append(name)
         _await_goods(context, quantity)
+        for sent, receiver in _shipped_since(context, quantity):
+            alert_corrected(context, receiver, sent, is_loss=False)
         if QUARANTINE.get(context.state, name, request.author) is None:
             impose(request, name, "custodian", adverse_term(action) or "temperature", None)
         if (lot := lot_of(context.state, name)) is not None:
             history = context.history(name, lot.history)
             LOT.put(context.state, name, entry=replace(lot, history=history))
+
+
+def _shipped_since(context: EventContext, quantity: ClassQuantity) -> list[tuple[str, str]]:
+    """Lists the (lot, receiver) of the shipments that a late report of `quantity` may mean, and
+    that its hold cannot follow. The hold log follows unpacked amounts in the report's unit."""
+    lot = lot_of(context.state, quantity.item_class)
+    is_logged = bool(lot and lot.amount and lot.unit == quantity.amount.unit)
+    member, name = context.organization, quantity.item_class
+    return receivers_since(context, member, name, context.found_ms, loose=not is_logged)
 
 
 def _await_goods(context: EventContext, quantity: ClassQuantity) -> None:
@@ -367,7 +378,7 @@ def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
     state, member, name = context.state, context.organization, quantity.item_class
     effect, lot, wanted = context.rule.effect, lot_of(state, name), millionths(quantity.amount)
     if lot is None or lot.amount is None or lot.unit != quantity.amount.unit:
-        return is_class(name) and (has_goods(state, name, member) or has_used(context, quantity))
+        return is_class(name) and (has_goods(state, name, member) or may_be_gone(context, quantity))
     if effect == "observe" and context.action.parent is not None:
         return not context.is_inside_parent(quantity) and has_goods(state, name, member)
     is_loose = effect in {"observe", "finish"} and context.action.parent is None
@@ -378,21 +389,23 @@ def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
     holdings = holdings_of(state, name, member)
     if effect == "observe":
         report = HoldLine(context.at_ms, wanted)
-        had_any = bool(holdings) or has_used(context, quantity)
+        had_any = bool(holdings) or may_be_gone(context, quantity)
         return had_any and not can_hold(context, member, name, report)
     total = sum([millionths(each.amount) for each in holdings if each.amount is not None])
     return wanted <= total and not _can_take(context, quantity)
 
 
-def has_used(context: EventContext, quantity: ClassQuantity) -> bool:
-    """Returns True if an observation may mean goods that its member has used or sold since."""
+def may_be_gone(context: EventContext, quantity: ClassQuantity) -> bool:
+    """Returns True if an observation may mean goods that its member has used, sold or shipped
+    since."""
     state, member, name = context.state, context.organization, quantity.item_class
     if context.rule.effect != "observe" or context.action.parent or not is_class(name):
         return False
     found = [it for each in HANDED_OVER if (it := HOLDING.get(state, name, ended(member, each)))]
     had = balance_at(context.card(member, name), context.at_ms).stock
     used = sum([millionths(it.amount) for it in found if it.amount])
-    return any(it.pieces for it in found) or 0 < had <= used
+    is_used = any(it.pieces for it in found) or 0 < had <= used
+    return is_used or bool(_shipped_since(context, quantity))
 
 
 def _can_take(context: EventContext, quantity: ClassQuantity) -> bool:

@@ -4,7 +4,7 @@ A history lists events such as "M shipping K H", which are 25 minutes apart. Goo
 an hour. `logging` reports the manufacturer's logger, and `measuring` a thermometer. Both cover the
 last 25 minutes for each `warm` or `cool`, and `pause` skips that much time. `mixing` makes its last
 item of the other goods, and `declaring 2` withdraws the event two before. The name of `z` is too
-long for links.
+long for links. A number is a quantity of bags, and `_BY_CLASS` has the other quantities.
 """
 
 from collections.abc import Iterable
@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from chain.types import DAY_MS, MINUTE_MS
 from ledger.schema.goods import RECENT_EVENTS_MAX, ProductRegister, SupplyCapture
+from ledger.schema.stock import ROUTE_LOG, RouteLogEntry
 from ledger.schema.supply_fields import LotFacts, Reading
 from ledger.state import decoded
 from ledger.supply.custody import custody_of, holds_in
@@ -29,9 +30,18 @@ from ledger.supply.queries.items import holders
 from ledger.supply.queries.recalled import dispensings
 from ledger.supply.timeline import LOOK_BACK_MAX
 from ledger.supply.usage import PIECE
-from tests.ledger.harness import digest, person
+from tests.ledger.harness import DictState, digest, person
 from tests.ledger.supply.events.totes import MEMBERS, World
-from tests.ledger.supply.harness import COLD, GTIN, TAG, SupplyHarness, groups, pack, quantities
+from tests.ledger.supply.harness import (
+    COLD,
+    GTIN,
+    TAG,
+    SupplyHarness,
+    groups,
+    lot,
+    pack,
+    quantities,
+)
 from tests.ledger.supply.quality_harness import RECALL, recall
 from tests.ledger.supply.stock_reference import check_blocked
 from tests.support.campaign import budget
@@ -45,6 +55,11 @@ ITEMS = PACKS | {it: f"urn:{it}" for it in "KLPij"} | {"z": "urn:".ljust(160, "z
 LOGGER = person("manufacturer-logger")
 _CELSIUS = {"warm": 12_000, "cool": 5_000, "pause": None}
 _NESTING = {"packing": "ADD", "attaching": "ADD", "unpacking": "DELETE", "detaching": "DELETE"}
+_BY_CLASS = {
+    "lot": (lot(gtin=VACCINE), 1, 0, ""),
+    "product": (f"01/{VACCINE}", 1, 0, ""),
+    "kilogram": (BAGS, 1, 0, "KGM"),
+}
 _DISPOSITIONS = ("damaged", "conformant", "returned", "partially_dispensed")
 
 
@@ -78,7 +93,8 @@ class Trip(SupplyHarness):
             "receiver": MEMBERS.get(words[-1]),
             "disposition": next((it for it in words if it in _DISPOSITIONS), None),
             "tag": TAG if step in {"dispensing", "administering"} else None,
-            "quantities": next((_bags(int(it)) for it in words if it.isdigit()), ()),
+            "quantities": next((_bags(int(it)) for it in words if it.isdigit()), ())
+            or quantities(*(_BY_CLASS[it] for it in words if it in _BY_CLASS)),
             "devices": (LOGGER,) if step.endswith("taching") else (),
             "readings": tuple(
                 Reading(device, to_ms - STEP_MS, to_ms, it, it)
@@ -633,6 +649,61 @@ def test_a_report_of_a_used_up_lot_alerts_until_its_release(named: str, use: str
     assert "quarantine" in trip.alerted("hospital")
     assert trip.accepts(3)
     assert "quarantine" not in trip.alerted("hospital")
+
+
+@pytest.mark.parametrize("rest", ["", "M shipping c H, H receiving c, "])
+@pytest.mark.parametrize(
+    ("packing", "goods", "report"),
+    [
+        ("M storing a", "a", "lot"),
+        ("M storing a", "a", "product"),
+        ("M packing K a b", "K", "lot"),
+        ("M packing K 10", "K", "2"),
+        ("M storing a", "10", "kilogram"),
+        ("M storing a", "10", "product"),
+    ],
+)
+def test_goods_that_a_report_does_not_identify_are_held_or_their_receiver_is_told(
+    packing: str, goods: str, report: str, rest: str
+) -> None:
+    start = f"{rest}{packing}, M shipping {goods} H, H receiving {goods}"
+    returning = f"H shipping {goods} returned W, W receiving {goods} returned"
+    known = len(start.split(", "))
+    for order in permutations(range(known, known + 3)):
+        trip = Trip(f"{start}, H inspecting {report} damaged, {returning}")
+        assert trip.play([*range(known), *order], waits_end=report == "2") == [], order
+        assert "quarantine" in trip.alerted("hospital"), order
+        if goods in ITEMS:
+            is_held = bool(trip.custody(ITEMS[goods]).holds)
+        else:
+            is_held = not free_at(decoded(trip.state), BAGS, "wholesaler")
+        assert is_held or "shipment.corrected" in trip.alerted("wholesaler"), order
+        assert "shipment.corrected" not in trip.alerted("manufacturer"), order
+
+
+@pytest.mark.parametrize(
+    ("history", "days"),
+    [
+        ("H shipping a W, H inspecting lot damaged", 0),
+        ("H inspecting lot damaged, H shipping a W", 4),
+    ],
+)
+def test_a_report_by_lot_alerts_no_earlier_receiver(history: str, days: int) -> None:
+    trip = Trip(f"{STOCKED}, {history}")
+    assert trip.play([0, 1, 3 if days else 2]) == []
+    trip.pass_time(days * DAY_MS)
+    assert trip.accepts(2 if days else 3)
+    assert "shipment.corrected" not in trip.alerted("wholesaler")
+
+
+def test_too_many_shipments_lose_no_report() -> None:
+    trip = Trip(f"{STOCKED}, H inspecting product damaged")
+    assert trip.play([0, 1]) == []
+    sent = ROUTE_LOG.encode(RouteLogEntry((), trip.timestamp_ms))
+    routes = (ROUTE_LOG.key("hospital", lot(f"{it}", VACCINE), "pharmacy") for it in range(16_000))
+    trip.state = DictState(dict(trip.state.scan(b"")) | dict.fromkeys(routes, sent))
+    assert trip.accepts(2, heavy=True)
+    assert trip.alerted("hospital") == {"quarantine", "shipment.corrected"}
 
 
 def test_a_products_label_cannot_block_a_report() -> None:
