@@ -91,8 +91,9 @@ from ledger.supply.naming import (
 from ledger.supply.outcomes import last_linked
 from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item, may_hold
 from ledger.supply.quality.suspects import is_open, suspicions_cleared
-from ledger.supply.queries.given import Index, RecordedPackings, possible_outcomes, reachable
+from ledger.supply.queries.given import Index, RecordedPackings, Row, possible_outcomes, reachable
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
+from ledger.supply.queries.items import recording_of
 from ledger.supply.queries.recalled import (
     CLAIMS_READ_MAX,
     UNCERTAIN,
@@ -353,7 +354,7 @@ def _of_recall(
         after = answer.events if answer and is_answered and lot not in newly_linked else 0
         for kind, index in _GIVEN_OUT.items():
             rows = indexed(view.state, index, lot, view.member, packings=packings)
-            new = ((number, row) for number, row in rows if max(number, row.added) > after)
+            new = _unanswered(view.state, rows, after)
             if any(listed(view.state, recall, index, lot, view.member, new)):
                 lots.setdefault(kind, {})[lot.removesuffix(SOME_PACKS)] = None
     since_ms = answer.acknowledged_ms if answer and answer.covered == entry.covered else 0
@@ -364,6 +365,17 @@ def _of_recall(
         for kind, found in lots.items()
         if found
     )
+
+
+def _unanswered(state: StateReader, rows: Iterator[Row], after: int) -> Iterator[Row]:
+    """Yields the `rows` that became known after event number `after`. An accepted event is not new
+    if its recording was already among them."""
+    answered = set[int]()
+    for number, row in rows:
+        if max(number, row.added) <= after:
+            answered.add(number)
+        elif row.added > after or not answered or recording_of(state, number) not in answered:
+            yield number, row
 
 
 def _details(found: dict[str, None]) -> tuple[str, ...]:

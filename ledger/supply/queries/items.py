@@ -133,6 +133,14 @@ def is_replaced(state: StateReader, entry: EventEntry) -> bool:
     return accepted is not None and accepted.facts == entry.facts
 
 
+def recording_of(state: StateReader, number: int) -> int | None:
+    """Returns the number of the unreversed recording that the event `number` has replaced."""
+    entry = event(state, number)
+    twin = event_number(state, entry.event, entry.organization, binding=False) if entry else None
+    found = event(state, twin) if twin else None
+    return twin if found and found.error is None and is_replaced(state, found) else None
+
+
 def exports(
     state: StateReader, member: str, name: str, after: int = 0
 ) -> Iterator[tuple[int, Amount | None]]:

@@ -286,6 +286,41 @@ async def test_a_late_packing_renews_the_alert(
     assert not await is_alerted()
 
 
+@with_any_grace_period
+@pytest.mark.parametrize(
+    ("pack", "scope", "patient", "is_news"),
+    [
+        (UNSENT, LOT, "ann", False),
+        (UNSENT, UNSENT, "ann", False),
+        (UNSENT, LOT, "bob", True),
+        (UNKNOWN, LOT, "ann", True),  # Until now, the patient was only possibly affected.
+    ],
+)
+async def test_a_dispensing_that_is_sent_again_alerts_once(
+    market: Market, pack: str, scope: str, patient: str, is_news: bool
+) -> None:
+    async def is_alerted() -> bool:
+        page = await market.b.get(market.b.hospital.runner.url + "/v1/supply/alerts")
+        return any(each["kind"] == "recall.dispensed" for each in page.document["alerts"])
+
+    await deliver(market)
+    await give(market, "ann", names.link(pack))
+    await market.pass_grace_period()
+    recall = await market.recall(scope)
+    assert await is_alerted()
+    answer = RecallAcknowledge(bytes.fromhex(recall), (), (), 0, 0)
+    await market.harness.submit(market.b.hospital.staff["service"], answer)
+    if pack == UNKNOWN:
+        made = events.commissioning("manufacturer", [pack], "L1", "2031-06-30", AT_MS)
+        await market.a.captured(made)
+    await market.a.captured(events.shipping("manufacturer", [pack], B, AT_MS + 1))
+    assert not await is_alerted()
+    await give(market, patient, names.link(pack))
+    assert market.item(pack).status == "dispensed"
+    assert await is_alerted() == is_news
+    assert patient in await found(market, recall)
+
+
 @pytest.mark.parametrize("kind", ["AggregationEvent", "AssociationEvent"])
 async def test_a_rejected_packing_lists_no_unknown_patient(market: Market, kind: str) -> None:
     await fill_tote(market)
