@@ -48,6 +48,13 @@ _CAUTIONS: Final = {
     "partly_indexed": "possibly affected (too many goods to index)",
     "no_patient": "ask the ward",
 }
+_STEPS: Final = {
+    "dispensing": "dispensed",
+    "retail_selling": "sold",
+    ADMINISTERING: "administered",
+    "installing": "implanted",
+    "removing": "removed",
+}
 GAPS: Final = {
     "behind": "this node is cut off, catching up or still capturing events; try again later",
     "predecessor": "a former member's records were not searched; search the systems you took over",
@@ -298,7 +305,7 @@ def _goods(given: dict[str, Any]) -> list[str]:
 def _dispensing_kind(event: dict[str, Any]) -> str:
     if PARTIALLY_DISPENSED in (event["disposition"], *event["conditions"]):
         return "partially dispensed"
-    return "administered" if event["step"] == ADMINISTERING else "dispensed"
+    return _STEPS.get(event["step"], f"recorded ({event['step']})")
 
 
 def _format_patient(given: dict[str, Any]) -> str:

@@ -365,7 +365,7 @@ def test_searches_long_patient_lists_only_at_the_own_node(
     names = "\n".join([*map(str, range(CANDIDATES_MAX)), f" {PATIENT} "])
     own.get_by_label("Your list of patients").evaluate("(it, text) => { it.value = text }", names)
     click(own, "Find the patients")
-    expect(own.get_by_role("cell", name=PATIENT)).to_be_visible()
+    expect(own.get_by_role("row", name=PATIENT)).to_contain_text("Dispensed")
 
 
 def test_warns_that_patients_may_be_missing(devices: Devices, pharmacist: str) -> None:

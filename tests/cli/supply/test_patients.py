@@ -157,6 +157,20 @@ def test_finds_all_patients_of_a_partially_dispensed_pack(cli: SupplyCommands) -
     assert result["counts"] == {"held": [pieces(1)], "dispensed": [], "resolved": 2}
 
 
+def test_names_the_step_that_was_recorded(cli: SupplyCommands) -> None:
+    (pack,) = sold(cli, "IMPLANT", 1)
+    words = {
+        "installing": "implanted",
+        "removing": "removed",
+        "inspecting": "recorded (inspecting)",
+    }
+    for number, step in enumerate(words, 2):
+        seen = events.receiving("hospital-a", [pack], AT_MS + number) | {"bizStep": step}
+        cli.capture("hospital-a", seen, more=("--patient", "anna"))
+    result = ask(cli, recalled(cli, "IMPLANT"), "anna")
+    assert [each["how"] for each in result["given"]] == list(words.values())
+
+
 def test_another_site_cannot_link_a_tag_to_a_patient(cli: SupplyCommands) -> None:
     (pack,) = sold(cli, "PC", 1)
     give(cli, [pack], "carl")

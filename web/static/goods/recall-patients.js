@@ -9,7 +9,7 @@ import { Samples } from "../lib/samples.js";
 import { Field, Form, Table, html } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
 import { Gaps, RecordedPatients, recordedPatients } from "./recall-records.js";
-import { conditionText, goodsName, stockText } from "./wording.js";
+import { conditionText, goodsName, stepName, stockText } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {Recorded} from "./recall-records.js" */
 /** @typedef {{matches: any[], gaps: string[]}} Matched */
@@ -128,7 +128,8 @@ function Matches({ matches, gaps }) {
     ${dispensing.cautions.map(
       (/** @type {string} */ each) => html`<div>${t(`goods.patients.cautions.${each}`)}</div>`,
     )}`,
-    dateTime(dispensing.event.event_time_ms),
+    html`${dateTime(dispensing.event.event_time_ms)}
+      <div>${stepName(dispensing.event)}</div>`,
     goodsName(dispensing.lot),
     amountText(dispensing),
   ]);

@@ -5,7 +5,7 @@ import { Scanner } from "../lib/scanner.js";
 import { Details, Loaded, Page, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, hasText, listed, t } from "../lib/i18n.js";
 import { Temperature, excursionOf, isCharted, rangeText } from "./temperature.js";
-import { conditionText, goodsName, stockText, verdictOn } from "./wording.js";
+import { conditionText, goodsName, stepName, stockText, verdictOn } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
@@ -137,9 +137,8 @@ function staysOf(steps) {
 
 /** @param {Session} session @param {any} step */
 function stepText(session, { event }) {
-  const key = `goods.trace.steps.${event.kind === "transformation" ? event.kind : event.step}`;
   return [
-    hasText(key) ? t(key) : t("goods.trace.other_step", event),
+    stepName(event),
     event.receiver && t("goods.trace.to", { who: session.nameOf(event.receiver) }),
     hasText(`goods.conditions.${event.disposition}`) && conditionText(event.disposition),
     event.min_mc !== null

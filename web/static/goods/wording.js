@@ -99,3 +99,9 @@ export const expiryText = (expiresMs) =>
 /** Formats the reason for a report or quarantine, or an EPCIS disposition. @param {string} word */
 export const conditionText = (word) =>
   hasText(`goods.conditions.${word}`) ? t(`goods.conditions.${word}`) : word.replaceAll("_", " ");
+
+/** Names what an event did, such as "Dispensed". @param {any} event */
+export function stepName(event) {
+  const key = `goods.trace.steps.${event.kind === "transformation" ? event.kind : event.step}`;
+  return hasText(key) ? t(key) : t("goods.trace.other_step", event);
+}
