@@ -488,6 +488,7 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
         "Listed": ("", noting(good, bad)),
         "Twice": ("", noting(bad), noting(good, at=2)),
         "Resent": ("", noting(bad), noting(bad, at=2)),
+        "Replaced": ("", noting(bad), noting(good, status="C", at=2)),
         "Retracted": (None, noting(bad), noting(bad, status="W", at=2)),
         "Wrapped": (NO_PRODUCT, ("RDS^O13", 1, f"ORC|RE|1\nRXD|1|7^Heparin{'|' * 16}L1")),
         "Dispensed": (NO_PRODUCT, ("RDS^O13", 1, "ORC|RE|1", f"RXD|1|7^Heparin{'|' * 16}L1")),
