@@ -45,6 +45,7 @@ from ledger.schema.supply_fields import (
 )
 from ledger.supply.amounts import amount_of, millionths, rounded
 from ledger.supply.events.steps import (
+    RETURNED,
     WARD,
     can_be_on_ward,
     is_given,
@@ -53,7 +54,7 @@ from ledger.supply.events.steps import (
     rule_of,
 )
 from ledger.supply.naming import is_pack
-from ledger.supply.quality.conditions import terms_of, verdict_of
+from ledger.supply.quality.conditions import adverse_term, terms_of, verdict_of
 
 T = TypeVar("T")
 NO_KEYS: Final[Mapping[str, bytes]] = MappingProxyType({})
@@ -156,8 +157,8 @@ def capture_of(
     elif quantities and action.step in {"receiving", "accepting"}:
         with suppress(InvalidMessage):  # One receipt can cover several senders' deliveries.
             action = replace(action, shipper=_member_among(event.sources, parties))
-    if can_be_on_ward(action) and any(_known_term(it.type, (), [WARD]) for it in event.sources):
-        action = replace(action, conditions=tuple(sorted((*action.conditions, WARD))))
+    if any(_known_term(it.type, (), [WARD]) for it in event.sources):
+        action = _with_ward(action)
     is_optional = not binding or is_movement(action) or verdict_of(action) == "hold"
     action = replace(action, readings=_readings(event, is_optional=is_optional))
     is_report = bool(action.readings) or verdict_of(action) == "hold"
@@ -172,6 +173,17 @@ def _as_given(added: SupplyCapture) -> SupplyCapture:
     seen = replace(added, kind="object", action="OBSERVE", parent=None)
     is_plain = added.lot is None and not is_pack(added.parent or "")
     return seen if is_plain and names_patient(seen) and is_given(seen) else added
+
+
+def _with_ward(action: SupplyCapture) -> SupplyCapture:
+    """Marks an event that has a `ward_stock` source. A receipt of unusable goods becomes their
+    return, because an EPCIS event has only one disposition, and only the stock can be on hold."""
+    terms = {*action.conditions, WARD}
+    # The disposition `dispensed` implies a hold too, but is true of all that a ward receives.
+    if rule_of(action).effect == "receive" and adverse_term(action) not in {None, "dispensed"}:
+        terms |= {action.disposition or RETURNED} - {RETURNED}
+        return replace(action, disposition=RETURNED, conditions=tuple(sorted(terms)))
+    return replace(action, conditions=tuple(sorted(terms))) if can_be_on_ward(action) else action
 
 
 def _or_unspecified(quantities: tuple[Quantity, ...]) -> tuple[Quantity, ...]:

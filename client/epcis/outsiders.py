@@ -22,7 +22,7 @@ from ledger.ids import intake_record
 from ledger.schema.goods import ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import QUANTITIES_MAX, Amount
 from ledger.supply.amounts import millionths
-from ledger.supply.events.steps import RETURNED, SURPLUS, fits_intake, is_export, rule_of
+from ledger.supply.events.steps import RETURNED, SURPLUS, WARD, fits_intake, is_export, rule_of
 from ledger.supply.naming import names_in
 
 Exports = Callable[[str], AsyncIterator[tuple[Event | None, Amount | None]]]
@@ -108,6 +108,7 @@ def addressed(
         is_receipt = each.binding and rule.who == "receiver"
         if is_receipt and sources and sources.isdisjoint(parties):
             is_back = rule.effect == "receive" and outline.disposition == RETURNED
+            is_back = is_back and WARD not in outline.conditions  # Its GLN may be unregistered.
             found[position] = replace(
                 each, visibility="parties", vouched=is_back, is_from_outside=not is_back
             )

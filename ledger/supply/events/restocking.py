@@ -17,7 +17,7 @@ from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.cards import balance_at, dispensed_after
 from ledger.supply.custody import custody_of
 from ledger.supply.events.event_context import DISPENSER_ROLES, EventContext
-from ledger.supply.events.steps import RETURNED, SURPLUS
+from ledger.supply.events.steps import RETURNED, SURPLUS, WARD
 from ledger.supply.events.vouching import break_up
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import doses_at, ended, note_doses
@@ -42,8 +42,10 @@ class Restock:
         self._order = _FOUND_IN if SURPLUS in context.action.conditions else _RETURNED_FROM
         if context.action.vouched:
             self._order = ("exported",)
+        elif WARD in context.action.conditions:
+            self._order = ("dispensed",)
         self.may_be_shipped = self._order == _RETURNED_FROM
-        """False for a surplus or an outside customer's return, which no member has shipped."""
+        """False for a surplus, or the return of a named ward or an outside customer."""
         role = organization_of(context.state, context.organization).role
         self.may_await_dispensing = context.action.may_wait and role in DISPENSER_ROLES
         """True if the goods may come from a ward whose dispensing event has yet to arrive."""

@@ -18,7 +18,7 @@ from ledger.supply.custody import Custody
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
 from ledger.supply.events.restocking import open_dispensed
-from ledger.supply.events.steps import RETURNED
+from ledger.supply.events.steps import RETURNED, WARD
 from ledger.supply.holdings import ask_for_count, ended, free_at, loose_at, routes_to
 from ledger.supply.late import fillings
 from ledger.supply.late.draws import is_changeable
@@ -47,8 +47,8 @@ def supply_return(context: EventContext) -> None:
         card = context.card(member, lot)
         taken = balance_at(card, at_ms).drawn + dispensed_after(card, at_ms)
         there, _ = context.moves.after(context.state, lot, ended(member, "dispensed"))
-        is_local = action.shipper == member or not routes_to(context.state, lot, member)
-        if is_local and wanted + taken > there:
+        is_named = action.shipper == member or WARD in action.conditions
+        if (is_named or not routes_to(context.state, lot, member)) and wanted + taken > there:
             _Wards(context, lot).supply(wanted)
 
 

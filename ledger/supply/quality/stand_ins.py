@@ -80,7 +80,7 @@ def replaces(report: EventEntry, stand_in: EventEntry) -> bool:
         and report.event_time_ms == stand_in.event_time_ms
         and (stand_in.kind, stand_in.action) == ("object", "OBSERVE")
         and stand_in.step in {"holding", "inspecting"}
-        and stand_in.disposition in {None, report.disposition}
+        and stand_in.disposition in {None, report.disposition, *report.conditions}
         and all(it in report.conditions for it in stand_in.conditions)
         and report.excursion >= stand_in.excursion
         and report.reports_problem >= stand_in.reports_problem
