@@ -152,6 +152,8 @@ async def verify(session: Session, item: Scanned) -> int:
         lines.append(f"  not compared with the label: {missing}; scan the full barcode to compare")
     if result["dispensable"] and result["unmeasured"]:
         lines.append("  the goods have a temperature range, but no temperature reading is recorded")
+    if result["partly_held"]:
+        lines.append("  some of this lot is on hold here; check that these goods are not among it")
     if not result["current"]:
         lines.append("  this node is disconnected or catching up, so it may miss a recent recall")
     await print_goods(session, result, "\n".join(lines))

@@ -180,6 +180,7 @@ class Verdict(AboutGoods, frozen=True):
     miss a recall.
 
     `unmeasured` is true if the goods have a temperature range, but no reading was ever recorded.
+    `partly_held` is true if a lot is dispensable, but the organization has some of it on hold.
     `amendment` describes the latest change of the lot's expiry date, which the label may predate.
     `vouched_by` lists the members that received the pack, or some of the lot, from suppliers
     outside the consortium. They, not the manufacturer, declared those goods genuine.
@@ -197,6 +198,7 @@ class Verdict(AboutGoods, frozen=True):
     height: Height
     current: bool
     unmeasured: bool
+    partly_held: bool
     amendment: Amendment | None
     vouched_by: tuple[MemberId, ...]
 

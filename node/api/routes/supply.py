@@ -52,6 +52,7 @@ from ledger.supply.quality.roles import classes_in, manufacturer_of_class
 from ledger.supply.queries import items, quality, recalled, summaries
 from ledger.supply.queries.alerts import alerts as open_alerts
 from ledger.supply.queries.daily_use import Recent
+from ledger.supply.queries.dry_run import has_held_goods
 from ledger.supply.queries.evidence import EVIDENCE, UNANNOUNCED, attempts_of
 from ledger.supply.queries.inventory import lots_of
 from ledger.supply.queries.stocks import Stock, stocks
@@ -167,6 +168,7 @@ async def get_verdict(call: Call) -> Verdict:
             and quality.temperature_range(state, found.name) is not None
             and is_unmeasured(state, found.name, action_at)
         )
+        is_approved_lot = label.identifier.is_class and not found.findings
         return Verdict(
             label.name,
             not found.findings,
@@ -180,6 +182,7 @@ async def get_verdict(call: Call) -> Verdict:
             state.header.height,
             is_current,
             unmeasured=unmeasured,
+            partly_held=is_approved_lot and has_held_goods(state, member, label.name),
             amendment=found.amendment,
             vouched_by=found.vouched_by,
         )

@@ -55,6 +55,7 @@ function Verdict({ session, verdict }) {
     ${verdict.dispensable && html`<p>${t("goods.scan.nothing_against")}</p>`}
     ${verdict.vouched_by.map((/** @type {string} */ member) => html`<p>${t("goods.scan.vouched", { who: session.nameOf(member) })}</p>`)}
     ${verdict.dispensable && verdict.unmeasured && html`<p>${t("goods.scan.unmeasured")}</p>`}
+    ${verdict.partly_held && html`<p><strong>${t("goods.scan.partly_held")}</strong></p>`}
     ${verdict.amendment && html`<p>${amendmentText(session, verdict)}</p>`}
     <h2>${t("goods.scan.next")}</h2>
     <p>
