@@ -261,8 +261,9 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "container, or the lot's packs have serial numbers."
             ),
             (
-                "Correct the amount, unpack the container, or list the serial numbers. If the "
-                "goods are on a ward, add a source of the type `ward_stock`."
+                "Correct the amount, unpack the container, or list the serial numbers. An event "
+                "with a source of the type `ward_stock` can take only what you have dispensed to "
+                "wards, and a write-off or transformation without one only your stock."
             ),
         ),
         "supply.not_in_container": Explanation(
@@ -279,8 +280,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "Check the item's location with GET /v1/items/{epc}. If an outside customer "
                 "returns goods, name it in sourceList. If a quantity came in a container, "
                 "receive the container. If your own shipment has come back, capture "
-                "`void_shipping` for it. If a ward receives a quantity from your pharmacy, add "
-                "a source of the type `ward_stock`."
+                "`void_shipping` for it. A quantity that goes to a ward, or comes back damaged, "
+                "needs its dispensing and a source of the type `ward_stock`."
             ),
         ),
         "supply.not_manufacturer": Explanation(

@@ -223,6 +223,84 @@ async def test_the_last_step_of_a_wards_story(
     assert (await stock(market), await stock(market, "use_per_day")) == (usable, use)
 
 
+@with_grace_period
+@pytest.mark.parametrize(
+    ("story", "order", "usable", "held"),
+    [
+        (story, order, usable, held)
+        for story, usable, held in [
+            ("dispense 10, spoil 4 ward", 10, 4),
+            ("dispense 16, spoil 4 ward, administer 12", 4, 4),
+            ("dispense 10, spoil 4 ward, destroy 4", 10, 0),
+            ("dispense 10, spoil 4 ward, receive 4", 14, 4),
+            ("dispense both, spoil pack ward", 18, 1),
+            ("fill 10, dispense carton, spoil 4 ward", 10, 4),
+            ("fill 10, dispense carton, spoil carton ward", 10, 10),
+        ]
+        for order in permutations(range(story.count(",") + 1))
+    ],
+    ids=str,
+)
+async def test_damaged_goods_come_back_from_a_ward_on_hold(
+    market: Market, story: str, order: tuple[int, ...], usable: int, held: int
+) -> None:
+    await deliver(market)
+    for at in order:
+        assert await send(market, event(story.split(", ")[at], at + 1)) == ""
+        await market.retried()
+    assert market.b.hospital.gateway.supply.captures.waiting.in_order() == []
+    assert (await stock(market), await stock(market, "held")) == (usable, held)
+    assert await alerts(market) == []
+
+
+@pytest.mark.parametrize(
+    ("disposition", "held"),
+    [("expired", 4), ("recalled", 4), ("non_sellable_other", 4), ("dispensed", None)],
+)
+@pytest.mark.parametrize("ward", [names.party(B), "urn:epc:id:sgln:4012345.00002.0"])
+async def test_a_ward_returns_unusable_goods(
+    market: Market, ward: str, disposition: str, held: int | None
+) -> None:
+    """The ward's GLN need not be registered. Goods that are marked `dispensed` stay on the ward."""
+    await deliver(market)
+    await tell(market, "dispense 10")
+    source = {"type": SOURCES["ward"], "source": ward}
+    back = event("receive 4", 2) | {"disposition": disposition, "sourceList": [source]}
+    assert (await send(market, back) == "") == bool(held)
+    if held:
+        assert (await stock(market), await stock(market, "held")) == (10, held)
+        await market.settled()
+        assert b"differsFromLedger" not in (await market.b.get("/events")).body
+
+
+async def test_a_wards_write_off_is_not_told_to_add_its_source(market: Market) -> None:
+    await deliver(market)
+    reply = await market.b.post("/events", document(event("destroy 4 ward", 1)))
+    assert problem(reply)["code"] == "supply.not_enough"
+    assert b"add a source" not in reply.body
+    assert b"dispensed to wards" in reply.body
+
+
+@pytest.mark.parametrize(
+    ("story", "dispensable", "partly_held"),
+    [
+        ("dispense 1", True, False),
+        ("damage 2", True, True),
+        ("damage 2, destroy 2", True, False),
+        ("fill 10", True, False),
+        ("fill 10, damage carton", True, True),
+        ("receive 4, damage 20", False, False),
+    ],
+)
+async def test_the_scanner_says_that_part_of_a_lot_is_on_hold(
+    market: Market, story: str, dispensable: bool, partly_held: bool
+) -> None:
+    await deliver(market)
+    assert set(await tell(market, story)) == {""}
+    found = await read(market, f"supply/verdict?code={names.link(BAGS)}")
+    assert (found["dispensable"], found["partly_held"]) == (dispensable, partly_held)
+
+
 @pytest.mark.parametrize(("goods", "dose"), [("10", "4"), ("both", "lot")])
 async def test_a_destroyed_kit_may_have_given_the_wards_doses(
     market: Market, goods: str, dose: str
