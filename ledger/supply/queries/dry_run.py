@@ -1,6 +1,5 @@
 """Finds out whether a dispensing would be accepted, by running its rule on a throwaway overlay."""
 
-from itertools import islice
 from typing import Final
 
 from chain.errors import Rejected
@@ -11,16 +10,13 @@ from ledger.schema.goods import EventContent, SupplyCapture
 from ledger.schema.identity import PrincipalEntry
 from ledger.schema.supply_fields import EXPONENT_MIN, Amount, ClassQuantity, ItemGroup
 from ledger.state import DecodedState, Overlay, StateReader, decoded
-from ledger.supply.custody import custody_of, lot_of
+from ledger.supply.custody import lot_of
 from ledger.supply.events.capture import apply_event
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.metering import metered
 from ledger.supply.events.steps import Rule, rule_of
 from ledger.supply.histories import next_event
-from ledger.supply.holdings import free_at, loose_at
-from ledger.supply.late.recounting import CONTAINERS_MAX
 from ledger.supply.naming import is_class
-from ledger.supply.packed_amounts import containers_at
 
 _ID: Final = bytes(16)
 _HASH: Final = bytes(32)
@@ -41,20 +37,6 @@ def dispensing_rejections(state: StateReader, member: str, name: str, now_ms: in
     if is_organization_suspended(base, member):
         codes.append("organization.suspended")
     return codes
-
-
-def has_held_goods(state: StateReader, member: str, lot: str) -> bool:
-    """Returns True if some of a member's amount of a lot is on hold, unpacked or in a container. A
-    dispensing takes other goods, but their labels look the same."""
-    view = Overlay(decoded(state))
-    if free_at(view, lot, member) < loose_at(view, lot, member):
-        return True
-    try:
-        with metered(view, _dispensing(decoded(state), lot, 0)):
-            cases = islice(containers_at(view, lot, member), CONTAINERS_MAX)
-            return any((found := custody_of(view, it)) and found.holds for it, _ in cases)
-    except Rejected:
-        return False  # Running out of reads must not cost the user the verdict.
 
 
 def _rejections(state: DecodedState, member: str, action: SupplyCapture, rule: Rule) -> list[str]:

@@ -3,11 +3,13 @@
 from typing import NamedTuple
 
 from ledger.schema.goods import NEVER
+from ledger.schema.stock import BLOCKED
 from ledger.schema.supply_fields import Amount, Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths, total_of
 from ledger.supply.cards import card_of
 from ledger.supply.custody import holds_of_class, lot_for, origin_at
+from ledger.supply.holdings import free_at, loose_at
 from ledger.supply.queries.inventory import IN_HAND, Inventory, inventory_of, lots_of
 
 
@@ -66,6 +68,14 @@ def stocks(state: StateReader, item_class: str, now_ms: int) -> tuple[Stock, ...
                 )
             )
     return tuple(found[cursor] for cursor in sorted(found))
+
+
+def has_held_goods(state: StateReader, member: str, lot: str) -> bool:
+    """Returns True if some of a member's stock of a lot is on quality hold. A dispensing takes
+    other goods, but their labels look the same."""
+    view = decoded(state)
+    is_blocked = BLOCKED.get(view, member, lot) is not None
+    return is_blocked or free_at(view, lot, member) < loose_at(view, lot, member)
 
 
 def _sum(left: Amount | None, right: Amount | None) -> Amount | None:

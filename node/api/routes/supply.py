@@ -52,10 +52,9 @@ from ledger.supply.quality.roles import classes_in, manufacturer_of_class
 from ledger.supply.queries import items, quality, recalled, summaries
 from ledger.supply.queries.alerts import alerts as open_alerts
 from ledger.supply.queries.daily_use import Recent
-from ledger.supply.queries.dry_run import has_held_goods
 from ledger.supply.queries.evidence import EVIDENCE, UNANNOUNCED, attempts_of
 from ledger.supply.queries.inventory import lots_of
-from ledger.supply.queries.stocks import Stock, stocks
+from ledger.supply.queries.stocks import Stock, has_held_goods, stocks
 from ledger.supply.queries.trace import ActionAt, is_unmeasured, trace
 from node.api.auth.access import COMMON_DATA, Scope
 from node.api.routes.blocks import tip_header
