@@ -114,6 +114,13 @@ def _routes(state: Overlay, lot: str) -> list[str]:
     return [it for it in places if parts_of(it)[1]]
 
 
+def unheld(state: Overlay, lot: str) -> Counter[str]:
+    """Returns the amount of a lot that is not on hold, packed or not, by location."""
+    prefix = HOLDING.prefix_for(lot)
+    found = ((key[len(prefix) :].decode(), _sums(it)) for key, it in state.scan(prefix, HOLDING))
+    return Counter({location: it.count - it.held for location, it in found})
+
+
 def holdings_of(state: Overlay, item_class: str, member: str) -> list[HoldingEntry]:
     """Returns the quantities of a lot that `member` has, is sending or is to receive. For a product
     with very many lots, it returns a sample, which starts with the member's own stock."""
@@ -267,6 +274,7 @@ class Moves:
         "_reports",
         "_targets",
         "_units",
+        "dropped",
         "held_last",
     )
 
@@ -285,6 +293,8 @@ class Moves:
         """The custodian's own holds and releases, by (lot, location)."""
         self.held_last: set[tuple[str, str]] = set()
         """Each (lot, location) whose held goods leave last, whatever the event."""
+        self.dropped = Counter[str]()
+        """The holds that `write` has found no goods for, by lot."""
 
     def carry(self, tally: Tally, source: Location, target: Location) -> None:
         """Moves the goods in `tally` from the stock location `source` to `target`. Its amounts
@@ -523,7 +533,8 @@ class Moves:
         for line in self._holds.get(at, ()):
             is_route = parts_of(at[1])[1] is not None  # No release there could end it too soon.
             (log.inherit if is_route else log.append)(line)
-        if log.held() > loose:
+        if (excess := log.held() - loose) > 0:
+            self.dropped[at[0]] += excess
             log.append(_limit(request, at, at_ms, loose, None))
         return log.held()
 

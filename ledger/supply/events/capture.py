@@ -47,7 +47,7 @@ from ledger.supply.events.facts import facts_of
 from ledger.supply.events.metering import metered
 from ledger.supply.events.steps import is_count, is_given, is_packing, rule_of
 from ledger.supply.histories import next_event
-from ledger.supply.late import draws, handovers, refills, reviewing, settling, wards
+from ledger.supply.late import draws, handovers, refills, returns, reviewing, settling, wards
 from ledger.supply.late.arranging import Late
 from ledger.supply.late.relocating import note_corrections
 from ledger.supply.naming import subjects_at
@@ -101,7 +101,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
             _check_new(context)
     elif action.awaits_sale and rule.effect == "receive" and not action.declares_error:
         vouching.check_announced(context)
-    write_offs = WriteOffs(context)
+    write_offs, before = WriteOffs(context), request.state.snapshot()
     try:
         write_offs.suspend()
         reversed_event = apply_event(context)
@@ -125,6 +125,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     if context.is_late and not was_late:
         _record(context, reversed_event)
     reviewing.review(context)
+    returns.restore_holds(context, before)
     handovers.update_indexes(context)
     note_corrections(context)
     settling.note_contradictions(context)

@@ -201,7 +201,7 @@ class _Deliveries:
             self._add(line)
         self._lines.sort(key=lambda it: (it.at_ms, not it.is_shipping, it.kind, it.sender or ""))
         if not lines or any(it.held for it in self._lines):
-            self._correct_holds()
+            self._context.dropped[self._lot] += self._correct_holds()
             if any(it.at_ms < self._forgotten_ms for it in lines):
                 ask_for_count(self._state, self._receiver, self._lot, self._context.now_ms - 1)
         self._save()

@@ -117,6 +117,7 @@ class EventContext:
         "cards",
         "corrected",
         "delivered",
+        "dropped",
         "enclosed",
         "excursion",
         "foreign_prefixes",
@@ -220,6 +221,8 @@ class EventContext:
         """The lines that have yet to enter the delivery logs, by (receiver, lot)."""
         self.posted: dict[str, None] = {}
         """The lots whose stock cards the event has changed."""
+        self.dropped = Counter[str]()
+        """The holds that have found no goods, by lot (`ledger.supply.late.returns`)."""
         self.unreviewed: dict[tuple[str, str], int] = {}
         """The time from which the event has changed the past of each card, by (member, lot)."""
         self.received_packed = Tally()
@@ -725,6 +728,8 @@ class EventContext:
                 self.review(member, lot, self.now_ms)
         self._note_named_doses()
         self._redated.clear()
+        if self.moves.dropped:
+            self.dropped += self.moves.dropped
         self.moves = Moves()
 
     def _review_route(self, sender: str, receiver: str, lot: str) -> None:

@@ -8,15 +8,20 @@ from collections import Counter
 from typing import Final
 
 from ledger.schema.stock import HOLD_LINES_MAX, HoldLine
+from ledger.state import Overlay
 from ledger.supply.events.delivering import hold_return
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.hold_log import HoldLog
+from ledger.supply.holdings import free_at, parts_of, unheld
 from ledger.supply.quality.verdicts import match_lot
 from ledger.supply.timeline import LATE_MS
 
 _ROUNDS_MAX: Final = 4
 """How often a return is corrected. False dates can send a hold around in a circle."""
+_LASTING: Final = 0
+"""A cause that is no event, so its holds never expire. Goods in transit need one, or their
+receiver's log would replace their hold."""
 
 
 def update_returns(context: EventContext) -> None:
@@ -24,6 +29,22 @@ def update_returns(context: EventContext) -> None:
     named = (it.item_class for it in context.action.quantities)
     for lot in dict.fromkeys([*named, *context.posted]) if context.action.binding else ():
         _Returns(context, lot).update()
+
+
+def restore_holds(context: EventContext, before: Overlay) -> None:
+    """Puts the holds that have found no goods on those that the event has freed, so that false
+    dates cannot make a hold vanish. No location ends up with fewer free goods than `before`."""
+    state = context.state
+    for lot, dropped in (+context.dropped).items():
+        gains = unheld(state, lot)
+        gains.subtract(unheld(before, lot))
+        missing = min(dropped, gains.total())
+        for location in sorted(gains, key=lambda it: parts_of(it)[2] != "active"):
+            if (count := min(missing, gains[location], free_at(state, lot, location))) > 0:
+                cause = _LASTING if parts_of(location)[1] else None
+                context.moves.hold(context.goods(lot, count), location, context.at_ms, cause)
+                context.settle()
+                missing -= count
 
 
 class _Returns:

@@ -1113,6 +1113,7 @@ DELIVERIES = (
     *("destroying 1", "packing case 2", "receiving 1 damaged", "shipping 2 damaged {to}"),
 )
 DELIVERY_SEEDS = (58, 92, 113, 150, 334, 341, 630, 700, 752, 954, 1412, 1462, 2453, 2873, 3072)
+CIRCLE_SEEDS = (3110, 4022, 4870, 5163, 5204, 8124, 8560, 8567)
 
 
 @pytest.mark.parametrize("seed", sorted({*range(campaign.examples(20)), 1414, 1464, 11299, 11631}))
@@ -1121,7 +1122,7 @@ def test_lies_free_no_held_goods(chain: SupplyHarness, seed: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "seed", [*DELIVERY_SEEDS, 787, 1464, 2139, 2427, 2489, 2820, 4122, 7273, 21962]
+    "seed", [*DELIVERY_SEEDS, *CIRCLE_SEEDS, 787, 1464, 2139, 2427, 2489, 2820, 4122, 7273, 21962]
 )
 def test_false_deliveries_free_no_held_goods(chain: SupplyHarness, seed: int) -> None:
     check_lies(chain, seed, DELIVERIES, DELIVERIES[1:4])
