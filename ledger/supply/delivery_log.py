@@ -46,6 +46,15 @@ def oldest_first(lines: list[DeliveryLine]) -> tuple[Counter[int], list[int]]:
     return found, times
 
 
+def shipping_times(lines: list[DeliveryLine], takers: Collection[int]) -> dict[int, int]:
+    """Returns when the last holds that `takers` can have got were shipped, by the takers' times."""
+    held, times = [it.at_ms for it in lines if it.is_shipping and it.held], oldest_first(lines)[1]
+    return {
+        lines[at].at_ms: max((it for it in held if it <= times[at]), default=min(held, default=0))
+        for at in takers
+    }
+
+
 def _worst_case(
     lines: list[DeliveryLine], takers: Collection[int], times: list[int]
 ) -> tuple[Counter[int], Counter[str | None]]:

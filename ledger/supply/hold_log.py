@@ -244,12 +244,12 @@ class HoldLog:
         return own
 
     def deliver(self, at_ms: int, change: int, shipped_ms: int = 0) -> None:
-        """Changes the hold that a delivery brought at `at_ms`. It begins no earlier than it was
-        shipped, or a misdated return could send it around in a circle."""
+        """Changes the hold that a delivery brought at `at_ms`. If that is before it was shipped,
+        it begins just after that, or a return could take the very hold that it has sent."""
         if change > 0:
             # The hold precedes its own event's release.
             since_ms = max(at_ms, shipped_ms)
-            at = sum(it.at_ms < since_ms for it in self._lines)
+            at = sum(it.at_ms < at_ms or it.at_ms <= shipped_ms > at_ms for it in self._lines)
             if self._would_lose(HoldLine(since_ms, change)):
                 limits = (index for index, it in enumerate(self._lines) if it.limit is not None)
                 at = max([at, *(it + 1 for it in limits)])
@@ -264,12 +264,14 @@ class HoldLog:
                 self.reduce(line, -change)
                 change += line.change
 
-    def redeliver(self, shipped_ms: int) -> None:
-        """Moves the holds of deliveries ahead of the returns that they turn out to precede."""
-        returns = [it.at_ms for it in self._lines if it.returned_to]
-        for line in [it for it in self._lines if it.delivered_ms is not None]:
+    def redeliver(self, shipped: dict[int, int]) -> None:
+        """Moves the holds of deliveries ahead of the releases and returns that they turn out to
+        precede. `shipped` has the time of shipping for each time of delivery."""
+        endings = [it.at_ms for it in self._lines if it.change < 0]
+        for line in [it for it in self._lines if it.delivered_ms in shipped]:
             at_ms = line.delivered_ms or 0
-            is_behind = any(max(at_ms, shipped_ms) < it <= line.at_ms for it in returns)
+            shipped_ms = shipped[at_ms]
+            is_behind = any(max(at_ms, shipped_ms) < it <= line.at_ms for it in endings)
             if is_behind and line in self._lines:  # It may have been merged with one that moved.
                 self.reduce(line, line.change)
                 self.deliver(at_ms, line.change, shipped_ms)

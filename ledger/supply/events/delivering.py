@@ -18,7 +18,7 @@ from ledger.schema.stock import (
     DeliveryLogEntry,
     HoldLine,
 )
-from ledger.supply.delivery_log import oldest_first, share_holds, summarize
+from ledger.supply.delivery_log import oldest_first, share_holds, shipping_times, summarize
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.hold_log import HoldLog
@@ -282,10 +282,10 @@ class _Deliveries:
         shares, coming = share_holds(lines, takers[self._receiver])
         for sender in [it for it in takers if it != self._receiver]:
             free = free_at(self._state, self._lot, sender)
-            # A sender keeps what it holds, and can hold more only if it still has goods.
+            # A sender can hold more only if it still has goods.
             for index, share in share_holds(lines, takers[sender])[0].items():
                 more = min(max(share - lines[index].held, 0), free)
-                shares[index] = min(lines[index].held + more, lines[index].count)
+                shares[index] = min(lines[index].held + more, share)
                 free -= more
         taken, left = share_holds(lines, sorted(everyone))
         total = taken.total() + left[None]
@@ -303,10 +303,10 @@ class _Deliveries:
         log, loose = HoldLog(state, lot, member), loose_at(state, lot, member)
         before, own, waiting = log.held(), log.own(), 0
         changes = [(share - lines[index].held, index) for index, share in shares.items()]
-        shipped_ms = min((it.at_ms for it in lines if it.is_shipping and it.held), default=0)
-        log.redeliver(shipped_ms)
+        shipped = shipping_times(lines, shares)
+        log.redeliver(shipped)
         for change, index in sorted(it for it in changes if it[0]):
-            log.deliver(lines[index].at_ms, change, shipped_ms)
+            log.deliver(lines[index].at_ms, change, shipped[lines[index].at_ms])
             excess = log.held() + self._marked[member] - loose
             part = max(min(change, excess, room - waiting), 0)
             log.deliver(lines[index].at_ms, -part)

@@ -55,14 +55,6 @@ class _Returns:
         self._lot = lot
         action, member = context.action, context.organization
         self._senders = dict.fromkeys(filter(None, (member, action.receiver, action.shipper)))
-        is_taking = context.rule.effect in {"ship", "finish"} and context.verdict == "hold"
-        if is_taking or context.is_return:
-            # If its goods were needed for other holds, they cannot stand for a return's as well.
-            is_taking = context.number not in HoldLog(context.state, lot, member).causes()
-        ends_holds = is_taking or context.verdict == "release"
-        self._freed = {member} if ends_holds else set()
-        """The members whose holds the event has ended. Only their returns can lose a hold. Another
-        member's hold may just have moved to a later receipt, which may have no goods left."""
 
     def update(self) -> None:
         state, rounds = self._context.state, Counter[tuple[str, int]]()
@@ -73,9 +65,8 @@ class _Returns:
         ]:
             sender, index, line, count = min(stale, key=lambda it: it[2].at_ms)
             HoldLog(state, self._lot, sender).note_passed(index, count)
-            if count > line.passed or sender in self._freed:
-                rounds[sender, index] += 1
-                self._pass_on(sender, line, count, is_open=rounds[sender, index] <= _ROUNDS_MAX)
+            rounds[sender, index] += 1
+            self._pass_on(sender, line, count, is_open=rounds[sender, index] <= _ROUNDS_MAX)
 
     def _pass_on(self, sender: str, line: HoldLine, count: int, *, is_open: bool) -> None:
         """Holds `count` of the return in `line`. What finds no goods stays with the sender."""
@@ -90,8 +81,6 @@ class _Returns:
         if lost is not None:
             context.state.meter.spend(HOLD_LINES_MAX)
             self._senders[receiver] = None
-            if more < 0:
-                self._freed.add(receiver)
             match_lot(context, receiver if more < 0 else sender, lot)  # Its holds are fewer now.
         if (kept := more if lost is None else min(lost, more)) > 0:
             context.moves.hold(context.goods(lot, kept), sender, line.at_ms)
