@@ -151,6 +151,7 @@ class EventContext:
         "state",
         "subjects",
         "timeline",
+        "trimmed",
         "timeline_before",
         "unmatched",
         "unreviewed",
@@ -223,6 +224,8 @@ class EventContext:
         """The lots whose stock cards the event has changed."""
         self.dropped = Counter[str]()
         """The holds that have found no goods, by lot (`ledger.supply.late.returns`)."""
+        self.trimmed = Counter[str]()
+        """The amount whose provisional holds have ended, by lot."""
         self.unreviewed: dict[tuple[str, str], int] = {}
         """The time from which the event has changed the past of each card, by (member, lot)."""
         self.received_packed = Tally()

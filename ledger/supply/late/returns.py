@@ -38,7 +38,7 @@ def restore_holds(context: EventContext, before: Overlay) -> None:
     for lot, dropped in (+context.dropped).items():
         gains = unheld(state, lot)
         gains.subtract(unheld(before, lot))
-        missing = min(dropped, gains.total())
+        missing = min(dropped, gains.total() - context.trimmed[lot])
         for location in sorted(gains, key=lambda it: parts_of(it)[2] != "active"):
             if (count := min(missing, gains[location], free_at(state, lot, location))) > 0:
                 cause = _LASTING if parts_of(location)[1] else None

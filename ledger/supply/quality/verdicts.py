@@ -213,6 +213,13 @@ def _has_only_held_surplus(context: EventContext, member: str, lot: str) -> bool
     return is_whole and not has_quarantined(state, member, lot)
 
 
+def _end_holds(context: EventContext, member: str, lot: str, needed: dict[int, int]) -> list[str]:
+    """Like `trim_holds`, but returns only the locations."""
+    freed = trim_holds(context.state, lot, member, needed)
+    context.trimmed[lot] += freed.total()
+    return list(freed)
+
+
 def _review_freed(context: EventContext, lot: str, locations: list[str]) -> None:
     """Resumes the corrections that holds at `locations` may have blocked."""
     for sender, receiver, status in map(parts_of, dict.fromkeys(locations)):
@@ -238,7 +245,7 @@ def _match(context: EventContext, member: str, lot: str) -> None:
         withdraw(context.request, lot, member)
         if not has_quarantined(context.state, member, lot):
             needed = {it.caused_by or 0: 0 for it in known.lines}
-            freed = trim_holds(context.state, lot, member, needed)
+            freed = _end_holds(context, member, lot, needed)
             _review_freed(context, lot, freed + routes_from(context.state, lot, member))
         for line in known.lines:
             HoldLog(context.state, lot, member).drop(line.caused_by)
@@ -269,7 +276,7 @@ def _raise_limits(context: EventContext, member: str, lot: str) -> bool:
 def _trim(context: EventContext, member: str, lot: str, since_ms: int, *reports: HoldLine) -> bool:
     """Returns True if any provisional holds had to be checked."""
     if needed := HoldLog(context.state, lot, member).uncovered(since_ms, *reports):
-        _review_freed(context, lot, trim_holds(context.state, lot, member, needed))
+        _review_freed(context, lot, _end_holds(context, member, lot, needed))
     return bool(needed)
 
 
@@ -289,7 +296,7 @@ def _drop_unfounded(context: EventContext, lot: str) -> None:
         state.meter.spend(HOLD_LINES_MAX * len(logs))
         if not (founded := {it for log in logs.values() for it in log.founded(unfounded)}):
             needed = dict.fromkeys(unfounded, 0)
-            _review_freed(context, lot, trim_holds(state, lot, context.organization, needed))
+            _review_freed(context, lot, _end_holds(context, context.organization, lot, needed))
             break
         unfounded -= founded
 
