@@ -47,7 +47,7 @@ class HoldLog:
         """Returns the lines, with `more` instead of the provisional holds that those caused."""
         causes = {it.caused_by for it in more} - {None}
         lines = [it for it in self._lines if it.caused_by not in causes]
-        return sorted([*lines, *more], key=lambda it: it.at_ms)
+        return _merged(lines, more)
 
     def held_for(self, times: Collection[int]) -> int:
         """Returns how much less would be on hold without the reports at `times`."""
@@ -81,7 +81,7 @@ class HoldLog:
         causes = {it.caused_by for it in reports}
         lines = [it for it in self._lines if it.caused_by not in causes]
         lines = [it for it in lines if it.caused_by is None or it.limit is not None]
-        return _excess(lines) < _excess(sorted([*lines, *reports], key=lambda it: it.at_ms))
+        return _excess(lines) < _excess(_merged(lines, reports))
 
     def ended_by(self, line: HoldLine) -> int:
         """Returns how much a write-off takes off the holds, including those that moved away."""
@@ -172,22 +172,25 @@ class HoldLog:
         return _total(it for it in self._with(*more) if it.at_ms <= at_ms)
 
     def stale_returns(self) -> list[tuple[int, HoldLine, int]]:
-        """Lists each return whose `passed` amount is out of date, as (index, line, right amount).
-        The member's unmatched reports count as holds."""
+        """Lists the returns whose `passed` amount is out of date, as (index, line, new amount)."""
+        return [(index, it, count) for index, it, count in self._returns() if count != it.passed]
+
+    def _returns(self) -> list[tuple[int, HoldLine, int]]:
+        """Lists each return with its index and the amount that it takes along on hold. The
+        member's unmatched reports count as holds."""
         returns = [(index, it) for index, it in enumerate(self._lines) if it.returned_to]
         if not returns:
             return []
-        found = zip(returns, _returned(self._with(*self._unmatched())), strict=True)
-        return [(index, line, count) for (index, line), count in found if count != line.passed]
+        unmatched = UNMATCHED.get(*self._key) or HoldLogEntry(())
+        counts = _returned(self._with(*unmatched.lines))
+        return [(*each, count) for each, count in zip(returns, counts, strict=True)]
 
     def add_return(self, line: HoldLine) -> int:
         """Adds a return as of its time. Returns the amount that it takes along on hold."""
-        count = min(self.held_at(line.at_ms, *self._unmatched()), -line.change)
-        self.insert(replace(line, passed=count))
+        self._lines = _merged(self._lines, [line])
+        index, _, count = [it for it in self._returns() if it[1].at_ms == line.at_ms][-1]
+        self.note_passed(index, count)
         return count
-
-    def _unmatched(self) -> tuple[HoldLine, ...]:
-        return (UNMATCHED.get(*self._key) or HoldLogEntry(())).lines
 
     def forget_return(self, sent: HoldLine) -> None:
         """Like `forget_releases`, for the last return like `sent`."""
@@ -196,6 +199,10 @@ class HoldLog:
                 ended = min(-line.change, _total(self._lines[:index]))
                 self._replace(index, HoldLine(line.at_ms, -ended))
                 return
+
+    def returned_at(self, at_ms: int) -> int:
+        """Returns the amount in the returns at `at_ms`."""
+        return sum(-it.change for it in self._lines if it.returned_to and it.at_ms == at_ms)
 
     def passed_at(self, at_ms: int) -> int:
         """Returns the amount on hold in the last return at `at_ms`."""
@@ -277,8 +284,8 @@ class HoldLog:
                 self.deliver(at_ms, line.change, shipped_ms)
 
     def insert(self, line: HoldLine) -> None:
-        """Adds a line as of its time."""
-        self._save(sorted([*self._lines, line], key=lambda it: it.at_ms))
+        """Adds the member's own report, release or write-off as of its time."""
+        self._save(_merged(self._lines, [line]))
 
     def inherit(self, line: HoldLine) -> int:
         """Adds the hold of goods that come in. It follows every limit, which would cut it off.
@@ -286,8 +293,8 @@ class HoldLog:
         expected = self.held() + line.change
         if self._would_lose(line):
             self.append(line)
-        else:
-            self.insert(line)
+        else:  # Unlike a report, it follows a return at its own time, which may have sent it.
+            self._save(sorted([*self._lines, line], key=lambda it: it.at_ms))
         return expected - self.held()
 
     def _would_lose(self, line: HoldLine) -> bool:
@@ -301,7 +308,7 @@ class HoldLog:
 
     def append(self, line: HoldLine) -> None:
         """Adds a line that comes after all the others, whatever its time."""
-        self.insert(replace(line, at_ms=max(line.at_ms, self.last_ms)))
+        self._save([*self._lines, replace(line, at_ms=max(line.at_ms, self.last_ms))])
 
     def make_room(self, at_ms: int, count: int) -> None:
         """Notes that `count` came in at `at_ms`, so that later holds can cover that much more."""
@@ -358,6 +365,21 @@ class HoldLog:
             lines = [HoldLine(old[-1].at_ms, _total(old)), *lines[len(old) :]]
         self._lines = lines
         HOLD_LOG.put(*self._key, entry=HoldLogEntry(tuple(lines)))
+
+
+def _merged(lines: list[HoldLine], more: Iterable[HoldLine]) -> list[HoldLine]:
+    """Returns `lines` with `more` as of their times. A report precedes the returns at its own
+    time, so that they take its hold, unless a release or limit could then end it."""
+    lines = list(lines)
+    for line in more:
+        at = sum(it.at_ms <= line.at_ms for it in lines)
+        for index, tied in reversed(list(enumerate(lines[:at]))) if line.change > 0 else ():
+            is_hold = tied.change > 0 and tied.limit is None
+            if tied.at_ms < line.at_ms or not (tied.returned_to or is_hold):
+                break
+            at = index if tied.returned_to else at
+        lines.insert(at, line)
+    return lines
 
 
 def _cut_off(lines: list[HoldLine], *causes: int) -> int:

@@ -151,8 +151,8 @@ class EventContext:
         "state",
         "subjects",
         "timeline",
-        "trimmed",
         "timeline_before",
+        "trimmed",
         "unmatched",
         "unreviewed",
         "unsettled",
@@ -731,8 +731,7 @@ class EventContext:
                 self.review(member, lot, self.now_ms)
         self._note_named_doses()
         self._redated.clear()
-        if self.moves.dropped:
-            self.dropped += self.moves.dropped
+        self.dropped.update(self.moves.dropped)
         self.moves = Moves()
 
     def _review_route(self, sender: str, receiver: str, lot: str) -> None:

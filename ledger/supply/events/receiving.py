@@ -497,13 +497,13 @@ class Arrivals:
         an earlier shipping, whose goods a return has then taken along with their hold."""
         context, arrival = self._context, self._arrivals[number]
         shipping, shipment = shipping_of(context.state, number), arrival.shipment
-        if time_of(shipping) <= context.at_ms or not is_unsellable(shipping):
+        if time_of(shipping) < context.at_ms or not is_unsellable(shipping):
             return context.at_ms
         is_earlier = not shipping.reports_problem and all(
             is_overtaken(context, shipment.sender, lot, count, time_of(shipping))
             for lot, count in arrival.loose.amounts.items()
         )
-        return context.at_ms if is_earlier else time_of(shipping)
+        return context.at_ms if is_earlier else time_of(shipping) + 1
 
     def close(self) -> None:
         """Saves the updated shipments, and moves the goods into the organization's stock."""

@@ -347,10 +347,12 @@ def _unpacked_at(card: CardEntry, at_ms: int) -> int:
 def can_hold(context: EventContext, member: str, lot: str, *reports: HoldLine) -> bool:
     """Returns True if a member had the unpacked goods of late `reports` at their times, and still
     has those that it has not released or written off since."""
-    state = context.state
-    if not all(_had_unpacked(context.card(member, lot), it) for it in reports):
-        return False
+    state, card = context.state, context.card(member, lot)
     log = HoldLog(state, lot, member)
+    # A report comes before the returns at its own time.
+    rests = (replace(it, change=max(it.change - log.returned_at(it.at_ms), 0)) for it in reports)
+    if not all(_had_unpacked(card, it) for it in rests):
+        return False
     # A provisional hold may be on the very goods that the reports mean.
     return log.held(*reports, *log.cancellations()) <= loose_at(state, lot, member)
 

@@ -837,12 +837,15 @@ def test_a_late_hold_stays_with_its_sender_if_the_return_is_gone(
     assert (usable(chain, "hospital"), correctors(chain, "wholesaler")) == (2, ["hospital"])
 
 
+@pytest.mark.parametrize("is_tied", [False, True])
 @pytest.mark.parametrize("then", ["P dispensing 5", "P receiving 5"])
 def test_a_refusal_that_is_dated_before_its_return_holds_the_goods(
-    chain: SupplyHarness, then: str
+    chain: SupplyHarness, then: str, *, is_tied: bool
 ) -> None:
     text = f"H shipping 5 P, {then}, P void_shipping 3 from H, H shipping 3 returned P"
     *story, refusal, shipping = begin(chain, text)
+    if is_tied:
+        refusal = refusal[0], replace(refusal[1], event_time_ms=shipping[1].event_time_ms)
     assert all(chain.capture(*each).ok for each in (*story, shipping, refusal))
     assert usable(chain, "hospital") == 2
 
@@ -889,6 +892,29 @@ def test_a_return_keeps_its_holds_among_simultaneous_and_reversed_events(
     for at in map(int, order.split()):
         assert (chain.declare if at < 0 else chain.capture)(*story[abs(at)]) == OK
     assert [usable(chain, MEMBERS[it]) for it in "HW"] == left
+
+
+@pytest.mark.parametrize(
+    ("text", "left"),
+    [
+        (f"H holding 3, {RETURN}", [5, 2]),
+        (f"H holding 7, {RETURN}", [3, 0]),
+        ("H holding 3, H shipping 10 returned W, W receiving 10", [0, 7]),
+        (f"H holding 7, {RETURN}, H shipping 1 returned W, W receiving 1", [3, 0]),
+    ],
+)
+def test_a_return_takes_the_hold_of_a_simultaneous_report(
+    chain: SupplyHarness, text: str, left: list[int]
+) -> None:
+    (who, report), *story = begin(chain, text)
+    story.append((who, replace(report, event_time_ms=story[0][1].event_time_ms)))
+    start = dict(chain.state.scan(b""))
+    for order in permutations(story):
+        chain.state, waiting = DictState(dict(start)), list(order)
+        for _ in story:
+            waiting = [each for each in waiting if not chain.capture(*each).ok]
+        found = waiting, [usable(chain, MEMBERS[it]) for it in "HW"]
+        assert found == ([], left), [story.index(it) for it in order]
 
 
 @pytest.mark.parametrize(
