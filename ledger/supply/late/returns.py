@@ -33,14 +33,17 @@ def update_returns(context: EventContext) -> None:
 
 def restore_holds(context: EventContext, before: Overlay) -> None:
     """Puts the holds that have found no goods on those that the event has freed, so that false
-    dates cannot make a hold vanish. No location ends up with fewer free goods than `before`."""
+    dates cannot make a hold vanish. If those are packed, it takes goods that the event's member
+    has, sends or is to receive. No other location ends up with fewer free goods than `before`."""
     state = context.state
     for lot, dropped in (+context.dropped).items():
         gains = unheld(state, lot)
         gains.subtract(unheld(before, lot))
         missing = min(dropped, gains.total() - context.trimmed[lot])
-        for location in sorted(gains, key=lambda it: parts_of(it)[2] != "active"):
-            if (count := min(missing, gains[location], free_at(state, lot, location))) > 0:
+        own = [(it, missing) for it in gains if context.organization in parts_of(it)[:2]]
+        places = sorted([*gains.items(), *own], key=lambda it: parts_of(it[0])[2] != "active")
+        for location, most in places:
+            if (count := min(missing, most, free_at(state, lot, location))) > 0:
                 cause = _LASTING if parts_of(location)[1] else None
                 context.moves.hold(context.goods(lot, count), location, context.at_ms, cause)
                 context.settle()
