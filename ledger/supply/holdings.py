@@ -453,7 +453,9 @@ class Moves:
                 gone = self._log_move(log, at, at_ms, limit, held_first=first)
                 sums.held = log.held()
                 if gone and target:
-                    gone = [it for it in gone if not self._replaces((at[0], target), it)]
+                    replaced = [it for it in gone if self._replaces((at[0], target), it)]
+                    self.dropped[at[0]] += sum([it.change for it in replaced if it.caused_by])
+                    gone = [it for it in gone if it not in replaced]
                     gone = _on_arrival(state, at, target, gone, is_reversal=is_reversal)
                     arrived.setdefault((at[0], target), []).extend(gone)
             assert sums.pieces >= 0, "a member's count of serialized items must not be negative"
@@ -545,7 +547,7 @@ def _on_arrival(
     """Dates `holds` that move from a (lot, location) after the known releases and write-offs of
     `target`. The exception is a late delivery, for which those may have been meant. After a
     reversal, the goods have never left, so later returns take them."""
-    if parts_of(at[1])[1] is not None and _is_stock(target):
+    if parts_of(at[1])[1] is not None and _is_stock(target) and not is_reversal:
         return holds
     log = HoldLog(state, at[0], target)
     since_ms = log.settled_ms if is_reversal else log.last_ms
