@@ -125,7 +125,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     if context.is_late and not was_late:
         _record(context, reversed_event)
     reviewing.review(context)
-    returns.restore_holds(context, before)
+    returns.conserve_holds(context, before)
     handovers.update_indexes(context)
     note_corrections(context)
     settling.note_contradictions(context)

@@ -31,7 +31,7 @@ def update_returns(context: EventContext) -> None:
         _Returns(context, lot).update()
 
 
-def restore_holds(context: EventContext, before: Overlay) -> None:
+def conserve_holds(context: EventContext, before: Overlay) -> None:
     """Puts the holds that have found no goods on those that the event has freed, so that false
     dates cannot make a hold vanish. If those are packed, it takes goods that the event's member
     has, sends or is to receive. No other location ends up with fewer free goods than `before`."""
