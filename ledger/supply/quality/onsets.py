@@ -146,7 +146,8 @@ class Onsets:
         """Returns True if the event's items would get a lasting hold from a quarantine that a
         missing event may yet end."""
         state, member = self._request.state, self._request.member
-        return self._items_may_wait and UNMATCHED.get(state, name, member) is not None
+        known = UNMATCHED.get(state, name, member) if self._items_may_wait else None
+        return known is not None and any(it.at_ms <= self._at_ms for it in known.lines)
 
     def _starts(self, name: str, hold: Hold) -> list[int]:
         state, member = self._request.state, self._request.member

@@ -450,6 +450,9 @@ def quarantined_sources(context: EventContext) -> Leaving:
         member, receiver, status = parts_of(location)
         if status == "active" and has_quarantined(context.state, member, lot):
             known = UNMATCHED.get(context.state, lot, member)
+            is_delivery = receiver or context.action.receiver
+            if known and is_delivery and all(context.at_ms < it.at_ms for it in known.lines):
+                continue  # If the goods were still on their way by then, their receipt holds them.
             is_loose = not (context.action.items or context.action.parent)
             if known and receiver and is_loose and has_only_returns(context, member, receiver, lot):
                 continue  # These goods already have their part of the reports' holds.

@@ -1389,7 +1389,7 @@ def test_a_guessed_hold_has_an_alert_until_it_is_released(
         (
             (
                 "P inspecting 2 damaged, H packing case 4, H unpacking case, H shipping 2 P, "
-                "H inspecting 3 damaged"
+                "H inspecting 2 damaged"
             ),
             "012365874",
             4,
