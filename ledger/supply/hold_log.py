@@ -298,10 +298,10 @@ class HoldLog:
         return expected - self.held()
 
     def _would_lose(self, line: HoldLine) -> bool:
-        """Returns True if a later limit may cut `line` off. If there is a later return, this checks
-        whether a limit really would, because the return must get its part of the hold."""
+        """Returns True if a later limit may cut `line` off. If there is a later release or return,
+        this checks whether a limit really would, because those must get their part of the hold."""
         later = [it for it in self._lines if it.at_ms >= line.at_ms]
-        if not any(it.returned_to for it in later):
+        if not any(it.change < 0 for it in later):
             return any(it.limit is not None for it in later)
         lines = sorted([line, *self._lines], key=lambda it: it.at_ms)
         return _excess(lines) > _excess(self._lines)

@@ -316,9 +316,10 @@ class _Deliveries:
         if (freed := own - log.own()) > 0:
             log.append(HoldLine(0, freed, is_renewed=True))
         if (short := log.held() - loose) > 0:
-            log.append(HoldLine(context.at_ms, 0, loose))
+            log.append(HoldLine(context.at_ms, 0, loose, context.number))
             if member != context.organization:  # The event took the goods that stood in for these.
-                context.moves.hold(context.goods(lot, short), context.organization, context.at_ms)
+                goods = context.goods(lot, short)
+                context.moves.hold(goods, context.organization, context.at_ms, context.number)
                 lost = short - free_at(state, lot, context.organization)
                 hold_written_off(
                     state, lot, context.organization, lost, context.at_ms, lost_too=True

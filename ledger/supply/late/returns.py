@@ -87,7 +87,7 @@ class _Returns:
             match_lot(context, receiver if more < 0 else sender, lot)  # Its holds are fewer now.
         if (kept := more if lost is None else min(lost, more)) > 0:
             room = min(kept, free_at(context.state, lot, sender))
-            context.moves.hold(context.goods(lot, room), sender, line.at_ms)
+            context.moves.hold(context.goods(lot, room), sender, line.at_ms, context.number)
             context.dropped[lot] += kept - room
             context.settle()
             alert_corrected(context, receiver, lot, is_loss=False, sender=sender)

@@ -226,8 +226,7 @@ def _review_freed(context: EventContext, lot: str, locations: list[str]) -> None
         member = receiver or sender
         if status != "active":
             continue
-        if receiver:
-            hold_routes_again(context, receiver, lot)
+        hold_routes_again(context, member, lot)
         if held_surplus(context.state, member, lot):  # Posting the card ends those without a hold.
             context.cards[member, lot] = context.card(member, lot)
             context.settle(is_correction=True)
