@@ -132,7 +132,7 @@ class HoldLine(Record, frozen=True):
     than there was at that time, `limit` is the whole unpacked amount. `caused_by` is the number of
     the event behind a provisional hold, and behind its limit (`ledger.supply.hold_log`).
     `delivered_ms` is the time of the `DeliveryLine` that brought the hold. A return ends holds like
-    a release, and has so far `passed` that much of them to the member that it is `returned_to`.
+    a release, and has so far `passed` that much of them to the location that it is `returned_to`.
     A hold that `is_renewed` makes up for a release that may have meant a withdrawn hold."""
 
     at_ms: Milliseconds
@@ -140,7 +140,7 @@ class HoldLine(Record, frozen=True):
     limit: Unsigned | None = None
     caused_by: Unsigned | None = None
     delivered_ms: Milliseconds | None = None
-    returned_to: MemberId | None = None
+    returned_to: _Location | None = None
     passed: Unsigned = 0
     is_renewed: bool = False
 

@@ -10,6 +10,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from ledger.schema.goods import NEVER
 from ledger.schema.stock import (
     DELIVERY_LINES_MAX,
     DELIVERY_LOG,
@@ -19,7 +20,7 @@ from ledger.schema.stock import (
     HoldLine,
 )
 from ledger.supply.delivery_log import oldest_first, share_holds, shipping_times, summarize
-from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import (
@@ -317,6 +318,9 @@ class _Deliveries:
             log.append(HoldLine(0, freed, is_renewed=True))
         if (short := log.held() - loose) > 0:
             log.append(HoldLine(context.at_ms, 0, loose, context.number))
+            since_ms = min((lines[it].at_ms for it in shares if lines[it].held), default=NEVER)
+            for _, buyer in receivers_since(context, member, lot, since_ms, loose=True):
+                alert_corrected(context, buyer, lot, is_loss=False, sender=member)
             if member != context.organization:  # The event took the goods that stood in for these.
                 goods = context.goods(lot, short)
                 context.moves.hold(goods, context.organization, context.at_ms, context.number)

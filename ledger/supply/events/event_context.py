@@ -881,8 +881,15 @@ class EventContext:
     @property
     def is_return(self) -> bool:
         """True for a shipping to a member that takes held goods first, and holds no others."""
-        is_shipping = self.rule.effect == "ship" and self.action.receiver is not None
-        return is_shipping and self.action.disposition == RETURNED and self.verdict != "hold"
+        return self.returned_to is not None and self.action.receiver is not None
+
+    @property
+    def returned_to(self) -> str | None:
+        """The stock location that a return goes to, which may be that of the member's exports."""
+        is_marked = self.rule.effect == "ship" and self.action.disposition == RETURNED
+        if not is_marked or self.verdict == "hold":
+            return None
+        return self.action.receiver or ended(self.organization, "exported")
 
     @property
     def ships_held(self) -> bool:

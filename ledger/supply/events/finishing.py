@@ -235,15 +235,17 @@ def finish_all(context: EventContext, status: Status) -> Tally:
 
 
 def _end_amounts(context: EventContext, loose: Tally, location: str) -> None:
-    """Moves unpacked amounts to their final `location`. A write-off takes those on hold first."""
+    """Moves unpacked amounts to their final `location`. A write-off takes those on hold first, and
+    so does an export that is marked as returned or unusable."""
     if context.is_on_ward:
         context.moves.move_loose(loose, ended(context.organization, "dispensed"), location)
         context.note_issued("dispensed", loose, -1)
         return
     context.moves.move_loose(loose, context.organization, location)
     # A loss does not say which goods are missing, so assume that those on hold are still here.
-    if context.rule.held and context.action.disposition != "unknown":
-        context.moves.report(loose, context.organization, context.at_ms, -1)
+    takes_held = context.ships_held if is_export(context.action) else context.rule.held
+    if takes_held and context.action.disposition != "unknown":
+        context.moves.report(loose, context.organization, context.at_ms, -1, context.returned_to)
 
 
 def _doubt_contents(context: EventContext, cases: list[str]) -> None:

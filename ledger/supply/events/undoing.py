@@ -102,8 +102,8 @@ def _restore_holds(context: EventContext, quantity: ClassQuantity, entry: EventE
     before = log.held()
     if context.verdict == "release":
         log.withdraw_release(at_ms, millionths(quantity.amount))
-    elif context.is_return:
-        sent = HoldLine(at_ms, -millionths(quantity.amount), returned_to=context.action.receiver)
+    elif context.returned_to:
+        sent = HoldLine(at_ms, -millionths(quantity.amount), returned_to=context.returned_to)
         log.forget_return(sent)
     else:
         log.forget_releases(at_ms)

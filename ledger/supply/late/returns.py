@@ -7,13 +7,13 @@ a release, whenever those arrive. What it ends there is what it carries to its r
 from collections import Counter
 from typing import Final
 
-from ledger.schema.stock import HOLD_LINES_MAX, HoldLine
+from ledger.schema.stock import HOLD_LINES_MAX, UNMATCHED, HoldLine
 from ledger.state import Overlay
 from ledger.supply.events.delivering import hold_return
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import free_at, parts_of, unheld
+from ledger.supply.holdings import free_at, parts_of, save_held, unheld
 from ledger.supply.quality.verdicts import match_lot
 from ledger.supply.timeline import LATE_MS
 
@@ -39,7 +39,9 @@ def conserve_holds(context: EventContext, before: Overlay) -> None:
     for lot, dropped in (+context.dropped).items():
         gains = unheld(state, lot)
         gains.subtract(unheld(before, lot))
-        missing = min(dropped, gains.total() - context.trimmed[lot])
+        # A report that the event has matched was already a hold, in the form of a quarantine.
+        matched = sum([_unmatched(before, lot, it) - _unmatched(state, lot, it) for it in gains])
+        missing = min(dropped, gains.total() + max(matched, 0) - context.trimmed[lot])
         own = [(it, missing) for it in gains if context.organization in parts_of(it)[:2]]
         places = sorted([*gains.items(), *own], key=lambda it: parts_of(it[0])[2] != "active")
         for location, most in places:
@@ -48,6 +50,11 @@ def conserve_holds(context: EventContext, before: Overlay) -> None:
                 context.moves.hold(context.goods(lot, count), location, context.at_ms, cause)
                 context.settle()
                 missing -= count
+
+
+def _unmatched(state: Overlay, lot: str, member: str) -> int:
+    known = UNMATCHED.get(state, lot, member)
+    return sum([it.change for it in known.lines]) if known else 0
 
 
 class _Returns:
@@ -80,7 +87,13 @@ class _Returns:
         is_open = is_open and context.now_ms <= line.at_ms + LATE_MS
         # Any member can add returns, and they must not get another's event rejected.
         is_open = is_open and not is_nearly_spent(context.state, context.action)
-        lost = hold_return(context, sender, lot, line, count) if is_open else None
+        is_export = parts_of(receiver)[2] == "exported"
+        if is_open and is_export:
+            lost: int | None = self._hold_export(receiver, more)
+        else:
+            lost = hold_return(context, sender, lot, line, count) if is_open else None
+        if is_export:
+            receiver = sender  # Only the sender can tell its outside supplier.
         if lost is not None:
             context.state.meter.spend(HOLD_LINES_MAX)
             self._senders[receiver] = None
@@ -91,3 +104,13 @@ class _Returns:
             context.dropped[lot] += kept - room
             context.settle()
             alert_corrected(context, receiver, lot, is_loss=False, sender=sender)
+
+    def _hold_export(self, location: str, change: int) -> int:
+        """Changes the hold on exported goods, which can come back. Returns how much of it finds no
+        goods, because they already have."""
+        context, lot = self._context, self._lot
+        count = min(change, free_at(context.state, lot, location))
+        log = HoldLog(context.state, lot, location)
+        log.append(HoldLine(context.at_ms, count))
+        save_held(context.state, lot, location, log)
+        return change - count

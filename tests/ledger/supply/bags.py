@@ -198,7 +198,8 @@ class Bags:
 
     def _carry(self, step: str, words: list[str], source: str, target: str, count: int) -> bool:
         """Moves unpacked bags, unless no one could tell how many of them are damaged."""
-        there, damaged, is_arrival = self.bags[source], self.damaged[source], source[0] == ">"
+        there, damaged = self.bags[source], self.damaged[source]
+        is_arrival = source[0] == ">" or source.endswith("outside")
         if is_arrival and 0 < damaged < there != count:
             return False
         takes_damaged = step == "destroying" or (step == "shipping" and "returned" in words)

@@ -36,7 +36,7 @@ from ledger.supply import cards, packed_amounts, timeline
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events import delivering
-from ledger.supply.holdings import Moves
+from ledger.supply.holdings import Moves, loose_at
 from ledger.supply.late import draws, fillings, recounting, sources
 from ledger.supply.naming import product_name
 from ledger.supply.queries import items
@@ -782,6 +782,10 @@ RETURN = "H shipping 5 returned W, W receiving 5 returned from H"
         f"H inspecting 3 damaged, H destroying 3, {RETURN}",
         f"H inspecting 3 damaged, {RETURN}, W inspecting 3 conformant",
         "H inspecting 3 damaged, H shipping 2 returned P, H shipping 5 returned W, P receiving 2",
+        "H inspecting 3 damaged, H shipping 2 returned outside, H shipping 5 outside",
+        "H inspecting 3 damaged, H inspecting 2 conformant, H shipping 10 returned outside",
+        "H inspecting 3 damaged, H shipping 5 returned outside, H receiving 5 returned intake",
+        f"H inspecting 3 damaged, {RETURN}, W shipping 4 returned outside",
     ],
 )
 def test_a_return_takes_damaged_goods_first_in_any_order(chain: SupplyHarness, text: str) -> None:
@@ -835,6 +839,28 @@ def test_a_late_hold_stays_with_its_sender_if_the_return_is_gone(
     report, *story = begin(chain, f"H inspecting 3 damaged, {RETURN}, W {use}")
     assert all(chain.capture(*each).ok for each in (*story, report))
     assert (usable(chain, "hospital"), correctors(chain, "wholesaler")) == (2, ["hospital"])
+    assert correctors(chain, "pharmacy") == (["wholesaler"] if use.endswith("P") else [])
+
+
+@pytest.mark.parametrize("mark", ["returned", "damaged"])
+@pytest.mark.parametrize("is_reversed", [False, True])
+def test_a_return_to_an_outsider_takes_its_hold_out_and_back(
+    chain: SupplyHarness, mark: str, is_reversed: bool
+) -> None:
+    start = dict(chain.state.scan(b""))
+    for order in (1, -1):
+        chain.state = DictState(dict(start))
+        *story, intake = begin(
+            chain,
+            f"H inspecting 3 damaged, H shipping 3 {mark} outside, H receiving 3 returned intake",
+        )
+        assert all(chain.capture(*each).ok for each in story[::order])
+        assert usable(chain, "hospital") == 7
+        assert (chain.declare(*story[1]) if is_reversed else chain.capture(*intake)).ok
+        assert (usable(chain, "hospital"), loose_at(decoded(chain.state), lot(), "hospital")) == (
+            7,
+            10**7,
+        )
 
 
 @pytest.mark.parametrize("is_tied", [False, True])
@@ -1139,7 +1165,7 @@ DELIVERIES = (
     *("destroying 1", "packing case 2", "receiving 1 damaged", "shipping 2 damaged {to}"),
 )
 DELIVERY_SEEDS = (58, 92, 113, 150, 334, 341, 630, 700, 752, 954, 1412, 1462, 2453, 2873, 3072)
-CIRCLE_SEEDS = (3110, 4022, 4870, 5163, 5204, 8124, 8560, 8567, 50014, 70018, 70414)
+CIRCLE_SEEDS = (3110, 4022, 4870, 5163, 5204, 8124, 8560, 8567, 50014, 70018, 70414, 70518)
 
 
 @pytest.mark.parametrize("seed", sorted({*range(campaign.examples(20)), 1414, 1464, 11299, 11631}))
