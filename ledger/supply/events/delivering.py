@@ -96,7 +96,8 @@ def receivers_since(
     """Lists each (lot, receiver) to which `sender` has shipped packs or containers of the lot or
     product `name`, from `since_ms` on and in the last three days. With `loose`, unpacked amounts
     count too. If there are too many routes to search, the list ends with `name` and the sender."""
-    state, since_ms, found = context.state, max(since_ms, context.now_ms - LATE_MS), []
+    state, since_ms = context.state, max(since_ms, context.now_ms - LATE_MS)
+    found = list[tuple[str, str]]()
     assert state.meter is not None, "only events search routes"
     prefix = ROUTE_LOG.prefix_for(sender, name)
     for key, log in state.scan(prefix[:-1] if is_product(name) else prefix, ROUTE_LOG):
