@@ -54,7 +54,7 @@ from ledger.supply.events.steps import (
     rule_of,
 )
 from ledger.supply.naming import is_pack
-from ledger.supply.quality.conditions import adverse_term, terms_of, verdict_of
+from ledger.supply.quality.conditions import terms_of, verdict_of
 
 T = TypeVar("T")
 NO_KEYS: Final[Mapping[str, bytes]] = MappingProxyType({})
@@ -179,8 +179,10 @@ def _with_ward(action: SupplyCapture) -> SupplyCapture:
     """Marks an event that has a `ward_stock` source. A receipt of unusable goods becomes their
     return, because an EPCIS event has only one disposition, and only the stock can be on hold."""
     terms = {*action.conditions, WARD}
+    found = terms_of(action.step, action.disposition, action.conditions)
     # The disposition `dispensed` implies a hold too, but is true of all that a ward receives.
-    if rule_of(action).effect == "receive" and adverse_term(action) not in {None, "dispensed"}:
+    is_unusable = any(verdict == "hold" and term != "dispensed" for term, verdict in found)
+    if rule_of(action).effect == "receive" and is_unusable:
         terms |= {action.disposition or RETURNED} - {RETURNED}
         return replace(action, disposition=RETURNED, conditions=tuple(sorted(terms)))
     return replace(action, conditions=tuple(sorted(terms))) if can_be_on_ward(action) else action

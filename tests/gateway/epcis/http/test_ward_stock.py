@@ -254,18 +254,27 @@ async def test_damaged_goods_come_back_from_a_ward_on_hold(
 
 
 @pytest.mark.parametrize(
-    ("disposition", "held"),
-    [("expired", 4), ("recalled", 4), ("non_sellable_other", 4), ("dispensed", None)],
+    ("terms", "held"),
+    [
+        ("expired", 4),
+        ("recalled", 4),
+        ("non_sellable_other", 4),
+        ("dispensed", None),
+        ("dispensed expired", 4),
+    ],
 )
 @pytest.mark.parametrize("ward", [names.party(B), "urn:epc:id:sgln:4012345.00002.0"])
 async def test_a_ward_returns_unusable_goods(
-    market: Market, ward: str, disposition: str, held: int | None
+    market: Market, ward: str, terms: str, held: int | None
 ) -> None:
-    """The ward's GLN need not be registered. Goods that are marked `dispensed` stay on the ward."""
+    """The ward's GLN need not be registered. Goods that are only `dispensed` stay on the ward."""
     await deliver(market)
     await tell(market, "dispense 10")
     source = {"type": SOURCES["ward"], "source": ward}
+    disposition, *lasting = terms.split()
     back = event("receive 4", 2) | {"disposition": disposition, "sourceList": [source]}
+    if lasting:
+        back["persistentDisposition"] = {"set": lasting}
     assert (await send(market, back) == "") == bool(held)
     if held:
         assert (await stock(market), await stock(market, "held")) == (10, held)
