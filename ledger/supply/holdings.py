@@ -364,7 +364,7 @@ class Moves:
     ) -> None:
         """Puts the unpacked amounts in `tally` on hold at `location` as of `at_ms`, or releases
         them if `sign` is -1. Goods that also leave `location` take their hold along instead. If
-        they are `returned_to` a member, that includes the earlier holds that arrive later."""
+        they are `returned_to` a location, that includes the earlier holds that arrive later."""
         for item_class, count in tally.amounts.items():
             self._change(item_class, location, 0, 0, 0)
             self._reports[item_class, location] = HoldLine(

@@ -11,8 +11,9 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from chain.types import MINUTE_MS
+from ledger.ids import organization_owner
 from ledger.request import Request
-from ledger.schema.goods import HELD_BY_EVENT, EventEntry, SupplyCapture
+from ledger.schema.goods import EVENT, HELD_BY_EVENT, EventEntry, SupplyCapture
 from ledger.schema.quality import EXCURSION, QUARANTINE, RECALL, SUSPECT_HOLD, SUSPICION
 from ledger.schema.stock import UNMATCHED
 from ledger.schema.supply_fields import Hold
@@ -55,6 +56,17 @@ def held_since(state: Overlay, member: str, name: str, hold: Hold) -> Iterator[i
         cleared = SUSPICION.get(state, name)
         if cleared is None or cleared.cleared <= report.cleared:
             yield report.reported_ms
+
+
+def precedes_quarantine(state: Overlay, member: str, lot: str, at_ms: int) -> bool:
+    """Returns True if only unmatched reports quarantine a member's stock of a lot, and all their
+    problems began after `at_ms`. Readings show a problem that began before its report."""
+    known = UNMATCHED.get(state, lot, member)
+    if known is None or QUARANTINE.get(state, wider_class(lot), organization_owner(member)):
+        return False
+    causes = (EVENT.get(state, it.caused_by or 0) for it in known.lines)
+    is_earlier = all(at_ms < it.at_ms for it in known.lines)
+    return is_earlier and all(it is None or it.min_mc is None for it in causes)
 
 
 class Onsets:
@@ -147,7 +159,7 @@ class Onsets:
         missing event may yet end."""
         state, member = self._request.state, self._request.member
         known = UNMATCHED.get(state, name, member) if self._items_may_wait else None
-        return known is not None and any(it.at_ms <= self._at_ms for it in known.lines)
+        return known is not None and not precedes_quarantine(state, member, name, self._at_ms)
 
     def _starts(self, name: str, hold: Hold) -> list[int]:
         state, member = self._request.state, self._request.member

@@ -66,7 +66,7 @@ from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.quality.cold_chain import is_outside_for_lots
 from ledger.supply.quality.conditions import adverse_term, is_release
 from ledger.supply.quality.holds import lift_hold, place_hold
-from ledger.supply.quality.onsets import CLOCK_ERROR_MS
+from ledger.supply.quality.onsets import CLOCK_ERROR_MS, precedes_quarantine
 from ledger.supply.quality.quarantines import impose, withdraw
 from ledger.supply.quality.roles import classes_in, may_hold
 from ledger.supply.tallies import Tally
@@ -450,7 +450,7 @@ def quarantined_sources(context: EventContext) -> Leaving:
         if status == "active" and has_quarantined(context.state, member, lot):
             known = UNMATCHED.get(context.state, lot, member)
             is_delivery = receiver or context.action.receiver
-            if known and is_delivery and all(context.at_ms < it.at_ms for it in known.lines):
+            if is_delivery and precedes_quarantine(context.state, member, lot, context.at_ms):
                 continue  # If the goods were still on their way by then, their receipt holds them.
             is_loose = not (context.action.items or context.action.parent)
             if known and receiver and is_loose and has_only_returns(context, member, receiver, lot):

@@ -696,6 +696,22 @@ def test_a_report_by_lot_alerts_no_earlier_receiver(history: str, days: int) -> 
     assert "shipment.corrected" not in trip.alerted("wholesaler")
 
 
+@pytest.mark.parametrize(
+    ("before", "report"),
+    [("inspecting product damaged", "inspecting 10 damaged"), ("storing K", "measuring 10 warm")],
+)
+def test_a_delivery_before_an_unmatched_report_is_held_for_an_earlier_problem(
+    before: str, report: str
+) -> None:
+    start = f"M shipping 10 H, H receiving 10, H packing K 5, H {before}"
+    trip = Trip(f"{start}, H shipping K W, W receiving K, H {report}")
+    since_ms, last = trip.actions[3].event_time_ms, trip.actions[6]
+    readings = tuple(replace(it, from_ms=since_ms) for it in last.readings)
+    trip.actions[6] = replace(last, readings=readings)
+    assert trip.play([0, 1, 2, 3, 6, 4, 5]) == []
+    assert trip.custody(ITEMS["K"]).holds
+
+
 def test_too_many_shipments_lose_no_report() -> None:
     trip = Trip(f"{STOCKED}, H inspecting product damaged")
     assert trip.play([0, 1]) == []
