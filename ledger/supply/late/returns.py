@@ -7,6 +7,8 @@ a release, whenever those arrive. What it ends there is what it carries to its r
 from collections import Counter
 from typing import Final
 
+from msgspec.structs import replace
+
 from ledger.schema.stock import HOLD_LINES_MAX, UNMATCHED, HoldLine
 from ledger.state import Overlay
 from ledger.supply.events.delivering import hold_return
@@ -40,8 +42,8 @@ def conserve_holds(context: EventContext, before: Overlay) -> None:
         gains = unheld(state, lot)
         gains.subtract(unheld(before, lot))
         # A report that the event has matched was already a hold, in the form of a quarantine.
-        matched = sum([_unmatched(before, lot, it) - _unmatched(state, lot, it) for it in gains])
-        missing = min(dropped, gains.total() + max(matched, 0) - context.trimmed[lot])
+        matched = [_unmatched(before, lot, it) for it in gains if not UNMATCHED.get(state, lot, it)]
+        missing = min(dropped, gains.total() + sum(matched) - context.trimmed[lot])
         own = [(it, missing) for it in gains if context.organization in parts_of(it)[:2]]
         places = sorted([*gains.items(), *own], key=lambda it: parts_of(it[0])[2] != "active")
         for location, most in places:
@@ -53,8 +55,11 @@ def conserve_holds(context: EventContext, before: Overlay) -> None:
 
 
 def _unmatched(state: Overlay, lot: str, member: str) -> int:
-    known = UNMATCHED.get(state, lot, member)
-    return sum([it.change for it in known.lines]) if known else 0
+    """Returns what a member's unmatched reports would hold, after its releases and returns."""
+    if (known := UNMATCHED.get(state, lot, member)) is None:
+        return 0
+    log = HoldLog(state, lot, member)
+    return log.held(*known.lines) - log.held(*(replace(it, change=0) for it in known.lines))
 
 
 class _Returns:
