@@ -251,12 +251,13 @@ class HoldLog:
         return own
 
     def deliver(self, at_ms: int, change: int, shipped_ms: int = 0) -> None:
-        """Changes the hold that a delivery brought at `at_ms`. If that is before it was shipped,
-        it begins just after that, or a return could take the very hold that it has sent."""
+        """Changes the hold that a delivery brought at `at_ms`. If the delivery is dated before
+        its shipping, the hold follows that shipping, or a return could take the hold it sent."""
         if change > 0:
             # The hold precedes its own event's release.
             since_ms = max(at_ms, shipped_ms)
-            at = sum(it.at_ms < at_ms or it.at_ms <= shipped_ms > at_ms for it in self._lines)
+            after_ms = shipped_ms if shipped_ms > at_ms else at_ms - 1
+            at = sum(it.at_ms <= after_ms for it in self._lines)
             if self._would_lose(HoldLine(since_ms, change)):
                 limits = (index for index, it in enumerate(self._lines) if it.limit is not None)
                 at = max([at, *(it + 1 for it in limits)])

@@ -22,8 +22,8 @@ from ledger.supply.timeline import LATE_MS
 _ROUNDS_MAX: Final = 4
 """How often a return is corrected. False dates can send a hold around in a circle."""
 _LASTING: Final = 0
-"""A cause that is no event, so its holds never expire. Goods in transit need one, or their
-receiver's log would replace their hold."""
+"""The cause of a provisional hold that no event can end. A hold on goods in transit needs a cause,
+or their receiver's log would replace it."""
 
 
 def update_returns(context: EventContext) -> None:
@@ -92,13 +92,11 @@ class _Returns:
         is_open = is_open and context.now_ms <= line.at_ms + LATE_MS
         # Any member can add returns, and they must not get another's event rejected.
         is_open = is_open and not is_nearly_spent(context.state, context.action)
-        is_export = parts_of(receiver)[2] == "exported"
-        if is_open and is_export:
-            lost: int | None = self._hold_export(receiver, more)
+        if parts_of(receiver)[2] == "exported":
+            lost = self._hold_export(receiver, more) if is_open else None
+            receiver = sender  # Only the sender can tell its outside supplier.
         else:
             lost = hold_return(context, sender, lot, line, count) if is_open else None
-        if is_export:
-            receiver = sender  # Only the sender can tell its outside supplier.
         if lost is not None:
             context.state.meter.spend(HOLD_LINES_MAX)
             self._senders[receiver] = None
@@ -111,8 +109,8 @@ class _Returns:
             alert_corrected(context, receiver, lot, is_loss=False, sender=sender)
 
     def _hold_export(self, location: str, change: int) -> int:
-        """Changes the hold on exported goods, which can come back. Returns how much of it finds no
-        goods, because they already have."""
+        """Changes the hold on exported goods, which can come back. Returns how much of the hold
+        finds no goods, because those are back already."""
         context, lot = self._context, self._lot
         count = min(change, free_at(context.state, lot, location))
         log = HoldLog(context.state, lot, location)

@@ -76,6 +76,15 @@ async def send(market: Market, sent: Event) -> str:
     return "" if reply.status < 300 else str(problem(reply)["code"])
 
 
+async def tell_in_order(market: Market, story: str, order: tuple[int, ...]) -> None:
+    """Delivers the goods, and captures all events of a story as they arrive in `order`."""
+    await deliver(market)
+    for at in order:
+        assert await send(market, event(story.split(", ")[at], at + 1)) == ""
+        await market.retried()
+    assert market.b.hospital.gateway.supply.captures.waiting.in_order() == []
+
+
 async def tell(market: Market, story: str) -> list[str]:
     """Sends the steps of a story. `-2` withdraws its second step, and `@5` gives a step's time."""
     sent, codes = dict[int, Event](), []
@@ -152,11 +161,7 @@ STORIES = [
 async def test_a_wards_goods_leave_the_stock_once(
     market: Market, story: str, order: tuple[int, ...], usable: int
 ) -> None:
-    await deliver(market)
-    for at in order:
-        assert await send(market, event(story.split(", ")[at], at + 1)) == ""
-        await market.retried()
-    assert market.b.hospital.gateway.supply.captures.waiting.in_order() == []
+    await tell_in_order(market, story, order)
     assert (await stock(market), await alerts(market)) == (usable, [])
 
 
@@ -244,11 +249,7 @@ async def test_the_last_step_of_a_wards_story(
 async def test_damaged_goods_come_back_from_a_ward_on_hold(
     market: Market, story: str, order: tuple[int, ...], usable: int, held: int
 ) -> None:
-    await deliver(market)
-    for at in order:
-        assert await send(market, event(story.split(", ")[at], at + 1)) == ""
-        await market.retried()
-    assert market.b.hospital.gateway.supply.captures.waiting.in_order() == []
+    await tell_in_order(market, story, order)
     assert (await stock(market), await stock(market, "held")) == (usable, held)
     assert await alerts(market) == []
 
