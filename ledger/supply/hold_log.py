@@ -253,9 +253,13 @@ class HoldLog:
     def deliver(self, at_ms: int, change: int, shipped_ms: int = 0) -> None:
         """Changes the hold that a delivery brought at `at_ms`. If the delivery is dated before
         its shipping, the hold follows that shipping, or a return could take the hold it sent."""
-        if change > 0:
+        since_ms = max(at_ms, shipped_ms)
+        lines = sorted([HoldLine(since_ms, change), *self._lines], key=lambda it: it.at_ms)
+        if change > 0 and 0 < (cut := _excess(lines) - _excess(self._lines)) < change:
+            self.deliver(at_ms, change - cut, shipped_ms)
+            self.deliver(at_ms, cut, shipped_ms)
+        elif change > 0:
             # The hold precedes its own event's release.
-            since_ms = max(at_ms, shipped_ms)
             after_ms = shipped_ms if shipped_ms > at_ms else at_ms - 1
             at = sum(it.at_ms <= after_ms for it in self._lines)
             if self._would_lose(HoldLine(since_ms, change)):
@@ -275,11 +279,10 @@ class HoldLog:
     def redeliver(self, shipped: dict[int, int]) -> None:
         """Moves the holds of deliveries ahead of the releases and returns that they turn out to
         precede. `shipped` has the time of shipping for each time of delivery."""
-        endings = [it.at_ms for it in self._lines if it.change < 0]
         for line in [it for it in self._lines if it.delivered_ms in shipped]:
             at_ms = line.delivered_ms or 0
             shipped_ms = shipped[at_ms]
-            is_behind = any(max(at_ms, shipped_ms) < it <= line.at_ms for it in endings)
+            is_behind = max(at_ms, shipped_ms) < line.at_ms
             if is_behind and line in self._lines:  # It may have been merged with one that moved.
                 self.reduce(line, line.change)
                 self.deliver(at_ms, line.change, shipped_ms)

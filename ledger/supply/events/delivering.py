@@ -131,6 +131,12 @@ def hold_return(
     return _Deliveries(context, sent.returned_to, lot).hold_return(sender, sent, count)
 
 
+def give_up_holds(context: EventContext, member: str, lot: str, at_ms: int, count: int) -> None:
+    """Lets up to `count` that arrived without a receipt at `at_ms` go back on their way, by taking
+    the holds that they brought off a member's stock. The caller must then put those goods back."""
+    _Deliveries(context, member, lot).give_up_holds(at_ms, count)
+
+
 def hold_routes_again(context: EventContext, receiver: str, lot: str) -> None:
     """Puts the logged holds back on goods in transit, once those have lost a provisional one."""
     log = DELIVERY_LOG.get(context.state, receiver, lot)
@@ -197,13 +203,22 @@ class _Deliveries:
         self._save()
         return lost
 
+    def give_up_holds(self, at_ms: int, count: int) -> None:
+        log, shares = HoldLog(self._state, self._lot, self._receiver), dict[int, int]()
+        for index, line in enumerate(self._lines):
+            if line.kind == "implied" and line.at_ms == at_ms and (part := min(count, line.held)):
+                shares[index], count = line.held - part, count - part
+        if shares:
+            self._hold_stock(self._receiver, shares, 0)
+            self._save()
+
     def extend(self, lines: list[DeliveryLine]) -> None:
         """Adds `lines`, of which there may be none, and corrects the holds."""
         for line in lines:
             self._add(line)
         self._lines.sort(key=lambda it: (it.at_ms, not it.is_shipping, it.kind, it.sender or ""))
         if not lines or any(it.held for it in self._lines):
-            self._context.dropped[self._lot] += self._correct_holds()
+            self._context.dropped.update({self._lot: self._correct_holds()})
             if any(it.at_ms < self._forgotten_ms for it in lines):
                 ask_for_count(self._state, self._receiver, self._lot, self._context.now_ms - 1)
         self._save()
@@ -266,12 +281,14 @@ class _Deliveries:
         self._state.meter.spend(len(self._lines) * (1 + len(takers)))
         self._hold_routes(Counter())
         routes = routes_to(self._state, self._lot, self._receiver)
-        room = sum([free_at(self._state, self._lot, it) for it in routes])
+        room = sum([loose_at(self._state, self._lot, it) for it in routes])
+        free = sum([free_at(self._state, self._lot, it) for it in routes])
         shares, coming = self._share(takers, room)
         for member, indexes in takers.items():
             own = {it: shares[it] for it in indexes}
             coming[None] += self._hold_stock(member, own, max(room - coming[None], 0))
         self._hold_routes(coming)
+        self._context.dropped[self._lot] += max(min(coming[None], room) - free, 0)
         self._context.settle()
         return max(coming[None] - room, 0) + self._dropped
 

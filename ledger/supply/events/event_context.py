@@ -763,7 +763,9 @@ class EventContext:
             cards.check_surplus(state, self.moves, member, lot, self.at_ms, is_late=may_overdraw)
         if since_ms is not None:
             is_latest = is_reported and min(since_ms, self.at_ms) >= card.lines[-1].at_ms
-            if unverified or card.loans or action.declares_error or not is_latest:
+            # A hold may have kept a spare draw in stock, and can now cover other goods.
+            is_kept = card.draws and HOLD_LOG.get(state, lot, member)
+            if unverified or card.loans or is_kept or action.declares_error or not is_latest:
                 self.review(member, lot, since_ms)
         return may_overdraw
 

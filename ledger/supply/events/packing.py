@@ -11,6 +11,7 @@ from chain.errors import Rejected
 from ledger.schema.goods import (
     EMPTIED,
     EVENT,
+    HELD_BY_CUSTODIAN,
     HELD_BY_EVENT,
     HELD_EXCURSION,
     ITEM,
@@ -357,7 +358,12 @@ class Unpacker:
         self._write(container.emptied())
 
     def _check_loose(self) -> None:
-        check_bits(self._entry.holds & ~HELD_BY_EVENT, "parent")
+        context, holds = self._context, self._entry.holds & ~HELD_BY_EVENT
+        if holds == HELD_BY_CUSTODIAN and context.borrowed == self._parent:
+            # Another member's quarantine must not reject the report that these goods never left.
+            holders = context.timeline.holders(self._parent, context.at_ms)
+            holds = holds if holders == [context.organization] else 0
+        check_bits(holds, "parent")
 
     def _free(self, loose: Tally) -> None:
         context = self._context

@@ -840,7 +840,9 @@ def imply_arrival(context: EventContext, lot: str, number: int, at_ms: int, coun
     count, unit = max(count, -unconfirmed), context.goods(lot, 0).units[lot]
     left = amount_of(min(unconfirmed + count, LOT_MILLIONTHS_MAX), unit)
     UNCONFIRMED.put(context.state, member, lot, entry=LooseEntry(left) if left else None)
-    note_delivery(context, member, lot, DeliveryLine(at_ms, "used", shipment.sender, count))
+    is_returned = count > 0 and HoldLog(context.state, lot, member).returned_at(at_ms)
+    kind: Final = "implied" if is_returned else "used"
+    note_delivery(context, member, lot, DeliveryLine(at_ms, kind, shipment.sender, count))
     _deliver(context, lot, number, count, CardLine(at_ms, implied=count))
     pass_on_holds(context)
 

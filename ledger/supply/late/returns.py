@@ -9,6 +9,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from ledger.schema.goods import HOLDING
+from ledger.supply.amounts import millionths
 from ledger.schema.stock import HOLD_LINES_MAX, UNMATCHED, HoldLine
 from ledger.state import Overlay
 from ledger.supply.events.delivering import hold_return
@@ -21,9 +23,6 @@ from ledger.supply.timeline import LATE_MS
 
 _ROUNDS_MAX: Final = 4
 """How often a return is corrected. False dates can send a hold around in a circle."""
-_LASTING: Final = 0
-"""The cause of a provisional hold that no event can end. A hold on goods in transit needs a cause,
-or their receiver's log would replace it."""
 
 
 def update_returns(context: EventContext) -> None:
@@ -43,15 +42,22 @@ def conserve_holds(context: EventContext, before: Overlay) -> None:
         gains.subtract(unheld(before, lot))
         # A report that the event has matched was already a hold, in the form of a quarantine.
         matched = [_unmatched(before, lot, it) for it in gains if not UNMATCHED.get(state, lot, it)]
-        missing = min(dropped, gains.total() + sum(matched) - context.trimmed[lot])
+        # Goods that a late event has overdrawn are new, so they have not lost a hold.
+        freed = min(gains.total(), _held(before, lot) - _held(state, lot))
+        missing = min(dropped, freed + sum(matched) - context.trimmed[lot])
         own = [(it, missing) for it in gains if context.organization in parts_of(it)[:2]]
         places = sorted([*gains.items(), *own], key=lambda it: parts_of(it[0])[2] != "active")
         for location, most in places:
             if (count := min(missing, most, free_at(state, lot, location))) > 0:
-                cause = _LASTING if parts_of(location)[1] else None
-                context.moves.hold(context.goods(lot, count), location, context.at_ms, cause)
+                goods = context.goods(lot, count)
+                context.moves.hold(goods, location, context.at_ms, context.number)
                 context.settle()
                 missing -= count
+
+
+def _held(state: Overlay, lot: str) -> int:
+    found = state.scan(HOLDING.prefix_for(lot), HOLDING)
+    return sum([millionths(it.held) for _, it in found if it.held])
 
 
 def _unmatched(state: Overlay, lot: str, member: str) -> int:

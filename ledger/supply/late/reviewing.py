@@ -16,7 +16,7 @@ from ledger.schema.goods import NEVER
 from ledger.schema.stock import DRAWS_MAX, Draw, Loan
 from ledger.supply import cards
 from ledger.supply.custody import has_quarantined
-from ledger.supply.events.delivering import pass_on_holds
+from ledger.supply.events.delivering import give_up_holds, hold_routes_again, pass_on_holds
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
@@ -138,7 +138,12 @@ class _Review:
         context, container, at_ms = self._context, draw.container, draw.at_ms
         if container is None:
             until_ms = self._past.horizon_ms(at_ms)
-            return self._movable(self._past.lowest(self._past.own_levels, at_ms, until_ms))
+            spare = min(self._past.lowest(self._past.own_levels, at_ms, until_ms), draw.count)
+            if self._movable(spare) < spare:
+                give_up_holds(context, self._member, self._lot, at_ms, spare)
+                if not self._movable(spare):
+                    hold_routes_again(context, self._member, self._lot)
+            return self._movable(spare)
         if not is_changeable(context, container):
             return 0
         spare = self._past.lowest(

@@ -49,6 +49,7 @@ from ledger.supply.events.steps import IN_STOCK, is_export, rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import (
     ended,
+    free_at,
     has_goods,
     hold_logs,
     hold_written_off,
@@ -372,10 +373,12 @@ def _hold_as_of(context: EventContext, member: str, amounts: Tally, at_ms: int) 
 
 
 def _release(context: EventContext, amounts: Tally) -> None:
-    member = context.organization
+    state, member = context.state, context.organization
+    before = {it: free_at(state, it, member) for it in amounts.amounts}
     context.moves.report(amounts, member, context.at_ms, -1)
     context.settle()
-    for lot in amounts.amounts:
+    for lot, free in before.items():
+        context.trimmed[lot] += free_at(state, lot, member) - free
         _review_freed(context, lot, [member])
 
 
@@ -456,7 +459,7 @@ def quarantined_sources(context: EventContext) -> Leaving:
             if known and receiver and is_loose and has_only_returns(context, member, receiver, lot):
                 continue  # These goods already have their part of the reports' holds.
             if known and location != member:
-                _await_match(context, member, known.lines)
+                _await_match(context, member)
             is_marked = context.ships_held and context.rule.effect != "finish"
             if context.verdict != "hold" and not (
                 context.action.vouched or is_export(context.action)
@@ -470,16 +473,14 @@ def quarantined_sources(context: EventContext) -> Leaving:
     return found
 
 
-def _await_match(context: EventContext, sender: str, reports: tuple[HoldLine, ...]) -> None:
-    """Has a receipt of items wait if the sender's unmatched `reports` came out of order, because
-    the items would keep the hold even once those are matched."""
+def _await_match(context: EventContext, sender: str) -> None:
+    """Has a receipt of items wait while their sender has unmatched reports, because the items
+    would keep the hold even once those are matched."""
     may_wait = context.action.may_wait and context.verdict != "hold"
     for item in context.named() if may_wait else ():
         last, _ = context.timeline.locate(item, context.at_ms)
         if last and last.is_underway and last.member == sender and not context.known(item).holds:
-            is_late = any(not last.at_ms <= it.at_ms <= context.at_ms for it in reports)
-            if is_late or _are_deferred(context, reports):
-                raise Rejected("supply.overtaken", "event_time_ms")
+            raise Rejected("supply.overtaken", "event_time_ms")
 
 
 def hold_lots(context: EventContext, lots: Leaving) -> None:
