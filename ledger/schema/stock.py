@@ -387,7 +387,8 @@ ROUTE_LOG: Final = Table(
 )
 """What each sender has shipped of a lot to each receiver, for voidings and late reports."""
 DELIVERY_LOG: Final = Table("delivery-log/", DeliveryLogEntry, terminated("member") + text("class"))
-"""What each member was sent and has received of a lot, so that holds find their goods."""
+"""What each member was sent and has received of a lot, so that holds find their goods. The
+location of a member's exports has a log too."""
 HOLD_LOG: Final = Table("hold-log/", HoldLogEntry, terminated("class") + text("location"))
 """The latest holds and releases of each unpacked amount."""
 UNMATCHED: Final = Table("unmatched/", HoldLogEntry, terminated("class") + text("member"))

@@ -110,10 +110,13 @@ class HoldLog:
                 found = self.provisional(event.recorded_ms - _TIME_ZONE_ERROR_MS if event else 0)
                 yield from (it for it in found if it[0].caused_by == cause)
 
-    def reports_after(self, at_ms: int) -> list[HoldLine]:
-        """Returns the holds that the custodian's own events placed after `at_ms`, latest first."""
+    def reports_after(self, at_ms: int, intakes: Collection[int] = ()) -> list[HoldLine]:
+        """Returns the holds that the custodian's own events placed after `at_ms`, latest first.
+        That includes those that were delivered at the times of its `intakes`."""
         holds = (it for it in self._lines[::-1] if it.change > 0 and it.at_ms > at_ms)
-        return [it for it in holds if it == HoldLine(it.at_ms, it.change)]
+        return [
+            it for it in holds if it == HoldLine(it.at_ms, it.change) or it.delivered_ms in intakes
+        ]
 
     def brought_at(self, at_ms: int, *, with_reports: bool) -> int:
         """Returns the most that an event at `at_ms` can have put on hold here. `with_reports`
@@ -250,31 +253,49 @@ class HoldLog:
             own = min(own + added, held, placed)
         return own
 
-    def deliver(self, at_ms: int, change: int, shipped_ms: int = 0) -> None:
+    def deliver(self, at_ms: int, change: int, shipped_ms: int = 0, source: str = "") -> None:
         """Changes the hold that a delivery brought at `at_ms`. If the delivery is dated before
-        its shipping, the hold follows that shipping, or a return could take the hold it sent."""
-        since_ms = max(at_ms, shipped_ms)
-        lines = sorted([HoldLine(since_ms, change), *self._lines], key=lambda it: it.at_ms)
-        if change > 0 and 0 < (cut := _excess(lines) - _excess(self._lines)) < change:
-            self.deliver(at_ms, change - cut, shipped_ms)
-            self.deliver(at_ms, cut, shipped_ms)
-        elif change > 0:
-            # The hold precedes its own event's release.
-            after_ms = shipped_ms if shipped_ms > at_ms else at_ms - 1
-            at = sum(it.at_ms <= after_ms for it in self._lines)
-            if self._would_lose(HoldLine(since_ms, change)):
-                limits = (index for index, it in enumerate(self._lines) if it.limit is not None)
-                at = max([at, *(it + 1 for it in limits)])
-            since_ms = max([since_ms, *(it.at_ms for it in self._lines[:at])])
-            line, later = HoldLine(since_ms, change, delivered_ms=at_ms), self._lines[at:]
-            if later and replace(later[0], change=change) == line:
-                # A sender must not fill the log, whose oldest holds could then not be withdrawn.
-                line = replace(line, change=change + later.pop(0).change)
-            self._save([*self._lines[:at], line, *later])
+        its shipping, the hold follows that shipping, or a return could take the hold it sent.
+        For the same reason, it follows the returns to its `source` at its own time."""
+        if change > 0:
+            line = HoldLine(max(at_ms, shipped_ms), change, delivered_ms=at_ms)
+            # Only the part that a later limit would cut off has to skip releases and returns.
+            cut = min(self._cut_from(line), change)
+            for part in filter(None, (change - cut, cut)):
+                self._add_delivered(replace(line, change=part), shipped_ms, source)
         for line in self._lines[::-1]:
             if change < 0 and line.delivered_ms == at_ms:
                 self.reduce(line, -change)
                 change += line.change
+        if change < 0:
+            self._withdraw_deferred(at_ms, -change)
+
+    def _add_delivered(self, line: HoldLine, shipped_ms: int, source: str) -> None:
+        at_ms = line.delivered_ms or 0
+        after_ms = shipped_ms if shipped_ms > at_ms else at_ms - 1
+        at = sum(it.at_ms <= after_ms for it in self._lines)  # It precedes its own event's release.
+        for index, it in enumerate(self._lines):
+            if it.returned_to == source and it.at_ms == shipped_ms and it.passed:
+                at = max(at, index + 1)
+        if self._would_lose(line):
+            limits = (index for index, it in enumerate(self._lines) if it.limit is not None)
+            at = max([at, *(it + 1 for it in limits)])
+        earlier, later = self._lines[:at], self._lines[at:]
+        line = replace(line, at_ms=max([line.at_ms, *(it.at_ms for it in earlier)]))
+        if later and replace(later[0], change=line.change) == line:
+            # A sender must not fill the log, whose oldest holds could then not be withdrawn.
+            line = replace(line, change=line.change + later.pop(0).change)
+        self._save([*earlier, line, *later])
+
+    def _withdraw_deferred(self, delivered_ms: int, count: int) -> None:
+        """Takes `count` off an intake's hold that has become an unmatched report."""
+        if known := UNMATCHED.get(*self._key):
+            lines = []
+            for line in known.lines:
+                part = min(count, line.change) if line.delivered_ms == delivered_ms else 0
+                lines.append(replace(line, change=line.change - part))
+                count -= part
+            UNMATCHED.put(*self._key, entry=HoldLogEntry(tuple(lines)))
 
     def redeliver(self, shipped: dict[int, int]) -> None:
         """Moves the holds of deliveries ahead of the releases and returns that they turn out to
@@ -307,8 +328,12 @@ class HoldLog:
         later = [it for it in self._lines if it.at_ms >= line.at_ms]
         if not any(it.change < 0 for it in later):
             return any(it.limit is not None for it in later)
+        return self._cut_from(line) > 0
+
+    def _cut_from(self, line: HoldLine) -> int:
+        """Returns how much of a hold the limits would cut off."""
         lines = sorted([line, *self._lines], key=lambda it: it.at_ms)
-        return _excess(lines) > _excess(self._lines)
+        return max(_excess(lines) - _excess(self._lines), 0)
 
     def append(self, line: HoldLine) -> None:
         """Adds a line that comes after all the others, whatever its time."""
@@ -377,7 +402,8 @@ def _merged(lines: list[HoldLine], more: Iterable[HoldLine]) -> list[HoldLine]:
     lines = list(lines)
     for line in more:
         at = sum(it.at_ms <= line.at_ms for it in lines)
-        for index, tied in reversed(list(enumerate(lines[:at]))) if line.change > 0 else ():
+        is_report = line.change > 0 and line.delivered_ms is None
+        for index, tied in reversed(list(enumerate(lines[:at]))) if is_report else ():
             is_hold = tied.change > 0 and tied.limit is None
             if tied.at_ms < line.at_ms or not (tied.returned_to or is_hold):
                 break

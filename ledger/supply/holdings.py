@@ -54,6 +54,12 @@ def in_transit(sender: str, receiver: str) -> str:
     return f"{sender}>{receiver}"
 
 
+def route_of(sender: str, target: str) -> str:
+    """Returns the location of the goods that `sender` has shipped to `target`, which is a member or
+    the location of the sender's exports."""
+    return in_transit(sender, target) if _is_stock(target) else target
+
+
 def ended(member: str, status: Status) -> str:
     """Returns the name of the location that counts a member's goods with a final `status`, such as
     `dispensed`."""
@@ -99,7 +105,10 @@ def within_reach(state: Overlay, lot: str, member: str) -> int:
 
 
 def routes_to(state: Overlay, lot: str, member: str) -> list[str]:
-    """Returns the locations of the goods of a lot that are on their way to `member`."""
+    """Returns the locations of the goods of a lot that are on their way to `member`. That may also
+    be the location of a member's exports, which is its own route."""
+    if not _is_stock(member):
+        return [member]
     return [it for it in _routes(state, lot) if parts_of(it)[1] == member]
 
 
@@ -360,7 +369,14 @@ class Moves:
                 self._holds.setdefault((item_class, location), []).append(line)
 
     def report(
-        self, tally: Tally, location: str, at_ms: int, sign: int, returned_to: str | None = None
+        self,
+        tally: Tally,
+        location: str,
+        at_ms: int,
+        sign: int,
+        returned_to: str | None = None,
+        *,
+        delivered_ms: int | None = None,
     ) -> None:
         """Puts the unpacked amounts in `tally` on hold at `location` as of `at_ms`, or releases
         them if `sign` is -1. Goods that also leave `location` take their hold along instead. If
@@ -368,7 +384,7 @@ class Moves:
         for item_class, count in tally.amounts.items():
             self._change(item_class, location, 0, 0, 0)
             self._reports[item_class, location] = HoldLine(
-                at_ms, sign * count, returned_to=returned_to
+                at_ms, sign * count, delivered_ms=delivered_ms, returned_to=returned_to
             )
 
     def pack(self, tally: Tally, location: str, sign: int = 1) -> None:
@@ -533,8 +549,8 @@ class Moves:
         for line in arrived:
             log.inherit(line)
         for line in self._holds.get(at, ()):
-            is_route = parts_of(at[1])[1] is not None  # No release there could end it too soon.
-            (log.inherit if is_route else log.append)(line)
+            # No release on a route could end it too soon.
+            (log.inherit if _is_route(at[1]) else log.append)(line)
         if (excess := log.held() - loose) > 0:
             self.dropped[at[0]] += excess
             log.append(_limit(request, at, at_ms, loose, None))
@@ -552,6 +568,12 @@ def _on_arrival(
     log = HoldLog(state, at[0], target)
     since_ms = log.settled_ms if is_reversal else log.last_ms
     return [replace(it, at_ms=max(it.at_ms, since_ms)) for it in holds]
+
+
+def _is_route(location: str) -> bool:
+    """Returns True if a delivery log decides the holds at `location`."""
+    _, receiver, status = parts_of(location)
+    return receiver is not None or status == "exported"
 
 
 def _is_stock(location: str) -> bool:

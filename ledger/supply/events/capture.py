@@ -229,6 +229,7 @@ def apply_event(context: EventContext) -> int | None:
         draws.yield_to_voiding(context)
         receiving.reopen_substitutes(context)
         wards.supply_return(context)
+        delivering.expect_export(context)
         defer_holds(context)
         late = Late(context)
         late.arrange()

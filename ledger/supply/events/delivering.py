@@ -2,6 +2,9 @@
 
 Each event adds to the receiver's log, from which all of the holds are worked out again
 (`ledger.supply.delivery_log`). Only provisional holds move with the goods instead.
+
+Exports count as deliveries from a member to itself, because it can take them back. They have a log
+of their own, for which the `receiver` is the location of those exports.
 """
 
 from collections import Counter, defaultdict
@@ -19,18 +22,20 @@ from ledger.schema.stock import (
     DeliveryLogEntry,
     HoldLine,
 )
+from ledger.supply.amounts import millionths
 from ledger.supply.delivery_log import oldest_first, share_holds, shipping_times, summarize
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
+from ledger.supply.events.steps import is_export
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import (
     ask_for_count,
     ended,
     free_at,
     hold_written_off,
-    in_transit,
     loose_at,
     parts_of,
+    route_of,
     routes_to,
     save_held,
 )
@@ -46,8 +51,9 @@ def begin_delivery(context: EventContext, receiver: str, lot: str) -> None:
     """Takes the logged holds off the goods on their way to `receiver`, until `pass_on_holds`."""
     if (receiver, lot) not in context.delivered:
         cleared = _Deliveries(context, receiver, lot).clear_routes()
-        # The same goods must not take both a logged hold and a provisional one.
-        context.moves.held_last.update((lot, it) for it in cleared)
+        # The same goods must not take both a logged hold and a provisional one. An intake takes
+        # the latter first, because its member must have the goods back for that hold to end.
+        context.moves.held_last.update((lot, it) for it in cleared if it != receiver)
         context.delivered[receiver, lot] = []
 
 
@@ -70,6 +76,49 @@ def _provisional(context: EventContext, receiver: str, lot: str, arrival: Delive
     routes = routes_to(context.state, lot, receiver)
     meant = (it for it in routes if arrival.sender in {None, parts_of(it)[0]})
     return max(min(arrival.count, sum(HoldLog(context.state, lot, it).held() for it in meant)), 0)
+
+
+def note_shipping(context: EventContext, receiver: str, loose: Tally) -> None:
+    """Notes the `loose` amounts that the event ships to `receiver`, and the holds they take."""
+    member = context.organization
+    if context.verdict == "hold":
+        # Like a write-off, this takes the earlier holds along, even those that are reported later.
+        context.moves.report(loose, member, context.at_ms, -1)
+        context.moves.hold(loose, route_of(member, receiver), context.at_ms)
+    elif context.returned_to:
+        context.moves.report(loose, member, context.at_ms, -1, receiver)
+    kind: Final = "returned" if context.returned_to else "shipped"
+    for lot, sent in loose.amounts.items():
+        note_delivery(context, receiver, lot, DeliveryLine(context.at_ms, kind, member, sent))
+
+
+def expect_export(context: EventContext) -> None:
+    """Takes back the holds that intakes got from later exports only because the event, an export,
+    was missing. Those would block it. `pass_on_holds` then puts them on the exported goods."""
+    action, member = context.action, context.organization
+    exports = ended(member, "exported")
+    for each in action.quantities if is_export(action) and action.parent is None else ():
+        if held_intakes(context, each.item_class):
+            begin_delivery(context, exports, each.item_class)
+            line = DeliveryLine(context.at_ms, "shipped", member, millionths(each.amount))
+            _Deliveries(context, exports, each.item_class).expect(line)
+
+
+def held_intakes(context: EventContext, lot: str) -> list[int]:
+    """Returns the times at which the event's member took back exported goods with a hold."""
+    log = DELIVERY_LOG.get(context.state, ended(context.organization, "exported"), lot)
+    return [it.at_ms for it in (log.lines if log else ()) if it.held and not it.is_shipping]
+
+
+def note_arrival(
+    context: EventContext, sender: str | None, receiver: str, lot: str, count: int
+) -> None:
+    """Notes that the event receives or voids `count`, or reverses that if it is negative."""
+    is_void = context.rule.effect == "void"
+    line = DeliveryLine(context.at_ms, "voided" if is_void else "received", sender, count)
+    if context.verdict == "hold" or (is_void and sender != context.organization):
+        line = replace(line, kind="marked")
+    note_delivery(context, receiver, lot, line)
 
 
 def note_reversal(context: EventContext, receiver: str, lot: str, count: int) -> None:
@@ -158,6 +207,7 @@ class _Deliveries:
         self._context = context
         self._state = context.state
         self._receiver = receiver
+        self._member = parts_of(receiver)[0]
         self._lot = lot
         entry = DELIVERY_LOG.get(context.state, receiver, lot) or DeliveryLogEntry((), 0)
         self._lines = list(entry.lines)
@@ -180,7 +230,7 @@ class _Deliveries:
     def unship(self, shipping: DeliveryLine) -> bool:
         """Removes a shipping, and leaves only its hold on its route, to go back with its goods.
         Returns False if that is not possible."""
-        route = self._state, self._lot, in_transit(self._context.organization, self._receiver)
+        route = self._state, self._lot, route_of(self._context.organization, self._receiver)
         free, firm = free_at(*route), HoldLog(*route).firm()
         for line in self._lines[::-1]:
             if replace(line, held=0) == shipping and line.count - free <= line.held <= free + firm:
@@ -189,6 +239,18 @@ class _Deliveries:
                 self._save()
                 return True
         return False
+
+    def expect(self, export: DeliveryLine) -> None:
+        """Reduces the holds of intakes to what they will be once `export` is in the log."""
+        at = sum(it.at_ms < export.at_ms for it in self._lines)
+        self._lines.insert(at, export)
+        intakes = [index for index, it in enumerate(self._lines) if it.kind == "received"]
+        room = free_at(self._state, self._lot, self._receiver) + export.count
+        shares, _ = self._share({self._member: intakes}, room)
+        kept = {it: min(shares[it], self._lines[it].held) for it in intakes}
+        self._hold_stock(self._member, kept, 0)
+        del self._lines[at]
+        self._save()
 
     def hold_return(self, sender: str, sent: HoldLine, count: int) -> int | None:
         wanted = DeliveryLine(sent.at_ms, "returned", sender, -sent.change)
@@ -220,7 +282,7 @@ class _Deliveries:
         if not lines or any(it.held for it in self._lines):
             self._context.dropped.update({self._lot: self._correct_holds()})
             if any(it.at_ms < self._forgotten_ms for it in lines):
-                ask_for_count(self._state, self._receiver, self._lot, self._context.now_ms - 1)
+                ask_for_count(self._state, self._member, self._lot, self._context.now_ms - 1)
         self._save()
 
     def _save(self) -> None:
@@ -235,12 +297,12 @@ class _Deliveries:
         held = 0
         if line.sender and (line.is_shipping or line.count < 0):
             # The route was cleared, so these goods brought all its holds.
-            route = in_transit(line.sender, self._receiver)
+            route = route_of(line.sender, self._receiver)
             held = min(HoldLog(self._state, self._lot, route).firm(), abs(line.count))
         if line.sender and line.kind == "returned":  # Provisional holds can overlap its own.
             held = max(held, HoldLog(self._state, self._lot, line.sender).passed_at(line.at_ms))
         if line.kind == "marked" and self._context.rule.effect != "void":
-            member = self._receiver
+            member = self._member
             places = member, ended(member, "destroyed"), ended(member, "decommissioned")
             # A receipt cannot hold goods that have left, so it must not take over their holds.
             gone = line.count - sum([loose_at(self._state, self._lot, it) for it in places])
@@ -272,10 +334,10 @@ class _Deliveries:
     def _correct_holds(self) -> int:
         """Returns how much of the holds finds no goods, because those were used as sound ones."""
         assert self._state.meter is not None, "only events deliver goods"
-        takers = defaultdict[str, list[int]](list, {self._receiver: []})
+        takers = defaultdict[str, list[int]](list, {self._member: []})
         for index, line in enumerate(self._lines):
             if line.kind in {"received", "implied"}:
-                takers[self._receiver].append(index)
+                takers[self._member].append(index)
             elif line.kind == "voided" and line.sender is not None:
                 takers[line.sender].append(index)
         self._state.meter.spend(len(self._lines) * (1 + len(takers)))
@@ -298,8 +360,8 @@ class _Deliveries:
         """Like `share_holds`, for all members. Even with false dates, no hold may vanish, so the
         `takers` also get those that exceed the `room` in transit."""
         lines, everyone = self._lines, [it for each in takers.values() for it in each[::-1]]
-        shares, coming = share_holds(lines, takers[self._receiver])
-        for sender in [it for it in takers if it != self._receiver]:
+        shares, coming = share_holds(lines, takers[self._member])
+        for sender in [it for it in takers if it != self._member]:
             free = free_at(self._state, self._lot, sender)
             # A sender can hold more only if it still has goods.
             for index, share in share_holds(lines, takers[sender])[0].items():
@@ -325,14 +387,15 @@ class _Deliveries:
         shipped = shipping_times(lines, shares)
         log.redeliver(shipped)
         for change, index in sorted(it for it in changes if it[0]):
-            log.deliver(lines[index].at_ms, change, shipped[lines[index].at_ms])
+            log.deliver(lines[index].at_ms, change, shipped[lines[index].at_ms], self._receiver)
             excess = log.held() + self._marked[member] - loose
             part = max(min(change, excess, room - waiting), 0)
             log.deliver(lines[index].at_ms, -part)
             lines[index] = replace(lines[index], held=shares[index] - part)
             waiting += part
         # A release that was meant for a withdrawn hold must not end the member's own instead.
-        if (freed := own - log.own()) > 0:
+        # Exports need no such care, because their holds rest on no other member's word.
+        if (freed := own - log.own()) > 0 and self._receiver == self._member:
             log.append(HoldLine(0, freed, is_renewed=True))
         if (short := log.held() - loose) > 0:
             log.append(HoldLine(context.at_ms, 0, loose, context.number))

@@ -33,12 +33,14 @@ from ledger.schema.goods import (
 from ledger.schema.identity import ORGANIZATION
 from ledger.schema.stock import (
     CORRECTED,
+    DELIVERY_LOG,
     HOLD_LOG,
     ROUTE_LOG,
     CardEntry,
     CardLine,
     CorrectedEntry,
     DeliveryLine,
+    DeliveryLogEntry,
     DoseLine,
 )
 from ledger.schema.supply_fields import (
@@ -79,7 +81,7 @@ from ledger.supply.events.steps import (
 )
 from ledger.supply.histories import append_event
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import Moves, ended, note_doses, parts_of
+from ledger.supply.holdings import Moves, ended, loose_at, note_doses, parts_of
 from ledger.supply.inquiries import refile
 from ledger.supply.naming import names_in
 from ledger.supply.outcomes import own_lot
@@ -722,8 +724,9 @@ class EventContext:
             held_first=held_first,
             is_reversal=self.action.declares_error and not is_correction,
         )
-        for (lot, location), (count, _) in self.moves.amounts().items():
+        for (lot, location), (count, loose) in self.moves.amounts().items():
             changes[lot][location] += count
+            self._check_logged(lot, location, loose)
         for lot, gains in changes.items():
             debts = Debts(self.state, lot, gains, self.at_ms, self.now_ms)
             debts.settle(borrowers[lot], reclaimed)
@@ -733,6 +736,21 @@ class EventContext:
         self._redated.clear()
         self.dropped.update(self.moves.dropped)
         self.moves = Moves()
+
+    def _check_logged(self, lot: str, location: str, change: int) -> None:
+        """Tells the delivery log of a member's exports of a `change` in their unpacked amount that
+        is not in it, such as a reversal or another member's intake. If holds may have moved with
+        those goods, the log starts afresh."""
+        state, (member, _, status) = self.state, parts_of(location)
+        if not change or status != "exported" or (location, lot) in self.delivered:
+            return
+        log, held = DELIVERY_LOG.get(state, location, lot), HoldLog(state, lot, location).firm()
+        if held or (log and any(it.held for it in log.lines)):
+            line = DeliveryLine(0, "shipped", member, loose_at(state, lot, location), held)
+            DELIVERY_LOG.put(state, location, lot, entry=DeliveryLogEntry((line,), self.at_ms))
+        else:
+            kind: Final = "shipped" if change > 0 else "used"
+            self.delivered[location, lot] = [DeliveryLine(self.at_ms, kind, member, abs(change))]
 
     def _review_route(self, sender: str, receiver: str, lot: str) -> None:
         """Has cards checked if the goods that set out may have been used or voided already."""

@@ -20,6 +20,7 @@ from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.cards import balance_at
 from ledger.supply.custody import claim_on, custody_of, item_of, lot_of
 from ledger.supply.dispensings import add_dispensing, indexes_of, remove_dispensing
+from ledger.supply.events.delivering import note_shipping
 from ledger.supply.events.event_context import DISPENSER_ROLES, EventContext, is_empty
 from ledger.supply.events.observing import observe_amounts
 from ledger.supply.events.steps import applies_to, is_export, names_patient
@@ -242,10 +243,11 @@ def _end_amounts(context: EventContext, loose: Tally, location: str) -> None:
         context.note_issued("dispensed", loose, -1)
         return
     context.moves.move_loose(loose, context.organization, location)
+    if is_export(context.action):
+        note_shipping(context, location, loose)
     # A loss does not say which goods are missing, so assume that those on hold are still here.
-    takes_held = context.ships_held if is_export(context.action) else context.rule.held
-    if takes_held and context.action.disposition != "unknown":
-        context.moves.report(loose, context.organization, context.at_ms, -1, context.returned_to)
+    elif context.rule.held and context.action.disposition != "unknown":
+        context.moves.report(loose, context.organization, context.at_ms, -1)
 
 
 def _doubt_contents(context: EventContext, cases: list[str]) -> None:

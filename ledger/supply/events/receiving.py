@@ -46,6 +46,7 @@ from ledger.supply.delivery_log import voidable
 from ledger.supply.events.delivering import (
     begin_delivery,
     is_overtaken,
+    note_arrival,
     note_delivery,
     pass_on_holds,
 )
@@ -225,7 +226,7 @@ class Arrivals:
         if sender != context.organization and self._is_too_soon(sender, lot, wanted):
             return 0
         found = self._draw(receiver, lot, wanted, sender)
-        _note_arrival(context, sender, receiver, lot, found)
+        note_arrival(context, sender, receiver, lot, found)
         if found == wanted:
             return found
         if sender != context.organization:
@@ -286,7 +287,7 @@ class Arrivals:
             return False
         shipped_ms = min(it.shipped_ms or 0 for it in card.lines if it.at_ms in later)
         context.note(member, lot, CardLine(at_ms, wanted, shipped_ms=shipped_ms))
-        _note_arrival(context, self._shipper, member, lot, wanted)
+        note_arrival(context, self._shipper, member, lot, wanted)
         self._give_up(lot, later, wanted)
         return True
 
@@ -312,7 +313,7 @@ class Arrivals:
         ):
             return False
         goods = context.goods(lot, missing)
-        _note_arrival(context, sender, member, lot, missing)
+        note_arrival(context, sender, member, lot, missing)
         context.note(member, lot, CardLine(context.action.event_time_ms, missing))
         self._give_up(lot, later, missing)
         context.moves.move_loose(goods, member, sender)
@@ -357,7 +358,7 @@ class Arrivals:
         left -= self._draw(member, lot, left, sender, only_returns=only_returns)
         if not only_returns:
             left -= self._confirm(quantity, left, [it for it in meant if it.at_ms <= at_ms])
-        _note_arrival(context, sender, member, lot, wanted - left)
+        note_arrival(context, sender, member, lot, wanted - left)
         return wanted - left
 
     def take_implied(self, quantity: ClassQuantity, wanted: int) -> Tally:
@@ -558,17 +559,6 @@ def _has_doubtful_holds(context: EventContext, lot: str) -> bool:
     if UNMATCHED.get(context.state, lot, context.organization):
         return True
     return any(it.provisional() for it in hold_logs(context.state, lot).values())
-
-
-def _note_arrival(
-    context: EventContext, sender: str | None, receiver: str, lot: str, count: int
-) -> None:
-    """Notes that the event receives or voids `count`, or reverses that if it is negative."""
-    is_void = context.rule.effect == "void"
-    line = DeliveryLine(context.at_ms, "voided" if is_void else "received", sender, count)
-    if context.verdict == "hold" or (is_void and sender != context.organization):
-        line = replace(line, kind="marked")
-    note_delivery(context, receiver, lot, line)
 
 
 def _pass_on_expiry(context: EventContext, name: str, sender: str, receiver: str) -> None:
@@ -894,7 +884,7 @@ def return_all(context: EventContext, number: int, receipt: int) -> None:
     context.moves.carry(carried, holder, way)
     context.moves.move_loose(loose, holder, way)
     for lot, amount in loose.amounts.items():
-        _note_arrival(context, sender, receiver, lot, -amount)
+        note_arrival(context, sender, receiver, lot, -amount)
     _date_void(context, number, loose, -1)
     _reload(context, number, loose)
     is_open = Tally(shipment.open)

@@ -16,6 +16,7 @@ from ledger.schema.supply_fields import Status
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.cards import balance_at, dispensed_after
 from ledger.supply.custody import custody_of
+from ledger.supply.events.delivering import note_arrival
 from ledger.supply.events.event_context import DISPENSER_ROLES, EventContext
 from ledger.supply.events.steps import RETURNED, SURPLUS, WARD
 from ledger.supply.events.vouching import break_up
@@ -80,6 +81,8 @@ class Restock:
             if amount is not None:
                 tally = Tally()
                 tally.add_amount(item_class, amount)
+                if status == "exported":
+                    note_arrival(context, context.organization, source, item_class, part)
                 context.moves.move_loose(tally, source, context.organization)
                 context.note_issued(status, tally, -1)
                 self._taken.add_amount(item_class, amount)

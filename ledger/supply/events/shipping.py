@@ -26,7 +26,6 @@ from ledger.schema.stock import (
     ROUTE_LINES_MAX,
     ROUTE_LOG,
     CardLine,
-    DeliveryLine,
     RouteLine,
     RouteLogEntry,
 )
@@ -35,7 +34,7 @@ from ledger.state import Overlay
 from ledger.succession import check_not_former
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.dispensings import add_dispensing
-from ledger.supply.events.delivering import note_delivery, note_reversal
+from ledger.supply.events.delivering import note_reversal, note_shipping
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.finishing import finish_all
 from ledger.supply.holdings import ask_for_count, in_transit
@@ -73,16 +72,7 @@ def ship(context: EventContext) -> None:
     way = in_transit(context.organization, receiver)
     context.moves.carry(carried, context.organization, way)
     context.moves.move_loose(loose, context.organization, way)
-    if context.verdict == "hold":
-        # Like a write-off, this takes the earlier holds along, even those that are reported later.
-        context.moves.report(loose, context.organization, context.at_ms, -1)
-        context.moves.hold(loose, way, context.at_ms)
-    elif context.is_return:
-        context.moves.report(loose, context.organization, context.at_ms, -1, receiver)
-    kind: Final = "returned" if context.is_return else "shipped"
-    for lot, sent in loose.amounts.items():
-        line = DeliveryLine(context.at_ms, kind, context.organization, sent)
-        note_delivery(context, receiver, lot, line)
+    note_shipping(context, receiver, loose)
     _open(context, receiver, count, carried, loose)
 
 

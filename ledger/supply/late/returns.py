@@ -13,11 +13,11 @@ from ledger.schema.goods import HOLDING
 from ledger.supply.amounts import millionths
 from ledger.schema.stock import HOLD_LINES_MAX, UNMATCHED, HoldLine
 from ledger.state import Overlay
-from ledger.supply.events.delivering import hold_return
+from ledger.supply.events.delivering import hold_return, hold_routes_again
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import free_at, parts_of, save_held, unheld
+from ledger.supply.holdings import ended, free_at, parts_of, unheld
 from ledger.supply.quality.verdicts import match_lot
 from ledger.supply.timeline import LATE_MS
 
@@ -79,6 +79,9 @@ class _Returns:
 
     def update(self) -> None:
         state, rounds = self._context.state, Counter[tuple[str, int]]()
+        exports = ended(self._context.organization, "exported")
+        if HoldLog(state, self._lot, exports).firm():  # An intake's hold may be waiting for goods.
+            hold_routes_again(self._context, exports, self._lot)
         while stale := [
             (sender, *each)
             for sender in dict.fromkeys([*self._senders, *self._context.corrected])
@@ -98,11 +101,8 @@ class _Returns:
         is_open = is_open and context.now_ms <= line.at_ms + LATE_MS
         # Any member can add returns, and they must not get another's event rejected.
         is_open = is_open and not is_nearly_spent(context.state, context.action)
-        if parts_of(receiver)[2] == "exported":
-            lost = self._hold_export(receiver, more) if is_open else None
-            receiver = sender  # Only the sender can tell its outside supplier.
-        else:
-            lost = hold_return(context, sender, lot, line, count) if is_open else None
+        lost = hold_return(context, sender, lot, line, count) if is_open else None
+        receiver = parts_of(receiver)[0]  # Only the sender can tell its outside supplier.
         if lost is not None:
             context.state.meter.spend(HOLD_LINES_MAX)
             self._senders[receiver] = None
@@ -113,13 +113,3 @@ class _Returns:
             context.dropped[lot] += kept - room
             context.settle()
             alert_corrected(context, receiver, lot, is_loss=False, sender=sender)
-
-    def _hold_export(self, location: str, change: int) -> int:
-        """Changes the hold on exported goods, which can come back. Returns how much of the hold
-        finds no goods, because those are back already."""
-        context, lot = self._context, self._lot
-        count = min(change, free_at(context.state, lot, location))
-        log = HoldLog(context.state, lot, location)
-        log.append(HoldLine(context.at_ms, count))
-        save_held(context.state, lot, location, log)
-        return change - count

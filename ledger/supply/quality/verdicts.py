@@ -43,7 +43,12 @@ from ledger.supply.cards import balance_at, credit, held_surplus, past_stock
 from ledger.supply.contradictions import long_timeline
 from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
 from ledger.supply.debts import pledge
-from ledger.supply.events.delivering import has_only_returns, hold_routes_again, receivers_since
+from ledger.supply.events.delivering import (
+    has_only_returns,
+    held_intakes,
+    hold_routes_again,
+    receivers_since,
+)
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.steps import IN_STOCK, is_export, rule_of
 from ledger.supply.hold_log import HoldLog
@@ -171,7 +176,8 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
     drawn = sum([it.count for it in card.draws if it.container and it.at_ms > context.at_ms])
     staying = max(-context.lack(quantity) if quantity else loose_at(state, lot, member) - drawn, 0)
     passed = context.passed_voidings(card)
-    for line in [it for it in log.reports_after(card.opening.at_ms) if it.at_ms not in passed]:
+    reports = log.reports_after(card.opening.at_ms, held_intakes(context, lot))
+    for line in [it for it in reports if it.at_ms not in passed]:
         if log.held() - log.held_for(passed) > staying and len(lines) < HOLD_LINES_MAX:
             log.reduce(line, line.change)
             lines.append(replace(line, caused_by=context.number))
@@ -249,13 +255,15 @@ def _match(context: EventContext, member: str, lot: str) -> None:
             _review_freed(context, lot, freed + routes_from(context.state, lot, member))
         for line in known.lines:
             HoldLog(context.state, lot, member).drop(line.caused_by)
-            _hold_as_of(context, member, context.goods(lot, line.change), line.at_ms)
+            goods = context.goods(lot, line.change)
+            _hold_as_of(context, member, goods, line.at_ms, line.delivered_ms)
             context.review(member, lot, line.at_ms)  # Draws can go back now.
     elif known:
+        may_uncover = context.action.declares_error or is_export(context.action)
         if _are_covered(context, member, lot, known.lines):
             pledge(context.request, lot, member, is_owed=False)
-        elif context.action.declares_error and _are_deferred(context, known.lines):
-            # The reversal of a return can take away the goods that had covered the reports.
+        elif may_uncover and _are_deferred(context, known.lines):
+            # A reversed return or an export can take away the goods that had covered the reports.
             pledge(context.request, lot, member, is_owed=True)
         return  # The reports may mean the goods that have left.
     is_trimmed = _trim(context, member, lot, 0 if known or is_raised else context.at_ms)
@@ -357,7 +365,9 @@ def can_hold(context: EventContext, member: str, lot: str, *reports: HoldLine) -
     return log.held(*reports, *log.cancellations()) <= loose_at(state, lot, member)
 
 
-def _hold_as_of(context: EventContext, member: str, amounts: Tally, at_ms: int) -> None:
+def _hold_as_of(
+    context: EventContext, member: str, amounts: Tally, at_ms: int, delivered_ms: int | None = None
+) -> None:
     """Puts unpacked amounts of a member's stock on hold, as of `at_ms`."""
     for lot, count in amounts.amounts.items():
         log = HoldLog(context.state, lot, member)
@@ -368,7 +378,7 @@ def _hold_as_of(context: EventContext, member: str, amounts: Tally, at_ms: int) 
             hold_written_off(context.state, lot, member, gone, at_ms, lost_too=lost_too)
         if lost_too and held > loose:  # Some of the goods were used before their receipt arrived.
             alert_corrected(context, member, lot, is_loss=False)
-    context.moves.report(amounts, member, at_ms, 1)
+    context.moves.report(amounts, member, at_ms, 1, delivered_ms=delivered_ms)
     context.settle()
 
 
@@ -461,9 +471,7 @@ def quarantined_sources(context: EventContext) -> Leaving:
             if known and location != member:
                 _await_match(context, member)
             is_marked = context.ships_held and context.rule.effect != "finish"
-            if context.verdict != "hold" and not (
-                context.action.vouched or is_export(context.action)
-            ):
+            if context.verdict != "hold" and not context.action.vouched:
                 is_marked = context.excursion  # The word `returned` alone reports no problem.
             if known is None or lot in found or is_marked:
                 found[lot] = context.at_ms, None
@@ -645,7 +653,7 @@ def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: boo
         return  # The goods went back to the other member.
     if effect == "ship":
         receiver = action.receiver
-        if not holds or (receiver and not lots):
+        if not (holds and lots):
             return  # `ship` places its own hold, and those of other shipments must stay.
         location = in_transit(location, receiver) if receiver else ended(location, "exported")
     amounts = Tally()
@@ -655,10 +663,9 @@ def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: boo
     if not holds:
         amounts.add(context.received_packed.contents(), -1)  # Other goods must keep their holds.
         _release(context, amounts)
-    elif lots or effect == "ship":
+    elif lots:
         for lot, count in amounts.amounts.items():
-            since_ms, cause = lots[lot] if lots else (context.at_ms, None)
-            context.moves.hold(context.goods(lot, count), location, since_ms, cause)
+            context.moves.hold(context.goods(lot, count), location, *lots[lot])
     else:
         _hold_own(context, amounts)
     context.settle()
@@ -683,4 +690,4 @@ def _is_affected(context: EventContext, lot: str, lots: Leaving | None) -> bool:
     if lot in context.unmatched or lots is None:
         return lot not in context.unmatched
     # A return has already taken its part of the unmatched reports, which cause provisional holds.
-    return lot in lots and not (context.is_return and lots[lot][1])
+    return lot in lots and not (context.returned_to and lots[lot][1])

@@ -765,6 +765,7 @@ def test_a_timely_return_takes_damaged_goods_first(chain: SupplyHarness, seed: i
     assert not any(correctors(chain, it) for it in MEMBERS.values()), lines
 
 
+OUTSIDE = "H shipping 10 returned outside, H receiving 10 returned intake"
 RETURN = "H shipping 5 returned W, W receiving 5 returned from H"
 
 
@@ -786,6 +787,12 @@ RETURN = "H shipping 5 returned W, W receiving 5 returned from H"
         "H inspecting 3 damaged, H inspecting 2 conformant, H shipping 10 returned outside",
         "H inspecting 3 damaged, H shipping 5 returned outside, H receiving 5 returned intake",
         f"H inspecting 3 damaged, {RETURN}, W shipping 4 returned outside",
+        f"H inspecting 3 damaged, {OUTSIDE}, H shipping 10 returned P, P receiving 10",
+        f"H inspecting 3 damaged, H inspecting 2 conformant, {OUTSIDE}",
+        f"H inspecting 3 damaged, {OUTSIDE}, H inspecting 3 conformant",
+        f"H inspecting 3 damaged, {OUTSIDE}, {OUTSIDE}",
+        f"H shipping 9 outside, H receiving 9 returned intake, H inspecting 4 damaged, {OUTSIDE}",
+        f"H dispensing 10, H receiving 10 returned ward, H inspecting 4 damaged, {OUTSIDE}",
     ],
 )
 def test_a_return_takes_damaged_goods_first_in_any_order(chain: SupplyHarness, text: str) -> None:
@@ -840,6 +847,40 @@ def test_a_late_hold_stays_with_its_sender_if_the_return_is_gone(
     assert all(chain.capture(*each).ok for each in (*story, report))
     assert (usable(chain, "hospital"), correctors(chain, "wholesaler")) == (2, ["hospital"])
     assert correctors(chain, "pharmacy") == (["wholesaler"] if use.endswith("P") else [])
+
+
+@pytest.mark.parametrize("seed", [8, 18, 39, 42, 80, 88, 104, 105, 112, 116, 122, 133, 292])
+def test_shuffled_returns_to_outsiders_hold_the_damaged_goods(
+    chain: SupplyHarness, seed: int
+) -> None:
+    kinds = (
+        "shipping {n} returned outside",
+        "shipping {n} outside",
+        "receiving {n} returned intake",
+    )
+    rng = Random(f"j{seed}")
+    lines, real = history(rng, kinds * 2 + HOLDS[:1] * 2 + HOLDS[1:] + RETURNS[:2], 12)
+    assert not faults(chain, lines, rng.sample(range(len(lines)), len(lines)), real, waits_end=True)
+
+
+@pytest.mark.parametrize("order", ["012", "120", "102"])
+def test_an_intake_at_the_time_of_its_export_holds_no_more(
+    chain: SupplyHarness, order: str
+) -> None:
+    story = begin(chain, f"H inspecting 3 damaged, {OUTSIDE}")
+    at_ms = story[0][1].event_time_ms
+    for who, event in (story[int(at)] for at in order):
+        assert chain.capture(who, replace(event, event_time_ms=at_ms)) == OK
+    assert usable(chain, "hospital") == 7
+
+
+@pytest.mark.parametrize("order", ["0123", "1230", "1203"])
+def test_a_reversed_intake_takes_its_hold_out_again(chain: SupplyHarness, order: str) -> None:
+    story = begin(chain, f"H inspecting 3 damaged, {OUTSIDE}, H receiving 10 returned intake")
+    for at in map(int, order):
+        assert chain.capture(*story[at]) == OK
+        assert at != 2 or chain.declare(*story[at]) == OK
+    assert usable(chain, "hospital") == 7
 
 
 @pytest.mark.parametrize("mark", ["returned", "damaged"])
@@ -1178,6 +1219,19 @@ def test_lies_free_no_held_goods(chain: SupplyHarness, seed: int) -> None:
 )
 def test_false_deliveries_free_no_held_goods(chain: SupplyHarness, seed: int) -> None:
     check_lies(chain, seed, DELIVERIES, DELIVERIES[1:4])
+
+
+EXPORTS = (
+    *("shipping {n} returned outside", "shipping 3 returned outside", "shipping 2 outside"),
+    *("shipping {n} outside", "shipping 2 damaged outside", "receiving {n} returned intake"),
+    *("receiving 2 returned intake", "receiving 3 returned intake", "shipping {n} returned {to}"),
+    *("receiving 2", "dispensing 2", "packing case 2", "destroying 1"),
+)
+
+
+@pytest.mark.parametrize("seed", [*range(10), 182, 230, 378, 382])
+def test_false_exports_free_no_held_goods(chain: SupplyHarness, seed: int) -> None:
+    check_lies(chain, seed, EXPORTS, EXPORTS[1:3] + EXPORTS[6:8])
 
 
 def check_lies(
