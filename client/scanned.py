@@ -3,6 +3,7 @@
 import re
 from dataclasses import dataclass
 from typing import Final
+from urllib.parse import unquote
 
 from chain.errors import InvalidMessage
 from client.epcis.barcode import SEPARATOR, read_barcode
@@ -15,6 +16,10 @@ _HIDDEN: Final = re.compile(r"01/([0-9]{14})/21/(~[A-Za-z0-9_-]{22})\Z")
 
 _PATH: Final = re.compile(r"[0-9]{2,4}/")
 """Matches the start of an identifier in path form, such as the `01/` of `01/GTIN/21/SERIAL`."""
+
+_GOODS: Final = (Kind.GTIN, Kind.LGTIN, Kind.SGTIN)
+_ATTRIBUTE: Final = re.compile(r"[?&;](10|17|7003)=([^&;#]+)")
+"""Matches a lot or an expiry date in the query of a Digital Link."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +55,12 @@ def scan(text: str, this_year: int, where: str = "") -> Scanned:
         return Scanned(Identifier(Kind.SGTIN, text, product.key, hidden[2]), None, None)
     if not _is_barcode(text):
         found = parse_identifier(text, where)
-        return Scanned(found, found.lot or None, None)
+        attributes = _ATTRIBUTE.findall(text[text.find("?") :]) if found.kind in _GOODS else ()
+        if not attributes:
+            return Scanned(found, found.lot or None, None)
+        path = ("01", found.gtin), ("21", found.serial), ("10", found.lot)
+        query = ((ai, unquote(value)) for ai, value in attributes)
+        text = "".join(f"({ai}){value}" for ai, value in (*path, *query) if value)
     try:
         read = read_barcode(text, this_year)
     except InvalidMessage as error:

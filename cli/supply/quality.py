@@ -1,7 +1,7 @@
 """The `medlock supply` commands for recalls, quarantines, excursions and suspect packs."""
 
 from typing import Any, Final, get_args
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 import click
 
@@ -57,7 +57,7 @@ from ledger.schema.supply_fields import (
     SuspectReason,
     Verdict,
 )
-from ledger.supply.naming import gtin_of
+from ledger.supply.naming import gtin_of, is_lot
 from ledger.supply.quality.recalls import RELEASED_MAX
 from node.operator.errors import InvalidArgument, NotFound
 
@@ -170,6 +170,7 @@ async def _confirm_reach(
         made_by="manufacturer",
     )
     print_progress(lots + ("\nand more" if truncated else ""))
+    await _warn_of_other_case(session, scope)
     if derived and outcomes is None:
         outcomes = _ask(
             "Recall the derived lots as well?",
@@ -184,6 +185,23 @@ async def _confirm_reach(
         if not _ask(f"{cause.capitalize()}. Open it anyway?", cause, fix, default=False):
             raise click.Abort
     return outcomes is not False
+
+
+async def _warn_of_other_case(session: Session, scope: tuple[str, ...]) -> None:
+    """Names the goods whose lot number is one in `scope`, but in capitals or in lowercase. GS1 and
+    the ledger treat that as another lot, although a member may only have typed it differently."""
+    lots = [unquote(each).split("/10/", 1) for each in scope if is_lot(each)]
+    others = {
+        f"{product}/10/{quote(it, safe='')}"
+        for product, number in lots
+        for it in (number.upper(), number.lower())
+    }
+    for other in sorted(others.difference(scope)):
+        if (await session.api.get(endpoints.OUTCOMES, other)).quantity:
+            print_progress(
+                f"the recall does not cover {other}, whose lot number differs only in case; if it "
+                "is the same lot, add it with `medlock supply recall resume RECALL GOODS`"
+            )
 
 
 def _unregistered(name: str) -> NotFound:

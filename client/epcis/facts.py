@@ -22,6 +22,7 @@ from urllib.parse import quote
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
+from chain.types import MILLISECONDS_MAX
 from client.epcis.events import Action, Event, EventType, Quantity, SensorReport, Typed
 from client.epcis.keys import Identifier, Kind
 from client.epcis.readings import summarized
@@ -262,7 +263,8 @@ def ledger_name(item: Identifier, key_of: Callable[[str], bytes | None]) -> str:
 
 def day_after_ms(day: date) -> int:
     """Returns midnight UTC at the end of `day` in Unix milliseconds, which is when goods expire."""
-    return (day.toordinal() - _EPOCH_DAY + 1) * _DAY_MS
+    # ERP systems give goods that never expire the date 9999-12-31, whose end is out of range.
+    return min((day.toordinal() - _EPOCH_DAY + 1) * _DAY_MS, MILLISECONDS_MAX)
 
 
 class _Items(NamedTuple):

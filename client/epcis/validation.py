@@ -334,7 +334,8 @@ def _ilmd(fields: _Fields) -> tuple[str, date | None]:
     days = [reader.day(found[name], f"{at}/{name}") for name in _EXPIRATION if name in found]
     if len(set(lots)) > 1 or len(set(days)) > 1:
         reader.faults.add("epcis.contradiction", at, "ilmd has conflicting lots or expiry dates")
-    return (lots[0] if lots else ""), (days[0] if days else None)
+    # Systems with fixed-width fields pad the number, and a recall of the printed one must match it.
+    return (lots[0].strip() if lots else ""), (days[0] if days else None)
 
 
 def _check_kind(faults: Faults, event: Event, at: str) -> None:

@@ -10,9 +10,9 @@ from typing import Final, TypeAlias
 
 from chain.errors import InvalidMessage
 from client.bundle import objects_at
-from client.epcis.barcode import read_barcode
-from client.epcis.identifiers import parse_identifier
+from client.epcis.barcode import SEPARATOR
 from client.epcis.keys import check_digit
+from client.scanned import scan
 from gateway.fhir.names import GOODS_USED, SHARED_DRUG, Resource, part
 
 Goods: TypeAlias = tuple[str, str, str]
@@ -22,10 +22,12 @@ _GTIN_SYSTEM: Final = re.compile(
     r"https?://(www\.)?gs1\.org(/gtin)?/?|urn:oid:(2\.51\.1\.1|1\.3\.160)|.*/NamingSystem/gs1(-di)?"
 )
 _LEADING_GTIN: Final = re.compile(r"(?:\]..)?\W?01[)}]? ?([0-9]{14})")
-_SCANNED: Final = re.compile(rf"{_LEADING_GTIN.pattern}|urn:epc:|https?://.*/(01|gtin)/[0-9]{{8}}")
+_SCANNED: Final = re.compile(rf"{_LEADING_GTIN.pattern}|urn:epc:|(?i:http).*/(01|gtin)/[0-9]{{8}}")
 _LOT_EXTENSION: Final = re.compile(r"((lot|batch)[-_]?number|[-_/](lot|batch))$", re.IGNORECASE)
 """R4 has no element for the lot of an administration, so vendors define their own."""
-_NEXT_FIELD: Final = re.compile(".(10.|21.|1[17][0-9]{6})")
+_NEXT_FIELD: Final = re.compile(".(10.|21.|24[01]..|1[157][0-9]{6})")
+_NO_LOT: Final = frozenset({"na", "none", "notavailable", "notrecorded", "unk", "unknown"})
+"""What staff type into a required field if they do not have the lot."""
 _CODINGS: Final = tuple(
     f"{each}.coding"
     for each in ("code", "type", "vaccineCode", "medicationCodeableConcept", "usedCode")
@@ -44,6 +46,11 @@ _RELATED: Final = tuple(
     for each in ("parent", "ingredient.itemReference", "ingredient.substanceReference")
 )
 """The identifiers of other goods, to which the resource's own lot does not belong."""
+_RELATED_CODINGS: Final = (
+    "productCodeableConcept.coding",
+    *(f"{each}.itemCodeableConcept.coding" for each in ("ingredient", "suppliedItem")),
+    "ingredient.substanceCodeableConcept.coding",
+)
 _DATED_LOT: Final = re.compile(r"^(?:\]..)?(?:1[17][0-9]{6})+10")
 """The start of a barcode that has a date and the lot, while another one has the GTIN."""
 _TITLE: Final = re.compile(r"^(?:lot|batch)(?:\W*(?:number|no\b))?", re.IGNORECASE)
@@ -63,7 +70,7 @@ def goods_in(resource: Resource) -> Iterator[Goods]:
     """Yields the goods that `resource` and the resources inside it state. If elements contradict
     each other, it yields every combination, so the caller must limit how many it takes."""
     yield from _stated(resource)
-    for _, related in objects_at(resource, _RELATED):
+    for _, related in objects_at(resource, (*_RELATED, *_RELATED_CODINGS)):
         yield from _stated({"identifier": related})
     for used in goods_used(resource):
         yield from goods_named(used)
@@ -134,6 +141,7 @@ def _combined(
     lots += [it for each in lots for it in re.split("[,;]", each)]
     columns = (map(_gtin, gtins), map(str.strip, lots), map(str.strip, serials))
     gtins, lots, serials = (sorted(set(each) - {""}) or [""] for each in columns)
+    lots += [""] if _NO_LOT.issuperset(map(bare, lots)) else ()
     yield from filter(any, product(gtins, lots, serials))
     if len(typed) > 1 and any(gtins):  # The GTIN may be that of only one of them.
         yield from (("", it, "") for it in sorted(typed))
@@ -185,7 +193,7 @@ def _stated(resource: Resource) -> Iterator[Goods]:
 def _loose(resource: Resource, lots: list[str], codes: set[str]) -> Iterator[Goods]:
     """Yields the `lots`, lot extensions and scanned `codes` whose place does not say what they
     belong to. Each stands alone, so that it cannot rule out other goods."""
-    for _, each in objects_at(resource, ("extension",)):
+    for _, each in objects_at(resource, ("extension", "extension.extension", "batch.extension")):
         lots += _texts(each, "valueString") if _LOT_EXTENSION.search(str(each.get("url"))) else ()
     if lots:
         yield from _combined([], lots, [], [])
@@ -204,16 +212,14 @@ def _texts(element: Resource, *paths: str) -> list[str]:
 
 
 def _scanned(barcode: str) -> Goods:
-    """Reads a GS1 barcode or URI. Of a malformed barcode, it reads only a leading GTIN."""
-    try:
-        if barcode.startswith(("http", "urn:")):
-            item = parse_identifier(barcode)
-            return item.gtin, item.lot, item.serial
-        read = read_barcode(barcode, _ANY_YEAR)
-    except InvalidMessage:
-        leading = _LEADING_GTIN.match(barcode)
-        return leading[1] if leading else "", "", ""
-    return read.item.gtin, read.lot, read.item.serial
+    """Reads a GS1 barcode or URI. Of a malformed barcode, it reads only a leading GTIN, and of a
+    link with a malformed query, only the path."""
+    for text in (barcode.replace("<GS>", SEPARATOR), re.sub(r"^(\w+://[^?]*).*", r"\1", barcode)):
+        with suppress(InvalidMessage):
+            read = scan(text, _ANY_YEAR)
+            return read.identifier.gtin, read.lot or "", read.identifier.serial
+    leading = _LEADING_GTIN.match(barcode)
+    return leading[1] if leading else "", "", ""
 
 
 def _gtin(text: str) -> str:

@@ -26,13 +26,23 @@ def has_unread_goods(segment: Segment) -> bool:
     return any(map(segment.is_unread, filter(None, positions)))
 
 
+def goods_part(obx: Segment) -> str:
+    """Returns what a result says about goods: `lot`, `identifier`, or `""` for any other result."""
+    return next((_RESULTS[it] for it in _codes(obx, 3) if it in _RESULTS), "")
+
+
+def _codes(segment: Segment, position: int) -> list[str]:
+    """Returns a field's code and its alternatives, because many senders put their own first."""
+    return [segment.value(position, it) for it in (1, 4, 10)]
+
+
 def coded_goods(segment: Segment) -> Iterator[Element]:
     """Yields a `GOODS_USED` extension for a drug whose code is a scanned barcode, and for each
     value of a result that is a lot or barcode. It is for segments that become no resource."""
     name, texts = "identifier", []
     if position := DRUG_FIELDS.get(segment.name):
-        texts = [*filter(is_scanned, [segment.value(position)])]
-    elif segment.name == "OBX" and (name := _RESULTS.get(segment.value(3), "")):
+        texts = [*filter(is_scanned, _codes(segment, position))]
+    elif segment.name == "OBX" and (name := goods_part(segment)):
         is_withdrawn = segment.value(11) in ("D", "W")
         texts = (
             [] if is_withdrawn else [it.component() or words(it) for it in segment.repetitions(5)]

@@ -11,7 +11,7 @@ from itertools import groupby
 from typing import Any, Final
 
 from client.fhir_json import Number
-from gateway.fhir.goods import LOINC_LOT, LOINC_UDI, goods_in
+from gateway.fhir.goods import goods_in
 from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import DELETED, Builder, comment, is_restricted, key_of, required
 from gateway.hl7v2.datatypes import Element, coded, identity, quantity
@@ -20,6 +20,7 @@ from gateway.hl7v2.devices import (
     DRUG_FIELDS,
     LOT_FIELDS,
     coded_goods,
+    goods_part,
     has_unread_goods,
     unread_goods,
 )
@@ -175,7 +176,7 @@ def add_observations(
         files = _Files(builder, own)
         if not files.add(obx):
             # Another lot or device must not replace the one that a recall may have to find.
-            is_goods = obx.value(3) in (LOINC_LOT, LOINC_UDI)
+            is_goods = bool(goods_part(obx))
             series = key_of(parent, _text(each)) if is_goods else parent
             status = obx.value(11).upper()
             if is_goods and (status == "C" or (status in _WITHDRAWN and not obx.value(5))):

@@ -33,8 +33,16 @@ def test_ledger_name_is_unchanged(name: str) -> None:
     assert scan(name, 2026).name == name
 
 
-def test_barcode_includes_lot_and_expiry() -> None:
-    found = scan("(01)09521141012345(21)2017(17)270630(10)L7", 2026)
+@pytest.mark.parametrize(
+    "text",
+    [
+        "(01)09521141012345(21)2017(17)270630(10)L7",
+        "https://id.gs1.org/01/09521141012345/10/L7/21/2017?17=270600",
+        "https://example.com/01/9521141012345/21/2017?linkType=all&10=L%37&17=270630#top",
+    ],
+)
+def test_barcode_includes_lot_and_expiry(text: str) -> None:
+    found = scan(text, 2026)
     assert (found.name, found.lot, found.expires_ms) == (PACK, "L7", JUNE_30_2027_ENDS_MS)
 
 
@@ -58,6 +66,8 @@ def test_a_lot_and_a_product_are_classes() -> None:
         ("01/09521141012346/21/2017", "identifier.check_digit"),
         ("(99999)1", "barcode.unknown_ai"),
         ("(01)09521141012345(17)279930", "barcode.date"),
+        ("https://id.gs1.org/01/09521141012345?17=279930", "barcode.date"),
+        ("https://id.gs1.org/01/09521141012345/10/A?10=B", "barcode.contradiction"),
         ("urn:epc:id:nothing:1.2.3", "identifier.unknown_scheme"),
         ("(01)" + "9" * 600, "barcode.too_long"),
         ("x:" + "y" * 600, "identifier.too_long"),

@@ -687,6 +687,21 @@ def test_locate_shows_the_custodian_where_a_pack_is(cli: SupplyCommands) -> None
     assert cli.locate(pack)["location"] is None
 
 
+def test_recall_covers_a_padded_lot_and_names_one_in_another_case(cli: SupplyCommands) -> None:
+    (padded,), _ = cli.commission(1, " TYPED1  "), cli.commission(1, "typed1")
+    command = ("supply", "recall", "open", "--class", "I", "--as", "manufacturer-administrator")
+    shown = cli.run(*command, f"01/{PRODUCT}/10/TYPED1", "--yes")
+    assert cli.locate(padded)["holds"] == ["recalled"]
+    assert f"does not cover 01/{PRODUCT}/10/typed1" in shown.err
+
+
+def test_the_last_date_of_the_calendar_is_an_expiry_date(cli: SupplyCommands) -> None:
+    (pack,) = cli.commission(1, "FOREVER", "9999-12-31")
+    assert "good until 9999-12-31" in cli.output("supply", "locate", pack, "--as", "regulator")
+    cli.capture("manufacturer", events.shipping("manufacturer", [pack], "hospital-a", AT_MS))
+    assert "may be" in cli.output("supply", "verify", pack, "--as", "hospital-a")
+
+
 def test_recall_shows_its_reach_and_asks_if_that_is_nothing(
     cli: SupplyCommands, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -101,6 +101,10 @@ def around(kind: str, inner: Any, **more: Any) -> Any:
 DRUG = {"resourceType": "Medication", "code": coded(PRODUCT), "batch": {"lotNumber": "L1"}}
 RAW_DRUG = {"resourceType": "Medication", "batch": {"lotNumber": f"01{PRODUCT}10L1"}}
 MIXTURE = {"resourceType": "Medication", "ingredient": [{"itemReference": FIRST}]}
+BLEND = {"resourceType": "Medication", "ingredient": [{"itemCodeableConcept": coded(PRODUCT)}]}
+CHARGE = use("ChargeItem", status="billed", code=coded(""), productCodeableConcept=coded(PRODUCT))
+SUPPLY = device(resourceType="SupplyDelivery", suppliedItem={"itemCodeableConcept": coded(PRODUCT)})
+SCAN = {"url": "https://example.org/scan", "extension": [{"url": "lotNumber", "valueString": "L1"}]}
 LOT_IDENTIFIER = {"type": {"coding": [{"code": "LOT"}]}, "value": "L1"}
 PUBLIC = {"meta": {"tag": [{"system": "urn:medlock:category", "code": "public"}]}}
 SCANNED = b64encode(f"]d201{PRODUCT}10L1\x1d21{SERIAL}".encode()).decode()
@@ -165,6 +169,17 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
         [shot("L1", identifier=[{"value": f"01{OTHER}"}])],
         *(NO_PRODUCT, NO_PRODUCT, NEITHER),
     ),
+    "Capital": ([implant(f"HTTPS://ID.GS1.ORG/01/{PRODUCT}/10/L1")], "", "", NO_SERIAL),
+    "Queried": ([implant(f"https://id.gs1.org/01/{PRODUCT}/21/X?10=L1")], "", "", None),
+    "Cataloged": ([implant(f"01{PRODUCT}10L1240REF7")], NO_LOT, "", NO_SERIAL),
+    "Spelled": ([implant(f"01{PRODUCT}10L1<GS>3010")], "", "", NO_SERIAL),
+    "Unknown": ([shot("Unknown", PRODUCT)], NO_LOT, "", NO_SERIAL),
+    "Blank": ([shot("N/A", PRODUCT)], NO_LOT, "", NO_SERIAL),
+    "Nothing": ([shot("N/A")], None, None, None),
+    "Charged": ([CHARGE], NO_LOT, "", NO_SERIAL),
+    "Supplied": ([SUPPLY], NO_LOT, "", NO_SERIAL),
+    "Blended": ([BLEND, given(FIRST)], NO_LOT, "", NO_SERIAL),
+    "Nested": ([given({"display": "x"}, extension=[SCAN])], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Flood": ([shot(",".join(map(str, range(300))))], *("partly_indexed",) * 3),
 }
 
@@ -444,8 +459,8 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
     def administration(lot: str, status: str = "CP", kind: str = "RAS^O17") -> Any:
         return kind, 1, "ORC|RE|1", f"RXA|0|1|20230201||7^Heparin{'|' * 10}{lot}|||||{status}"
 
-    def noting(*barcodes: str, status: str = "F", at: int = 1) -> Any:
-        return "ADT^A08", at, f"OBX|1|ST|74711-3^^LN||{'~'.join(barcodes)}||||||{status}"
+    def noting(*barcodes: str, status: str = "F", at: int = 1, local: str = "") -> Any:
+        return "ADT^A08", at, f"OBX|1|ST|{local}74711-3^^LN||{'~'.join(barcodes)}||||||{status}"
 
     bad, good, prt = f"(01){PRODUCT}(10)L1", f"(01){PRODUCT}(10)L2", "PRT|1|AD||EQUIP||||||"
     feeds: dict[str, Any] = {
@@ -487,6 +502,9 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
         ),
         "Listed": ("", noting(good, bad)),
         "Twice": ("", noting(bad), noting(good, at=2)),
+        "Local": ("", noting(bad, local="UDI^^L^"), noting(good, at=2, local="UDI^^L^")),
+        "Mapped": (NO_PRODUCT, (*administration(""), "OBX|1|ST|LOT^^L^30959-1^^LN||L1||||||F")),
+        "Alternate": ("", ("RAS^O17", 1, "ORC|RE|1", f"RXA|0|1|20230201||7^Heparin^L^{bad}")),
         "Resent": ("", noting(bad), noting(bad, at=2)),
         "Replaced": ("", noting(bad), noting(good, status="C", at=2)),
         "Retracted": (None, noting(bad), noting(bad, status="W", at=2)),
