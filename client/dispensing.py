@@ -42,6 +42,8 @@ def patients_of(
     """Maps each event number to its patient, if that is one of `patients`. `events` has the
     (patient tag, event ID) of each number, and `keys` are the secrets that may have been used."""
     found: dict[int, str] = {}
+    # An export can pad the IDs, whereas HTTP strips the header that named the patient.
+    patients = [*patients, *(bare for it in patients if (bare := it.strip()) != it)]
     for key in keys:
         wanted: dict[bytes, list[int]] = {}
         for number in events.keys() - found.keys():

@@ -57,7 +57,7 @@ _STEPS: Final = {
 }
 GAPS: Final = {
     "behind": "this node is cut off, catching up or still capturing events; try again later",
-    "predecessor": "a former member's records were not searched; search the systems you took over",
+    "predecessor": "a former member's records and events were not searched; search its systems",
     "undecrypted": "some records cannot be decrypted; search the systems that sent them",
     "unindexed": "some records failed to be indexed; see `medlock status`",
 }

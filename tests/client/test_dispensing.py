@@ -23,6 +23,13 @@ def test_site_finds_its_patient_even_after_key_replacement() -> None:
     assert patients_of(keys, events, PATIENTS) == {it: given[it][1] for it in given}
 
 
+def test_a_list_from_a_fixed_width_export_matches() -> None:
+    (key,) = site(b"o" * 32)
+    given = {1: "4711", 2: "4712  "}
+    events = {it: (tag_of(key, given[it], f"urn:{it}"), f"urn:{it}") for it in given}
+    assert patients_of((key,), events, ["4711  ", "4712  "]) == given
+
+
 @pytest.mark.guarantee("P25")
 def test_other_sites_cannot_resolve_a_tag() -> None:
     (ours,), theirs = site(b"o" * 32), site(b"t" * 32)
