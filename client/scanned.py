@@ -18,7 +18,7 @@ _PATH: Final = re.compile(r"[0-9]{2,4}/")
 """Matches the start of an identifier in path form, such as the `01/` of `01/GTIN/21/SERIAL`."""
 
 _GOODS: Final = (Kind.GTIN, Kind.LGTIN, Kind.SGTIN)
-_ATTRIBUTE: Final = re.compile(r"[?&;](10|17|7003)=([^&;#]+)")
+_ATTRIBUTE: Final = r"[?&;](10|17|7003)=([^&;#]+)"
 """Matches a lot or an expiry date in the query of a Digital Link."""
 
 
@@ -55,7 +55,7 @@ def scan(text: str, this_year: int, where: str = "") -> Scanned:
         return Scanned(Identifier(Kind.SGTIN, text, product.key, hidden[2]), None, None)
     if not _is_barcode(text):
         found = parse_identifier(text, where)
-        attributes = _ATTRIBUTE.findall(text[text.find("?") :]) if found.kind in _GOODS else ()
+        attributes = re.findall(_ATTRIBUTE, text[text.find("?") :]) if found.kind in _GOODS else ()
         if not attributes:
             return Scanned(found, found.lot or None, None)
         path = ("01", found.gtin), ("21", found.serial), ("10", found.lot)

@@ -1,5 +1,6 @@
 """The gateway divides files and events that are too large for one transaction."""
 
+import json
 from itertools import count, takewhile
 from typing import Any
 
@@ -95,6 +96,11 @@ async def test_a_report_that_cannot_be_divided_still_places_a_hold(market: Marke
 def test_a_truckload_is_within_the_limits_of_the_parser() -> None:
     load = truckload(PRODUCT, 1_000, 40, THIRD, AT_MS)
     assert len(parse_document(as_xml(load)).events) == len(load)
+
+
+def test_a_json_file_may_have_the_byte_order_mark_of_windows_programs() -> None:
+    raw = json.dumps(document(commissioning())).encode("utf-8-sig")
+    assert len(parse_document(raw).events) == 1
 
 
 async def test_accepts_the_habits_of_vendors(market: Market) -> None:
