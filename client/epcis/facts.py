@@ -58,6 +58,8 @@ from ledger.supply.naming import is_pack
 from ledger.supply.quality.conditions import terms_of, verdict_of
 
 T = TypeVar("T")
+_GONE: Final = ("destroyed", "retail_sold", "stolen")
+"""The dispositions of goods that cannot have come back. `unknown` only describes a condition."""
 NO_KEYS: Final[Mapping[str, bytes]] = MappingProxyType({})
 UNSPECIFIED: Final = Amount(1, 0, "ZZ")
 """The placeholder for a missing quantity in a report that goods are unusable. The ledger cannot
@@ -182,8 +184,8 @@ def _with_ward(action: SupplyCapture) -> SupplyCapture:
     terms = {*action.conditions, WARD}
     found = terms_of(action.step, action.disposition, action.conditions)
     # The disposition `dispensed` implies a hold too, but is true of all that a ward receives.
-    is_unusable = any(verdict == "hold" and term != "dispensed" for term, verdict in found)
-    if rule_of(action).effect == "receive" and is_unusable:
+    problems = {term for term, verdict in found if verdict == "hold"} - {"dispensed"}
+    if rule_of(action).effect == "receive" and problems and problems.isdisjoint(_GONE):
         terms |= {action.disposition or RETURNED} - {RETURNED}
         return replace(action, disposition=RETURNED, conditions=tuple(sorted(terms)))
     return replace(action, conditions=tuple(sorted(terms))) if can_be_on_ward(action) else action

@@ -34,7 +34,7 @@ from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
 from ledger.schema.goods import NEVER, EventContent, ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, QUANTITIES_MAX, DispenseTag
 from ledger.supply.events.event_context import FUTURE_MS
-from ledger.supply.events.steps import is_given, is_packing, rule_of
+from ledger.supply.events.steps import is_given, is_on_ward, is_packing, rule_of
 from ledger.supply.quality.conditions import DISPOSITIONS
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.queries.evidence import EARLY
@@ -301,7 +301,9 @@ def _stand_ins(
     is_arrival = rule.who in {"receiver", "sender"} and event.may_wait and code in EARLY
     is_moved = rule.effect != "observe" and not is_detail
     amounts = _listed(parsed, "quantityList", "childQuantityList", "inputQuantityList")
-    if (is_arrival and parsed.quantities) or (is_moved and amounts):
+    # A ward's receipt that is no return says that the goods are gone, which holds no others.
+    is_gone = rule.who == "receiver" and is_on_ward(outline) and not parsed.sensor_reports
+    if (is_arrival and parsed.quantities) or ((is_moved or is_gone) and amounts):
         # A final rejection must still be able to hold the quantities, so this needs another ID.
         return (_observation(event, parsed, now_ms, "items", {}),) if has_items else ()
     return (_observation(event, parsed, now_ms, "holding", {"quantityList": amounts}),)

@@ -262,13 +262,18 @@ async def test_damaged_goods_come_back_from_a_ward_on_hold(
         ("non_sellable_other", 4),
         ("dispensed", None),
         ("dispensed expired", 4),
+        ("unknown", 4),
+        ("stolen", None),
+        ("damaged stolen", None),
+        ("destroyed", None),
+        ("retail_sold", None),
     ],
 )
 @pytest.mark.parametrize("ward", [names.party(B), "urn:epc:id:sgln:4012345.00002.0"])
 async def test_a_ward_returns_unusable_goods(
     market: Market, ward: str, terms: str, held: int | None
 ) -> None:
-    """The ward's GLN need not be registered. Goods that are only `dispensed` stay on the ward."""
+    """The ward's GLN need not be registered. Goods that are gone, or only `dispensed`, stay out."""
     await deliver(market)
     await tell(market, "dispense 10")
     source = {"type": SOURCES["ward"], "source": ward}
@@ -277,8 +282,8 @@ async def test_a_ward_returns_unusable_goods(
     if lasting:
         back["persistentDisposition"] = {"set": lasting}
     assert (await send(market, back) == "") == bool(held)
+    assert (await stock(market), await stock(market, "held")) == (10, held or 0)
     if held:
-        assert (await stock(market), await stock(market, "held")) == (10, held)
         await market.settled()
         assert b"differsFromLedger" not in (await market.b.get("/events")).body
 
