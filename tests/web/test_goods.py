@@ -217,6 +217,27 @@ def test_scan_links_to_the_trace_of_the_pack(devices: Devices, pharmacist: str) 
         expect(page.get_by_role("alert")).to_contain_text(sentence)
 
 
+def test_scan_of_a_lot_says_that_part_of_it_is_on_hold(
+    devices: Devices, consortium: Consortium, pharmacist: str
+) -> None:
+    gtin, at_ms = goods.gtin(10_978), 1_700_000_000_000
+    lot, note = goods.lot(gtin, "L"), "Some of this lot is on hold here."
+    consortium.do(MANUFACTURER, "supply", "product", "register", gtin)
+    made = events.making("manufacturer", lot, "10", "", "2039-06-30", at_ms)
+    sent = events.shipping_of_amount("manufacturer", lot, "10", "", "hospital-a", at_ms + 1)
+    capture(consortium, "manufacturer", made, sent)
+    page = devices.open(pharmacist, "goods/scan")
+    for notes, disposition in enumerate(("in_progress", "damaged")):
+        amounts = [{"epcClass": goods.link(lot), "quantity": 5}]
+        receipt = events.receiving("hospital-a", [], at_ms + 2 + notes)
+        receipt |= {"quantityList": amounts, "disposition": disposition}
+        capture(consortium, "hospital-a", receipt)
+        enter(page, f"(01){gtin}(10)L")
+        expect(page.locator(".answer")).to_have_text(YES)
+        expect(page.get_by_text(note)).to_have_count(notes)
+    check(page)
+
+
 def test_scan_shows_an_extension_and_treats_names_as_text(
     devices: Devices, consortium: Consortium, pharmacist: str
 ) -> None:
