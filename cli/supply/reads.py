@@ -25,6 +25,7 @@ ALERTS: Final = {
     "recall.dispensed": "you dispensed recalled goods: see medlock supply recall patients",
     "recall.exported": "outside customers have recalled goods: see medlock supply recall customers",
     "shipment.unannounced": "goods arrived, but their sender has not captured the shipping",
+    "export.reported": "goods that you sold outside the consortium may be unusable: tell the buyer",
     "export.taken_in": "another member took in goods that you sold outside the consortium",
     "intake.contested": "the first member claims goods that the second took in: ask a regulator",
     "intake.upheld": "a regulator upheld the first member's claim: it must capture its file again",

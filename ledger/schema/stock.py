@@ -8,7 +8,7 @@ from chain.codec import Record
 from chain.types import MemberId, Milliseconds, Unsigned
 from ledger.schema.goods import NumberEntry
 from ledger.schema.supply_fields import Amount, Item, LotName, Status
-from ledger.schema.table import MeteredTable, Table, terminated, text, uint64
+from ledger.schema.table import MeteredTable, Table, terminated, text, uint32, uint64
 
 CARD_LINES_MAX: Final = 128
 COUNTS_MAX: Final = 4
@@ -93,11 +93,32 @@ class RouteLine(Record, frozen=True):
 
 
 class RouteLogEntry(Record, frozen=True):
-    """The latest shippings and voidings of unpacked amounts, oldest first. `carried_ms` is the
-    event time of the last shipping of packs or containers with the lot."""
+    """The latest shippings and voidings of unpacked amounts, oldest first."""
 
     lines: Annotated[tuple[RouteLine, ...], Meta(max_length=ROUTE_LINES_MAX)]
-    carried_ms: Milliseconds = 0
+
+
+class DepartureEntry(Record, frozen=True):
+    """One lot of the shipping `event`, whose `receiver` is None if it is outside the consortium.
+    `is_loose` is true if no packs or containers had the lot."""
+
+    lot: LotName
+    at_ms: Milliseconds
+    event: Unsigned
+    receiver: MemberId | None
+    is_loose: bool
+
+
+class LotReportEntry(Record, frozen=True):
+    """A member's `event` that reports a problem with unidentified goods of a lot or product. It may
+    mean what was shipped from `since_ms` on, including unpacked amounts if `loose` is true."""
+
+    name: Item
+    member: MemberId
+    event: Unsigned
+    since_ms: Milliseconds
+    recorded_ms: Milliseconds
+    loose: bool
 
 
 class DeliveryLine(Record, frozen=True):
@@ -385,7 +406,23 @@ PACKED_AMOUNT: Final = Table(
 ROUTE_LOG: Final = Table(
     "route-log/", RouteLogEntry, terminated("sender") + terminated("class") + text("receiver")
 )
-"""What each sender has shipped of a lot to each receiver, for voidings and late reports."""
+"""What each sender has shipped of a lot to each receiver, for voidings."""
+DEPARTURE: Final = Table(
+    "departure/",
+    DepartureEntry,
+    terminated("sender") + terminated("product") + uint64("time") + uint64("event") + text("class"),
+)
+"""Each sender's shippings of a product by event time, so that a search skips the old ones."""
+LOT_REPORT: Final = Table(
+    "lot-report/",
+    LotReportEntry,
+    terminated("product")
+    + uint32("day")
+    + terminated("class")
+    + terminated("member")
+    + uint64("event"),
+)
+"""The reports that do not identify their goods, by the day on which they were recorded."""
 DELIVERY_LOG: Final = Table("delivery-log/", DeliveryLogEntry, terminated("member") + text("class"))
 """What each member was sent and has received of a lot, so that holds find their goods. The
 location of a member's exports has a log too."""

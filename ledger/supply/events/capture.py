@@ -240,6 +240,8 @@ def apply_event(context: EventContext) -> int | None:
         if not implied.is_repeat(context):
             with late.borrowing():
                 _perform(context)
+        elif effect == "ship":
+            shipping.note_departures(context, (), ())
         attaching.update_devices(context)
         context.skipped.clear()
         leaving = leaving_quarantine(context)

@@ -8,6 +8,7 @@ of their own, for which the `receiver` is the location of those exports.
 """
 
 from collections import Counter, defaultdict
+from collections.abc import Iterator
 from itertools import product
 from typing import Final
 
@@ -17,13 +18,13 @@ from ledger.schema.goods import NEVER
 from ledger.schema.stock import (
     DELIVERY_LINES_MAX,
     DELIVERY_LOG,
-    ROUTE_LOG,
     DeliveryLine,
     DeliveryLogEntry,
     HoldLine,
 )
 from ledger.supply.amounts import millionths
 from ledger.supply.delivery_log import oldest_first, share_holds, shipping_times, summarize
+from ledger.supply.departures import departures, may_mean
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.steps import is_export
@@ -39,7 +40,6 @@ from ledger.supply.holdings import (
     routes_to,
     save_held,
 )
-from ledger.supply.naming import is_product
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS
 
@@ -141,24 +141,26 @@ def has_only_returns(context: EventContext, sender: str, receiver: str, lot: str
 
 def receivers_since(
     context: EventContext, sender: str, name: str, since_ms: int, *, loose: bool
-) -> list[tuple[str, str]]:
-    """Lists each (lot, receiver) to which `sender` has shipped packs or containers of the lot or
-    product `name`, from `since_ms` on and in the last three days. With `loose`, unpacked amounts
-    count too. If there are too many routes to search, the list ends with `name` and the sender."""
+) -> Iterator[str]:
+    """Yields each member to which `sender` has shipped packs or containers of the lot or product
+    `name`, from `since_ms` on and in the last three days. With `loose`, unpacked amounts count too.
+    If there are too many shippings to search, the last member is the sender."""
     state, since_ms = context.state, max(since_ms, context.now_ms - LATE_MS)
-    found = list[tuple[str, str]]()
-    assert state.meter is not None, "only events search routes"
-    prefix = ROUTE_LOG.prefix_for(sender, name)
-    for key, log in state.scan(prefix[:-1] if is_product(name) else prefix, ROUTE_LOG):
+    found = set[str]()
+    assert state.meter is not None, "only events search shippings"
+    for sent in departures(state, sender, name, since_ms):
         if is_nearly_spent(state, context.action):  # A rejection would lose the report.
-            return [*found, (name, sender)]
+            yield sender
+            return
         state.meter.spend(1)
-        times = [log.carried_ms, *(it.at_ms for it in log.lines if loose and it.sent > 0)]
-        if max(times) >= since_ms:
+        if (
+            sent.receiver
+            and sent.receiver not in found
+            and may_mean(state, sent, name, loose=loose)
+        ):
             state.meter.spend(_RECEIVER_COST)
-            _, lot, receiver = key.decode().split("\0")
-            found.append((lot, receiver))
-    return found
+            found.add(sent.receiver)
+            yield sent.receiver
 
 
 def is_overtaken(context: EventContext, sender: str, lot: str, count: int, sent_ms: int) -> bool:
@@ -400,7 +402,7 @@ class _Deliveries:
         if (short := log.held() - loose) > 0:
             log.append(HoldLine(context.at_ms, 0, loose, context.number))
             since_ms = min((lines[it].at_ms for it in shares if lines[it].held), default=NEVER)
-            for _, buyer in receivers_since(context, member, lot, since_ms, loose=True):
+            for buyer in receivers_since(context, member, lot, since_ms, loose=True):
                 alert_corrected(context, buyer, lot, is_loss=False, sender=member)
             if member != context.organization:  # The event took the goods that stood in for these.
                 goods = context.goods(lot, short)

@@ -6,6 +6,7 @@ state entries are not updated.
 """
 
 from collections import Counter
+from collections.abc import Iterable
 from typing import Final
 
 from msgspec.structs import replace
@@ -26,6 +27,7 @@ from ledger.schema.stock import (
     ROUTE_LINES_MAX,
     ROUTE_LOG,
     CardLine,
+    DepartureEntry,
     RouteLine,
     RouteLogEntry,
 )
@@ -33,11 +35,13 @@ from ledger.schema.supply_fields import Amount
 from ledger.state import Overlay
 from ledger.succession import check_not_former
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
+from ledger.supply.departures import note_departure
 from ledger.supply.dispensings import add_dispensing
 from ledger.supply.events.delivering import note_reversal, note_shipping
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.finishing import finish_all
 from ledger.supply.holdings import ask_for_count, in_transit
+from ledger.supply.quality.roles import classes_in
 from ledger.supply.tallies import Tally
 
 TRANSIT_MS: Final = 7 * DAY_MS
@@ -50,7 +54,10 @@ def ship(context: EventContext) -> None:
     """Ships items and amounts to the named receiver, or exports them out of the consortium."""
     receiver = context.action.receiver
     if receiver is None:
-        add_dispensing(context, finish_all(context, "exported"))
+        sold = finish_all(context, "exported")
+        add_dispensing(context, sold)
+        has_items = context.action.items or context.action.parent
+        note_departures(context, sold.classes() if has_items else (), sold.classes())
         return
     if ORGANIZATION.get(context.state, receiver) is None:
         raise Rejected("supply.unknown_receiver", "receiver")
@@ -76,16 +83,23 @@ def ship(context: EventContext) -> None:
     _open(context, receiver, count, carried, loose)
 
 
+def note_departures(context: EventContext, carried: Iterable[str], loose: Iterable[str]) -> None:
+    """Notes the lots that the event ships, even if later events have moved their goods on."""
+    state, receiver = context.state, context.action.receiver
+    passed = [lot for it in context.passed for lot in classes_in(state, it, context.known(it))]
+    lots = dict.fromkeys(loose, True) | dict.fromkeys([*carried, *passed], False)
+    context.check_lots(len(lots))
+    for lot, is_loose in lots.items():
+        entry = DepartureEntry(lot, context.at_ms, context.number, receiver, is_loose)
+        note_departure(state, context.organization, entry)
+
+
 def _open(context: EventContext, receiver: str, count: int, carried: Tally, loose: Tally) -> None:
     number, state = context.number, context.state
-    carried_lots = carried.classes()
+    note_departures(context, carried.classes(), loose.classes())
     carried.add(loose.contents())
     contents = carried.contents()
     context.check_lots(len(contents))
-    for lot in carried_lots:
-        log = ROUTE_LOG.get(state, context.organization, lot, receiver) or RouteLogEntry(())
-        log = replace(log, carried_ms=max(log.carried_ms, context.at_ms))
-        ROUTE_LOG.put(state, context.organization, lot, receiver, entry=log)
     due_ms = context.action.due_ms
     if due_ms is None:
         due_ms = context.now_ms + TRANSIT_MS
@@ -104,8 +118,7 @@ def log_route(context: EventContext, sender: str, receiver: str, loose: Tally, s
     them back if `sign` is -1. Dates the route's voidings again on the sender's stock card."""
     for lot, count in loose.amounts.items():
         key = context.state, sender, lot, receiver
-        log = ROUTE_LOG.get(*key) or RouteLogEntry(())
-        lines = log.lines
+        lines = (ROUTE_LOG.get(*key) or RouteLogEntry(())).lines
         sent = Counter({it.at_ms: it.sent for it in lines})
         before, own_ms = _backdated(sent), context.action.event_time_ms
         sent[own_ms] += sign * count
@@ -120,7 +133,7 @@ def log_route(context: EventContext, sender: str, receiver: str, loose: Tally, s
             if change:
                 context.note(sender, lot, CardLine(at_ms, change))
         lines = tuple([RouteLine(*it) for it in sorted(sent.items()) if it[1]])
-        ROUTE_LOG.put(*key, entry=replace(log, lines=lines[-ROUTE_LINES_MAX:]))
+        ROUTE_LOG.put(*key, entry=RouteLogEntry(lines[-ROUTE_LINES_MAX:]))
 
 
 def _backdated(sent: Counter[int]) -> Counter[int]:

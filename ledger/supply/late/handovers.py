@@ -4,18 +4,23 @@ A *handover* is an event that gave a container to a patient or an outside custom
 """
 
 from collections.abc import Iterable
+from itertools import product
 from typing import Final
 
 from ledger.schema.goods import DISPENSING, EXPORT, Content, DispensingEntry
+from ledger.schema.stock import DepartureEntry
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
+from ledger.supply.departures import note_departure
 from ledger.supply.dispensings import bounded
-from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.event_context import EventContext, alert_corrected
+from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
 from ledger.supply.events.transforming import add_inputs
 from ledger.supply.late.fillings import amounts_at
 from ledger.supply.lineage import add_sources
-from ledger.supply.naming import ANY_GOODS
+from ledger.supply.naming import ANY_GOODS, names_in
+from ledger.supply.quality.roles import classes_in
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import Move
 
@@ -59,6 +64,24 @@ def add_contents(
                 continue  # The handover has counted it already.
             if all(it > handover or it.stays_in(container) for it in timeline.after(item, at_ms)):
                 given.add(goods_at(context, item, handover.at_ms))
+
+
+def add_to_shippings(context: EventContext, container: str, amounts: Tally) -> None:
+    """Lets reports by lot follow the items and `amounts` of a packing into the later shippings of
+    their `container`."""
+    state, moves = context.state, context.timeline.moves_since(container, context.at_ms)
+    assert state.meter is not None, "only events pack goods"
+    if shippings := [it for it in moves if it.effect == "ship"]:
+        items = names_in(context.action.items)
+        packed = [lot for it in items for lot in classes_in(state, it, context.known(it))]
+        for move, lot in product(shippings, dict.fromkeys([*packed, *amounts.classes()])):
+            if is_nearly_spent(state, context.action):  # A rejection would lose the packing.
+                alert_corrected(context, context.organization, container, is_loss=False)
+                return
+            state.meter.spend(_ENTRY_COST)
+            receiver = None if move.status == "exported" else move.holder
+            entry = DepartureEntry(lot, move.at_ms, move.number, receiver, is_loose=False)
+            note_departure(state, move.member, entry)
 
 
 def update_indexes(context: EventContext) -> None:

@@ -38,7 +38,7 @@ from ledger.supply.events.shipping import TRANSIT_MS, new_shipment, write_shipme
 from ledger.supply.events.steps import IN_STOCK, RETURNED, is_ending, rule_of
 from ledger.supply.histories import NO_HISTORY, latest, numbers_between
 from ledger.supply.inquiries import contradiction_kinds, has_inquiry, open_inquiry
-from ledger.supply.late.handovers import add_contents
+from ledger.supply.late.handovers import add_contents, add_to_shippings
 from ledger.supply.late.relocating import (
     Place,
     holder_of,
@@ -341,6 +341,7 @@ def _note_packed(context: EventContext) -> None:
         if each.item_class not in context.unmatched:
             amounts.add_amount(each.item_class, each.amount)
     add_contents(context, parent, context.at_ms, names_in(context.action.items), amounts)
+    add_to_shippings(context, parent, amounts)
     times = [
         max(context.known(it).dated_ms, context.container(it).ahead_ms) for it in context.passed
     ]

@@ -32,10 +32,12 @@ from ledger.schema.stock import (
     DRAWN,
     DRAWS_MAX,
     HOLD_LINES_MAX,
+    LOT_REPORT,
     UNMATCHED,
     CardEntry,
     HoldLine,
     HoldLogEntry,
+    LotReportEntry,
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
@@ -43,6 +45,7 @@ from ledger.supply.cards import balance_at, credit, held_surplus, past_stock
 from ledger.supply.contradictions import long_timeline
 from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
 from ledger.supply.debts import pledge
+from ledger.supply.departures import forget_report, report_key
 from ledger.supply.events.delivering import (
     has_only_returns,
     held_intakes,
@@ -97,8 +100,7 @@ def hold_unmatched(context: EventContext) -> None:
         name = quantity.item_class
         context.unmatched.append(name)
         _await_goods(context, quantity)
-        for sent, receiver in _shipped_since(context, quantity):
-            alert_corrected(context, receiver, sent, is_loss=False)
+        _note_report(context, quantity)
         if QUARANTINE.get(context.state, name, request.author) is None:
             impose(request, name, "custodian", adverse_term(action) or "temperature", None)
         if (lot := lot_of(context.state, name)) is not None:
@@ -106,13 +108,18 @@ def hold_unmatched(context: EventContext) -> None:
             LOT.put(context.state, name, entry=replace(lot, history=history))
 
 
-def _shipped_since(context: EventContext, quantity: ClassQuantity) -> list[tuple[str, str]]:
-    """Lists the (lot, receiver) of the shipments that a late report of `quantity` may mean, and
-    that its hold cannot follow. The hold log follows unpacked amounts in the report's unit."""
+def _note_report(context: EventContext, quantity: ClassQuantity) -> None:
+    """Notes a report, so that alerts can follow its goods (`ledger.supply.departures`)."""
+    name, member, now_ms = quantity.item_class, context.organization, context.now_ms
+    since_ms, loose = max(context.found_ms, now_ms - LATE_MS), not _is_logged(context, quantity)
+    entry = LotReportEntry(name, member, context.number, since_ms, now_ms, loose)
+    LOT_REPORT.put(context.state, *report_key(name, member, context.number, now_ms), entry=entry)
+
+
+def _is_logged(context: EventContext, quantity: ClassQuantity) -> bool:
+    """Returns True if the hold log follows the unpacked amounts that a report may mean."""
     lot = lot_of(context.state, quantity.item_class)
-    is_logged = bool(lot and lot.amount and lot.unit == quantity.amount.unit)
-    member, name = context.organization, quantity.item_class
-    return receivers_since(context, member, name, context.found_ms, loose=not is_logged)
+    return bool(lot and lot.amount and lot.unit == quantity.amount.unit)
 
 
 def _await_goods(context: EventContext, quantity: ClassQuantity) -> None:
@@ -254,6 +261,7 @@ def _match(context: EventContext, member: str, lot: str) -> None:
             freed = _end_holds(context, member, lot, needed)
             _review_freed(context, lot, freed + routes_from(context.state, lot, member))
         for line in known.lines:
+            forget_report(context.state, lot, member, line.caused_by or 0)
             HoldLog(context.state, lot, member).drop(line.caused_by)
             goods = context.goods(lot, line.change)
             _hold_as_of(context, member, goods, line.at_ms, line.delivered_ms)
@@ -426,7 +434,8 @@ def may_be_gone(context: EventContext, quantity: ClassQuantity) -> bool:
     had = balance_at(context.card(member, name), context.at_ms).stock
     used = sum([millionths(it.amount) for it in found if it.amount])
     is_used = any(it.pieces for it in found) or 0 < had <= used
-    return is_used or bool(_shipped_since(context, quantity))
+    loose = not _is_logged(context, quantity)
+    return is_used or any(receivers_since(context, member, name, context.found_ms, loose=loose))
 
 
 def _can_take(context: EventContext, quantity: ClassQuantity) -> bool:

@@ -50,13 +50,14 @@ from ledger.schema.stock import (
     COUNTED,
     DEBT_PARTY,
     DEBTS,
+    LOT_REPORT,
     RECOUNT,
     CardEntry,
     Debt,
     Draw,
 )
 from ledger.schema.table import time_bytes
-from ledger.state import Overlay, StateReader, decoded
+from ledger.state import Overlay, ScannedState, StateReader, decoded
 from ledger.supply.cards import (
     balance_at,
     balance_of,
@@ -67,6 +68,7 @@ from ledger.supply.cards import (
 )
 from ledger.supply.contradictions import long_timeline, members_at_odds
 from ledger.supply.custody import custody_of, lot_for
+from ledger.supply.departures import reach_of
 from ledger.supply.events.receiving import shipping_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import parts_of
@@ -123,6 +125,7 @@ SupplyAlertKind = Literal[
     "recall.dispensed",
     "recall.exported",
     "recall.unclear",
+    "export.reported",
     "export.taken_in",
     "intake.contested",
     "intake.upheld",
@@ -150,6 +153,8 @@ SupplyAlertKind = Literal[
 - `recall.…`: how recalled goods affect the member. `recall.dispensed` and `recall.exported` last
   until it acknowledges the recall. `recall.unclear` means that there are too many lots to check,
   or that the medical records cannot be searched.
+- `export.reported`: in the last 30 days, the member in the details reported a problem that may
+  concern goods of a lot that this one has shipped out of the consortium
 - `export.taken_in`: in the last 30 days, another member brought back goods that this one had
   shipped out of the consortium
 - `intake.…`: an open claim, shown to both members and to regulators. The details are the claimant,
@@ -534,38 +539,42 @@ def _inquiries(
             key = row[0]
             yield key[len(prefix) : -1].decode()
 
-    lists = (filed(kind, it) for kind in kinds for it in _subjects(view, kind, sees_all=sees_all))
+    def subjects(kind: InquiryKind) -> Iterator[str]:
+        is_all = sees_all or (concerns_regulators(kind) and _is_regulator(view))
+        past = concerns_past_holders(kind)
+        return _subjects(view, INQUIRY.prefix_for(kind), past=past, sees_all=is_all)
+
+    lists = (filed(kind, it) for kind in kinds for it in subjects(kind))
     return (name for name, _ in groupby(merge(*lists)))
 
 
-def _subjects(view: View, kind: InquiryKind, *, sees_all: bool) -> Iterator[str]:
-    """Yields the member's subjects that have open inquiries. It skips ahead in all sorted lists, so
-    the shorter ones determine the cost."""
-    prefix, after = INQUIRY.prefix_for(kind), b""
-    sees_all = sees_all or (concerns_regulators(kind) and _is_regulator(view))
+def _subjects(view: View, prefix: bytes, *, past: bool, sees_all: bool = False) -> Iterator[str]:
+    """Yields the member's subjects that have entries under `prefix`, including `past` ones if that
+    is true. It skips ahead in all sorted lists, so the shorter ones determine the cost."""
+    after = b""
     while row := next(iter(view.state.scan(prefix, after)), None):
         subject = row[0][len(prefix) :].partition(b"\0")[0].decode()
-        if sees_all or _is_own(view, kind, subject):
+        if sees_all or _is_own(view, subject, past=past):
             yield subject
-            after = INQUIRY.prefix_for(kind, subject) + b"\xff"
-        elif following := _next_own(view, kind, subject):
-            after = INQUIRY.prefix_for(kind, following)
+            after = prefix + subject.encode() + b"\0\xff"
+        elif following := _next_own(view, subject, past=past):
+            after = prefix + following.encode() + b"\0"
         else:
             return
 
 
-def _is_own(view: View, kind: InquiryKind, subject: str) -> bool:
+def _is_own(view: View, subject: str, *, past: bool) -> bool:
     is_listed = view.subjects[bisect(view.subjects, subject) - 1] == subject
     if is_listed or wider_class(subject) in view.products:
         return True
-    return concerns_past_holders(kind) and has_had(decoded(view.state), view.member, subject)
+    return past and has_had(decoded(view.state), view.member, subject)
 
 
-def _next_own(view: View, kind: InquiryKind, subject: str) -> str | None:
+def _next_own(view: View, subject: str, *, past: bool) -> str | None:
     """Returns the first of the member's subjects, or of their products, after `subject`."""
     position = bisect(view.subjects, subject)
     following = view.subjects[position : position + 1]
-    if concerns_past_holders(kind):
+    if past:
         following += islice(sources_of(view.state, view.member, subject.encode()), 1)
     return min(following, default=None)
 
@@ -660,6 +669,31 @@ def _corrections(view: View, after: bytes) -> Found:
         lot, sender = key[len(prefix) :].decode("ascii").split("\0")
         alert = SupplyAlert("shipment.corrected", lot, CORRECTED.decode(raw).at_ms, (sender,))
         yield key, (alert,) if view.at_ms < alert.since_ms + CORRECTED_MS else ()
+
+
+def _lot_reports(view: View, after: bytes) -> Found:
+    """Yields the alerts of reports that may mean goods which the member has got or exported. One
+    member's reports of a lot on one day count as one, so that repeating them adds no alerts."""
+    state, first_day = ScannedState(view.state), max(view.at_ms - CORRECTED_MS, 0) // DAY_MS
+    for product in _subjects(view, LOT_REPORT.prefix, past=True):
+        start = max(after, LOT_REPORT.prefix_for(product, first_day))
+        rows = state.scan(LOT_REPORT.prefix_for(product), LOT_REPORT, start)
+        for stem, group in groupby(rows, lambda it: it[0][:-TIME_BYTES]):
+            reports = [entry for _, entry in group]
+            reach, last = reach_of(state, reports), reports[-1]
+            found: dict[SupplyAlertKind, list[tuple[str, str]]] = {
+                "shipment.corrected": reach.received,
+                "export.reported": reach.exported,
+            }
+            own = (
+                SupplyAlert(kind, lot, last.recorded_ms, (last.member,))
+                for kind, pairs in found.items()
+                for lot, member in pairs
+                if member == view.member and view.at_ms < last.recorded_ms + CORRECTED_MS
+            )
+            yield stem + b"\xff", tuple(own)
+            # The search counts toward the page's limit.
+            yield from [(stem + b"\xff", ())] * (len(reports) - 1 + reach.read)
 
 
 def _recounts(view: View, after: bytes) -> Found:
@@ -769,6 +803,7 @@ _SOURCES: Final[tuple[Source, ...]] = (
     _debts,
     _contradictions,
     _corrections,
+    _lot_reports,
     _recounts,
     _expired,
     _verifications,

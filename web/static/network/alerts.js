@@ -14,7 +14,7 @@ const EVERY_MS = 15_000;
 const BLOCKS_BACK = 1000;
 const ATTEMPTS_SHOWN = 50;
 const UNANNOUNCED = "shipment.unannounced";
-const ABOUT_A_LOT = new Set(["shipment.corrected", "shipment.unbacked"]);
+const ABOUT_A_LOT = new Set(["export.reported", "shipment.corrected", "shipment.unbacked"]);
 const GOODS_SHOWN = 3;
 
 /** @param {PageProps} props */

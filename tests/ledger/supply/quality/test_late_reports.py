@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from chain.types import DAY_MS, MINUTE_MS
 from ledger.schema.goods import RECENT_EVENTS_MAX, ProductRegister, SupplyCapture
-from ledger.schema.stock import ROUTE_LOG, RouteLogEntry
+from ledger.schema.stock import DEPARTURE, DepartureEntry
 from ledger.schema.supply_fields import LotFacts, Reading
 from ledger.state import decoded
 from ledger.supply.custody import custody_of, holds_in
@@ -712,14 +712,142 @@ def test_a_delivery_before_an_unmatched_report_is_held_for_an_earlier_problem(
     assert trip.custody(ITEMS["K"]).holds
 
 
-def test_too_many_shipments_lose_no_report() -> None:
+def _shipped(trip: Trip, at_ms: int, count: int) -> None:
+    """Adds the hospital's shippings of `count` lots."""
+    rows = {}
+    for name in (lot(f"{it}", VACCINE) for it in range(count)):
+        key = DEPARTURE.key("hospital", f"01/{VACCINE}", at_ms, 1, name)
+        rows[key] = DEPARTURE.encode(DepartureEntry(name, at_ms, 1, "pharmacy", is_loose=False))
+    trip.state = DictState(dict(trip.state.scan(b"")) | rows)
+
+
+def test_a_report_by_lot_does_not_pay_for_its_members_shippings() -> None:
     trip = Trip(f"{STOCKED}, H inspecting product damaged")
     assert trip.play([0, 1]) == []
-    sent = ROUTE_LOG.encode(RouteLogEntry((), trip.timestamp_ms))
-    routes = (ROUTE_LOG.key("hospital", lot(f"{it}", VACCINE), "pharmacy") for it in range(16_000))
-    trip.state = DictState(dict(trip.state.scan(b"")) | dict.fromkeys(routes, sent))
-    assert trip.accepts(2, heavy=True)
-    assert trip.alerted("hospital") == {"quarantine", "shipment.corrected"}
+    _shipped(trip, trip.timestamp_ms, 16_000)
+    assert trip.accepts(2)
+    assert trip.alerted("hospital") == {"quarantine"}
+
+
+def test_a_report_of_goods_that_have_left_skips_old_shippings() -> None:
+    trip = Trip(f"{STOCKED}, H inspecting product damaged, H shipping a b W, W receiving a b")
+    assert trip.play([0, 1, 3, 4]) == []
+    _shipped(trip, trip.timestamp_ms - 4 * DAY_MS, 16_000)
+    assert trip.accepts(2)
+    assert "shipment.corrected" in trip.alerted("wholesaler")
+
+
+@pytest.mark.parametrize(
+    ("start", "onward", "last"),
+    [
+        (STOCKED, "H shipping a returned W, W shipping a returned M, M receiving a returned", "M"),
+        (STOCKED, "H shipping a b returned W, W receiving a b, W shipping a returned M", "M"),
+        (
+            f"{STOCKED}, H packing K a b",
+            "H shipping K returned W, W unpacking K, W shipping a returned M",
+            "M",
+        ),
+        (
+            STOCKED,
+            "H shipping a returned W, W shipping a returned M, M shipping a returned W",
+            "W",
+        ),
+        (
+            f"{STOCKED}, H packing K a",
+            "H shipping K returned W, W shipping K returned H, H shipping K returned M",
+            "M",
+        ),
+    ],
+)
+@pytest.mark.parametrize("report", ["lot", "product"])
+def test_a_report_by_lot_reaches_the_last_holder(
+    start: str, onward: str, last: str, report: str
+) -> None:
+    known = len(start.split(", "))
+    for order in permutations(range(known, known + 4)):
+        trip = Trip(f"{start}, H inspecting {report} damaged, {onward}")
+        assert trip.play([*range(known), *order]) == [], order
+        is_told = "shipment.corrected" in trip.alerted(MEMBERS[last])
+        assert is_told or trip.custody(PACKS["a"]).holds, order
+
+
+@pytest.mark.parametrize(
+    ("history", "order", "told"),
+    [
+        ("*, H shipping a W, W shipping a M", "120", "WM"),
+        ("*, H shipping a W, W receiving a, W shipping a M", "1203", "WM"),
+        ("*, H shipping a W, W shipping c M", "120", "W"),  # W has not touched `a`.
+        ("*, H shipping a W, H void_shipping a W, W shipping c M", "1230", "W"),
+        ("*, H shipping a W, H declaring 1, W shipping c M", "1230", ""),
+        ("*, W shipping c M, H shipping a W, W receiving a", "1230", "W"),
+        ("*, H shipping a W, W receiving a, W shipping x M", "1230", "W"),
+        ("*, H shipping a returned W, W receiving a, W shipping c M", "0123", ""),  # `a` is held.
+        ("H shipping a W, *, W receiving a, W shipping a M", "0231", "WM"),
+        ("H shipping a W, W receiving a, *, W shipping a M", "0132", ""),
+        ("*, H shipping a", "10", "h"),
+        ("*, H shipping a returned", "01", "h"),
+        ("H shipping a, *", "01", ""),
+        ("*, H shipping a W, W shipping a", "120", "Ww"),
+        ("*, H shipping a W, W receiving a, W shipping a", "1203", "Ww"),
+    ],
+)
+def test_who_is_told_of_a_report_by_lot(history: str, order: str, told: str) -> None:
+    """`*` is the report. Members in lower case must tell their outside customers."""
+    history = history.replace("*", "H inspecting lot damaged")
+    trip = Trip(f"{STOCKED}, M shipping c x W, W receiving c x, {history}")
+    assert trip.play([0, 1, 2, 3, *(4 + int(it) for it in order)]) == []
+    for days, expected in ((0, told), (30, "")):
+        trip.pass_time(days * DAY_MS)
+        found = {it: trip.alerted(name) for it, name in MEMBERS.items()}
+        got = {it for it in found if "shipment.corrected" in found[it]}
+        assert got | {it.lower() for it in found if "export.reported" in found[it]} == {*expected}
+    assert not trip.custody(PACKS["c"]).holds
+
+
+@pytest.mark.parametrize(
+    ("history", "order", "member"),
+    [
+        ("H packing K a, *, H shipping K W, W receiving K, W shipping K M", "20341", "M"),
+        ("H packing K a, *, H shipping K W, W receiving K, W shipping K M", "23041", "M"),
+        (
+            "H packing K a, *, H shipping K W, W unpacking K a, W shipping K H, H receiving K",
+            "054321",
+            "W",
+        ),
+    ],
+)
+def test_a_report_by_lot_follows_other_late_events(history: str, order: str, member: str) -> None:
+    history = history.replace("*", "H inspecting lot damaged")
+    trip = Trip(f"M shipping a b x H, H receiving a b x, H packing K x, {history}")
+    assert trip.play([0, 1, 2, *(3 + int(it) for it in order)]) == []
+    found = alerts(trip.state, MEMBERS[member], trip.timestamp_ms, 10).alerts
+    assert ("shipment.corrected", lot(gtin=VACCINE), trip.timestamp_ms, ("hospital",)) in found
+
+
+@pytest.mark.parametrize(("days", "is_told"), [(2, True), (4, False)])
+def test_a_receiver_passes_a_reports_alert_on_for_three_days(days: int, is_told: bool) -> None:
+    trip = Trip(f"{STOCKED}, H inspecting lot damaged, H shipping a W, W receiving a")
+    assert trip.play([0, 1, 3, 4, 2]) == []
+    trip.pass_time(days * DAY_MS)
+    sent = trip.event("object", "OBSERVE", "shipping", [PACKS["a"]], receiver="pharmacy")
+    assert trip.capture("wholesaler", replace(sent, event_time_ms=trip.timestamp_ms)).ok
+    assert ("shipment.corrected" in trip.alerted("pharmacy")) == is_told
+
+
+def test_repeating_a_report_by_lot_adds_no_alerts() -> None:
+    trip = Trip(f"{STOCKED}, H inspecting lot damaged, H inspecting lot damaged, H shipping a W")
+    assert trip.play([0, 1, 4, 2, 3]) == []
+    found = alerts(trip.state, "wholesaler", trip.timestamp_ms, 10).alerts
+    assert [it.details for it in found if it.kind == "shipment.corrected"] == [("hospital",)]
+
+
+def test_a_report_that_is_matched_alerts_no_receiver_of_cases() -> None:
+    start = "M packing K 5, M shipping K H, H receiving K, M shipping 5 H, H receiving 5"
+    trip = Trip(f"{start}, H inspecting 5 damaged, H shipping K W")
+    assert trip.play([0, 1, 2, 6, 5], waits_end=True) == []
+    assert "shipment.corrected" in trip.alerted("wholesaler")
+    assert trip.play([3, 4]) == []
+    assert "shipment.corrected" not in trip.alerted("wholesaler")
 
 
 def test_a_products_label_cannot_block_a_report() -> None:

@@ -163,6 +163,19 @@ def taken_in(chain: SupplyHarness, number: int) -> Iterator[None]:
     yield
 
 
+def reported_by_lot(chain: SupplyHarness, number: int) -> Iterator[None]:
+    name, at_ms = str(number), chain.timestamp_ms
+    assert chain.commission("manufacturer", pack(name), lot=name).ok
+    assert chain.ship("manufacturer", "hospital", pack(name), event_time_ms=at_ms + 1).ok
+    fields: dict[str, Any] = {
+        "quantities": quantities((lot(name), 1, 0, "")),
+        "event_time_ms": at_ms,
+    }
+    assert chain.observe("manufacturer", "inspecting", disposition="damaged", **fields).ok
+    assert chain.submit("manufacturer-admin", quarantine_lift(lot(name), "manufacturer")).ok
+    yield
+
+
 def expiring(after_ms: int) -> Cause:
     def cause(chain: SupplyHarness, number: int) -> Iterator[None]:
         name, expires_ms = str(number), chain.timestamp_ms + after_ms
@@ -255,6 +268,7 @@ ROWS = {
     ),
     "_contradictions": Row(copied),
     "_corrections": Row(story("H shipping 5 P, H void_shipping 5 P, P dispensing 3", "021")),
+    "_lot_reports": Row(reported_by_lot, lasts=True),
     "_recounts": Row(
         story(
             "H packing case 5, H packing tote 5, H dispensing 1, H shipping case P, "
@@ -275,6 +289,7 @@ ROWS = {
 SKIPPING_READS = dict.fromkeys(("_suspects", "_excursions", "_quarantines", "_claims"), 5) | {
     "_suspects in dispute": 7,
     "_contradictions": 9,
+    "_lot_reports": 5,
 }
 """What it costs to skip over any number of others' inquiries to the member's own subjects."""
 

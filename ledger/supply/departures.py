@@ -1,0 +1,117 @@
+"""Finds who may have got the goods of a report that names them only by lot or product.
+
+Such a report cannot hold what has already left. Events only note the report and each shipping, and
+alerts follow the shippings from there. That gives the same result in any order of arrival, and no
+event pays for the search.
+"""
+
+from collections.abc import Iterator
+from heapq import heappop, heappush
+from typing import NamedTuple
+
+from chain.types import DAY_MS
+from ledger.schema.goods import EVENT, SHIPMENT
+from ledger.schema.stock import DEPARTURE, LOT_REPORT, DepartureEntry, LotReportEntry
+from ledger.state import EntryScanner, Overlay
+from ledger.supply.custody import lot_of
+from ledger.supply.naming import is_product, wider_class
+from ledger.supply.quality.onsets import CLOCK_ERROR_MS
+from ledger.supply.timeline import LATE_MS, time_of
+
+
+def note_departure(state: Overlay, sender: str, entry: DepartureEntry) -> None:
+    key = sender, wider_class(entry.lot), entry.at_ms, entry.event, entry.lot
+    DEPARTURE.put(state, *key, entry=entry)
+
+
+def departures(
+    state: EntryScanner, sender: str, name: str, since_ms: int
+) -> Iterator[DepartureEntry]:
+    """Yields what `sender` has shipped from `since_ms` on of all lots of the product of `name`."""
+    prefix = DEPARTURE.prefix_for(sender, wider_class(name))
+    start = DEPARTURE.prefix_for(sender, wider_class(name), since_ms)
+    return (entry for _, entry in state.scan(prefix, DEPARTURE, start))
+
+
+def may_mean(state: EntryScanner, sent: DepartureEntry, name: str, *, loose: bool) -> bool:
+    """Returns True if a shipping had packs or containers of the lot or product `name`, and has not
+    been withdrawn. With `loose`, unpacked amounts count too."""
+    if not (is_product(name) or sent.lot == name) or (sent.is_loose and not loose):
+        return False
+    event = EVENT.get(state, sent.event)
+    return event is None or event.error is None
+
+
+def report_key(
+    name: str, member: str, number: int, recorded_ms: int
+) -> tuple[str, int, str, str, int]:
+    """Returns the key in `LOT_REPORT` of a member's event about the lot or product `name`."""
+    return wider_class(name), recorded_ms // DAY_MS, name, member, number
+
+
+def forget_report(state: Overlay, name: str, member: str, number: int) -> None:
+    """Ends the alerts of a report that has turned out to mean unpacked goods in stock."""
+    if event := EVENT.get(state, number):
+        LOT_REPORT.put(state, *report_key(name, member, number, event.recorded_ms), entry=None)
+
+
+class Reach(NamedTuple):
+    """The (lot, member) pairs that have `received` or `exported` goods that a report may mean, and
+    how many shippings were `read` to find them."""
+
+    received: list[tuple[str, str]]
+    exported: list[tuple[str, str]]
+    read: int
+
+
+def reach_of(state: EntryScanner, reports: list[LotReportEntry]) -> Reach:
+    """Follows the goods of one member's `reports` about a lot or product, given oldest first."""
+    last, loose = reports[-1], any(it.loose for it in reports)
+    received, exported = dict[tuple[str, str], None](), dict[tuple[str, str], None]()
+    # The search starts at the reporter, and takes each receiver once, at its earliest delivery.
+    waiting = [(min(it.since_ms for it in reports), False, last.name, last.member)]
+    followed, read = set[tuple[bool, str, str]](), 0
+    while waiting:
+        since_ms, is_onward, name, sender = heappop(waiting)
+        if (is_onward, name, sender) in followed:
+            continue
+        followed.add((is_onward, name, sender))
+        # A receiver needs time to act on its alert, but must not pass it on for weeks.
+        before_ms, after_ms = (CLOCK_ERROR_MS, LATE_MS) if is_onward else (LATE_MS, CLOCK_ERROR_MS)
+        for sent in departures(state, sender, name, max(since_ms - before_ms, 0)):
+            if sent.at_ms > last.recorded_ms + after_ms:
+                break
+            read += 1
+            if not may_mean(state, sent, name, loose=loose or is_onward):
+                continue
+            if not (is_onward or _has_escaped(state, sent, since_ms, last)):
+                continue
+            if sent.receiver is None:
+                exported[sent.lot, sender] = None
+            else:
+                received[sent.lot, sent.receiver] = None
+                if _may_have_arrived(state, sent):
+                    heappush(waiting, (max(sent.at_ms, since_ms), True, sent.lot, sent.receiver))
+    return Reach(list(received), list(exported), read)
+
+
+def _has_escaped(
+    state: EntryScanner, sent: DepartureEntry, since_ms: int, report: LotReportEntry
+) -> bool:
+    """Returns True if the reporter still had a shipping's goods at `since_ms`, or had them on their
+    way, and its quarantine has not gone along with them."""
+    if sent.at_ms >= since_ms:
+        is_outside = sent.receiver is None and sent.at_ms <= report.recorded_ms
+        return is_outside or sent.event < report.event
+    shipment = SHIPMENT.get(state, sent.event)
+    numbers = (it for it in (shipment.received if shipment else ()) if it < report.event)
+    return any((it := EVENT.get(state, each)) and time_of(it) >= since_ms for each in numbers)
+
+
+def _may_have_arrived(state: EntryScanner, sent: DepartureEntry) -> bool:
+    """Returns False for packs that their receiver has not touched. Shipping them on would imply
+    their receipt, which is not true of goods without serial numbers."""
+    shipment, lot = SHIPMENT.get(state, sent.event), lot_of(state, sent.lot)
+    if shipment is None or lot is None or lot.amount is not None or not shipment.shipped:
+        return True
+    return bool(shipment.received) or not (shipment.void or shipment.open == shipment.shipped)
