@@ -154,6 +154,8 @@ def supply_scenario(chain: SupplyHarness) -> None:
     assert chain.receive("hospital", two).ok
     assert chain.pack("hospital", "urn:tote", two).ok
     assert chain.dispense("hospital", two).ok
+    vague = quantities((lot("owed"), 1, 0, "KGM"))
+    assert chain.observe("pharmacy", "inspecting", quantities=vague, disposition="damaged").ok
     assert chain.capture("hospital", chain.event("transformation", None, "x", binding=False)).ok
     chain.recall(pack("faulty"))
     assert chain.commission("manufacturer", pack("sold")).ok

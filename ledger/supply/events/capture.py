@@ -237,11 +237,7 @@ def apply_event(context: EventContext) -> int | None:
         late.add_absent()
         if effect in _REMOVING:
             apply_verdict(context)
-        if not implied.is_repeat(context):
-            with late.borrowing():
-                _perform(context)
-        elif effect == "ship":
-            shipping.note_departures(context, (), ())
+        _perform_unless_repeated(context, late)
         attaching.update_devices(context)
         context.skipped.clear()
         leaving = leaving_quarantine(context)
@@ -259,6 +255,15 @@ def apply_event(context: EventContext) -> int | None:
         transforming.record(context)
     finishing.index_stated(context)
     return None
+
+
+def _perform_unless_repeated(context: EventContext, late: Late) -> None:
+    if not implied.is_repeat(context):
+        with late.borrowing():
+            _perform(context)
+    elif context.rule.effect == "ship":
+        # A late trip moves nothing, but its receiver had the goods.
+        shipping.note_departures(context, (), ())
 
 
 def _perform(context: EventContext) -> None:  # noqa: C901, PLR0912 - one visible match
