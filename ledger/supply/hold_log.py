@@ -300,10 +300,11 @@ class HoldLog:
     def redeliver(self, shipped: dict[int, int]) -> None:
         """Moves the holds of deliveries ahead of the releases and returns that they turn out to
         precede. `shipped` has the time of shipping for each time of delivery."""
+        endings = [it.at_ms for it in self._lines if it.change < 0]
         for line in [it for it in self._lines if it.delivered_ms in shipped]:
             at_ms = line.delivered_ms or 0
             shipped_ms = shipped[at_ms]
-            is_behind = max(at_ms, shipped_ms) < line.at_ms
+            is_behind = any(max(at_ms, shipped_ms) < it <= line.at_ms for it in endings)
             if is_behind and line in self._lines:  # It may have been merged with one that moved.
                 self.reduce(line, line.change)
                 self.deliver(at_ms, line.change, shipped_ms)

@@ -182,10 +182,11 @@ def hold_return(
     return _Deliveries(context, sent.returned_to, lot).hold_return(sender, sent, count)
 
 
-def give_up_holds(context: EventContext, member: str, lot: str, at_ms: int, count: int) -> None:
-    """Lets up to `count` that arrived without a receipt at `at_ms` go back on their way, by taking
-    the holds that they brought off a member's stock. The caller must then put those goods back."""
-    _Deliveries(context, member, lot).give_up_holds(at_ms, count)
+def detach_holds(context: EventContext, member: str, lot: str, at_ms: int, count: int) -> bool:
+    """Takes up to `count` of the holds off a member's stock that goods brought when they arrived
+    without a receipt at `at_ms`. If there are any, it returns True, and the caller must call
+    `hold_routes_again` once it has put those goods back on their way."""
+    return _Deliveries(context, member, lot).detach_holds(at_ms, count)
 
 
 def hold_routes_again(context: EventContext, receiver: str, lot: str) -> None:
@@ -267,14 +268,15 @@ class _Deliveries:
         self._save()
         return lost
 
-    def give_up_holds(self, at_ms: int, count: int) -> None:
-        log, shares = HoldLog(self._state, self._lot, self._receiver), dict[int, int]()
+    def detach_holds(self, at_ms: int, count: int) -> bool:
+        shares = dict[int, int]()
         for index, line in enumerate(self._lines):
             if line.kind == "implied" and line.at_ms == at_ms and (part := min(count, line.held)):
                 shares[index], count = line.held - part, count - part
         if shares:
-            self._hold_stock(self._receiver, shares, 0)
+            self._hold_stock(self._member, shares, 0)
             self._save()
+        return bool(shares)
 
     def extend(self, lines: list[DeliveryLine]) -> None:
         """Adds `lines`, of which there may be none, and corrects the holds."""
@@ -282,7 +284,8 @@ class _Deliveries:
             self._add(line)
         self._lines.sort(key=lambda it: (it.at_ms, not it.is_shipping, it.kind, it.sender or ""))
         if not lines or any(it.held for it in self._lines):
-            self._context.dropped.update({self._lot: self._correct_holds()})
+            lost = self._correct_holds()  # This changes `dropped` too, so `+=` must come after it.
+            self._context.dropped[self._lot] += lost
             if any(it.at_ms < self._forgotten_ms for it in lines):
                 ask_for_count(self._state, self._member, self._lot, self._context.now_ms - 1)
         self._save()
@@ -345,14 +348,12 @@ class _Deliveries:
         self._state.meter.spend(len(self._lines) * (1 + len(takers)))
         self._hold_routes(Counter())
         routes = routes_to(self._state, self._lot, self._receiver)
-        room = sum([loose_at(self._state, self._lot, it) for it in routes])
-        free = sum([free_at(self._state, self._lot, it) for it in routes])
+        room = sum([free_at(self._state, self._lot, it) for it in routes])
         shares, coming = self._share(takers, room)
         for member, indexes in takers.items():
             own = {it: shares[it] for it in indexes}
             coming[None] += self._hold_stock(member, own, max(room - coming[None], 0))
         self._hold_routes(coming)
-        self._context.dropped[self._lot] += max(min(coming[None], room) - free, 0)
         self._context.settle()
         return max(coming[None] - room, 0) + self._dropped
 

@@ -830,6 +830,7 @@ def imply_arrival(context: EventContext, lot: str, number: int, at_ms: int, coun
     count, unit = max(count, -unconfirmed), context.goods(lot, 0).units[lot]
     left = amount_of(min(unconfirmed + count, LOT_MILLIONTHS_MAX), unit)
     UNCONFIRMED.put(context.state, member, lot, entry=LooseEntry(left) if left else None)
+    # Only a return can have needed goods that turn out to be on hold.
     is_returned = count > 0 and HoldLog(context.state, lot, member).returned_at(at_ms)
     kind: Final = "implied" if is_returned else "used"
     note_delivery(context, member, lot, DeliveryLine(at_ms, kind, shipment.sender, count))

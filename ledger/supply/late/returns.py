@@ -10,9 +10,9 @@ from typing import Final
 from msgspec.structs import replace
 
 from ledger.schema.goods import HOLDING
-from ledger.supply.amounts import millionths
 from ledger.schema.stock import HOLD_LINES_MAX, UNMATCHED, HoldLine
 from ledger.state import Overlay
+from ledger.supply.amounts import millionths
 from ledger.supply.events.delivering import hold_return, hold_routes_again
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
@@ -35,7 +35,8 @@ def update_returns(context: EventContext) -> None:
 def conserve_holds(context: EventContext, before: Overlay) -> None:
     """Puts the holds that have found no goods on those that the event has freed, so that false
     dates cannot make a hold vanish. If those are packed, it takes goods that the event's member
-    has, sends or is to receive. No other location ends up with fewer free goods than `before`."""
+    has, sends or is to receive. No other location ends up with fewer free goods than `before`.
+    The new holds are provisional, so they end if the event's limits turn out to cut nothing off."""
     state = context.state
     for lot, dropped in (+context.dropped).items():
         gains = unheld(state, lot)

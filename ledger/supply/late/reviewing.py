@@ -16,7 +16,7 @@ from ledger.schema.goods import NEVER
 from ledger.schema.stock import DRAWS_MAX, Draw, Loan
 from ledger.supply import cards
 from ledger.supply.custody import has_quarantined
-from ledger.supply.events.delivering import give_up_holds, hold_routes_again, pass_on_holds
+from ledger.supply.events.delivering import detach_holds, hold_routes_again, pass_on_holds
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
@@ -114,7 +114,10 @@ class _Review:
         for draw in sorted(
             self._past.card.draws, key=lambda it: (it.container is not None, -it.at_ms)
         ):
-            spare = self._spare(draw)
+            if draw.container is None:
+                self._give_back_delivered(draw)
+                continue
+            spare = self._spare(draw, draw.container)
             self._borrow_instead(draw, min(spare, draw.count))
             self._put_back(draw, spare)
         for loan in self._past.card.loans:
@@ -132,18 +135,24 @@ class _Review:
                 is_deferred = self._lot in context.onsets.deferred and draw.at_ms <= context.at_ms
                 statuses = {"active", "dispensed"} if is_deferred else {"active"}
                 if last and last.member == last.holder == member and last.status in statuses:
-                    self._put_back(draw, self._spare(draw))
+                    self._put_back(draw, self._spare(draw, draw.container))
 
-    def _spare(self, draw: Draw) -> int:
-        context, container, at_ms = self._context, draw.container, draw.at_ms
-        if container is None:
-            until_ms = self._past.horizon_ms(at_ms)
-            spare = min(self._past.lowest(self._past.own_levels, at_ms, until_ms), draw.count)
-            if self._movable(spare) < spare:
-                give_up_holds(context, self._member, self._lot, at_ms, spare)
-                if not self._movable(spare):
-                    hold_routes_again(context, self._member, self._lot)
-            return self._movable(spare)
+    def _give_back_delivered(self, draw: Draw) -> None:
+        """Puts what is spare of a draw on a delivery back on its way, along with its hold."""
+        context, past, key = self._context, self._past, (self._member, self._lot)
+        lowest = past.lowest(past.own_levels, draw.at_ms, past.horizon_ms(draw.at_ms))
+        spare = min(lowest, draw.count)
+        is_detached = (
+            self._movable(spare) < spare
+            and not is_nearly_spent(context.state, context.action)
+            and detach_holds(context, *key, draw.at_ms, spare)
+        )
+        self._put_back(draw, self._movable(spare))
+        if is_detached:
+            hold_routes_again(context, *key)
+
+    def _spare(self, draw: Draw, container: str) -> int:
+        context, at_ms = self._context, draw.at_ms
         if not is_changeable(context, container):
             return 0
         spare = self._past.lowest(

@@ -57,7 +57,6 @@ from ledger.supply.events.steps import IN_STOCK, is_export, rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import (
     ended,
-    free_at,
     has_goods,
     hold_logs,
     hold_written_off,
@@ -391,12 +390,10 @@ def _hold_as_of(
 
 
 def _release(context: EventContext, amounts: Tally) -> None:
-    state, member = context.state, context.organization
-    before = {it: free_at(state, it, member) for it in amounts.amounts}
+    member = context.organization
     context.moves.report(amounts, member, context.at_ms, -1)
     context.settle()
-    for lot, free in before.items():
-        context.trimmed[lot] += free_at(state, lot, member) - free
+    for lot in amounts.amounts:
         _review_freed(context, lot, [member])
 
 

@@ -2501,6 +2501,25 @@ def test_a_sender_cannot_free_what_was_unpacked_into_quarantine(chain: SupplyHar
     assert usable(chain, "hospital") == usable(chain, "pharmacy") == 0
 
 
+@pytest.mark.parametrize("unpacking", ["H unpacking case 4", "H unpacking case"])
+@pytest.mark.parametrize(
+    ("placer", "trip", "is_accepted"),
+    [
+        ("pharmacy-admin", "H shipping case P, P receiving case", True),
+        ("regulator-admin", "H shipping case P, P receiving case", False),
+        ("hospital-admin", "H packing pallet case", False),
+    ],
+)
+def test_only_a_later_custodians_quarantine_lets_a_late_unpacking_pass(
+    chain: SupplyHarness, unpacking: str, placer: str, trip: str, *, is_accepted: bool
+) -> None:
+    packing, late, *later = begin(chain, f"H packing case 10, {unpacking}, {trip}")
+    assert all(chain.capture(*each).ok for each in (packing, *later))
+    assert chain.submit(placer, quarantine(ITEMS["case"])) == OK
+    assert chain.capture(*late).ok == is_accepted
+    assert usable(chain, "hospital") == usable(chain, "pharmacy") == 0
+
+
 def test_a_packing_before_a_forgotten_emptying_is_rejected(chain: SupplyHarness) -> None:
     churn = ", H packing case 1, H unpacking case 1" * 16
     text = f"H packing case 1, H packing case 1, H unpacking case, H packing case 2{churn}"
