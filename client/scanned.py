@@ -3,10 +3,10 @@
 import re
 from dataclasses import dataclass
 from typing import Final
-from urllib.parse import unquote
+from urllib.parse import unquote, urlsplit
 
 from chain.errors import InvalidMessage
-from client.epcis.barcode import SEPARATOR, read_barcode
+from client.epcis.barcode import SEPARATOR, read_barcode, read_fields
 from client.epcis.facts import day_after_ms
 from client.epcis.identifiers import Identifier, Kind, parse_identifier
 from client.epcis.keys import from_elements
@@ -18,7 +18,7 @@ _PATH: Final = re.compile(r"[0-9]{2,4}/")
 """Matches the start of an identifier in path form, such as the `01/` of `01/GTIN/21/SERIAL`."""
 
 _GOODS: Final = (Kind.GTIN, Kind.LGTIN, Kind.SGTIN)
-_ATTRIBUTE: Final = r"[?&;](10|17|7003)=([^&;#]+)"
+_ATTRIBUTE: Final = r"(?:^|[&;])(10|17|7003)=([^&;]+)"
 """Matches a lot or an expiry date in the query of a Digital Link."""
 
 
@@ -53,16 +53,19 @@ def scan(text: str, this_year: int, where: str = "") -> Scanned:
     if hidden is not None:
         product = from_elements([("01", hidden[1])], where)
         return Scanned(Identifier(Kind.SGTIN, text, product.key, hidden[2]), None, None)
+    fields = []
     if not _is_barcode(text):
         found = parse_identifier(text, where)
-        attributes = re.findall(_ATTRIBUTE, text[text.find("?") :]) if found.kind in _GOODS else ()
+        is_link = found.kind in _GOODS and text.lower().startswith("http")
+        attributes = re.findall(_ATTRIBUTE, urlsplit(text).query) if is_link else ()
         if not attributes:
             return Scanned(found, found.lot or None, None)
         path = ("01", found.gtin), ("21", found.serial), ("10", found.lot)
         query = ((ai, unquote(value)) for ai, value in attributes)
-        text = "".join(f"({ai}){value}" for ai, value in (*path, *query) if value)
+        # Not joined into a barcode's text, because a value may itself contain `(21)`.
+        fields = [(ai, value, 0) for ai, value in (*path, *query) if value]
     try:
-        read = read_barcode(text, this_year)
+        read = read_fields(fields, this_year) if fields else read_barcode(text, this_year)
     except InvalidMessage as error:
         place = f"{where} {error.field}".strip()
         raise InvalidMessage(error.code, place, error.cause) from None

@@ -93,7 +93,11 @@ def read_barcode(text: str, this_year: int) -> ElementString:
         raise InvalidMessage(
             "barcode.too_long", "", f"the barcode exceeds {ELEMENT_STRING_CHARS_MAX} characters"
         )
-    found = _bracketed(text) if text.startswith("(") else _raw(text)
+    return read_fields(_bracketed(text) if text.startswith("(") else _raw(text), this_year)
+
+
+def read_fields(found: _Elements, this_year: int) -> ElementString:
+    """Like `read_barcode`, for a list of (application identifier, value, offset)."""
     values = {ai: value for ai, value, _ in reversed(found)}
     key = next((key for key in _KEYS if key[0] in values), None)
     if key is None:

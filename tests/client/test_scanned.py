@@ -51,6 +51,20 @@ def test_code_without_expiry_has_none() -> None:
     assert (found.lot, found.expires_ms) == ("L7", None)
 
 
+@pytest.mark.parametrize(
+    ("text", "serial", "lot"),
+    [
+        ("https://id.gs1.org/01/09521141012345/21/A%2810%29B?17=270630", "A(10)B", None),
+        ("https://id.gs1.org/01/09521141012345?10=L7(21)2017", "", "L7(21)2017"),
+        ("https://id.gs1.org/01/09521141012345/21/A#b?10=L7", "A", None),
+        ("01/09521141012345/21/A?10=L7", "A?10=L7", None),
+    ],
+)
+def test_a_value_in_a_link_is_one_field(text: str, serial: str, lot: str | None) -> None:
+    found = scan(text, 2026)
+    assert (found.identifier.serial, found.lot) == (serial, lot)
+
+
 def test_a_lot_and_a_product_are_classes() -> None:
     lot = scan("(01)09521141012345(10)L7", 2026)
     assert (lot.name, lot.identifier.is_class) == ("01/09521141012345/10/L7", True)
