@@ -89,6 +89,8 @@ EARLY: Final = (
 )
 """The rejections that a true event can get if it arrives before an event that it depends on."""
 
+_WESTMOST_MS: Final = 12 * 3_600_000
+"""How long after midnight UTC an expiry date ends in the last time zone."""
 _PATH: Final = re.compile(r"actions\[(?P<action>[0-9]{1,6})\]\.(?P<field>.+)")
 
 
@@ -168,8 +170,11 @@ def may_be_innocent(
     if result.code not in HOLD_CODES:
         return _lacks_return(state, member, action, result.code, names)
     # The event may only be late, unless a hold had begun when it happened.
-    onsets = _onsets(state, member, names)
-    return action.may_wait and all(action.event_time_ms < at_ms for _, at_ms in onsets)
+    ages = [(hold, action.event_time_ms - ms) for hold, ms in _onsets(state, member, names)]
+    begun = [(hold, age_ms) for hold, age_ms in ages if age_ms >= 0]
+    if not begun:
+        return action.may_wait
+    return all(hold == "expired" and age_ms < _WESTMOST_MS for hold, age_ms in begun)
 
 
 def _lacks_return(

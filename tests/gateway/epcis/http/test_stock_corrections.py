@@ -192,6 +192,27 @@ async def test_expiry_is_judged_at_the_time_of_use(market: Market) -> None:
     assert await stock(market.b) == (0, 80, 0)
 
 
+@pytest.mark.parametrize("final", ["false", "true"])
+@pytest.mark.parametrize(
+    ("time", "published"),
+    [
+        ("2023-10-31T18:00:00-08:00", []),
+        ("2023-10-31T23:59:59-12:00", []),
+        ("2023-11-01T00:00:00-12:00", ["rejected.held"]),
+    ],
+)
+async def test_a_dose_on_its_expiry_date_is_no_attempt_in_any_time_zone(
+    market: Market, time: str, published: list[str], final: str
+) -> None:
+    made = events.making(B, LOT, "100", "", "2023-10-31", AT_MS - 60 * 86_400_000)
+    assert await send(market.b, made, **{"Medlock-Intake": "true"}) == ""
+    dose = document(step("dispense 10", 0) | {"eventTime": time})
+    reply = await market.b.post("/events", dose, headers=WARD | {"Medlock-Final": final})
+    assert problem(reply)["code"] == "supply.expired"
+    assert await stock(market.b) == (0, 90, 0)
+    assert await attempts(market) == published
+
+
 @pytest.mark.parametrize("goods", ["bags", "damaged bags", "packs", "packs by lot"])
 async def test_goods_given_under_a_hold_leave_the_stock(market: Market, goods: str) -> None:
     await deliver(market, serialized="packs" in goods)
