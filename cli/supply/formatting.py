@@ -40,7 +40,8 @@ def scanned(text: str, name: str) -> Scanned:
             why="the identifier is mistyped, or of a kind that the ledger does not use",
             fix=(
                 "pass the scanned barcode in quotes, '(01)…(21)…', an EPC URN, a GS1 Digital "
-                "Link, or its path: 01/GTIN/21/SERIAL, 01/GTIN/10/LOT, 00/SSCC"
+                "Link, or its path: 01/GTIN/21/SERIAL, 01/GTIN/10/LOT, 00/SSCC; a lot with a "
+                "space or # needs the path"
             ),
             origin=error,
         ) from None

@@ -65,7 +65,7 @@ def parse_path(path: str, where: str = "") -> Identifier:
             "expected pairs of a GS1 application identifier and its value",
         )
     values = [_decode(segment, where) for segment in segments[1::2]]
-    return from_elements(list(zip(segments[::2], values, strict=True)), where)
+    return from_elements(list(zip(segments[::2], values, strict=True)), where, any_lot=True)
 
 
 def _split(text: str, where: str) -> tuple[str, str]:

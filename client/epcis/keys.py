@@ -25,6 +25,8 @@ COMPANY_PREFIX_DIGITS: Final = range(6, 13)
 _DIGITS: Final = re.compile(r"[0-9]+\Z")
 _SET_82: Final = re.compile(r"[!-\"%-?A-Z_a-z]+\Z")
 _SET_39: Final = re.compile(r"[#\-/0-9A-Z]+\Z")
+_ANY_LOT: Final = r"(?!\s)[^\ud800-\udfff]+(?<!\s)\Z"
+"""An event's `ilmd` can give goods any such lot number, although no barcode can hold it."""
 _GTIN_DIGITS: Final = (8, 12, 13, 14)
 
 Elements = Sequence[tuple[str, str]]
@@ -153,12 +155,13 @@ def check_digit(digits: str) -> str:
 
 
 def from_elements(
-    elements: Elements, where: str = "", company_prefix_length: int = 0
+    elements: Elements, where: str = "", company_prefix_length: int = 0, *, any_lot: bool = False
 ) -> Identifier:
     """Builds an identifier from `elements`, which are a GS1 key followed by its qualifiers.
 
     Raises `InvalidMessage` for an unknown key, an invalid length, check digit or character, or a
-    qualifier that the key does not allow. `where` names the input in errors.
+    qualifier that the key does not allow. `where` names the input in errors. With `any_lot`, a lot
+    number is not limited to GS1's characters.
     """
     ai, value = elements[0]
     rule = KEYS.get(ai)
@@ -167,7 +170,7 @@ def from_elements(
             "identifier.unknown_key", where, "not a GS1 key that identifies an item"
         )
     key, tail = _split(ai, rule, value, where)
-    given = _qualifiers(rule, elements[1:], where)
+    given = _qualifiers(rule, elements[1:], where, any_lot=any_lot)
     finest = next((qualifier for qualifier in _FINEST if qualifier in given), "")
     text = f"{ai}/{key}{quote(tail, safe='')}" if rule.digits else f"{ai}/{quote(tail, safe='')}"
     if finest:
@@ -228,7 +231,7 @@ def _split(ai: str, rule: _Rule, value: str, where: str) -> tuple[str, str]:
     return key, tail
 
 
-def _qualifiers(rule: _Rule, elements: Elements, where: str) -> dict[str, str]:
+def _qualifiers(rule: _Rule, elements: Elements, where: str, *, any_lot: bool) -> dict[str, str]:
     given = dict(elements)
     if len(given) != len(elements):
         raise InvalidMessage("identifier.shape", where, "a GS1 key qualifier is repeated")
@@ -237,7 +240,9 @@ def _qualifiers(rule: _Rule, elements: Elements, where: str) -> dict[str, str]:
             raise InvalidMessage(
                 "identifier.shape", where, "this type of GS1 key does not allow that qualifier"
             )
-        check_characters(value, *_QUALIFIERS[ai], where)
+        chars_max, allowed = _QUALIFIERS[ai]
+        allowed = re.compile(_ANY_LOT) if any_lot and ai == "10" else allowed
+        check_characters(value, chars_max, allowed, where)
     if "235" in given and len(given) > 1:
         raise InvalidMessage(
             "identifier.shape",

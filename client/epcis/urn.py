@@ -137,6 +137,7 @@ def _tail(identifier: Identifier, layout: _Layout) -> list[str]:
     if identifier.kind is Kind.SGLN:
         return [_escape(identifier.serial) or "0"]
     if identifier.kind is Kind.LGTIN:
+        from_elements([("01", identifier.key), ("10", identifier.lot)])  # Only a link has any lot.
         return [_escape(identifier.lot)]
     return [_escape(identifier.serial) or "*"]
 

@@ -135,7 +135,7 @@ RECALL_ID: Final = identifier("id", 16, "the recall's ID")
     endpoints.VERDICT,
     COMMON_DATA,
     named("code", _code, f"required; a pack or a lot: {_FORMS}"),
-    named("lot", matching("[!-~]{1,20}"), "the lot on the label, if `code` lacks it"),
+    named("lot", matching("(?s).{1,20}"), "the lot on the label, if `code` lacks it"),
     number(
         "expires_ms", 0, 2**53 - 1, "the end of the label's expiry day (UTC), if `code` lacks it"
     ),

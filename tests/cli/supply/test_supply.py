@@ -5,6 +5,7 @@ import json
 import re
 import time
 from hashlib import sha256
+from urllib.parse import quote, unquote
 
 import pytest
 
@@ -693,6 +694,19 @@ def test_recall_covers_a_padded_lot_and_names_one_in_another_case(cli: SupplyCom
     shown = cli.run(*command, f"01/{PRODUCT}/10/TYPED1", "--yes")
     assert cli.locate(padded)["holds"] == ["recalled"]
     assert f"does not cover 01/{PRODUCT}/10/typed1" in shown.err
+
+
+@pytest.mark.parametrize("lot", ["L 1", "L#7", "Lé%41/(21)"])
+def test_a_lot_outside_the_gs1_characters_is_recallable(cli: SupplyCommands, lot: str) -> None:
+    (pack,), name = cli.commission(1, lot), f"01/{PRODUCT}/10/{quote(lot, safe='')}"
+    shipping = events.shipping("manufacturer", [pack], "hospital-a", AT_MS)
+    cli.capture("manufacturer", shipping)
+    label = ("supply", "verify", f"{name}/21/{pack.rpartition('/')[2]}", "--as", "hospital-a")
+    assert "may be" in cli.output(*label)
+    command = ("supply", "recall", "open", "--class", "I", "--as", "manufacturer-administrator")
+    cli.ok(*command, name if "%" in lot else unquote(name))
+    assert cli.locate(pack)["holds"] == ["recalled"]
+    assert "recalled" in cli.run("supply", "verify", name, "--as", "hospital-a").out
 
 
 def test_the_last_date_of_the_calendar_is_an_expiry_date(cli: SupplyCommands) -> None:
