@@ -7,6 +7,7 @@ Items appear in canonical form. If a product has a secret key, each of its seria
 replaced by an HMAC that reveals nothing without the key.
 """
 
+import dataclasses
 from base64 import urlsafe_b64encode
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
@@ -236,6 +237,15 @@ def is_adverse(event: Event) -> bool:
     must not be used."""
     terms = terms_of(step_of(event.biz_step), event.disposition, _conditions(event))
     return any(verdict == "hold" for _, verdict in terms)
+
+
+def moves_goods(event: Event) -> bool:
+    """Returns True if `event` changes its goods or reports a step of their transport, assuming
+    that it comes with a patient. Never raises."""
+    content = EventContent(bytes(16), 0, bytes(32), bytes(32))
+    timeless = dataclasses.replace(event, event_time_ms=0)
+    tag = b"\x01" * _TAG_BYTES
+    return is_movement(capture_of(timeless, bytes(32), content, {}, binding=False, tag=tag))
 
 
 def hidden_serial(key: bytes, gtin: str, serial: str) -> str:

@@ -40,6 +40,9 @@ class Faults:
     def __init__(self) -> None:
         self._found: list[Fault] = []
 
+    def __bool__(self) -> bool:
+        return bool(self._found)
+
     def add(self, code: str, pointer: str, cause: str) -> None:
         if len(self._found) < FAULTS_MAX:
             self._found.append(Fault(code, pointer, cause))

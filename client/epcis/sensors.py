@@ -1,13 +1,17 @@
-"""Parses the sensor elements of an EPCIS event (EPCIS 2.0 section 7.3.7)."""
+"""Parses and repairs the sensor elements of an EPCIS event (EPCIS 2.0 section 7.3.7)."""
 
+import re
+from collections.abc import Callable, Mapping
 from decimal import Decimal
 from typing import Final
 
+from chain.types import MILLISECONDS_MAX
 from client.epcis.events import SensorReport
+from client.epcis.faults import Faults
 from client.epcis.keys import Identifier
 from client.epcis.reader import FieldReader
 from client.epcis.vocabulary import COMPONENTS, MEASUREMENT_TYPES, SENSOR_ALERTS
-from client.fhir_json import VALUES_MAX, Value
+from client.fhir_json import VALUES_MAX, Number, Value, canonical
 
 _METADATA_URIS: Final = ("deviceMetadata", "rawData", "dataProcessingMethod", "bizRules")
 _REPORT_URIS: Final = (
@@ -41,7 +45,18 @@ REPORT_FIELDS: Final = (
     *DECIMAL_FIELDS,
 )
 _HEXADECIMAL: Final = frozenset("0123456789abcdefABCDEF")
+ALARM: Final = "ALARM_CONDITION"
+_INVALID: Final = "urn:medlock:invalid"
+"""The extension that keeps the invalid fields of repaired sensor data, as JSON text."""
+_UNITS: Final = {
+    **dict.fromkeys(("c", "cel", "celsius"), "CEL"),
+    **dict.fromkeys(("f", "fah", "fahrenheit"), "FAH"),
+    **dict.fromkeys(("k", "kel", "kelvin"), "KEL"),
+}
+_MEASURED: Final = frozenset({"value", "minValue", "maxValue", "meanValue"})
+_TIMES: Final = frozenset({"time", "startTime", "endTime"})
 
+_Object = dict[str, Value]
 _Interval = tuple[int | None, int | None]
 
 
@@ -143,3 +158,109 @@ def _plain_values(reader: FieldReader, found: dict[str, Value], at: str) -> None
         text = reader.text(found["hexBinaryValue"], f"{at}/hexBinaryValue")
         if not _HEXADECIMAL.issuperset(text):
             reader.faults.add("epcis.type", f"{at}/hexBinaryValue", "expected hexadecimal digits")
+
+
+class TrialReader(FieldReader):
+    """Finds what needs repair in sensor data. That includes the time of a logger whose clock was
+    never set, because the ledger would lose its reading."""
+
+    def __init__(self, prefixes: Mapping[str, str]) -> None:
+        super().__init__(Faults(), prefixes)
+
+    def time(self, value: Value, at: str) -> int:
+        if not 0 <= (found := super().time(value, at)) <= MILLISECONDS_MAX:
+            self.faults.add("epcis.time", at, "expected a time in the years 1970 to 9999")
+        return found
+
+
+def lacks_unit(report: SensorReport) -> bool:
+    """Returns True for a temperature that cannot be compared with a product's range."""
+    has_value = {report.value, report.minimum, report.maximum, report.mean} != {None}
+    return report.type == "Temperature" and has_value and report.uom not in _UNITS.values()
+
+
+def repaired(elements: Value, prefixes: Mapping[str, str]) -> list[Value]:
+    """Returns a valid `sensorElementList` with all that is usable in `elements`."""
+    return [_repaired_element(each, prefixes) for each in _as_list(elements)]
+
+
+def _as_list(value: Value) -> list[Value]:
+    return value if isinstance(value, list) else [value]
+
+
+def _is_valid(read: Callable[[FieldReader], object], prefixes: Mapping[str, str]) -> bool:
+    read(reader := TrialReader(prefixes))
+    return not reader.faults
+
+
+def _repaired_element(value: Value, prefixes: Mapping[str, str]) -> Value:
+    def is_valid(fields: _Object) -> bool:
+        element: Value = {"sensorReport": [{"exception": ALARM}], **fields}
+        return _is_valid(lambda it: read_sensor_elements(it, [element], ""), prefixes)
+
+    found: _Object = dict(value) if isinstance(value, dict) else {"sensorReport": value}
+    listed = _as_list(found.pop("sensorReport", None) or [])
+    metadata = found.pop("sensorMetadata", None)
+    if not isinstance(metadata, dict):
+        found, metadata = found | ({} if metadata is None else {"sensorMetadata": metadata}), {}
+    unread = {name: it for name, it in found.items() if not is_valid({name: it})}
+    wrong = {name for name, it in metadata.items() if not is_valid({"sensorMetadata": {name: it}})}
+    if not is_valid({"sensorMetadata": {name: metadata[name] for name in metadata.keys() - wrong}}):
+        wrong |= _TIMES  # They are in the wrong order.
+    reports: list[_Object] = [it if isinstance(it, dict) else {"value": it} for it in listed]
+    times = ({"exception": ALARM, "time": it["time"]} for it in reports if "time" in it)
+    # Without its time, a logger's reading must not prove that the goods were in range.
+    is_timed = not wrong & _TIMES and all(is_valid({"sensorReport": [it]}) for it in times)
+    wrong |= set() if is_timed else {"deviceID"}
+    element = _set_aside(found, set(unread))
+    if metadata:
+        element["sensorMetadata"] = _set_aside(metadata, wrong)
+    # Unknown fields in an element without reports may be its misspelled readings.
+    element["sensorReport"] = [
+        _repaired_report(it, prefixes, is_timed=is_timed) for it in reports
+    ] or [{"exception": ALARM if unread else "ERROR_CONDITION"}]
+    return element
+
+
+def _repaired_report(found: _Object, prefixes: Mapping[str, str], *, is_timed: bool) -> Value:
+    """Returns a valid report. If it had errors, it gets an alert, which is an alarm unless it is
+    certain that no temperature was lost."""
+
+    def is_valid(fields: _Object) -> bool:
+        return _is_valid(lambda it: _report(it, fields, "", None, (None, None)), prefixes)
+
+    wrong = {name for name, it in found.items() if not is_valid({"exception": ALARM, name: it})}
+    wrong |= set() if is_timed else {"deviceID"} & found.keys()
+    if not wrong and is_valid(found):
+        return found
+    report = _set_aside(found, wrong)
+    for name in sorted(wrong):
+        text = str(found[name]).strip().lower() if isinstance(found[name], str) else ""
+        if name in _MEASURED and re.fullmatch(r"-?(0|[1-9][0-9]{0,9})(\.[0-9]{1,20})?", text):
+            report[name] = Number(text)
+        elif name == "uom" and (unit := _UNITS.get(re.sub(r"^(°|deg(rees?)?) ?", "", text))):
+            report[name] = unit
+        elif name == "type" and text.startswith("temp"):
+            report[name] = "Temperature"
+    if "type" not in report and report.get("uom") in _UNITS.values():
+        report["type"] = "Temperature"
+    lost = {name for name in wrong - report.keys() if found[name] not in (None, "")}
+    has_value = not _MEASURED.isdisjoint(report)
+    if "type" in report:
+        is_temperature = MEASUREMENT_TYPES.normalize(str(report["type"])) == "Temperature"
+    else:  # A vendor's own type, such as `Humidity`, shows that this is something else.
+        is_temperature = "type" not in lost and "uom" not in report
+    is_unread = lost & _MEASURED or ("type" not in report if has_value else lost - {*REPORT_FIELDS})
+    if "exception" in lost or (is_temperature and is_unread):
+        report["exception"] = ALARM
+    report.setdefault("exception", "ERROR_CONDITION")
+    return report
+
+
+def _set_aside(found: _Object, wrong: set[str]) -> _Object:
+    """Returns `found` with its `wrong` fields moved into an extension."""
+    if wrong.isdisjoint(found):
+        return dict(found)
+    invalid: Value = {name: it for name, it in found.items() if name in wrong or name == _INVALID}
+    kept = {name: it for name, it in found.items() if name not in wrong}
+    return kept | {_INVALID: canonical(invalid).decode()}

@@ -4,15 +4,17 @@ Every error is recorded with its JSON pointer. An event that caused errors must 
 """
 
 from collections.abc import Mapping
+from dataclasses import replace
 from datetime import date
 from types import MappingProxyType
 from typing import Final
 
 from client.epcis.events import Action, ErrorDeclaration, Event, EventType, Quantity, Typed
+from client.epcis.facts import moves_goods
 from client.epcis.faults import Faults
 from client.epcis.keys import Identifier, Kind
 from client.epcis.reader import FieldReader
-from client.epcis.sensors import read_sensor_elements
+from client.epcis.sensors import ALARM, TrialReader, lacks_unit, read_sensor_elements, repaired
 from client.epcis.vocabulary import (
     BIZ_STEPS,
     BIZ_TRANSACTION_TYPES,
@@ -24,10 +26,10 @@ from client.epcis.vocabulary import (
 from client.fhir_json import Value
 
 EPCS_MAX: Final = 100_000
-"""Maximum number of EPCs or quantities in one list of an event."""
+"""Maximum number of EPCs, quantities or business transactions in one list of an event."""
 
 ENTRIES_MAX: Final = 256
-"""Maximum length of an event's lists that do not contain goods, such as its list of sources."""
+"""Maximum length of an event's other lists, such as its list of sources."""
 
 _COMMON: Final = (
     "@context",
@@ -101,7 +103,7 @@ def read_event(
     fields.reader.known_fields(raw, at, FIELDS[kind], extensible=True)
     event = _event(fields, kind, prefixes, context)
     _check_kind(faults, event, at)
-    return event
+    return _with_sensors(fields, event) if "sensorElementList" in raw else event
 
 
 class _Fields:
@@ -154,12 +156,12 @@ class _Fields:
         """Reads the list `name` of sources, destinations or business transactions. Each entry has
         an identifier in the field `key`, and a `type` that only business transactions may omit."""
         read = list[Typed]()
-        for value, here in self.reader.items(
-            self.found.get(name, []), self.pointer(name), ENTRIES_MAX
-        ):
+        optional = vocabulary is BIZ_TRANSACTION_TYPES
+        # A consolidated shipment can have an order for each of its items.
+        limit = EPCS_MAX if optional else ENTRIES_MAX
+        for value, here in self.reader.items(self.found.get(name, []), self.pointer(name), limit):
             entry = _Fields(self.reader, self.reader.object(value, here), here)
             self.reader.known_fields(entry.found, here, ("type", key), extensible=False)
-            optional = vocabulary is BIZ_TRANSACTION_TYPES
             self.reader.require(entry.found, here, *([key] if optional else ["type", key]))
             word, identifier = entry.word(vocabulary, "type"), entry.identifier(key)
             if identifier:
@@ -223,9 +225,7 @@ def _event(
         ),
         sources=fields.typed("sourceList", "source", SOURCE_DESTINATION_TYPES),
         destinations=fields.typed("destinationList", "destination", SOURCE_DESTINATION_TYPES),
-        sensor_reports=read_sensor_elements(
-            reader, raw.get("sensorElementList", []), fields.pointer("sensorElementList")
-        ),
+        sensor_reports=(),
         certifications=fields.uris("certificationInfo"),
         lot_number=lot_number,
         item_expiration=item_expiration,
@@ -234,6 +234,21 @@ def _event(
         context=context,
         raw=raw,
     )
+
+
+def _with_sensors(fields: _Fields, event: Event) -> Event:
+    """Adds the sensor reports to `event`. Those of a movement are repaired if necessary, because
+    the goods have moved whatever a logger wrote."""
+    reader, at = fields.reader, fields.pointer("sensorElementList")
+    elements, trial = event.raw["sensorElementList"], TrialReader(reader.prefixes)
+    reports = read_sensor_elements(trial, elements, at)
+    is_movement = (trial.faults or any(map(lacks_unit, reports))) and moves_goods(event)
+    if trial.faults:
+        elements = repaired(elements, reader.prefixes) if is_movement else elements
+        reports = read_sensor_elements(reader, elements, at)
+    if is_movement:
+        reports = tuple(replace(it, exception=ALARM) if lacks_unit(it) else it for it in reports)
+    return replace(event, sensor_reports=reports, raw=event.raw | {"sensorElementList": elements})
 
 
 def _action(fields: _Fields) -> Action | None:

@@ -285,5 +285,8 @@ def test_sensor_data_with_a_read_point_needs_no_items() -> None:
 )
 def test_validates_sensor_elements(elements: Any, found: list[tuple[str, str]]) -> None:
     at = "/sensorElementList"
-    event = modified(OBJECT, sensorElementList=elements)
+    event = modified(
+        OBJECT, sensorElementList=elements, action="OBSERVE", bizStep="sensor_reporting"
+    )
     assert event_faults(event) == [(code, at + pointer) for code, pointer in found]
+    assert event_faults(modified(event, bizStep="shipping")) == []

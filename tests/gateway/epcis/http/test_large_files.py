@@ -131,3 +131,12 @@ async def test_a_loggers_file_holds_warm_goods(market: Market, loggers: int) -> 
         elements += event["sensorElementList"]
     await market.a.captured(event | {"sensorElementList": elements})
     assert market.item(PACK).holds
+
+
+async def test_a_shipping_can_name_thousands_of_orders(market: Market) -> None:
+    await market.register(PRODUCT)
+    orders = [{"type": "po", "bizTransaction": f"urn:x:{number}"} for number in range(5_000)]
+    shipping = events.shipping("manufacturer", [PACK], "hospital-b", AT_MS)
+    await market.a.captured(commissioning(), shipping | {"bizTransactionList": orders})
+    for number in (0, 999, 4_999):
+        assert len(await market.a.ids(f"EQ_bizTransaction_po=urn:x:{number}")) == 1

@@ -1,0 +1,96 @@
+"""Invalid sensor data neither rejects a movement nor hides an excursion."""
+
+import json
+from typing import Any
+
+from ledger.schema.goods import ProductRegister
+from testnet.goods import events, names
+from tests.gateway.epcis.epcis_client import document, problem
+from tests.gateway.epcis.http.market import AT_MS, PRODUCT, B, Market
+
+MAKER = "manufacturer"
+COLD = {"type": "Temperature", "value": 5, "uom": "CEL"}
+WARM = COLD | {"value": 25}
+
+
+def sensed(*reports: Any, **metadata: Any) -> list[Any]:
+    return [{"sensorMetadata": metadata, "sensorReport": list(reports)}]
+
+
+USABLE: list[tuple[Any, bool]] = [
+    (sensed(COLD, deviceID="TT4-12345"), False),
+    (sensed(WARM | {"deviceID": "TT4-12345"}), True),
+    (sensed(COLD | {"value": None}, COLD), False),
+    (sensed(COLD | {"value": None}, WARM), True),
+    (sensed(COLD | {"value": "5.5"}), False),
+    (sensed(COLD | {"value": "25"}), True),
+    (sensed(COLD | {"uom": "°C"}), False),
+    (sensed(COLD | {"uom": "degF"}), True),
+    (sensed(COLD | {"type": "temperature", "battery": 80}), False),
+    (sensed({"value": 25, "uom": "CEL"}), True),
+    (sensed(COLD, {"type": "Humidity", "value": 40, "uom": "%"}), False),
+    (sensed(WARM, time="noon", deviceID=names.link(names.asset(1))), True),
+    (sensed(WARM, time="0001-01-01T00:00:00+01:00"), True),
+    ({"sensorReport": COLD}, False),
+]
+UNCLEAR: list[Any] = [
+    sensed(COLD, COLD | {"value": "HI"}),
+    sensed(COLD | {"maxValue": "25,5"}),
+    sensed(COLD | {"uom": "degrees"}),
+    sensed({"type": "Temperature", "value": 25}),
+    sensed({"type": "Temperature", "temp": 25, "uom": "CEL"}),
+    sensed(COLD | {"exception": "too warm"}),
+    sensed({"value": 25}),
+    [{"sensorReports": [WARM]}],
+    "25 C",
+]
+
+
+async def ship(market: Market, count: int) -> list[str]:
+    product = ProductRegister(PRODUCT, (2_000, 8_000), 0, None, False, None, None)
+    await market.harness.submit(market.harness.a.staff["service"], product)
+    packs = [names.pack(PRODUCT, f"S{number}") for number in range(count)]
+    await market.a.captured(
+        events.commissioning(MAKER, packs, "L1", "2031-06-30", AT_MS),
+        events.shipping(MAKER, packs, B, AT_MS),
+    )
+    return packs
+
+
+async def test_a_receipt_is_captured_and_holds_goods_that_may_be_spoiled(market: Market) -> None:
+    cases = [*USABLE, *((each, True) for each in UNCLEAR)]
+    for pack, (data, is_held) in zip(await ship(market, len(cases)), cases, strict=True):
+        receipt = events.receiving(B, [pack], AT_MS + 1) | {"sensorElementList": data}
+        for _ in range(2):
+            reply = await market.b.post("/events", document(receipt))
+            assert reply.status == 201, (data, reply.body)
+        assert (market.item(pack).custodian, bool(market.item(pack).holds)) == (B, is_held), data
+
+
+async def test_the_event_keeps_and_marks_what_was_invalid(market: Market) -> None:
+    data = sensed(COLD | {"value": "5", "uom": "C"}, deviceID="TT4-12345")
+    receipt = events.receiving(B, await ship(market, 1), AT_MS + 1) | {"sensorElementList": data}
+    await market.b.captured(receipt)
+    found = (await market.b.get("/events?EQ_bizStep=receiving")).document
+    (event,) = found["epcisBody"]["queryResults"]["resultsBody"]["eventList"]
+    ((metadata, (report,)),) = [
+        (it["sensorMetadata"], it["sensorReport"]) for it in event["sensorElementList"]
+    ]
+    assert json.loads(metadata.pop("urn:medlock:invalid")) == {"deviceID": "TT4-12345"}
+    assert json.loads(report.pop("urn:medlock:invalid")) == {"value": "5", "uom": "C"}
+    assert (metadata, report) == ({}, COLD | {"exception": "ERROR_CONDITION"})
+
+
+async def test_other_movements_are_captured_but_a_mere_report_is_not(market: Market) -> None:
+    packs, data = await ship(market, 3), {"sensorElementList": UNCLEAR[0]}
+    await market.b.captured(events.receiving(B, packs, AT_MS + 1))
+    report = events.receiving(B, packs, AT_MS + 2) | data | {"bizStep": "sensor_reporting"}
+    assert problem(await market.b.post("/events", document(report)))["status"] == 400
+    await market.b.captured(
+        events.shipping(B, packs[:1], MAKER, AT_MS + 3) | data,
+        events.packing(B, names.sscc(1, B), packs[1:2], AT_MS + 3) | data,
+    )
+    dose = document(events.dispensing(B, packs[2:], AT_MS + 3) | data)
+    reply = await market.b.post("/events", dose, headers={"Medlock-Patient": "7"})
+    assert reply.status == 201, reply.body
+    assert all(market.item(each).holds for each in packs[:2])
