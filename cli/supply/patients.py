@@ -14,6 +14,7 @@ from shlex import quote
 from typing import Any, Final
 
 import click
+from msgspec.structs import replace
 
 from chain.document import to_document
 from chain.errors import InvalidMessage
@@ -24,6 +25,7 @@ from cli.supply.formatting import format_amount, format_totals, print_goods
 from client import endpoints
 from client.api import PAGE_SIZE
 from client.committed_events import only_event
+from client.crypto.handover import open_handover
 from client.crypto.hidden_serials import ProductKeys
 from client.dispensing import patients_of, tag_keys
 from client.epcis.facts import hidden_name
@@ -57,7 +59,7 @@ _STEPS: Final = {
 }
 GAPS: Final = {
     "behind": "this node is cut off, catching up or still capturing events; try again later",
-    "predecessor": "a former member's records and events were not searched; search its systems",
+    "predecessor": "a former member's records were not searched; search the systems you took over",
     "undecrypted": "some records cannot be decrypted; search the systems that sent them",
     "unindexed": "some records failed to be indexed; see `medlock status`",
 }
@@ -81,6 +83,7 @@ async def patients(session: Session, recall: bytes, names: tuple[str, ...]) -> N
     """Find the patients who received recalled goods from your organization.
 
     Searches your dispensing events, which needs --patients, and your FHIR and HL7 v2 records.
+    The events of a member that you took over are searched too, so include its identifiers.
     Also prints the quantities held and dispensed and the number of patients found, which you can
     report with `medlock supply recall acknowledge`.
     """
@@ -99,30 +102,73 @@ async def patients(session: Session, recall: bytes, names: tuple[str, ...]) -> N
     # A list of current patients lacks the numbers that they had before a merge.
     found = patients_of(keys, search.tags, [*names, *aliases])
     given = [search.row(to_document(each), found.get(each.number)) for each in dispensings]
+    inherited, inherited_gaps = await _inherited(session, recall, names)
+    # Two members can use one number for different people.
+    others = {(each["predecessor"], each["patient"]) for each in inherited if each["patient"]}
+    resolved = len(recorded) + len({each["patient"] for each in given} - aliases - {None})
     progress = to_document(await session.api.get(endpoints.RECALL, recall))["progress"]
     own = [each for each in progress if each["organization"] == member]
     counts = {
         "held": own[0]["held"] if own else [],
         "dispensed": own[0]["dispensed"] if own else [],
-        "resolved": len(recorded) + len({each["patient"] for each in given} - aliases - {None}),
+        "resolved": resolved + len(others),
     }
     result = {
         "recall": recall.hex(),
         "organization": member,
-        "given": given,
+        "given": given + inherited,
         "recorded": recorded,
-        "gaps": list(dict.fromkeys(gaps + record_gaps)),
+        "gaps": list(dict.fromkeys(gaps + inherited_gaps + record_gaps)),
         "counts": counts,
     }
     await print_goods(session, result, _text(result))
 
 
+async def _inherited(
+    session: Session, recall: bytes, names: tuple[str, ...]
+) -> tuple[list[dict[str, Any]], list[str]]:
+    """Returns the rows for the dispensings of the members that the organization took over, and
+    their gaps. The keys that they handed over stay in memory."""
+    api, chain_id = session.api, session.network.chain_id
+    former = (await api.get(endpoints.MEMBERS)).former
+    rows, gaps, heirs = list[dict[str, Any]](), list[str](), [session.wallet]
+    while heirs:
+        heir = heirs.pop()
+        for left in (it for it in former if it.successor == heir.organization):
+            assert left.handover is not None, "a member with a successor has handed over its keys"
+            try:
+                sealed = await api.attachment(left.handover)
+                keys = open_handover(sealed, chain_id, left.organization, heir.organization_keys)
+            except (ApiError, InvalidMessage, Tampered) as error:
+                gaps.append(
+                    f"the keys of {left.organization} are unavailable ({error.code}), so its "
+                    "dispensing events were not searched; search its systems"
+                )
+                continue
+            heirs.append(
+                wallet := replace(heir, organization=left.organization, organization_keys=keys)
+            )
+            reader, products = (
+                RecordReader(api, wallet, chain_id),
+                ProductKeys(api, wallet, chain_id),
+            )
+            search = _Search(session, reader, products, left.organization)
+            dispensings, more = await search.read(recall)
+            found = patients_of(tag_keys(wallet), search.tags, names)
+            rows += [search.row(to_document(each), found.get(each.number)) for each in dispensings]
+            gaps += more
+    return rows, gaps
+
+
 async def list_dispensings(
-    session: Session, recall: bytes, to: str
+    session: Session, recall: bytes, to: str, organization: str | None = None
 ) -> tuple[list[Dispensing], list[str]]:
-    """Returns the organization's dispensings or sales of recalled goods, and the list's gaps."""
+    """Returns the dispensings or sales of recalled goods, and the list's gaps. `organization`
+    defaults to the caller's."""
     found, gaps = list[Dispensing](), set[str]()
-    pages = session.api.pages(endpoints.DISPENSINGS, "after", recall, to=to, limit=PAGE_SIZE)
+    pages = session.api.pages(
+        endpoints.DISPENSINGS, "after", recall, to=to, organization=organization, limit=PAGE_SIZE
+    )
     async for page in pages:
         found += page.items
         gaps.update(GAPS[each] for each in page.gaps)
@@ -192,6 +238,8 @@ class _Search:
     session: Session
     reader: RecordReader
     products: ProductKeys
+    predecessor: str | None = None
+    """The former member whose events are searched, or None for the organization's own."""
     shown: dict[str, str] = field(default_factory=dict)
     """Maps the ledger's hashed identifier of each pack to the identifier printed on the pack."""
     tags: dict[int, tuple[bytes, str]] = field(default_factory=dict)
@@ -200,7 +248,9 @@ class _Search:
 
     async def read(self, recall: bytes) -> tuple[list[Dispensing], list[str]]:
         """Reads the dispensings of a recall's goods, and returns them with the list's gaps."""
-        dispensings, gaps = await list_dispensings(self.session, recall, "patients")
+        dispensings, gaps = await list_dispensings(
+            self.session, recall, "patients", self.predecessor
+        )
         entries = {each.number: each.event for each in dispensings}
         try:
             for number, entry in entries.items():
@@ -223,6 +273,7 @@ class _Search:
             "how": _dispensing_kind(event),
             "given_ms": event["event_time_ms"],
             "patient": patient,
+            "predecessor": self.predecessor,
             "cautions": given["cautions"],
             "why": None if patient is not None else self.errors[number] or _NO_MATCH,
         }
@@ -313,4 +364,5 @@ def _format_patient(given: dict[str, Any]) -> str:
         name = one_line(given["patient"])
     else:
         name = "unknown" if given["why"] == _NO_MATCH else f"unknown ({given['why']})"
-    return "; ".join([name, *(_CAUTIONS[each] for each in given["cautions"])])
+    former = [f"a patient of {given['predecessor']}"] if given["predecessor"] else []
+    return "; ".join([name, *former, *(_CAUTIONS[each] for each in given["cautions"])])

@@ -53,6 +53,8 @@ _RELATED_CODINGS: Final = (
 )
 _DATED_LOT: Final = re.compile(r"^(?:\]..)?(?:1[17][0-9]{6})+10")
 """The start of a barcode that has a date and the lot, while another one has the GTIN."""
+_LAST_DATE: Final = r"[-_.](?:[0-9]{1,4}([-/.])[0-9]{1,2}\1|[0-9]{1,2}/)[0-9]{2,4}\Z"
+"""An expiry date that was typed after the lot, as in `A1-06/30/2031` or `A1-06/31`."""
 _TITLE: Final = re.compile(r"^(?:lot|batch)(?:\W*(?:number|no\b))?", re.IGNORECASE)
 _PRINTED: Final = re.compile(r"\((10|21)\)([^(]+)")
 """The lot and the serial number in the text below a barcode."""
@@ -155,8 +157,8 @@ def bare(lot: str) -> str:
 def readings(lot: str) -> set[str]:
     """Returns the `bare` lot numbers that typed text, such as `Lot# A-1/B2`, may stand for."""
     words = re.split(r"[\s/#:+&()\[\]|]+", lot, maxsplit=8)
-    whole = lot, _DATED_LOT.sub("", lot), _TITLE.sub("", lot), unicodedata.normalize("NFKC", lot)
-    return set(map(bare, (*whole, *words))) - {""}
+    trimmed = (re.sub(each, "", lot) for each in (_DATED_LOT, _TITLE, _LAST_DATE))
+    return set(map(bare, (lot, unicodedata.normalize("NFKC", lot), *trimmed, *words))) - {""}
 
 
 def _stated(resource: Resource) -> Iterator[Goods]:
@@ -194,7 +196,8 @@ def _loose(resource: Resource, lots: list[str], codes: set[str]) -> Iterator[Goo
     """Yields the `lots`, lot extensions and scanned `codes` whose place does not say what they
     belong to. Each stands alone, so that it cannot rule out other goods."""
     for _, each in objects_at(resource, ("extension", "extension.extension", "batch.extension")):
-        lots += _texts(each, "valueString") if _LOT_EXTENSION.search(str(each.get("url"))) else ()
+        if _LOT_EXTENSION.search(str(each.get("url"))):
+            lots += _texts(each, "valueString", "valueIdentifier.value")
     if lots:
         yield from _combined([], lots, [], [])
     for code in sorted(filter(_SCANNED.match, codes)):
@@ -214,7 +217,8 @@ def _texts(element: Resource, *paths: str) -> list[str]:
 def _scanned(barcode: str) -> Goods:
     """Reads a GS1 barcode or URI. Of a malformed barcode, it reads only a leading GTIN, and of a
     link with a malformed query, only the path."""
-    for text in (barcode.replace("<GS>", SEPARATOR), re.sub(r"^(\w+://[^?]*).*", r"\1", barcode)):
+    texts = barcode.replace("<GS>", SEPARATOR), re.sub(r"^(\w+://[^?]*).*", r"\1", barcode)
+    for text in dict.fromkeys(texts):
         with suppress(InvalidMessage):
             read = scan(text, _ANY_YEAR)
             return read.identifier.gtin, read.lot or "", read.identifier.serial

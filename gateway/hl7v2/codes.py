@@ -13,6 +13,7 @@ def _table(**codes: str) -> dict[str, str]:
 TERMINOLOGY: Final = "http://terminology.hl7.org/CodeSystem/"
 SYSTEMS: Final = {
     "CVX": "http://hl7.org/fhir/sid/cvx",
+    "GTIN": "https://www.gs1.org/gtin",
     "I10": "http://hl7.org/fhir/sid/icd-10",
     "I10C": "http://hl7.org/fhir/sid/icd-10-cm",
     "I9": "http://hl7.org/fhir/sid/icd-9-cm",
@@ -25,7 +26,7 @@ SYSTEMS: Final = {
     "UCUM": "http://unitsofmeasure.org",
     "WC": "http://www.whocc.no/atc",
 }
-"""The FHIR URI for each coding system name in HL7 v2 table 0396."""
+"""The FHIR URI for each coding system name in HL7 v2 table 0396, and for GTINs."""
 MEDIA_TYPES: Final = {
     "gif": "image/gif",
     "html": "text/html",

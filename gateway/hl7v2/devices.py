@@ -13,7 +13,7 @@ from gateway.hl7v2.message import Segment
 
 BARCODE_FIELDS: Final = {"OBX": 18, "PRT": 10, "RXA": 25, "RXG": 25}
 LOT_FIELDS: Final = {"RXA": 15, "RXD": 18, "RXG": 19}
-DRUG_FIELDS: Final = {"RXA": 5, "RXD": 2, "RXG": 4}
+DRUG_FIELDS: Final = {"RXA": 5, "RXC": 2, "RXD": 2, "RXG": 4}
 _RESULTS: Final = {LOINC_LOT: "lot", LOINC_UDI: "identifier"}
 _DETAILS: Final = {
     "PRT": {"identifier": 16, "lot": 19, "serial": 20},
@@ -28,20 +28,26 @@ def has_unread_goods(segment: Segment) -> bool:
 
 def goods_part(obx: Segment) -> str:
     """Returns what a result says about goods: `lot`, `identifier`, or `""` for any other result."""
-    return next((_RESULTS[it] for it in _codes(obx, 3) if it in _RESULTS), "")
+    return next((_RESULTS[it] for it, _ in _codes(obx, 3) if it in _RESULTS), "")
 
 
-def _codes(segment: Segment, position: int) -> list[str]:
-    """Returns a field's code and its alternatives, because many senders put their own first."""
-    return [segment.value(position, it) for it in (1, 4, 10)]
+def _codes(segment: Segment, position: int) -> list[tuple[str, str]]:
+    """Returns (code, system) of a field and its alternatives. Many senders put their own first."""
+    return [(segment.value(position, it), segment.value(position, it + 2)) for it in (1, 4, 10)]
 
 
 def coded_goods(segment: Segment) -> Iterator[Element]:
-    """Yields a `GOODS_USED` extension for a drug whose code is a scanned barcode, and for each
+    """Yields a `GOODS_USED` extension for a drug whose code is a barcode or GTIN, and for each
     value of a result that is a lot or barcode. It is for segments that become no resource."""
     name, texts = "identifier", []
     if position := DRUG_FIELDS.get(segment.name):
-        texts = [*filter(is_scanned, _codes(segment, position))]
+        # By itself, a GTIN stands for all lots, which is wrong if the segment says which one.
+        is_vague = not has_unread_goods(segment)
+        texts = [
+            code
+            for code, system in _codes(segment, position)
+            if is_scanned(code) or (is_vague and system.upper() == "GTIN")
+        ]
     elif segment.name == "OBX" and (name := goods_part(segment)):
         is_withdrawn = segment.value(11) in ("D", "W")
         texts = (

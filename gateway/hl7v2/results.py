@@ -193,7 +193,7 @@ def warn_of_doses(builder: Builder, message: Message) -> None:
     """Tells the sender of a RAS, RDS or RGV message how little is stored."""
     text = "doses are not stored, only lots and barcodes for recalls; use the FHIR API for doses"
     builder.warn(message.header, 9, "hl7v2.left_out", text)
-    for segment in filter(_may_be_given, message.all(*DRUG_FIELDS)):
+    for segment in filter(_may_be_given, message.all(*LOT_FIELDS)):
         if not (has_unread_goods(segment) or any(coded_goods(segment))):
             text = "the drug has no lot or barcode, so no recall can find the patient; send its lot"
             builder.warn(segment, LOT_FIELDS[segment.name], "hl7v2.left_out", text)
@@ -205,9 +205,14 @@ def add_other_goods(builder: Builder, message: Message, *, has_results: bool) ->
     options = {"per_patient": True, "is_restricted": is_restricted(message.segments)}
     starts = (it.value(7) for it in message.all("TQ1"))
     planned = max(starts, default="") or message.header.value(7)
-    dosed = ""
-    for segment in filter(_may_be_given, message.all("OBX", "PRT", *DRUG_FIELDS)):
-        if segment.name in DRUG_FIELDS:  # An RXG is an order, so its time is only a planned one.
+    dosed, dose = "", None
+    for segment in message.all("OBX", "PRT", *DRUG_FIELDS):
+        dose = segment if segment.name in LOT_FIELDS else dose
+        # A component (RXC) shares the status and time of the dose before it.
+        whole = dose if dose is not None and segment.name == "RXC" else segment
+        if not _may_be_given(whole):
+            continue
+        if segment is dose:  # An RXG is an order, so its time is only a planned one.
             dosed = (segment.value(3, 4) or planned) if segment.name == "RXG" else segment.value(3)
         named = [] if has_results else list(coded_goods(segment))
         for used in (*unread_goods([segment]), *named):
@@ -215,7 +220,7 @@ def add_other_goods(builder: Builder, message: Message, *, has_results: bool) ->
             kind, time = "Goods" if named else "Device", None  # An OBX can name either.
             if drug := DRUG_FIELDS.get(segment.name):
                 kind, text = "Drug", f"{datatypes.label(segment.field(drug)) or UNNAMED}, {text}"
-                time = None if segment.name == "RXG" else builder.time(segment, 3)
+                time = None if whole.name in ("RXC", "RXG") else builder.time(whole, 3)
             # Another dose of a lot is new care, even after an erasure or an acknowledgment.
             key = text if kind == "Device" else key_of(text, dosed)
             elements: Element = {

@@ -105,6 +105,7 @@ BLEND = {"resourceType": "Medication", "ingredient": [{"itemCodeableConcept": co
 CHARGE = use("ChargeItem", status="billed", code=coded(""), productCodeableConcept=coded(PRODUCT))
 SUPPLY = device(resourceType="SupplyDelivery", suppliedItem={"itemCodeableConcept": coded(PRODUCT)})
 SCAN = {"url": "https://example.org/scan", "extension": [{"url": "lotNumber", "valueString": "L1"}]}
+BATCH = {"url": "https://example.org/lotNumber", "valueIdentifier": {"value": "L1"}}
 LOT_IDENTIFIER = {"type": {"coding": [{"code": "LOT"}]}, "value": "L1"}
 PUBLIC = {"meta": {"tag": [{"system": "urn:medlock:category", "code": "public"}]}}
 SCANNED = b64encode(f"]d201{PRODUCT}10L1\x1d21{SERIAL}".encode()).decode()
@@ -180,6 +181,9 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Supplied": ([SUPPLY], NO_LOT, "", NO_SERIAL),
     "Blended": ([BLEND, given(FIRST)], NO_LOT, "", NO_SERIAL),
     "Nested": ([given({"display": "x"}, extension=[SCAN])], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Expiring": ([shot("L1-06/30/2031")], *(f"{NO_PRODUCT} {NO_LOT}",) * 2, NEITHER),
+    "Suffixed": ([shot("L1-06")], None, None, None),
+    "Batched": ([given({"display": "x"}, extension=[BATCH])], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Flood": ([shot(",".join(map(str, range(300))))], *("partly_indexed",) * 3),
 }
 
@@ -505,6 +509,12 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
         "Local": ("", noting(bad, local="UDI^^L^"), noting(good, at=2, local="UDI^^L^")),
         "Mapped": (NO_PRODUCT, (*administration(""), "OBX|1|ST|LOT^^L^30959-1^^LN||L1||||||F")),
         "Alternate": ("", ("RAS^O17", 1, "ORC|RE|1", f"RXA|0|1|20230201||7^Heparin^L^{bad}")),
+        "Added": ("", (*administration(""), f"RXC|B|{good}", f"RXC|A|{bad}^Heparin")),
+        "Withheld": (None, (*administration("", "RE"), f"RXC|A|{bad}^Heparin")),
+        "Ordered": (None, ("RDE^O11", 1, "ORC|NW|1", "RXE||7^Heparin", f"RXC|A|{bad}")),
+        "Coded": (NO_LOT, ("RAS^O17", 1, "ORC|RE|1", f"RXA|0|1|20230201||{PRODUCT}^^GTIN")),
+        "Vaccinated": (NO_LOT, ("VXU^V04", 1, f"RXA|0|1|20230201||03^^CVX^{PRODUCT}^^GTIN")),
+        "Cleared": (None, ("RDS^O13", 1, "ORC|RE|1", f"RXD|1|{PRODUCT}^^GTIN{'|' * 16}L2")),
         "Resent": ("", noting(bad), noting(bad, at=2)),
         "Replaced": ("", noting(bad), noting(good, status="C", at=2)),
         "Retracted": (None, noting(bad), noting(bad, status="W", at=2)),

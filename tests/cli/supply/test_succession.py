@@ -1,0 +1,33 @@
+"""A successor finds the patients of a former member's dispensing events."""
+
+from ledger.queries import predecessors
+from testnet.goods import events, names
+from tests.cli.supply_commands import LOT, PRODUCT, SupplyCommands
+from tests.support.waiting import until
+
+A, B, MAKER = "hospital-a", "hospital-b", "manufacturer"
+AT_MS = 1_700_000_000_000
+
+
+def test_a_recall_lists_a_predecessors_patients_apart(cli: SupplyCommands) -> None:
+    for member in (A, B):
+        packs = cli.commission()
+        cli.capture(MAKER, events.shipping(MAKER, packs, member, AT_MS))
+        cli.capture(member, events.receiving(member, packs, AT_MS))
+        cli.capture(member, events.dispensing(member, packs, AT_MS), more=("--patient", "4711"))
+    organization = ("consortium", "organization")
+    removal = (*organization, "remove", B, "--successor", A, "--as", "regulator-administrator")
+    proposal = cli.ok(*removal)["proposal"]
+    for voter in (A, "regulator", MAKER, "wholesaler"):
+        cli.run("consortium", "proposal", "vote", proposal, "for", "--as", f"{voter}-administrator")
+    cli.ok(*organization, "hand-over", proposal, "--to", A, "--as", B)
+    until(lambda: bool(predecessors(cli.command_node.store.state, A)))
+
+    opening = ("supply", "recall", "open", names.lot(PRODUCT, LOT), "--class", "I")
+    recall = cli.ok(*opening, "--as", f"{MAKER}-administrator")["recall"]
+    search = ("supply", "recall", "patients", recall, "--patients", cli.file("patients", "4711"))
+    found = cli.ok(*search, "--as", A)
+    given = [(each["patient"], each["predecessor"]) for each in found["given"]]
+    assert (given, found["counts"]["resolved"]) == ([("4711", None), ("4711", B)], 2)
+    assert f"4711; a patient of {B}" in cli.output(*search, "--as", A)
+    assert cli.ok(*search, "--as", MAKER)["given"] == []
