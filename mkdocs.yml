@@ -46,6 +46,7 @@ nav:
           - hl7v2-sources.md
           - epcis.md
           - late-events.md
+          - late-event-limits.md
           - patient-api.md
           - testing-on-medlock.md
       - Patients and staff: [web-app.md]

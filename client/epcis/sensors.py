@@ -45,7 +45,7 @@ REPORT_FIELDS: Final = (
     *DECIMAL_FIELDS,
 )
 _HEXADECIMAL: Final = frozenset("0123456789abcdefABCDEF")
-ALARM: Final = "ALARM_CONDITION"
+_ALARM: Final = "ALARM_CONDITION"
 _INVALID: Final = "urn:medlock:invalid"
 """The extension that keeps the invalid fields of repaired sensor data, as JSON text."""
 _UNITS: Final = {
@@ -173,12 +173,6 @@ class TrialReader(FieldReader):
         return found
 
 
-def lacks_unit(report: SensorReport) -> bool:
-    """Returns True for a temperature that cannot be compared with a product's range."""
-    has_value = {report.value, report.minimum, report.maximum, report.mean} != {None}
-    return report.type == "Temperature" and has_value and report.uom not in _UNITS.values()
-
-
 def repaired(elements: Value, prefixes: Mapping[str, str]) -> list[Value]:
     """Returns a valid `sensorElementList` with all that is usable in `elements`."""
     return [_repaired_element(each, prefixes) for each in _as_list(elements)]
@@ -195,7 +189,7 @@ def _is_valid(read: Callable[[FieldReader], object], prefixes: Mapping[str, str]
 
 def _repaired_element(value: Value, prefixes: Mapping[str, str]) -> Value:
     def is_valid(fields: _Object) -> bool:
-        element: Value = {"sensorReport": [{"exception": ALARM}], **fields}
+        element: Value = {"sensorReport": [{"exception": _ALARM}], **fields}
         return _is_valid(lambda it: read_sensor_elements(it, [element], ""), prefixes)
 
     found: _Object = dict(value) if isinstance(value, dict) else {"sensorReport": value}
@@ -208,7 +202,7 @@ def _repaired_element(value: Value, prefixes: Mapping[str, str]) -> Value:
     if not is_valid({"sensorMetadata": {name: metadata[name] for name in metadata.keys() - wrong}}):
         wrong |= _TIMES  # They are in the wrong order.
     reports: list[_Object] = [it if isinstance(it, dict) else {"value": it} for it in listed]
-    times = ({"exception": ALARM, "time": it["time"]} for it in reports if "time" in it)
+    times = ({"exception": _ALARM, "time": it["time"]} for it in reports if "time" in it)
     # Without its time, a logger's reading must not prove that the goods were in range.
     is_timed = not wrong & _TIMES and all(is_valid({"sensorReport": [it]}) for it in times)
     wrong |= set() if is_timed else {"deviceID"}
@@ -218,7 +212,7 @@ def _repaired_element(value: Value, prefixes: Mapping[str, str]) -> Value:
     # Unknown fields in an element without reports may be its misspelled readings.
     element["sensorReport"] = [
         _repaired_report(it, prefixes, is_timed=is_timed) for it in reports
-    ] or [{"exception": ALARM if unread else "ERROR_CONDITION"}]
+    ] or [{"exception": _ALARM if unread else "ERROR_CONDITION"}]
     return element
 
 
@@ -229,7 +223,7 @@ def _repaired_report(found: _Object, prefixes: Mapping[str, str], *, is_timed: b
     def is_valid(fields: _Object) -> bool:
         return _is_valid(lambda it: _report(it, fields, "", None, (None, None)), prefixes)
 
-    wrong = {name for name, it in found.items() if not is_valid({"exception": ALARM, name: it})}
+    wrong = {name for name, it in found.items() if not is_valid({"exception": _ALARM, name: it})}
     wrong |= set() if is_timed else {"deviceID"} & found.keys()
     if not wrong and is_valid(found):
         return found
@@ -250,9 +244,11 @@ def _repaired_report(found: _Object, prefixes: Mapping[str, str], *, is_timed: b
         is_temperature = MEASUREMENT_TYPES.normalize(str(report["type"])) == "Temperature"
     else:  # A vendor's own type, such as `Humidity`, shows that this is something else.
         is_temperature = "type" not in lost and "uom" not in report
-    is_unread = lost & _MEASURED or ("type" not in report if has_value else lost - {*REPORT_FIELDS})
+    is_unread = lost & {*_MEASURED, "uom"} or (
+        "type" not in report if has_value else lost - {*REPORT_FIELDS}
+    )
     if "exception" in lost or (is_temperature and is_unread):
-        report["exception"] = ALARM
+        report["exception"] = _ALARM
     report.setdefault("exception", "ERROR_CONDITION")
     return report
 

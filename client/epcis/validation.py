@@ -14,7 +14,7 @@ from client.epcis.facts import moves_goods
 from client.epcis.faults import Faults
 from client.epcis.keys import Identifier, Kind
 from client.epcis.reader import FieldReader
-from client.epcis.sensors import ALARM, TrialReader, lacks_unit, read_sensor_elements, repaired
+from client.epcis.sensors import TrialReader, read_sensor_elements, repaired
 from client.epcis.vocabulary import (
     BIZ_STEPS,
     BIZ_TRANSACTION_TYPES,
@@ -242,12 +242,9 @@ def _with_sensors(fields: _Fields, event: Event) -> Event:
     reader, at = fields.reader, fields.pointer("sensorElementList")
     elements, trial = event.raw["sensorElementList"], TrialReader(reader.prefixes)
     reports = read_sensor_elements(trial, elements, at)
-    is_movement = (trial.faults or any(map(lacks_unit, reports))) and moves_goods(event)
     if trial.faults:
-        elements = repaired(elements, reader.prefixes) if is_movement else elements
+        elements = repaired(elements, reader.prefixes) if moves_goods(event) else elements
         reports = read_sensor_elements(reader, elements, at)
-    if is_movement:
-        reports = tuple(replace(it, exception=ALARM) if lacks_unit(it) else it for it in reports)
     return replace(event, sensor_reports=reports, raw=event.raw | {"sensorElementList": elements})
 
 

@@ -32,12 +32,12 @@ USABLE: list[tuple[Any, bool]] = [
     (sensed(WARM, time="noon", deviceID=names.link(names.asset(1))), True),
     (sensed(WARM, time="0001-01-01T00:00:00+01:00"), True),
     ({"sensorReport": COLD}, False),
+    (sensed({"type": "Temperature", "value": 25}), False),  # This is valid, but not measured.
 ]
 UNCLEAR: list[Any] = [
     sensed(COLD, COLD | {"value": "HI"}),
     sensed(COLD | {"maxValue": "25,5"}),
     sensed(COLD | {"uom": "degrees"}),
-    sensed({"type": "Temperature", "value": 25}),
     sensed({"type": "Temperature", "temp": 25, "uom": "CEL"}),
     sensed(COLD | {"exception": "too warm"}),
     sensed({"value": 25}),

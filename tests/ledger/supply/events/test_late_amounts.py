@@ -1606,7 +1606,7 @@ def test_shuffled_wards_and_holds_add_up_once_their_waits_end(
     rng = Random(f"{campaign.seed()} {turn}")
     lines, real = history(rng, kinds, 12)
     order = rng.sample(range(len(lines)), len(lines))
-    # Within a day, a release may have been meant for a guessed hold (docs/late-events.md).
+    # Within a day, a release may have been meant for a guessed hold (docs/late-event-limits.md).
     late_ms = DAY_MS if HOLDS[0] in kinds else 0
     assert not faults(chain, lines, order, real, waits_end=True, late_ms=late_ms), (lines, order)
 
@@ -1971,7 +1971,7 @@ def test_a_false_refusal_costs_only_its_receiver(chain: SupplyHarness) -> None:
     assert (usable(chain, "hospital"), uncertain(chain), debtors(chain)) == (0, "P", ["pharmacy"])
 
 
-# A campaign would find the few orders that still go wrong (docs/late-events.md).
+# A campaign would find the few orders that still go wrong (docs/late-event-limits.md).
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize(
     "kinds", [REFUSALS * 3 + CASES, REFUSALS * 2 + VOIDS + CASES, REFUSALS * 2 + VOIDS[:1]], ids=len
