@@ -55,6 +55,9 @@ _UNITS: Final = {
 }
 _MEASURED: Final = frozenset({"value", "minValue", "maxValue", "meanValue"})
 _TIMES: Final = frozenset({"time", "startTime", "endTime"})
+_MISSPELLED: Final = r"(?i)alarm|exception|sensor_?reports?|(min|max|mean)?_?(value|temp(erature)?)"
+_REPAIRED_MAX: Final = 200_000
+"""About as many reports as fit into a document. Each takes long to repair, however short it is."""
 
 _Object = dict[str, Value]
 _Interval = tuple[int | None, int | None]
@@ -173,9 +176,14 @@ class TrialReader(FieldReader):
         return found
 
 
-def repaired(elements: Value, prefixes: Mapping[str, str]) -> list[Value]:
-    """Returns a valid `sensorElementList` with all that is usable in `elements`."""
-    return [_repaired_element(each, prefixes) for each in _as_list(elements)]
+def repaired(elements: Value, prefixes: Mapping[str, str]) -> Value:
+    """Returns a valid `sensorElementList` with all that is usable in `elements`, or `elements`
+    itself if it has too many entries."""
+    listed = _as_list(elements)
+    reports = (it.get("sensorReport") if isinstance(it, dict) else it for it in listed)
+    if len(listed) + sum(len(_as_list(it)) for it in reports) > _REPAIRED_MAX:
+        return elements
+    return [_repaired_element(each, prefixes) for each in listed]
 
 
 def _as_list(value: Value) -> list[Value]:
@@ -192,6 +200,8 @@ def _repaired_element(value: Value, prefixes: Mapping[str, str]) -> Value:
         element: Value = {"sensorReport": [{"exception": _ALARM}], **fields}
         return _is_valid(lambda it: read_sensor_elements(it, [element], ""), prefixes)
 
+    if _is_valid(lambda it: read_sensor_elements(it, [value], ""), prefixes):
+        return value
     found: _Object = dict(value) if isinstance(value, dict) else {"sensorReport": value}
     listed = _as_list(found.pop("sensorReport", None) or [])
     metadata = found.pop("sensorMetadata", None)
@@ -202,17 +212,22 @@ def _repaired_element(value: Value, prefixes: Mapping[str, str]) -> Value:
     if not is_valid({"sensorMetadata": {name: metadata[name] for name in metadata.keys() - wrong}}):
         wrong |= _TIMES  # They are in the wrong order.
     reports: list[_Object] = [it if isinstance(it, dict) else {"value": it} for it in listed]
-    times = ({"exception": _ALARM, "time": it["time"]} for it in reports if "time" in it)
-    # Without its time, a logger's reading must not prove that the goods were in range.
+    undated = _TIMES.isdisjoint(metadata)
+    times = (
+        {"exception": _ALARM, "time": it.get("time")} for it in reports if undated or "time" in it
+    )
+    # Without its time, which may be in an unknown field, a logger's reading must not prove that the
+    # goods were in range.
     is_timed = not wrong & _TIMES and all(is_valid({"sensorReport": [it]}) for it in times)
     wrong |= set() if is_timed else {"deviceID"}
     element = _set_aside(found, set(unread))
     if metadata:
         element["sensorMetadata"] = _set_aside(metadata, wrong)
+    kept = [_repaired_report(it, prefixes, is_timed=is_timed) for it in reports]
     # Unknown fields in an element without reports may be its misspelled readings.
-    element["sensorReport"] = [
-        _repaired_report(it, prefixes, is_timed=is_timed) for it in reports
-    ] or [{"exception": _ALARM if unread else "ERROR_CONDITION"}]
+    if (unread and not reports) or _may_hide_alarm(unread) or _may_hide_alarm(metadata):
+        kept.append({"exception": _ALARM})
+    element["sensorReport"] = kept or [{"exception": "ERROR_CONDITION"}]
     return element
 
 
@@ -223,10 +238,10 @@ def _repaired_report(found: _Object, prefixes: Mapping[str, str], *, is_timed: b
     def is_valid(fields: _Object) -> bool:
         return _is_valid(lambda it: _report(it, fields, "", None, (None, None)), prefixes)
 
-    wrong = {name for name, it in found.items() if not is_valid({"exception": _ALARM, name: it})}
-    wrong |= set() if is_timed else {"deviceID"} & found.keys()
+    wrong = set() if is_timed else {"deviceID"} & found.keys()
     if not wrong and is_valid(found):
         return found
+    wrong |= {name for name, it in found.items() if not is_valid({"exception": _ALARM, name: it})}
     report = _set_aside(found, wrong)
     for name in sorted(wrong):
         text = str(found[name]).strip().lower() if isinstance(found[name], str) else ""
@@ -234,7 +249,7 @@ def _repaired_report(found: _Object, prefixes: Mapping[str, str], *, is_timed: b
             report[name] = Number(text)
         elif name == "uom" and (unit := _UNITS.get(re.sub(r"^(°|deg(rees?)?) ?", "", text))):
             report[name] = unit
-        elif name == "type" and text.startswith("temp"):
+        elif name == "type" and "temp" in text:
             report[name] = "Temperature"
     if "type" not in report and report.get("uom") in _UNITS.values():
         report["type"] = "Temperature"
@@ -247,10 +262,16 @@ def _repaired_report(found: _Object, prefixes: Mapping[str, str], *, is_timed: b
     is_unread = lost & {*_MEASURED, "uom"} or (
         "type" not in report if has_value else lost - {*REPORT_FIELDS}
     )
-    if "exception" in lost or (is_temperature and is_unread):
+    is_misspelled = _may_hide_alarm({name: found[name] for name in lost - {*REPORT_FIELDS}})
+    if "exception" in lost or (is_temperature and (is_unread or is_misspelled)):
         report["exception"] = _ALARM
     report.setdefault("exception", "ERROR_CONDITION")
     return report
+
+
+def _may_hide_alarm(unknown: _Object) -> bool:
+    """Returns whether one of the `unknown` fields is named like a temperature or an alarm."""
+    return any(it and re.fullmatch(_MISSPELLED, name) for name, it in unknown.items())
 
 
 def _set_aside(found: _Object, wrong: set[str]) -> _Object:

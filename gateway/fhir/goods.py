@@ -11,7 +11,7 @@ from typing import Final, TypeAlias
 from chain.errors import InvalidMessage
 from client.bundle import objects_at
 from client.epcis.barcode import SEPARATOR
-from client.epcis.keys import check_digit
+from client.epcis.keys import SERIAL_CHARS_MAX, check_digit
 from client.scanned import scan
 from gateway.fhir.names import GOODS_USED, SHARED_DRUG, Resource, part
 
@@ -25,7 +25,10 @@ _LEADING_GTIN: Final = re.compile(r"(?:\]..)?\W?01[)}]? ?([0-9]{14})")
 _SCANNED: Final = re.compile(rf"{_LEADING_GTIN.pattern}|urn:epc:|(?i:http).*/(01|gtin)/[0-9]{{8}}")
 _LOT_EXTENSION: Final = re.compile(r"((lot|batch)[-_]?number|[-_/](lot|batch))$", re.IGNORECASE)
 """R4 has no element for the lot of an administration, so vendors define their own."""
-_NEXT_FIELD: Final = re.compile(".(10.|21.|24[01]..|1[157][0-9]{6})")
+_NEXT_FIELD: Final = re.compile(".(10.|21.|1[17][0-9]{6})")
+_EXTRA_FIELD: Final = "(?<=.)(?=24[01]..|15[0-9]{6})"
+"""The start of a catalog number or best-before date. Many lots, such as `A240315`, look as if they
+had one, so it makes a lot stand only for the text before it, not for every lot."""
 _NO_LOT: Final = frozenset({"na", "none", "notavailable", "notrecorded", "unk", "unknown"})
 """What staff type into a required field if they do not have the lot."""
 _CODINGS: Final = tuple(
@@ -133,7 +136,8 @@ def _combined(
         gtins.append(gtin)
         lots.append(lot)
         serials.append(serial)
-        if gtin and not re.search("[(:\x1d]", barcode) and _NEXT_FIELD.search(lot + serial):
+        may_run_on = _NEXT_FIELD.search(lot + serial) or re.search(_EXTRA_FIELD, serial)
+        if gtin and may_run_on and not re.search("[(:\x1d]|<GS>", barcode):
             yield gtin, "", ""  # The scanner may have dropped the separator between two fields.
         if not _gtin(gtin):  # It may be the second of two barcodes, or have a mistyped GTIN.
             printed = dict(_PRINTED.findall(barcode.replace(" ", "")))
@@ -157,7 +161,8 @@ def bare(lot: str) -> str:
 def readings(lot: str) -> set[str]:
     """Returns the `bare` lot numbers that typed text, such as `Lot# A-1/B2`, may stand for."""
     words = re.split(r"[\s/#:+&()\[\]|]+", lot, maxsplit=8)
-    trimmed = (re.sub(each, "", lot) for each in (_DATED_LOT, _TITLE, _LAST_DATE))
+    trimmed = [re.sub(each, "", lot) for each in (_DATED_LOT, _TITLE, _LAST_DATE)]
+    trimmed += (lot[: it.start()] for it in re.finditer(_EXTRA_FIELD, lot[:SERIAL_CHARS_MAX]))
     return set(map(bare, (lot, unicodedata.normalize("NFKC", lot), *trimmed, *words))) - {""}
 
 

@@ -3,6 +3,10 @@
 import json
 from typing import Any
 
+import pytest
+
+from client.epcis.document import parse_document
+from client.epcis.faults import InvalidDocument
 from ledger.schema.goods import ProductRegister
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import document, problem
@@ -27,6 +31,7 @@ USABLE: list[tuple[Any, bool]] = [
     (sensed(COLD | {"uom": "°C"}), False),
     (sensed(COLD | {"uom": "degF"}), True),
     (sensed(COLD | {"type": "temperature", "battery": 80}), False),
+    (sensed(COLD | {"alarm": False, "alarmLimit": 8}, reportId="7", tempUnit="C"), False),
     (sensed({"value": 25, "uom": "CEL"}), True),
     (sensed(COLD, {"type": "Humidity", "value": 40, "uom": "%"}), False),
     (sensed(WARM, time="noon", deviceID=names.link(names.asset(1))), True),
@@ -43,6 +48,11 @@ UNCLEAR: list[Any] = [
     sensed({"value": 25}),
     [{"sensorReports": [WARM]}],
     "25 C",
+    sensed(COLD | {"maxvalue": 25}),
+    sensed(COLD | {"Exception": "ALARM_CONDITION"}),
+    sensed(COLD, exception="ALARM_CONDITION"),
+    [{"sensorReport": [COLD], "sensorReports": [WARM]}],
+    sensed({"type": "AmbientTemperature", "value": 25, "uom": "ºC"}),
 ]
 
 
@@ -94,3 +104,27 @@ async def test_other_movements_are_captured_but_a_mere_report_is_not(market: Mar
     reply = await market.b.post("/events", dose, headers={"Medlock-Patient": "7"})
     assert reply.status == 201, reply.body
     assert all(market.item(each).holds for each in packs[:2])
+
+
+def receipt_with(data: Any) -> bytes:
+    receipt = events.receiving(B, [names.pack(PRODUCT, "S")], AT_MS) | {"sensorElementList": data}
+    return json.dumps(document(receipt)).encode()
+
+
+def test_a_reading_whose_time_is_in_an_unknown_field_counts_as_manual() -> None:
+    logger, time = names.link(names.asset(1)), "2023-01-01T00:00:00Z"
+    data = [
+        *sensed(COLD | {"timestamp": time}, deviceID=logger),
+        *sensed(COLD | {"deviceID": logger}, Time=time),
+        {"sensorReport": [COLD | {"deviceID": logger}], "sensorMetaData": {"time": time}},
+        *sensed(COLD | {"time": time, "battery": 80}, deviceID=logger),
+        *sensed(COLD | {"battery": 80}, deviceID=logger, time=time),
+        *sensed(COLD, deviceID=logger),
+    ]
+    (event,) = parse_document(receipt_with(data)).events
+    assert [it.device is None for it in event.sensor_reports] == [True] * 3 + [False] * 3
+
+
+def test_a_flood_of_invalid_reports_is_not_repaired() -> None:
+    with pytest.raises(InvalidDocument, match="expected an object"):
+        parse_document(receipt_with(sensed(*["invalid"] * 200_000)))
