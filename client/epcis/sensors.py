@@ -47,7 +47,8 @@ REPORT_FIELDS: Final = (
 _HEXADECIMAL: Final = frozenset("0123456789abcdefABCDEF")
 _ALARM: Final = "ALARM_CONDITION"
 _INVALID: Final = "urn:medlock:invalid"
-"""The extension that keeps the invalid fields of repaired sensor data, as JSON text."""
+"""The extension that keeps the invalid fields of repaired sensor data, as JSON text. It also stands
+in for a report's type, which GS1's JSON schema requires."""
 _UNITS: Final = {
     **dict.fromkeys(("c", "cel", "celsius"), "CEL"),
     **dict.fromkeys(("f", "fah", "fahrenheit"), "FAH"),
@@ -226,8 +227,8 @@ def _repaired_element(value: Value, prefixes: Mapping[str, str]) -> Value:
     kept = [_repaired_report(it, prefixes, is_timed=is_timed) for it in reports]
     # Unknown fields in an element without reports may be its misspelled readings.
     if (unread and not reports) or _may_hide_alarm(unread) or _may_hide_alarm(metadata):
-        kept.append({"exception": _ALARM})
-    element["sensorReport"] = kept or [{"exception": "ERROR_CONDITION"}]
+        kept.append({"type": _INVALID, "exception": _ALARM})
+    element["sensorReport"] = kept or [{"type": _INVALID, "exception": "ERROR_CONDITION"}]
     return element
 
 
@@ -265,8 +266,7 @@ def _repaired_report(found: _Object, prefixes: Mapping[str, str], *, is_timed: b
     is_misspelled = _may_hide_alarm({name: found[name] for name in lost - {*REPORT_FIELDS}})
     if "exception" in lost or (is_temperature and (is_unread or is_misspelled)):
         report["exception"] = _ALARM
-    report.setdefault("exception", "ERROR_CONDITION")
-    return report
+    return {"type": _INVALID, "exception": "ERROR_CONDITION"} | report
 
 
 def _may_hide_alarm(unknown: _Object) -> bool:

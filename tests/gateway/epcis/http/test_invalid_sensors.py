@@ -128,3 +128,9 @@ def test_a_reading_whose_time_is_in_an_unknown_field_counts_as_manual() -> None:
 def test_a_flood_of_invalid_reports_is_not_repaired() -> None:
     with pytest.raises(InvalidDocument, match="expected an object"):
         parse_document(receipt_with(sensed(*["invalid"] * 200_000)))
+
+
+def test_every_repaired_report_has_the_type_that_gs1s_schema_requires() -> None:
+    for data in (*UNCLEAR, None):
+        (event,) = parse_document(receipt_with(data)).events
+        assert all(each.type for each in event.sensor_reports), data
