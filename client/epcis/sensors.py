@@ -57,6 +57,7 @@ _UNITS: Final = {
 _MEASURED: Final = frozenset({"value", "minValue", "maxValue", "meanValue"})
 _TIMES: Final = frozenset({"time", "startTime", "endTime"})
 _MISSPELLED: Final = r"(?i)alarm|exception|sensor_?reports?|(min|max|mean)?_?(value|temp(erature)?)"
+_UNIT_FIELD: Final = r"(?i)uom|(temp(erature)?)?_?units?"
 _REPAIRED_MAX: Final = 200_000
 """About as many reports as fit into a document. Each takes long to repair, however short it is."""
 
@@ -244,12 +245,13 @@ def _repaired_report(found: _Object, prefixes: Mapping[str, str], *, is_timed: b
         return found
     wrong |= {name for name, it in found.items() if not is_valid({"exception": _ALARM, name: it})}
     report = _set_aside(found, wrong)
+    units = {"uom"} if found.get("uom") else {it for it in wrong if re.fullmatch(_UNIT_FIELD, it)}
     for name in sorted(wrong):
         text = str(found[name]).strip().lower() if isinstance(found[name], str) else ""
         if name in _MEASURED and re.fullmatch(r"-?(0|[1-9][0-9]{0,9})(\.[0-9]{1,20})?", text):
             report[name] = Number(text)
-        elif name == "uom" and (unit := _UNITS.get(re.sub(r"^(°|deg(rees?)?) ?", "", text))):
-            report[name] = unit
+        elif name in units and (unit := _UNITS.get(re.sub(r"^(°|deg(rees?)?) ?", "", text))):
+            report["uom"] = unit
         elif name == "type" and "temp" in text:
             report[name] = "Temperature"
     if "type" not in report and report.get("uom") in _UNITS.values():
@@ -260,7 +262,7 @@ def _repaired_report(found: _Object, prefixes: Mapping[str, str], *, is_timed: b
         is_temperature = MEASUREMENT_TYPES.normalize(str(report["type"])) == "Temperature"
     else:  # A vendor's own type, such as `Humidity`, shows that this is something else.
         is_temperature = "type" not in lost and "uom" not in report
-    is_unread = lost & {*_MEASURED, "uom"} or (
+    is_unread = lost & (_MEASURED if "uom" in report else _MEASURED | units) or (
         "type" not in report if has_value else lost - {*REPORT_FIELDS}
     )
     is_misspelled = _may_hide_alarm({name: found[name] for name in lost - {*REPORT_FIELDS}})
@@ -271,7 +273,8 @@ def _repaired_report(found: _Object, prefixes: Mapping[str, str], *, is_timed: b
 
 def _may_hide_alarm(unknown: _Object) -> bool:
     """Returns whether one of the `unknown` fields is named like a temperature or an alarm."""
-    return any(it and re.fullmatch(_MISSPELLED, name) for name, it in unknown.items())
+    stated = (name for name, it in unknown.items() if it and it != "false")  # XML has only text.
+    return any(re.fullmatch(_MISSPELLED, name) for name in stated)
 
 
 def _set_aside(found: _Object, wrong: set[str]) -> _Object:
