@@ -24,7 +24,7 @@ from ledger.schema.goods import (
     PackedItemsEntry,
     Vouch,
 )
-from ledger.schema.quality import EXCURSION
+from ledger.schema.quality import EXCURSION, QUARANTINE
 from ledger.schema.supply_fields import LOTS_MAX, NESTED_LEVELS_MAX
 from ledger.supply.blocked import count_blocked
 from ledger.supply.custody import custody_of, exposure_inside, gtin_of, holds_on
@@ -361,8 +361,10 @@ class Unpacker:
         context, holds = self._context, self._entry.holds & ~HELD_BY_EVENT
         if holds == HELD_BY_CUSTODIAN and context.borrowed == self._parent:
             # Another member's quarantine must not reject the report that these goods never left.
-            holders = context.timeline.holders(self._parent, context.at_ms)
-            holds = holds if holders == [context.organization] else 0
+            # The member's own still does, or a backdated event could free them without a person.
+            found = context.state.scan(QUARANTINE.prefix_for(self._parent), QUARANTINE)
+            placers = [it.organization for _, it in found]
+            holds = 0 if placers and context.organization not in placers else holds
         check_bits(holds, "parent")
 
     def _free(self, loose: Tally) -> None:

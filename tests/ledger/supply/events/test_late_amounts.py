@@ -2508,6 +2508,8 @@ def test_a_sender_cannot_free_what_was_unpacked_into_quarantine(chain: SupplyHar
         ("pharmacy-admin", "H shipping case P, P receiving case", True),
         ("regulator-admin", "H shipping case P, P receiving case", False),
         ("hospital-admin", "H packing pallet case", False),
+        ("hospital-admin", "H shipping case P", False),
+        ("hospital-admin", "H shipping case P, H void_shipping case P", False),
     ],
 )
 def test_only_a_later_custodians_quarantine_lets_a_late_unpacking_pass(
