@@ -57,42 +57,75 @@ def forget_report(state: Overlay, name: str, member: str, number: int) -> None:
 
 class Reach(NamedTuple):
     """The (lot, member) pairs that have `received` or `exported` goods that a report may mean, and
-    how many shippings were `read` to find them."""
+    how many shippings were `checked` to find them."""
 
     received: list[tuple[str, str]]
     exported: list[tuple[str, str]]
-    read: int
+    checked: int
 
 
-def reach_of(state: EntryScanner, reports: list[LotReportEntry]) -> Reach:
-    """Follows the goods of one member's `reports` about a lot or product, given oldest first."""
-    last, loose = reports[-1], any(it.loose for it in reports)
-    received, exported = dict[tuple[str, str], None](), dict[tuple[str, str], None]()
-    # The search starts at the reporter, and takes each receiver once, at its earliest delivery.
-    waiting = [(min(it.since_ms for it in reports), False, last.name, last.member)]
-    followed, read = set[tuple[bool, str, str]](), 0
-    while waiting:
-        since_ms, is_onward, name, sender = heappop(waiting)
-        if (is_onward, name, sender) in followed:
-            continue
-        followed.add((is_onward, name, sender))
-        # A receiver needs time to act on its alert, but must not pass it on for weeks.
-        before_ms, after_ms = (CLOCK_ERROR_MS, LATE_MS) if is_onward else (LATE_MS, CLOCK_ERROR_MS)
-        for sent in departures(state, sender, name, max(since_ms - before_ms, 0)):
-            if sent.at_ms > last.recorded_ms + after_ms:
-                break
-            read += 1
-            if not may_mean(state, sent, name, loose=loose or is_onward):
+class Search:
+    """Follows the reports about one product that were recorded on one day. It reads each sender's
+    shippings once, because any member can report and ship thousands of lots. `read` counts them."""
+
+    def __init__(self, state: EntryScanner, product: str, day: int) -> None:
+        self._state, self._product, self._day_ms = state, product, day * DAY_MS
+        self._sent = dict[str, dict[str, list[DepartureEntry]]]()
+        self._arrived = dict[int, bool]()
+        self.read = 0
+
+    def reach_of(self, reports: list[LotReportEntry]) -> Reach:
+        """Follows the goods of one member's `reports` about a lot or product, oldest first."""
+        state, last, loose = self._state, reports[-1], any(it.loose for it in reports)
+        received, exported = dict[tuple[str, str], None](), dict[tuple[str, str], None]()
+        # The search starts at the reporter, and takes each receiver once, at its earliest delivery.
+        waiting = [(min(it.since_ms for it in reports), False, last.name, last.member)]
+        followed, checked = set[tuple[bool, str, str]](), 0
+        while waiting:
+            since_ms, is_onward, name, sender = heappop(waiting)
+            if (is_onward, name, sender) in followed:
                 continue
-            if not (is_onward or _has_escaped(state, sent, since_ms, last)):
-                continue
-            if sent.receiver is None:
-                exported[sent.lot, sender] = None
-            else:
+            followed.add((is_onward, name, sender))
+            # A receiver needs time to act on its alert, but must not pass it on for weeks.
+            before, after = (CLOCK_ERROR_MS, LATE_MS) if is_onward else (LATE_MS, CLOCK_ERROR_MS)
+            for sent in self._sent_by(sender).get(name, ()):
+                checked += 1
+                if not since_ms - before <= sent.at_ms <= last.recorded_ms + after:
+                    continue
+                if not may_mean(state, sent, name, loose=loose or is_onward):
+                    continue
+                if not (is_onward or _has_escaped(state, sent, since_ms, last)):
+                    continue
+                if sent.receiver is None:
+                    exported[sent.lot, sender] = None
+                    continue
                 received[sent.lot, sent.receiver] = None
-                if _may_have_arrived(state, sent):
+                if self._may_have_arrived(sent):
                     heappush(waiting, (max(sent.at_ms, since_ms), True, sent.lot, sent.receiver))
-    return Reach(list(received), list(exported), read)
+        return Reach(list(received), list(exported), checked)
+
+    def _sent_by(self, sender: str) -> dict[str, list[DepartureEntry]]:
+        """Returns the shippings that the day's reports may mean, under their lots and product."""
+        if sender not in self._sent:
+            found = self._sent[sender] = {}
+            since_ms = max(self._day_ms - 2 * LATE_MS, 0)
+            for sent in departures(self._state, sender, self._product, since_ms):
+                if sent.at_ms > self._day_ms + DAY_MS + LATE_MS:
+                    break
+                self.read += 1
+                for name in dict.fromkeys((sent.lot, self._product)):
+                    found.setdefault(name, []).append(sent)
+        return self._sent[sender]
+
+    def _may_have_arrived(self, sent: DepartureEntry) -> bool:
+        """Returns False for packs that their receiver has not touched. Shipping them on would imply
+        their receipt, which is not true of goods without serial numbers."""
+        if sent.event not in self._arrived:
+            it = SHIPMENT.get(self._state, sent.event)
+            is_open = it and it.shipped and not it.received and (it.void or it.open == it.shipped)
+            self._arrived[sent.event] = not is_open
+        lot = lot_of(self._state, sent.lot)
+        return self._arrived[sent.event] or lot is None or lot.amount is not None
 
 
 def _has_escaped(
@@ -106,12 +139,3 @@ def _has_escaped(
     shipment = SHIPMENT.get(state, sent.event)
     numbers = (it for it in (shipment.received if shipment else ()) if it < report.event)
     return any((it := EVENT.get(state, each)) and time_of(it) >= since_ms for each in numbers)
-
-
-def _may_have_arrived(state: EntryScanner, sent: DepartureEntry) -> bool:
-    """Returns False for packs that their receiver has not touched. Shipping them on would imply
-    their receipt, which is not true of goods without serial numbers."""
-    shipment, lot = SHIPMENT.get(state, sent.event), lot_of(state, sent.lot)
-    if shipment is None or lot is None or lot.amount is not None or not shipment.shipped:
-        return True
-    return bool(shipment.received) or not (shipment.void or shipment.open == shipment.shipped)

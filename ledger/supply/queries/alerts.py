@@ -55,6 +55,7 @@ from ledger.schema.stock import (
     CardEntry,
     Debt,
     Draw,
+    LotReportEntry,
 )
 from ledger.schema.table import time_bytes
 from ledger.state import Overlay, ScannedState, StateReader, decoded
@@ -68,7 +69,7 @@ from ledger.supply.cards import (
 )
 from ledger.supply.contradictions import long_timeline, members_at_odds
 from ledger.supply.custody import custody_of, lot_for
-from ledger.supply.departures import reach_of
+from ledger.supply.departures import Reach, Search
 from ledger.supply.events.receiving import shipping_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import parts_of
@@ -678,22 +679,29 @@ def _lot_reports(view: View, after: bytes) -> Found:
     for product in _subjects(view, LOT_REPORT.prefix, past=True):
         start = max(after, LOT_REPORT.prefix_for(product, first_day))
         rows = state.scan(LOT_REPORT.prefix_for(product), LOT_REPORT, start)
-        for stem, group in groupby(rows, lambda it: it[0][:-TIME_BYTES]):
-            reports = [entry for _, entry in group]
-            reach, last = reach_of(state, reports), reports[-1]
-            found: dict[SupplyAlertKind, list[tuple[str, str]]] = {
-                "shipment.corrected": reach.received,
-                "export.reported": reach.exported,
-            }
-            own = (
-                SupplyAlert(kind, lot, last.recorded_ms, (last.member,))
-                for kind, pairs in found.items()
-                for lot, member in pairs
-                if member == view.member and view.at_ms < last.recorded_ms + CORRECTED_MS
-            )
-            yield stem + b"\xff", tuple(own)
-            # The search counts toward the page's limit.
-            yield from [(stem + b"\xff", ())] * (len(reports) - 1 + reach.read)
+        for day, of_day in groupby(rows, lambda it: it[1].recorded_ms // DAY_MS):
+            search, key = Search(state, product, day), start
+            for stem, group in groupby(of_day, lambda it: it[0][:-TIME_BYTES]):
+                reports, key = [entry for _, entry in group], stem + b"\xff"
+                reach = search.reach_of(reports)
+                yield key, _of_reach(view, reach, reports[-1])
+                # The search counts toward the page's limit.
+                yield from [(key, ())] * (len(reports) - 1 + reach.checked)
+            # This comes last, because a new page would have to read the same shippings again.
+            yield from [(key, ())] * search.read
+
+
+def _of_reach(view: View, reach: Reach, report: LotReportEntry) -> tuple[SupplyAlert, ...]:
+    found: dict[SupplyAlertKind, list[tuple[str, str]]] = {
+        "shipment.corrected": reach.received,
+        "export.reported": reach.exported,
+    }
+    return tuple(
+        SupplyAlert(kind, lot, report.recorded_ms, (report.member,))
+        for kind, pairs in found.items()
+        for lot, member in pairs
+        if member == view.member and view.at_ms < report.recorded_ms + CORRECTED_MS
+    )
 
 
 def _recounts(view: View, after: bytes) -> Found:

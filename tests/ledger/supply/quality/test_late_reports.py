@@ -24,7 +24,7 @@ from ledger.schema.supply_fields import LotFacts, Reading
 from ledger.state import decoded
 from ledger.supply.custody import custody_of, holds_in
 from ledger.supply.holdings import free_at
-from ledger.supply.queries.alerts import alerts
+from ledger.supply.queries.alerts import SupplyAlert, alerts
 from ledger.supply.queries.dry_run import dispensing_rejections
 from ledger.supply.queries.items import holders
 from ledger.supply.queries.recalled import dispensings
@@ -719,6 +719,31 @@ def _shipped(trip: Trip, at_ms: int, count: int) -> None:
         key = DEPARTURE.key("hospital", f"01/{VACCINE}", at_ms, 1, name)
         rows[key] = DEPARTURE.encode(DepartureEntry(name, at_ms, 1, "pharmacy", is_loose=False))
     trip.state = DictState(dict(trip.state.scan(b"")) | rows)
+
+
+@pytest.mark.parametrize("is_by_lot", [False, True])
+def test_alerts_do_not_read_all_shippings_for_each_reported_lot(*, is_by_lot: bool) -> None:
+    trip, names = Trip(STOCKED), [lot(f"N{it}", VACCINE) for it in range(64)]
+    assert trip.play([0, 1]) == []
+    goods, at_ms = quantities(*((it, 1, 0, "") for it in names)), trip.timestamp_ms
+    assert trip.commission("manufacturer", quantities=goods, lot=None, heavy=True).ok
+    sent = {"quantities": goods, "event_time_ms": at_ms + 2, "heavy": True}
+    assert trip.ship("manufacturer", "hospital", **sent).ok
+    named = [(it, 1, 0, "KGM") for it in names] if is_by_lot else [_BY_CLASS["product"]]
+    found = {"quantities": quantities(*named), "event_time_ms": at_ms + 1, "heavy": True}
+    assert trip.observe("manufacturer", "inspecting", disposition="damaged", **found).ok
+    _shipped(trip, at_ms + 3, 1_000)
+    # The hospital's 1,000 shippings would fill several pages if each lot had to read them.
+    page = alerts(trip.state, "hospital", trip.timestamp_ms, 1_000)
+    assert [it.subject for it in page.alerts if it.kind == "shipment.corrected"] == sorted(names)
+    assert page.next is None
+    paged, after = list[SupplyAlert](), b""
+    for _ in page.alerts:
+        each = alerts(trip.state, "hospital", trip.timestamp_ms, 7, after)
+        paged += each.alerts
+        if (after := each.next or b"") == b"":
+            break
+    assert tuple(paged) == page.alerts
 
 
 def test_a_report_by_lot_does_not_pay_for_its_members_shippings() -> None:
