@@ -746,7 +746,11 @@ class EventContext:
             return
         log, held = DELIVERY_LOG.get(state, location, lot), HoldLog(state, lot, location).firm()
         if held or (log and any(it.held for it in log.lines)):
-            line = DeliveryLine(0, "shipped", member, loose_at(state, lot, location), held)
+            # A hold must come back after the forgotten returns, which could not pass it on again.
+            own = HOLD_LOG.get(state, lot, member)
+            times = [it.at_ms for it in (own.lines if own else ()) if it.returned_to == location]
+            count = loose_at(state, lot, location)
+            line = DeliveryLine(max(times, default=0), "shipped", member, count, held)
             DELIVERY_LOG.put(state, location, lot, entry=DeliveryLogEntry((line,), self.at_ms))
         else:
             kind: Final = "shipped" if change > 0 else "used"
