@@ -277,7 +277,9 @@ class HoldLog:
         for index, it in enumerate(self._lines):
             if it.returned_to == source and it.at_ms == shipped_ms and it.passed:
                 at = max(at, index + 1)
-        if self._would_lose(line):
+        # `_would_lose` puts the hold before a return at the same time, but it may go after that.
+        placed = [*self._lines[:at], line, *self._lines[at:]]
+        if self._would_lose(line) or _excess(placed) > _excess(self._lines):
             limits = (index for index, it in enumerate(self._lines) if it.limit is not None)
             at = max([at, *(it + 1 for it in limits)])
         earlier, later = self._lines[:at], self._lines[at:]
