@@ -195,11 +195,12 @@ class HoldLog:
         self.note_passed(index, count)
         return count
 
-    def forget_return(self, sent: HoldLine) -> None:
-        """Like `forget_releases`, for the last return like `sent`."""
+    def forget_return(self, sent: HoldLine, most: int | None = None) -> None:
+        """Like `forget_releases`, for the last return like `sent`. If its goods bring back at
+        `most` some of the holds that it took, the others resume."""
         for index, line in reversed(list(enumerate(self._lines))):
             if replace(line, passed=0) == sent:
-                ended = min(-line.change, _total(self._lines[:index]))
+                ended = min(-line.change if most is None else most, _total(self._lines[:index]))
                 self._replace(index, HoldLine(line.at_ms, -ended))
                 return
 

@@ -104,7 +104,11 @@ def _restore_holds(context: EventContext, quantity: ClassQuantity, entry: EventE
         log.withdraw_release(at_ms, millionths(quantity.amount))
     elif context.returned_to:
         sent = HoldLine(at_ms, -millionths(quantity.amount), returned_to=context.returned_to)
-        log.forget_return(sent)
+        # An export's reversal bypasses the delivery log, which alone remembers the holds that
+        # provisional ones have replaced.
+        way = HoldLog(context.state, lot, context.returned_to)
+        is_replaced = context.action.receiver is None and way.provisional()
+        log.forget_return(sent, min(way.firm(), -sent.change) if is_replaced else None)
     else:
         log.forget_releases(at_ms)
     if log.held() > before:  # This updates the stock, which may now be too small for the holds.

@@ -874,6 +874,14 @@ def test_an_intake_at_the_time_of_its_export_holds_no_more(
     assert usable(chain, "hospital") == 7
 
 
+def test_a_reversed_export_keeps_the_holds_of_goods_that_a_count_lost(chain: SupplyHarness) -> None:
+    text = "H stock_taking 5, H holding 6, H shipping 3 returned outside, H inspecting 2 damaged"
+    count, hold, export, report = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in (hold, report, count, export))
+    assert chain.declare(*export) == OK
+    assert sum(millionths(it.held) for _, it in HOLDING.scan(chain.state) if it.held) == 8 * 10**6
+
+
 @pytest.mark.parametrize("order", ["0123", "1230", "1203"])
 def test_a_reversed_intake_takes_its_hold_out_again(chain: SupplyHarness, order: str) -> None:
     story = begin(chain, f"H inspecting 3 damaged, {OUTSIDE}, H receiving 10 returned intake")
