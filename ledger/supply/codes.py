@@ -315,10 +315,14 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Reverse the later events first, or capture a new event that corrects it.",
         ),
         "supply.overtaken": Explanation(
-            "The goods have later events, and the ledger cannot put this one before them.",
+            (
+                "The goods have later events, and the ledger cannot put this one before them. Or "
+                "their sender has reported a problem with their lot, and its goods are not known."
+            ),
             (
                 "Check the event's time, and capture any missing earlier events first. If it "
-                "empties or returns a container, list the contents. If it is large, split it."
+                "empties or returns a container, list the contents. If it is large, split it. "
+                "For a delivery, ask its sender to report its unpackings or lift its quarantine."
             ),
         ),
         "supply.packed_in_itself": Explanation(
