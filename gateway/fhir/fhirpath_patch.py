@@ -22,14 +22,13 @@ PARTS_MAX: Final = 256
 VISITS_MAX: Final = 50_000
 """The maximum number of elements that the paths of one patch may visit."""
 _EQUALITY: Final = r"\s*([\w.]+|\$this)\s*=\s*'([^'\\]*)'"
-_STEP: Final = re.compile(
+_STEP: Final = (
     r"\[(?P<index>\d{1,6})\]"
     r"|\.(?P<end>first|last)\(\)"
     r"|\.ofType\((?P<type>\w+)\)"
     r"|\.extension\('(?P<url>[^'\\]*)'\)"
     rf"|\.where\((?P<where>{_EQUALITY}(?:\s+and\s{_EQUALITY})*)\s*\)"
-    r"|\.`?(?P<name>\w++)`?(?!\()",
-    re.ASCII,
+    r"|\.`?(?P<name>\w++)`?(?!\()"
 )
 
 
@@ -137,7 +136,7 @@ class FhirPathPatch:
         rest = path.removeprefix(self._type) if path[:1].isupper() else f".{path}"
         nodes = [self._root]
         while rest:
-            step = _STEP.match(rest)
+            step = re.match(_STEP, rest, re.ASCII)
             if step is None:
                 raise malformed(
                     "expected a path in this resource type that uses only names, [n], first(), "

@@ -141,10 +141,10 @@ _CONTROLS: Final = (
     "nextPageToken",
 )
 _TYPED: Final = re.compile(r"EQ_(bizTransaction|source|destination)_(.+)\Z")
-_AMOUNT: Final = re.compile(
+_AMOUNT: Final = (
     rf"(EQ|GT|GE|LT|LE)_(quantity|percRank|{'|'.join(AMOUNTS)})(?:_([A-Z0-9]{{2,3}}))?\Z"
 )
-_FIELD: Final = re.compile(
+_FIELD: Final = (
     r"(EQ|GT|GE|LT|LE|EXISTS)_(INNER_)?"
     r"(?:(ILMD|ERROR_DECLARATION|SENSORELEMENT|SENSORMETADATA|SENSORREPORT|readPoint|bizLocation)_)?"
     r"(\S+[:#/]\S+)\Z"
@@ -404,11 +404,11 @@ class _QueryParser:
         if found := _TYPED.match(name):
             kind = self._listed(VOCABULARIES[found[1]], found[2], field)
             return OneOf((f"{found[1]}_{kind}",), self._identifiers(values, field))
-        if found := _AMOUNT.match(name):
+        if found := re.match(_AMOUNT, name):
             facet = f"{found[2]}_{found[3]}" if found[3] else found[2]
             bounds = tuple(_number(each, field) for each in values)
             return Compared(facet, cast("Comparison", found[1]), bounds, timed=False)
-        if found := _FIELD.match(name):
+        if found := re.match(_FIELD, name):
             return self._field(found, values, field)
         raise parameter_problem(
             "epcis.unknown_parameter", "unknown query parameter", field, "see docs/epcis.md"
