@@ -220,7 +220,7 @@ def test_scan_links_to_the_trace_of_the_pack(devices: Devices, pharmacist: str) 
 def test_scan_of_a_lot_says_that_part_of_it_is_on_hold(
     devices: Devices, consortium: Consortium, pharmacist: str
 ) -> None:
-    gtin, at_ms = goods.gtin(10_978), 1_700_000_000_000
+    gtin, at_ms = goods.gtin(10_961), 1_700_000_000_000
     lot, note = goods.lot(gtin, "L"), "Some of this lot is on hold here."
     consortium.do(MANUFACTURER, "supply", "product", "register", gtin)
     made = events.making("manufacturer", lot, "10", "", "2039-06-30", at_ms)

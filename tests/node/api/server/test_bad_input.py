@@ -119,7 +119,8 @@ def test_every_parameter_rejects_malformed_values() -> None:
     asked = [route for route in ROUTES if route.path.startswith("/v1/")]
     parameters = [(route.path, each) for route in asked for each in route.parameters]
     assert len(parameters) > 50
-    assert [(path, each.name) for path, each in parameters if takes(each, "no such form")] == []
+    malformed = "no value has such a form"  # A shorter text could be a lot number.
+    assert [(path, each.name) for path, each in parameters if takes(each, malformed)] == []
 
 
 def takes(parameter: Parameter, text: str) -> bool:
