@@ -410,8 +410,9 @@ def test_a_quarantine_follows_goods_that_are_taken_back(
     late = story.pop(3)
     assert all(chain.capture(*each).ok for each in story)
     assert chain.submit(f"{member}-admin", quarantine(subject)) == OK
-    # Amounts cannot be unpacked from a quarantined container at all.
-    if subject == lot() or taking not in {"case", "case 2"}:
+    # Amounts can leave a quarantined container only if it stays with the member that placed that.
+    stays = (member, subject, scan) == ("hospital", ITEMS["case"], "pallet case")
+    if subject == lot() or stays or taking not in {"case", "case 2"}:
         assert chain.capture(*late) == OK
         assert chain.capture(*sale).code == "supply.quarantined"
     else:
