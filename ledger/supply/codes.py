@@ -316,8 +316,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.overtaken": Explanation(
             (
-                "The goods have later events, and the ledger cannot put this one before them. Or "
-                "their sender has reported a problem with their lot, and its goods are not known."
+                "Either the goods have later events that the ledger cannot put after this one, or "
+                "their sender has reported a problem without identifying the affected goods."
             ),
             (
                 "Check the event's time, and capture any missing earlier events first. If it "

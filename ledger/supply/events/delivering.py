@@ -123,7 +123,7 @@ def note_arrival(
 
 def note_reversal(context: EventContext, receiver: str, lot: str, count: int) -> None:
     """Notes that the event takes back a shipping of `count`, before its goods move."""
-    kind: Final = "returned" if context.is_return else "shipped"
+    kind: Final = "returned" if context.returned_to else "shipped"
     line = DeliveryLine(context.at_ms, kind, context.organization, count)
     if _Deliveries(context, receiver, lot).unship(line):
         context.delivered[receiver, lot] = []

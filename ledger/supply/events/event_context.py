@@ -903,13 +903,9 @@ class EventContext:
         return rule.who == "dispenser" or rule.effect == "transform" or is_export(self.action)
 
     @property
-    def is_return(self) -> bool:
-        """True for a shipping to a member that takes held goods first, and holds no others."""
-        return self.returned_to is not None and self.action.receiver is not None
-
-    @property
     def returned_to(self) -> str | None:
-        """The stock location that a return goes to, which may be that of the member's exports."""
+        """The stock location that a return goes to, which may be that of the member's exports. A
+        return is a shipping that takes held goods first, and holds no others."""
         is_marked = self.rule.effect == "ship" and self.action.disposition == RETURNED
         if not is_marked or self.verdict == "hold":
             return None

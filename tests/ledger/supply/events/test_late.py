@@ -410,7 +410,7 @@ def test_a_quarantine_follows_goods_that_are_taken_back(
     late = story.pop(3)
     assert all(chain.capture(*each).ok for each in story)
     assert chain.submit(f"{member}-admin", quarantine(subject)) == OK
-    # Amounts can leave a quarantined container only if it stays with the member that placed that.
+    # Amounts can leave a quarantined container only if it stays with the member that held it.
     stays = (member, subject, scan) == ("hospital", ITEMS["case"], "pallet case")
     if subject == lot() or stays or taking not in {"case", "case 2"}:
         assert chain.capture(*late) == OK
