@@ -322,7 +322,7 @@ def close_refilled(context: EventContext) -> None:
     while context.refilled:
         container, _ = context.refilled.popitem()
         last, around = timeline.locate(container, context.now_ms)
-        if last is None or last.status != "active":
+        if last is None:
             continue
         outer, member = None, custody(context, container).custodian
         for item in (*reversed(around), container):
