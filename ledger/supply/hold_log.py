@@ -7,6 +7,7 @@ If a member seems to have too little for its holds, the goods that leave it get 
 hold. That ends when late events show that the member had other goods for the hold to cover.
 """
 
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator
 from itertools import takewhile
 from typing import Final
@@ -28,7 +29,8 @@ class HoldLog:
 
     def __init__(self, state: Overlay, lot: str, location: str) -> None:
         self._key = state, lot, location
-        self._lines = list((HOLD_LOG.get(*self._key) or HoldLogEntry(())).lines)
+        entry = HOLD_LOG.get(*self._key) or HoldLogEntry(())
+        self._lines, self._is_summarized = list(entry.lines), entry.is_summarized
 
     @property
     def last_ms(self) -> int:
@@ -63,7 +65,8 @@ class HoldLog:
         causes = [it.caused_by or 0 for it in limits if it.caused_by not in omitted]
         # Provisional holds whose goods have come back must not keep each other in place.
         more = [replace(it, caused_by=None) for it in reports]
-        lines = sorted([*more, *self._lines], key=lambda it: it.at_ms)
+        others = (it for it in self._lines if it.caused_by is None or it.caused_by not in omitted)
+        lines = sorted([*more, *others], key=lambda it: it.at_ms)
         return {it: min(_cut_off(lines, it), _cut_off(lines, *causes)) for it in causes}
 
     def causes(self) -> set[int]:
@@ -79,9 +82,19 @@ class HoldLog:
         """Returns True if a limit would take anything off `reports`. No goods that left then would
         have that part of their hold."""
         causes = {it.caused_by for it in reports}
-        lines = [it for it in self._lines if it.caused_by not in causes]
-        lines = [it for it in lines if it.caused_by is None or it.limit is not None]
+        lines = _firm([it for it in self._lines if it.caused_by not in causes])
         return _excess(lines) < _excess(_merged(lines, reports))
+
+    def is_whole(self) -> bool:
+        """Returns True if no limit can have cut off any hold, apart from provisional ones."""
+        return not (self._is_summarized or _excess(_firm(self._lines)))
+
+    def passed(self) -> Counter[str]:
+        """Returns the amount that the returns should have taken along on hold, by receiver."""
+        found = Counter[str]()
+        for _, line, count in self._returns():
+            found[line.returned_to or ""] += count
+        return found
 
     def ended_by(self, line: HoldLine) -> int:
         """Returns how much a write-off takes off the holds, including those that moved away."""
@@ -110,12 +123,15 @@ class HoldLog:
                 found = self.provisional(event.recorded_ms - _TIME_ZONE_ERROR_MS if event else 0)
                 yield from (it for it in found if it[0].caused_by == cause)
 
-    def reports_after(self, at_ms: int, intakes: Collection[int] = ()) -> list[HoldLine]:
+    def reports_after(self, at_ms: int, *, delivered_too: bool = False) -> list[HoldLine]:
         """Returns the holds that the custodian's own events placed after `at_ms`, latest first.
-        That includes those that were delivered at the times of its `intakes`."""
+        `delivered_too` adds those that came with deliveries."""
         holds = (it for it in self._lines[::-1] if it.change > 0 and it.at_ms > at_ms)
         return [
-            it for it in holds if it == HoldLine(it.at_ms, it.change) or it.delivered_ms in intakes
+            it
+            for it in holds
+            if it == HoldLine(it.at_ms, it.change)
+            or (delivered_too and it.delivered_ms is not None)
         ]
 
     def brought_at(self, at_ms: int, *, with_reports: bool) -> int:
@@ -139,6 +155,13 @@ class HoldLog:
         at = len(self._lines) - 1 - self._lines[::-1].index(line)
         rest = [replace(line, change=line.change - count)] if count < line.change else []
         self._save([*self._lines[:at], *rest, *self._lines[at + 1 :]])
+
+    def reduce_renewed(self, after_ms: int, count: int) -> None:
+        """Takes up to `count` off the holds that were renewed after `after_ms`."""
+        for line in [it for it in self._lines if it.is_renewed and it.at_ms > after_ms]:
+            if count > 0:
+                self.reduce(line, count)
+                count -= line.change
 
     def detachable(self) -> list[HoldLine]:
         """Returns the provisional holds that can leave with their goods, latest first."""
@@ -244,14 +267,17 @@ class HoldLog:
         if count or self._lines:
             self._save([HoldLine(0, min(count, loose - _total(lines))), *lines])
 
-    def own(self) -> int:
-        """Returns the most that can be on hold for other reasons than a sender's word."""
+    def own(self, stock_at: Callable[[int], int] = lambda _: LOT_MILLIONTHS_MAX) -> int:
+        """Returns the most that can be on hold for other reasons than a sender's word. A return or
+        write-off may have meant other goods, but only as far as the stock at its time had any."""
         held = own = placed = 0
         for line in self._lines:
             held, added = _total([line], held), max(line.change, 0) * (line.delivered_ms is None)
             # Otherwise, a sender could pile up holds by withdrawing its own again and again.
             placed += 0 if line.is_renewed else added
             own = min(own + added, held, placed)
+            if own and line.change < 0:
+                own = max(min(own, stock_at(line.at_ms)), 0)
         return own
 
     def deliver(self, at_ms: int, change: int, shipped_ms: int = 0, source: str = "") -> None:
@@ -278,9 +304,9 @@ class HoldLog:
         for index, it in enumerate(self._lines):
             if it.returned_to == source and it.at_ms == shipped_ms and it.passed:
                 at = max(at, index + 1)
-        # `_would_lose` puts the hold before a return at the same time, but it may go after that.
+        # `_cut_from` puts the hold before a return at the same time, but it may go after that.
         placed = [*self._lines[:at], line, *self._lines[at:]]
-        if self._would_lose(line) or _excess(placed) > _excess(self._lines):
+        if self._cut_from(line) or _excess(placed) > _excess(self._lines):
             limits = (index for index, it in enumerate(self._lines) if it.limit is not None)
             at = max([at, *(it + 1 for it in limits)])
         earlier, later = self._lines[:at], self._lines[at:]
@@ -291,7 +317,7 @@ class HoldLog:
         self._save([*earlier, line, *later])
 
     def _withdraw_deferred(self, delivered_ms: int, count: int) -> None:
-        """Takes `count` off an intake's hold that has become an unmatched report."""
+        """Takes `count` off a delivery's hold that has become an unmatched report."""
         if known := UNMATCHED.get(*self._key):
             lines = []
             for line in known.lines:
@@ -320,19 +346,11 @@ class HoldLog:
         """Adds the hold of goods that come in. It follows every limit, which would cut it off.
         Returns how much of it later releases and write-offs have ended."""
         expected = self.held() + line.change
-        if self._would_lose(line):
+        if self._cut_from(line):
             self.append(line)
         else:  # Unlike a report, it follows a return at its own time, which may have sent it.
             self._save(sorted([*self._lines, line], key=lambda it: it.at_ms))
         return expected - self.held()
-
-    def _would_lose(self, line: HoldLine) -> bool:
-        """Returns True if a later limit may cut `line` off. If there is a later release or return,
-        this checks whether a limit really would, because those must get their part of the hold."""
-        later = [it for it in self._lines if it.at_ms >= line.at_ms]
-        if not any(it.change < 0 for it in later):
-            return any(it.limit is not None for it in later)
-        return self._cut_from(line) > 0
 
     def _cut_from(self, line: HoldLine) -> int:
         """Returns how much of a hold the limits would cut off."""
@@ -390,14 +408,16 @@ class HoldLog:
     def summarize(self) -> None:
         """Replaces all lines with their total, so that no late event can change what they did."""
         if self._lines:
+            self._is_summarized = True
             self._save([HoldLine(self.last_ms, self.held())])
 
     def _save(self, lines: list[HoldLine]) -> None:
         if len(lines) > HOLD_LINES_MAX:
             old = lines[: len(lines) - HOLD_LINES_MAX + 1]
             lines = [HoldLine(old[-1].at_ms, _total(old)), *lines[len(old) :]]
+            self._is_summarized = True
         self._lines = lines
-        HOLD_LOG.put(*self._key, entry=HoldLogEntry(tuple(lines)))
+        HOLD_LOG.put(*self._key, entry=HoldLogEntry(tuple(lines), self._is_summarized))
 
 
 def _merged(lines: list[HoldLine], more: Iterable[HoldLine]) -> list[HoldLine]:
@@ -426,6 +446,11 @@ def _cut_off(lines: list[HoldLine], *causes: int) -> int:
             cut += held - line.limit if has_begun else 0
             held = line.limit
     return cut
+
+
+def _firm(lines: list[HoldLine]) -> list[HoldLine]:
+    """Returns `lines` without the provisional holds."""
+    return [it for it in lines if it.caused_by is None or it.limit is not None]
 
 
 def _excess(lines: list[HoldLine]) -> int:

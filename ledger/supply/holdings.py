@@ -358,14 +358,22 @@ class Moves:
         _, count, packed = self._changes.get((lot, location), (0, 0, 0))
         return sums.count + count, sums.count + count - sums.packed - packed
 
-    def hold(self, tally: Tally, location: str, at_ms: int, cause: int | None = None) -> None:
+    def hold(
+        self,
+        tally: Tally,
+        location: str,
+        at_ms: int,
+        cause: int | None = None,
+        *,
+        is_surrogate: bool = False,
+    ) -> None:
         """Puts the unpacked amounts in `tally` on hold at `location`. Only a release that is
         reported from now on, and happened at or after `at_ms`, can end that, unless it is
         provisional and so has a `cause`."""
         for item_class, count in tally.amounts.items():
             if count:
                 self._change(item_class, location, 0, 0, 0)
-                line = HoldLine(at_ms, count, caused_by=cause)
+                line = HoldLine(at_ms, count, caused_by=cause, is_surrogate=is_surrogate)
                 self._holds.setdefault((item_class, location), []).append(line)
 
     def report(

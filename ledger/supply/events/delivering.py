@@ -9,7 +9,8 @@ of their own, for which the `receiver` is the location of those exports.
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator
-from itertools import product
+from functools import partial
+from itertools import product, takewhile
 from typing import Final
 
 from msgspec.structs import replace
@@ -22,7 +23,8 @@ from ledger.schema.stock import (
     DeliveryLogEntry,
     HoldLine,
 )
-from ledger.supply.amounts import millionths
+from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
+from ledger.supply.cards import balance_at
 from ledger.supply.delivery_log import oldest_first, share_holds, shipping_times, summarize
 from ledger.supply.departures import departures, may_mean
 from ledger.supply.events.event_context import EventContext, alert_corrected
@@ -98,16 +100,11 @@ def expect_export(context: EventContext) -> None:
     action, member = context.action, context.organization
     exports = ended(member, "exported")
     for each in action.quantities if is_export(action) and action.parent is None else ():
-        if held_intakes(context, each.item_class):
+        log = DELIVERY_LOG.get(context.state, exports, each.item_class)
+        if log and any(it.held and not it.is_shipping for it in log.lines):
             begin_delivery(context, exports, each.item_class)
             line = DeliveryLine(context.at_ms, "shipped", member, millionths(each.amount))
             _Deliveries(context, exports, each.item_class).expect(line)
-
-
-def held_intakes(context: EventContext, lot: str) -> list[int]:
-    """Returns the times at which the event's member took back exported goods with a hold."""
-    log = DELIVERY_LOG.get(context.state, ended(context.organization, "exported"), lot)
-    return [it.at_ms for it in (log.lines if log else ()) if it.held and not it.is_shipping]
 
 
 def note_arrival(
@@ -165,12 +162,14 @@ def receivers_since(
 
 def is_overtaken(context: EventContext, sender: str, lot: str, count: int, sent_ms: int) -> bool:
     """Returns True if a refusal can mean `count` that a sender had on its way at the time, because
-    a receipt of what it sent at `sent_ms` may have taken those goods first."""
+    a receipt or use of what it sent at `sent_ms` may have taken those goods first."""
     log = DELIVERY_LOG.get(context.state, context.organization, lot) or DeliveryLogEntry((), 0)
-    lines = [it for it in log.lines if it.sender in {None, sender}]
-    before = (it.count if it.is_shipping else -it.count for it in lines if it.at_ms < context.at_ms)
-    later = (it.count for it in lines if it.kind == "received" and it.at_ms > sent_ms)
-    return sum(before) >= count and any(later)
+    underway = Counter[str | None]()
+    for line in takewhile(lambda it: it.at_ms < context.at_ms, log.lines):
+        underway[line.sender] += line.count if line.is_shipping else -line.count
+    later = (it for it in log.lines if it.at_ms > sent_ms and it.sender in {None, sender})
+    is_taken = any(it.kind in {"received", "implied", "used"} for it in later)
+    return is_taken and count <= min(underway[sender], underway.total())
 
 
 def hold_return(
@@ -194,6 +193,22 @@ def hold_routes_again(context: EventContext, receiver: str, lot: str) -> None:
     log = DELIVERY_LOG.get(context.state, receiver, lot)
     if log and any(it.held for it in log.lines):
         _Deliveries(context, receiver, lot).extend([])
+
+
+def delivers_holds(
+    context: EventContext, sender: str, receiver: str, lot: str, returned: int
+) -> bool:
+    """Returns True if all the holds in a receiver's log are on goods, and they include those on
+    `returned` that came with the returns of `sender`."""
+    state = context.state
+    assert state.meter is not None, "only events deliver goods"
+    log = DELIVERY_LOG.get(state, receiver, lot) or DeliveryLogEntry((), 0)
+    state.meter.spend(1 + len(log.lines))
+    logged = sum([it.held for it in log.lines if (it.kind, it.sender) == ("returned", sender)])
+    coming = sum([it.held if it.is_shipping else -it.held for it in log.lines])
+    routes = routes_to(state, lot, receiver) if coming > 0 else []
+    held = sum([HoldLog(state, lot, it).firm() for it in routes])
+    return returned <= logged and coming <= held and not log.forgotten_ms
 
 
 def pass_on_holds(context: EventContext) -> None:
@@ -274,7 +289,8 @@ class _Deliveries:
             if line.kind == "implied" and line.at_ms == at_ms and (part := min(count, line.held)):
                 shares[index], count = line.held - part, count - part
         if shares:
-            self._hold_stock(self._member, shares, 0)
+            # These goods leave with their holds, so the member ends up with no more usable ones.
+            self._hold_stock(self._member, shares, 0, renews=False)
             self._save()
         return bool(shares)
 
@@ -380,12 +396,16 @@ class _Deliveries:
         coming[None] = max(coming[None], total - shares.total())
         return shares, coming
 
-    def _hold_stock(self, member: str, shares: dict[int, int], room: int) -> int:
+    def _hold_stock(
+        self, member: str, shares: dict[int, int], room: int, *, renews: bool = True
+    ) -> int:
         """Gives a member's lines the holds `shares`. If its stock is too small for them, up to
-        `room` waits in transit for the next delivery. Returns how much does."""
+        `room` waits in transit for the next delivery. Returns how much does. `renews` is false if
+        goods are about to leave with the holds that this withdraws."""
         context, state, lot, lines = self._context, self._state, self._lot, self._lines
         log, loose = HoldLog(state, lot, member), loose_at(state, lot, member)
-        before, own, waiting = log.held(), log.own(), 0
+        stock_at = partial(self._stock_at, member)
+        before, own, waiting = log.held(), log.own(stock_at), 0
         changes = [(share - lines[index].held, index) for index, share in shares.items()]
         shipped = shipping_times(lines, shares)
         log.redeliver(shipped)
@@ -398,7 +418,7 @@ class _Deliveries:
             waiting += part
         # A release that was meant for a withdrawn hold must not end the member's own instead.
         # Exports need no such care, because their holds rest on no other member's word.
-        if (freed := own - log.own()) > 0 and self._receiver == self._member:
+        if renews and self._receiver == self._member and (freed := own - log.own(stock_at)) > 0:
             log.append(HoldLine(0, freed, is_renewed=True))
         if (short := log.held() - loose) > 0:
             log.append(HoldLine(context.at_ms, 0, loose, context.number))
@@ -418,9 +438,18 @@ class _Deliveries:
         total = sum([change for change, _ in changes])
         gone = before + total - waiting - log.held()
         hold_written_off(state, lot, member, gone, context.at_ms, lost_too=short > 0)
+        if total < 0 and renews and context.card(member, lot).draws:
+            context.review(member, lot, context.now_ms)  # The holds may have kept spare draws.
         if total and member != context.organization:
             context.corrected.setdefault(member, Tally()).amounts.setdefault(lot, abs(total))
         return waiting
+
+    def _stock_at(self, member: str, at_ms: int) -> int:
+        """Returns the most that a member can have had just after `at_ms`."""
+        assert self._state.meter is not None, "only events deliver goods"
+        self._state.meter.spend(1)
+        card = self._context.card(member, self._lot)
+        return balance_at(card, at_ms).stock if at_ms > card.opening.at_ms else LOT_MILLIONTHS_MAX
 
     def _hold_routes(self, coming: Counter[str | None]) -> None:
         state, lot = self._state, self._lot

@@ -131,6 +131,7 @@ class EventContext:
         "is_on_ward",
         "is_report",
         "labels",
+        "lender",
         "moves",
         "net_gains",
         "now_ms",
@@ -186,6 +187,8 @@ class EventContext:
         """Whether the event was put before later ones (`ledger.supply.late.arranging`)."""
         self.borrowed: str | None = None
         """The container that a late event fills or empties, if it has moved on since."""
+        self.lender: str | None = None
+        """Its holder, if only that member's quarantines by lot or product put it on hold."""
         self.labels: dict[str, str] = {}
         """The custodians of a late transformation's outputs whose labels are already in use."""
         self.corrected: dict[str, Tally] = {}
@@ -226,8 +229,8 @@ class EventContext:
         """The lots whose stock cards the event has changed."""
         self.dropped = Counter[str]()
         """The holds that have found no goods, by lot (`ledger.supply.late.returns`)."""
-        self.trimmed = Counter[str]()
-        """The amount whose provisional holds have ended, by lot."""
+        self.trimmed = defaultdict[str, Counter[str]](Counter)
+        """The amount whose provisional holds have ended, by lot and location."""
         self.unreviewed: dict[tuple[str, str], int] = {}
         """The time from which the event has changed the past of each card, by (member, lot)."""
         self.received_packed = Tally()

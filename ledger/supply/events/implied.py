@@ -31,7 +31,7 @@ from ledger.schema.goods import (
 from ledger.schema.stock import BLOCKED, FOUND, CardLine, Draw, Filling
 from ledger.schema.supply_fields import Amount, ClassQuantity, Status
 from ledger.supply.amounts import millionths
-from ledger.supply.cards import balance_at, past_stock, with_receipt
+from ledger.supply.cards import balance_at, credit, past_stock, with_receipt
 from ledger.supply.custody import Custody, custody_of, gtin_of, lot_for, lot_of
 from ledger.supply.debts import unbacked
 from ledger.supply.events.commissioning import class_of
@@ -44,7 +44,7 @@ from ledger.supply.events.restocking import Restock, return_by_lot
 from ledger.supply.events.shipping import read_shipment
 from ledger.supply.events.steps import IN_STOCK, RETURNED, Effect, is_export
 from ledger.supply.events.vials import has_remainder, is_fresh
-from ledger.supply.holdings import doses_at, holdings_of, location_of
+from ledger.supply.holdings import doses_at, free_at, holdings_of, location_of, loose_at, routes_to
 from ledger.supply.late import draws, fillings
 from ledger.supply.late.recounting import containers_of, lots_in
 from ledger.supply.late.sources import Source, Sources
@@ -584,10 +584,21 @@ class _Amounts:
             return max(lack, millionths(quantity.amount) - had)
         return lack
 
+    def _spares_held(self, quantity: ClassQuantity, lack: int) -> bool:
+        """Returns True if deliveries on hold would reject a late export that can do without them.
+        The intake that explains the export may be waiting for it."""
+        context, lot, member = self._context, quantity.item_class, self._context.organization
+        if context.moves_held or not is_export(context.action):
+            return False
+        state, at_ms = context.state, context.action.event_time_ms
+        had = credit(state, member, lot, context.card(member, lot), at_ms)
+        routes = routes_to(state, lot, member) if had >= millionths(quantity.amount) else []
+        return any(free_at(state, lot, it) < min(lack, loose_at(state, lot, it)) for it in routes)
+
     def _receive(self, quantity: ClassQuantity) -> bool:
         """Receives unpacked deliveries. Returns True if that brought in any unbacked goods."""
         context, lack = self._context, self._lack(quantity)
-        if lack <= 0:
+        if lack <= 0 or self._spares_held(quantity, lack):
             return False
         arrivals = Arrivals(context, returning=False)
         taken = arrivals.take_implied(quantity, lack)

@@ -25,9 +25,10 @@ from ledger.schema.goods import (
     Vouch,
 )
 from ledger.schema.quality import EXCURSION, QUARANTINE
+from ledger.schema.stock import UNMATCHED
 from ledger.schema.supply_fields import LOTS_MAX, NESTED_LEVELS_MAX
 from ledger.supply.blocked import count_blocked
-from ledger.supply.custody import custody_of, exposure_inside, gtin_of, holds_on
+from ledger.supply.custody import custody_of, exposure_inside, gtin_of, has_quarantined, holds_on
 from ledger.supply.events.commissioning import label
 from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.events.vouching import break_up
@@ -370,11 +371,16 @@ class Unpacker:
     def _free(self, loose: Tally) -> None:
         context = self._context
         context.moves.pack(loose, context.organization, -1)
-        if self._entry.holds:
-            count_blocked(context.state, context.organization, loose.contents(), -1)
-            context.moves.hold(
-                loose, context.organization, max(context.at_ms, self._entry.dated_ms)
-            )
+        if not self._entry.holds:
+            return
+        count_blocked(context.state, context.organization, loose.contents(), -1)
+        lender, at_ms = context.lender, max(context.at_ms, self._entry.dated_ms)
+        for lot, count in loose.amounts.items():
+            if lender is None or has_quarantined(context.state, lender, lot):
+                # This hold ends with the lender's quarantine, if its reports meant other goods.
+                reports = UNMATCHED.get(context.state, lot, lender) if lender else None
+                cause = reports.lines[0].caused_by if reports else None
+                context.moves.hold(context.goods(lot, count), context.organization, at_ms, cause)
 
     def _write(self, container: ContainerEntry) -> None:
         """Saves the container. If it is now empty and is not itself a product with a lot, lifts any

@@ -504,12 +504,15 @@ class Late:
         # Blocked goods have to be counted step by step.
         is_blocked = lent or custody(context, parent).holds or context.container(parent).held
         settles = bool(is_blocked or context.action.items)
+        if lent and not (found := custody(context, parent)).holds:
+            context.lender = holder_of(context, found)
         relocate(context, parent, there, here, settles=settles)
         if lent:
             place_hold(context.state, parent, lent)
         yield
         if lent:
             lift_hold(context.state, parent, lent)
+            context.lender = None
         relocate(context, parent, here, there, settles=settles)
         context.settle()
 

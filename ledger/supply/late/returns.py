@@ -2,6 +2,8 @@
 
 A return takes its sender's held goods first. In the sender's log, it ends the holds before it like
 a release, whenever those arrive. What it ends there is what it carries to its receiver.
+
+If a hold finds no goods, other goods get a provisional hold instead, which is its *surrogate*.
 """
 
 from collections import Counter
@@ -10,15 +12,16 @@ from typing import Final
 from msgspec.structs import replace
 
 from ledger.schema.goods import HOLDING
-from ledger.schema.stock import HOLD_LINES_MAX, UNMATCHED, HoldLine
+from ledger.schema.stock import HOLD_LINES_MAX, HOLD_LOG, UNMATCHED, HoldLine
 from ledger.state import Overlay
 from ledger.supply.amounts import millionths
-from ledger.supply.events.delivering import hold_return, hold_routes_again
+from ledger.supply.custody import has_quarantined
+from ledger.supply.events.delivering import delivers_holds, hold_return, hold_routes_again
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import ended, free_at, parts_of, unheld
-from ledger.supply.quality.verdicts import match_lot
+from ledger.supply.holdings import ended, free_at, hold_logs, parts_of, unheld
+from ledger.supply.quality.verdicts import end_provisional, match_lot
 from ledger.supply.timeline import LATE_MS
 
 _ROUNDS_MAX: Final = 4
@@ -35,8 +38,7 @@ def update_returns(context: EventContext) -> None:
 def conserve_holds(context: EventContext, before: Overlay) -> None:
     """Puts the holds that have found no goods on those that the event has freed, so that false
     dates cannot make a hold vanish. If those are packed, it takes goods that the event's member
-    has, sends or is to receive. No other location ends up with fewer free goods than `before`.
-    The new holds are provisional, so they end if the event's limits turn out to cut nothing off."""
+    has, sends or is to receive. No other location ends up with fewer free goods than `before`."""
     state = context.state
     for lot, dropped in (+context.dropped).items():
         gains = unheld(state, lot)
@@ -45,15 +47,49 @@ def conserve_holds(context: EventContext, before: Overlay) -> None:
         matched = [_unmatched(before, lot, it) for it in gains if not UNMATCHED.get(state, lot, it)]
         # Goods that a late event has overdrawn are new, so they have not lost a hold.
         freed = min(gains.total(), _held(before, lot) - _held(state, lot))
-        missing = min(dropped, freed + sum(matched) - context.trimmed[lot])
+        missing = min(dropped, freed + sum(matched) - context.trimmed[lot].total())
         own = [(it, missing) for it in gains if context.organization in parts_of(it)[:2]]
         places = sorted([*gains.items(), *own], key=lambda it: parts_of(it[0])[2] != "active")
         for location, most in places:
             if (count := min(missing, most, free_at(state, lot, location))) > 0:
-                goods = context.goods(lot, count)
-                context.moves.hold(goods, location, context.at_ms, context.number)
-                context.settle()
+                _hold_surrogate(context, lot, count, location, context.at_ms)
                 missing -= count
+
+
+def _hold_surrogate(context: EventContext, lot: str, count: int, location: str, at_ms: int) -> None:
+    """Holds `count` at `location` in place of a hold that has found no goods."""
+    goods = context.goods(lot, count)
+    context.moves.hold(goods, location, at_ms, context.number, is_surrogate=True)
+    context.settle()
+
+
+def end_surrogates(context: EventContext) -> None:
+    """Ends the surrogates of the event's lots, if every other hold now has goods of its own."""
+    state = context.state
+    for lot in list(context.posted) if context.action.binding else ():
+        is_involved = HOLD_LOG.get(state, lot, context.organization) and not context.dropped[lot]
+        if not is_involved or is_nearly_spent(state, context.action):
+            continue
+        logs = hold_logs(state, lot)
+        lines = [it for log in logs.values() for it, _ in log.spare()]
+        causes = {it.caused_by or 0 for it in lines if it.is_surrogate}
+        causes -= {it.caused_by or 0 for it in lines if not it.is_surrogate}
+        if causes and all(_has_goods(context, lot, *it) for it in logs.items()):
+            end_provisional(context, lot, causes)
+            _Returns(context, lot).update()
+
+
+def _has_goods(context: EventContext, lot: str, location: str, log: HoldLog) -> bool:
+    """Returns True if all the holds that a location has had or passed on are surely on goods."""
+    member, receiver, _ = parts_of(location)
+    # An unmatched report awaits its goods, and a hold on a surplus can vanish.
+    if has_quarantined(context.state, member, lot) or context.card(member, lot).unverified:
+        return False
+    passed = log.passed()
+    return log.is_whole() and all(
+        delivers_holds(context, member, it, lot, passed[it])
+        for it in dict.fromkeys([receiver or location, *passed])
+    )
 
 
 def _held(state: Overlay, lot: str) -> int:
@@ -83,9 +119,10 @@ class _Returns:
         exports = ended(self._context.organization, "exported")
         if HoldLog(state, self._lot, exports).firm():  # An intake's hold may be waiting for goods.
             hold_routes_again(self._context, exports, self._lot)
+        freed = self._context.trimmed[self._lot]  # Returns may have taken those holds along.
         while stale := [
             (sender, *each)
-            for sender in dict.fromkeys([*self._senders, *self._context.corrected])
+            for sender in dict.fromkeys([*self._senders, *self._context.corrected, *freed])
             for each in HoldLog(state, self._lot, sender).stale_returns()
         ]:
             sender, index, line, count = min(stale, key=lambda it: it[2].at_ms)
@@ -110,7 +147,6 @@ class _Returns:
             match_lot(context, receiver if more < 0 else sender, lot)  # Its holds are fewer now.
         if (kept := more if lost is None else min(lost, more)) > 0:
             room = min(kept, free_at(context.state, lot, sender))
-            context.moves.hold(context.goods(lot, room), sender, line.at_ms, context.number)
             context.dropped[lot] += kept - room
-            context.settle()
+            _hold_surrogate(context, lot, room, sender, line.at_ms)
             alert_corrected(context, receiver, lot, is_loss=False, sender=sender)

@@ -41,7 +41,7 @@ from ledger.supply.late.recounting import (
     recount,
     review_moved,
 )
-from ledger.supply.late.returns import update_returns
+from ledger.supply.late.returns import end_surrogates, update_returns
 from ledger.supply.late.sources import Source, Sources
 from ledger.supply.late.wards import review_returned, review_wards
 from ledger.supply.quality.verdicts import match_reports
@@ -60,6 +60,7 @@ def review(context: EventContext) -> None:
     update_returns(context)
     match_reports(context)
     update_returns(context)
+    end_surrogates(context)
     while context.unreviewed:
         _review_cards(context)
         update_returns(context)

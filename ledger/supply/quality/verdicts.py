@@ -48,7 +48,6 @@ from ledger.supply.debts import pledge
 from ledger.supply.departures import forget_report, report_key
 from ledger.supply.events.delivering import (
     has_only_returns,
-    held_intakes,
     hold_routes_again,
     receivers_since,
 )
@@ -140,7 +139,7 @@ def _await_goods(context: EventContext, quantity: ClassQuantity) -> None:
 
 
 def defer_holds(context: EventContext) -> None:
-    """Lets a late event take goods that were free at its time, although the member's own holds need
+    """Lets a late event take goods that were free at its time, although the member's holds need
     them now, because they may have come back since. Those holds become unmatched reports, which
     quarantine all of its stock of the lot. It shows as unbacked unless that stock covers them."""
     action, effect = context.action, context.rule.effect
@@ -181,9 +180,14 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
     # A container that is dispensed gets back what later events were assumed to have taken from it.
     drawn = sum([it.count for it in card.draws if it.container and it.at_ms > context.at_ms])
     staying = max(-context.lack(quantity) if quantity else loose_at(state, lot, member) - drawn, 0)
+    # If no goods stay for a renewed hold, the later return or write-off did take the damaged ones.
+    log.reduce_renewed(context.at_ms, log.held() - staying)
+    save_held(state, lot, member, log)
     passed = context.passed_voidings(card)
-    reports = log.reports_after(card.opening.at_ms, held_intakes(context, lot))
+    reports = log.reports_after(card.opening.at_ms, delivered_too=True)
     for line in [it for it in reports if it.at_ms not in passed]:
+        if line.delivered_ms is not None and line.delivered_ms <= context.at_ms < line.at_ms:
+            continue  # These goods were in stock at the event's time, but `held` omits them.
         if log.held() - log.held_for(passed) > staying and len(lines) < HOLD_LINES_MAX:
             log.reduce(line, line.change)
             lines.append(replace(line, caused_by=context.number))
@@ -229,7 +233,7 @@ def _has_only_held_surplus(context: EventContext, member: str, lot: str) -> bool
 def _end_holds(context: EventContext, member: str, lot: str, needed: dict[int, int]) -> list[str]:
     """Like `trim_holds`, but returns only the locations."""
     freed = trim_holds(context.state, lot, member, needed)
-    context.trimmed[lot] += freed.total()
+    context.trimmed[lot].update(freed)
     return list(freed)
 
 
@@ -293,6 +297,13 @@ def _trim(context: EventContext, member: str, lot: str, since_ms: int, *reports:
     if needed := HoldLog(context.state, lot, member).uncovered(since_ms, *reports):
         _review_freed(context, lot, _end_holds(context, member, lot, needed))
     return bool(needed)
+
+
+def end_provisional(context: EventContext, lot: str, causes: set[int]) -> None:
+    """Ends the provisional holds with `causes`, and those that rested on them."""
+    needed = dict.fromkeys(causes, 0)
+    _review_freed(context, lot, _end_holds(context, context.organization, lot, needed))
+    _drop_unfounded(context, lot)
 
 
 def _drop_unfounded(context: EventContext, lot: str) -> None:

@@ -12,7 +12,9 @@ from msgspec.structs import replace
 from chain.block import OK
 from chain.types import DAY_MS
 from ledger.schema.goods import (
+    DISPENSING,
     EVENT,
+    EXPORT,
     HOLDING,
     ProductRegister,
     ProductShare,
@@ -39,7 +41,7 @@ from ledger.supply.events import delivering
 from ledger.supply.holdings import Moves, loose_at
 from ledger.supply.late import draws, fillings, recounting, sources
 from ledger.supply.naming import product_name
-from ledger.supply.queries import items
+from ledger.supply.queries import items, recalled
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.daily_use import Recent
 from ledger.supply.queries.dry_run import dispensing_rejections
@@ -80,7 +82,7 @@ from tests.ledger.supply.harness import (
     pack,
     quantities,
 )
-from tests.ledger.supply.quality_harness import quarantine, quarantine_lift
+from tests.ledger.supply.quality_harness import quarantine, quarantine_lift, recall
 from tests.support import campaign
 
 
@@ -849,6 +851,54 @@ def test_a_late_hold_stays_with_its_sender_if_the_return_is_gone(
     assert correctors(chain, "pharmacy") == (["wholesaler"] if use.endswith("P") else [])
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"{RETURN}, W shipping 5 outside",
+        "H shipping 5 returned W, W shipping 5 outside",
+        RETURN + ", H shipping 1 W, W receiving 1, W shipping 1 H, H receiving 1" * 33,
+    ],
+    ids=["goods have left", "receipt is missing", "return is forgotten"],
+)
+def test_a_surrogate_lasts_while_its_hold_has_no_goods(chain: SupplyHarness, text: str) -> None:
+    report, *story, last = begin(chain, f"H inspecting 3 damaged, {text}, H dispensing 1")
+    chain.pass_time(1_000)  # The story is longer than the time that `begin` allows for it.
+    assert all(chain.capture(*each).ok for each in (*story, report, last))
+    assert usable(chain, "hospital") == 1
+
+
+@pytest.mark.parametrize("step", ["dispensing pallet", "shipping pallet outside"])
+def test_a_recall_follows_a_case_that_was_not_taken_off_its_pallet(
+    chain: SupplyHarness, step: str
+) -> None:
+    """The last event seems to need the case, until the receipt of its own goods arrives."""
+    sent = "H packing case 8, H packing pallet case, H shipping pallet P"
+    text = f"{sent}, P receiving pallet, P {step}, H shipping 2 P, P receiving 2, P destroying 1"
+    lines, real, start = text.split(", "), Bags(), dict(chain.state.scan(b""))
+    assert all(map(real.happen, lines))
+    for order in permutations((3, 4, 5, 7)):
+        chain.state = DictState(dict(start))
+        assert not faults(chain, lines, [0, 1, 2, *order, 6], real), order
+        assert chain.submit("regulator-admin", opened := recall(lot())) == OK
+        index = DISPENSING if "dispensing" in step else EXPORT
+        found = recalled.dispensings(chain.state, opened.recall, "pharmacy", 9, index=index)
+        assert len(found.dispensings) == 1, order
+
+
+def test_a_late_unpacking_inherits_only_the_quarantine_of_its_own_lot(chain: SupplyHarness) -> None:
+    packing, late, *delivery = begin(
+        chain, "H packing case 10, H unpacking case 4, H shipping case P, P receiving case"
+    )
+    other = quantities((lot("L2"), 5, 0, ""))
+    assert chain.commission("manufacturer", quantities=other, event_time_ms=0).ok
+    assert chain.ship("manufacturer", "hospital", quantities=other, event_time_ms=1).ok
+    assert chain.receive("hospital", quantities=other, event_time_ms=2).ok
+    mixed = replace(packing[1], quantities=(*packing[1].quantities, *other))
+    assert all(chain.capture(*each).ok for each in (("hospital", mixed), *delivery))
+    assert chain.submit("pharmacy-admin", quarantine(lot("L2"))) == chain.capture(*late) == OK
+    assert usable(chain, "hospital") == 4
+
+
 @pytest.mark.parametrize("seed", [8, 18, 39, 42, 80, 88, 104, 105, 112, 116, 122, 133, 292])
 def test_shuffled_returns_to_outsiders_hold_the_damaged_goods(
     chain: SupplyHarness, seed: int
@@ -1427,7 +1477,9 @@ def test_deliveries_hold_the_same_amount_in_any_order(chain: SupplyHarness, seed
     assert found == {min(*found, good)}, lines
 
 
-@pytest.mark.parametrize("ending", ["P inspecting 3 conformant", "P destroying 3"])
+@pytest.mark.parametrize(
+    "ending", ["P inspecting 3 conformant", "P destroying 3", "P shipping 3 returned W"]
+)
 def test_a_withdrawn_hold_frees_none_of_the_receivers_own(
     chain: SupplyHarness, ending: str
 ) -> None:
