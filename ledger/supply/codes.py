@@ -300,8 +300,11 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "the destination.",
         ),
         "supply.not_sold": Explanation(
-            "The intake brings back goods that no member has shipped out of the consortium.",
-            "Capture the file again once their seller has captured its shipping.",
+            "The intake has goods that you or another member already have, and have not shipped "
+            "out of the consortium.",
+            "Capture the file again once their seller has captured its shipping. If the file only "
+            "corrects your own intake, send it with --final or the header Medlock-Final: true. All "
+            "members then see it if the goods are another member's.",
         ),
         "supply.not_taken": Explanation(
             "The event disputes items, but no late event has taken any of them from you.",

@@ -287,3 +287,5 @@ def test_command_cannot_give_out_a_pack_whose_dispensing_waits(cli: SupplyComman
     declared = first | {"errorDeclaration": {"declarationTime": "2023-11-15T00:00:00Z"}}
     assert by_route(None, cli, declared, options) is None
     assert (error["code"], error["recorded"]) == ("capture.behind", True)
+    assert "medlock supply waiting" in error["fix"]
+    assert "--final" not in error["fix"], "a final request is rejected too"
