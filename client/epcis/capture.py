@@ -31,6 +31,7 @@ from client.epcis.outsiders import addressed, as_intake, check_return, glns_of, 
 from client.epcis.parts import parts_of
 from client.epcis.planning import (
     BEHIND,
+    DIFFERS,
     EVENT_LIST,
     EVENT_TOO_LARGE,
     CaptureOptions,
@@ -467,6 +468,8 @@ async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str)
         if (options or claims) and event.binding and await is_captured(ledger, [event]):
             continue
         for substitute in (*claims, *options):
+            if code == DIFFERS and await _reverses_nothing(ledger, substitute):
+                continue  # It may just be a bad copy of the binding event.
             is_stand_in = substitute.binding and substitute.id != event.id
             key = await _report_key(ledger, event) if is_stand_in else None
             if await _commit_parts(ledger, structs.replace(substitute, stands_for=key)):
@@ -474,6 +477,13 @@ async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str)
                 if substitute.id == event.id:
                     break  # The remaining options stand for the same event.
     return recorded
+
+
+async def _reverses_nothing(ledger: Ledger, recording: PlannedEvent) -> bool:
+    """Returns whether `recording` is an error declaration whose ID no recorded event has."""
+    if (await ledger.in_thread(recording.parsed)).error_declaration is None:
+        return False
+    return all(each.binding for each in await _namesakes(ledger, recording))
 
 
 async def _report_key(ledger: Ledger, event: PlannedEvent) -> bytes | None:

@@ -46,6 +46,8 @@ PLAN_BYTES_MAX: Final = 32 << 20
 EVENT_TOO_LARGE: Final = "epcis.event_too_large"
 BEHIND: Final = "capture.behind"
 """The code for an event that was not tried, because an earlier one about its goods is waiting."""
+DIFFERS: Final = "supply.declaration_differs"
+"""The code for an error declaration whose ID belongs to another binding event."""
 REJECTED_PACKING: Final = "urn:medlock:rejected-packing:"
 """The start of the ID of a recording that only recalls use. Queries omit such a recording."""
 _NO_PRODUCT_KEY: Final = "product.key_not_shared"
@@ -265,7 +267,7 @@ def recordings(
     is_mixed = parsed.type is EventType.TRANSFORMATION
     if not (is_dose or is_sold or is_mixed or set(event.tags) - {NO_PATIENT}):
         return observed
-    if parsed.error_declaration is not None and code != "supply.unknown_event":
+    if parsed.error_declaration is not None and code not in {"supply.unknown_event", DIFFERS}:
         return ()  # The event that this error declaration corrects is not a recording.
     untagged = (NO_PATIENT,) if is_dose else ()
     recording = replace(event, binding=False, tags=event.tags or untagged)

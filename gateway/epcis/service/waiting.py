@@ -125,6 +125,8 @@ class Batch:
         self.number = number
         self.items: dict[str, int] = {}
         """The time of the first event about each item. Amounts add up in any order."""
+        self.first_events: dict[str, tuple[str, tuple[bytes, ...]]] = {}
+        """The ID and patient tag of the first event about each item."""
         self.given: set[str] = set()
         """The ledger's names for the items that go to patients."""
         self.used_up: set[str] = set()
@@ -178,8 +180,10 @@ class Batch:
             self.doses.add(planned.index)
         if outline.step in _ARRIVALS and is_adverse(event):
             self.damaged.update(_lots_of(event))
+        identity = planned.id, planned.tags[-1:]
         for _, name in names:
             self.items.setdefault(name, event.event_time_ms)
+            self.first_events.setdefault(name, identity)
             if is_dose:
                 self.given.add(name)
             if is_dose and rule_of(outline).effect == "finish":
@@ -422,6 +426,8 @@ class WaitingEvents:
         """Returns an item of `batch` for which an earlier event is waiting, if there is one."""
         for item, time_ms in batch.items.items():
             for first_ms, _, first in self._queues.get(item, [])[:1]:
+                if first.first_events[item] == batch.first_events[item]:
+                    continue  # A corrected event must not wait for the one that it replaces.
                 wait = first.progress.waiting[first]
                 tote = batch.filled.get(item)
                 is_refill = tote in first.items and (item == tote or item not in batch.given)

@@ -379,6 +379,50 @@ async def test_final_event_does_not_wait(market: Market) -> None:
     assert await published(market) == [problem(reply)["code"]] == ["supply.unknown_item"]
 
 
+@pytest.mark.parametrize("after_ms", [3, 4], ids=["same time", "corrected time"])
+async def test_corrected_dose_does_not_wait_behind_itself(market: Market, after_ms: int) -> None:
+    await make(market)
+    await ship(market, *PACKS)
+    named = {"eventID": "urn:example:dose"}
+    wrong = await give(market, "Ann", given(ONE, names.pack(PRODUCT, "TYPO")) | named)
+    corrected = given(ONE, TWO, after_ms=after_ms) | named
+    assert (await give(market, "Ann", corrected)).status == 201
+    await market.retried()
+    assert await errors(market, wrong) == ["supply.event_exists"]
+    assert await published(market) == []
+    assert [market.item(each).status for each in (ONE, TWO)] == ["dispensed"] * 2
+
+
+@pytest.mark.parametrize("is_first", [True, False], ids=["own ID", "derived ID"])
+async def test_recording_can_be_withdrawn_if_another_event_has_its_id(
+    market: Market, *, is_first: bool
+) -> None:
+    await make(market)
+    await ship(market, ONE)
+    right, wrong, unsent = (given(each) | {"eventID": "urn:example:dose"} for each in PACKS)
+    for event in (wrong, right) if is_first else (right, wrong):
+        await give(market, "Ann" if event is right else "Bob", event)
+    await market.retried()
+    recall = await market.recall(LOT)
+    for event, recorded, left in ((unsent, None, [[ONE], [TWO]]), (wrong, True, [[ONE]])):
+        reply = await give(market, "Bob", event | DECLARED)
+        assert reply.document["code"] == "supply.declaration_differs"
+        assert reply.document.get("recorded") is recorded
+        rows = await market.patients(recall, ["Ann"])
+        assert sorted(each["dispensing"]["items"] for each in rows) == left
+    assert (await give(market, "Ann", right | DECLARED)).status == 201
+    assert await market.patients(recall, ["Ann"]) == []
+
+
+async def test_reused_id_does_not_let_another_patient_overtake(market: Market) -> None:
+    await make(market)
+    await ship(market, ONE)
+    named = {"eventID": "urn:example:dose"}
+    await give(market, "Ann", given(ONE, TWO) | named)
+    second = await give(market, "Bob", given(ONE) | named)
+    assert [each["code"] for each in second.document["waiting"]] == ["capture.behind"]
+
+
 async def test_corrected_event_replaces_one_in_a_waiting_document(market: Market) -> None:
     await make(market)
     await ship(market, ONE, THREE)
