@@ -65,7 +65,11 @@ def scan(text: str, this_year: int, where: str = "") -> Scanned:
         # Not joined into a barcode's text, because a value may itself contain `(21)`.
         fields = [(ai, value, 0) for ai, value in (*path, *query) if value]
     try:
-        read = read_fields(fields, this_year) if fields else read_barcode(text, this_year)
+        read = (
+            read_fields(fields, this_year, any_lot=True)
+            if fields
+            else read_barcode(text, this_year)
+        )
     except InvalidMessage as error:
         place = f"{where} {error.field}".strip()
         raise InvalidMessage(error.code, place, error.cause) from None

@@ -96,8 +96,9 @@ def read_barcode(text: str, this_year: int) -> ElementString:
     return read_fields(_bracketed(text) if text.startswith("(") else _raw(text), this_year)
 
 
-def read_fields(found: _Elements, this_year: int) -> ElementString:
-    """Like `read_barcode`, for a list of (application identifier, value, offset)."""
+def read_fields(found: _Elements, this_year: int, *, any_lot: bool = False) -> ElementString:
+    """Like `read_barcode`, for a list of (application identifier, value, offset). With `any_lot`, a
+    lot number is not limited to GS1's characters."""
     values = {ai: value for ai, value, _ in reversed(found)}
     key = next((key for key in _KEYS if key[0] in values), None)
     if key is None:
@@ -106,9 +107,8 @@ def read_fields(found: _Elements, this_year: int) -> ElementString:
         if ai in {*key, *_LOT_AND_EXPIRY}:
             _check(ai, value, values[ai], f"({ai}) at {offset}")
     expiry = _expiry(found, this_year)
-    return ElementString(
-        tuple(values.items()), _item(key, values, found), values.get("10", ""), expiry
-    )
+    item = _item(key, values, found, any_lot=any_lot)
+    return ElementString(tuple(values.items()), item, values.get("10", ""), expiry)
 
 
 def _check(ai: str, value: str, first: str, where: str) -> None:
@@ -226,11 +226,13 @@ def _known(digits: str) -> "GS1ApplicationIdentifier | None":
         return None
 
 
-def _item(key: tuple[str, ...], values: dict[str, str], found: _Elements) -> Identifier:
+def _item(
+    key: tuple[str, ...], values: dict[str, str], found: _Elements, *, any_lot: bool
+) -> Identifier:
     places = {ai: f"({ai}) at {offset}" for ai, _, offset in reversed(found)}
     given = [ai for ai in key if ai in values]
     elements = [(ai, values[ai]) for ai in given]
     # Add one element at a time, so that an error points to the invalid one.
     for count, ai in enumerate(given[:-1], start=1):
-        from_elements(elements[:count], places[ai])
-    return from_elements(elements, places[given[-1]])
+        from_elements(elements[:count], places[ai], any_lot=any_lot)
+    return from_elements(elements, places[given[-1]], any_lot=any_lot)
