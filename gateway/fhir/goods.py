@@ -25,7 +25,9 @@ _LEADING_GTIN: Final = re.compile(r"(?:\]..)?\W?01[)}]? ?([0-9]{14})")
 _SCANNED: Final = re.compile(rf"{_LEADING_GTIN.pattern}|urn:epc:|(?i:http).*/(01|gtin)/[0-9]{{8}}")
 _LOT_EXTENSION: Final = re.compile(r"((lot|batch)[-_]?number|[-_/](lot|batch))$", re.IGNORECASE)
 """R4 has no element for the lot of an administration, so vendors define their own."""
-_NEXT_FIELD: Final = re.compile(".(10.|21.|1[17][0-9]{6})")
+_NEXT_FIELD: Final = re.compile(".(10.|21.|1[17][0-9]{6}|3[07][0-9]{1,8}$)")
+_RUNS_ON: Final = "\u2026"
+"""Marks a scanned lot whose end is unknown, because the barcode's next field may be part of it."""
 _EXTRA_FIELD: Final = "(?<=.)(?=24[01]..|15[0-9]{6})"
 """The start of a catalog number or best-before date. Many lots, such as `A240315`, look as if they
 had one, so it makes a lot stand only for the text before it, not for every lot."""
@@ -136,9 +138,12 @@ def _combined(
         gtins.append(gtin)
         lots.append(lot)
         serials.append(serial)
-        may_run_on = _NEXT_FIELD.search(lot + serial) or re.search(_EXTRA_FIELD, serial)
-        if gtin and may_run_on and not re.search("[(:\x1d]|<GS>", barcode):
-            yield gtin, "", ""  # The scanner may have dropped the separator between two fields.
+        if gtin and not re.search("[(:\x1d]|<GS>", barcode):
+            # The scanner may have dropped or replaced the separator between two fields.
+            if _NEXT_FIELD.search(serial) or re.search(_EXTRA_FIELD, serial):
+                yield gtin, "", ""
+            if re.search(".[0-9]{2}.", lot):
+                yield gtin, lot + _RUNS_ON, ""
         if not _gtin(gtin):  # It may be the second of two barcodes, or have a mistyped GTIN.
             printed = dict(_PRINTED.findall(barcode.replace(" ", "")))
             if printed:
@@ -163,6 +168,8 @@ def readings(lot: str) -> set[str]:
     words = re.split(r"[\s/#:+&()\[\]|]+", lot, maxsplit=8)
     trimmed = [re.sub(each, "", lot) for each in (_DATED_LOT, _TITLE, _LAST_DATE)]
     trimmed += (lot[: it.start()] for it in re.finditer(_EXTRA_FIELD, lot[:SERIAL_CHARS_MAX]))
+    if lot.endswith(_RUNS_ON):  # A field has at least three characters.
+        trimmed += (lot[:end] for end in range(min(len(lot) - 3, SERIAL_CHARS_MAX)))
     return set(map(bare, (lot, unicodedata.normalize("NFKC", lot), *trimmed, *words))) - {""}
 
 
