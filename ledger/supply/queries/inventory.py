@@ -1,5 +1,6 @@
 """Reads the quantity of a lot at each location, and lists the lots of products."""
 
+import re
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
@@ -10,7 +11,7 @@ from ledger.schema.supply_fields import Amount
 from ledger.state import StateReader, decoded
 from ledger.supply.custody import custody_of
 from ledger.supply.holdings import ended, parts_of
-from ledger.supply.naming import gtin_of, is_pack, is_product, lots_stem, product_name
+from ledger.supply.naming import gtin_of, is_lot, is_pack, is_product, lots_stem, product_name
 
 IN_HAND: Final = "in hand"
 IN_TRANSIT: Final = "in transit"
@@ -94,6 +95,19 @@ def lots_of(state: StateReader, scope: Sequence[str], after: str = "") -> Iterat
             yield from _lots_of_product(state, gtin, after)
         elif product_name(gtin) not in products and item_class > after:
             yield item_class
+
+
+def other_spellings(state: StateReader, lot: str) -> list[str]:
+    """Returns the known lots whose names differ from `lot` only in upper and lower case. They are
+    different lots to GS1 and to the rules, but far more often one of them was mistyped."""
+    stem, separator, number = lot.partition("/10/")
+    starts = [stem + separator] if is_lot(lot) else []
+    for part in re.findall("%..|.", number):
+        cases = dict.fromkeys((part, part.swapcase() if len(part) == 1 else part))
+        starts = [start + it for start in starts for it in cases]
+        if len(cases) > 1:  # Only spellings that exist are followed, not all that are possible.
+            starts = [it for it in starts if lot.startswith(it) or any(state.scan(LOT.key(it)))]
+    return [it for it in starts if it != lot and LOT.get(decoded(state), it) is not None]
 
 
 def _lots_of_product(state: StateReader, gtin: str, after: str) -> Iterator[str]:

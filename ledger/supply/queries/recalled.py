@@ -55,7 +55,14 @@ from ledger.supply.queries.given import (
     possible_outcomes,
     reachable,
 )
-from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, Inventory, inventory_of, lots_of
+from ledger.supply.queries.inventory import (
+    IN_HAND,
+    IN_TRANSIT,
+    Inventory,
+    inventory_of,
+    lots_of,
+    other_spellings,
+)
 from ledger.supply.queries.items import event, is_replaced
 from ledger.supply.queries.quality import acknowledgments
 from ledger.supply.queries.trace import ActionAt
@@ -243,21 +250,25 @@ def kit_lots(state: StateReader, recall: bytes, unmarked: set[str]) -> set[str]:
 
 
 def unmarked_lots(state: StateReader, recall: bytes) -> set[str]:
-    """Returns the derived lots that are not on a recall's list. Either it has yet to follow their
-    links, or their ingredient had too many recalls to pass all of them on."""
+    """Returns the lots that a recall concerns but does not list: other spellings of its lots, and
+    derived lots. Either it has yet to follow their links, or their ingredient had too many recalls
+    to pass all of them on."""
     view = decoded(state)
-    entry = RECALL.get(view, recall)
-    if entry is None or not entry.outcomes or not (entry.ahead or entry.unreleased):
+    if (entry := RECALL.get(view, recall)) is None:
         return set()
-    followed = entry.ahead.position if entry.ahead else entry.covered
-    sources = {
-        links_of(view, it)
-        for at, it in covered(state, recall)
-        if at >= followed or all(mark.recall != recall for mark in recalls_on(view, it.item_class))
-    }
-    made = (lot for it in sources for lot in outcomes_of(view, it))
-    marked = {lot for _, lot in covered_lots(state, recall)}
-    return set(reachable(made, partial(outcomes_of, view), marked))
+    named = (it.item_class for _, it in covered(state, recall) if it.source is None)
+    lots = [it for name in named for it in other_spellings(state, name)]
+    if entry.outcomes and (entry.ahead or entry.unreleased):
+        followed = entry.ahead.position if entry.ahead else entry.covered
+        sources = {
+            links_of(view, it)
+            for at, it in covered(state, recall)
+            if at >= followed
+            or all(mark.recall != recall for mark in recalls_on(view, it.item_class))
+        }
+        lots += (lot for it in sources for lot in outcomes_of(view, it))
+    marked = {lot for _, lot in covered_lots(state, recall)} if lots else set()
+    return set(reachable(lots, lambda it: outcomes_of(view, it) if entry.outcomes else (), marked))
 
 
 def checked_lots(state: StateReader, recall: bytes) -> tuple[list[tuple[int, str, bool]], bool]:

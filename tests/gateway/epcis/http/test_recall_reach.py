@@ -105,6 +105,19 @@ async def test_a_rejected_infusion_is_listed_by_its_own_recalls(market: Market, 
         assert await found(market, await market.recall(scope)) == expected, scope
 
 
+@pytest.mark.parametrize(("spelling", "is_found"), [("l1", True), ("l10", False), ("l", False)])
+async def test_a_lot_is_found_in_either_case(market: Market, spelling: str, is_found: bool) -> None:
+    await deliver(market)
+    await mix(market, inputEPCList=[names.link(VIAL)], outputEPCList=[BAGS["ann"]])
+    await give(market, "ann", BAGS["ann"])
+    await give(market, "bob", names.link(SECOND))
+    rows = await market.patients(await market.recall(names.lot(PRODUCT, spelling)), BAGS, limit=1)
+    cautions = {it["patient"]: it["dispensing"]["cautions"] for it in rows}
+    assert cautions == {it: ["lot_unknown"] for it in BAGS if is_found}
+    alerts = await market.a.get(f"{market.a.hospital.runner.url}/v1/supply/alerts")
+    assert ("recall.held" in {it["kind"] for it in alerts.document["alerts"]}) == is_found
+
+
 TOTE, CART, BOX = (names.sscc(number, B) for number in range(3))
 STRAY_PRODUCT = names.gtin(10_104)
 STRAY, STRAY_LOT = names.pack(STRAY_PRODUCT, "S9"), names.lot(STRAY_PRODUCT, "L9")
