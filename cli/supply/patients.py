@@ -59,6 +59,7 @@ _STEPS: Final = {
 }
 GAPS: Final = {
     "behind": "this node is cut off, catching up or still capturing events; try again later",
+    "inherited": "a former member also dispensed the goods; run `medlock supply recall patients`",
     "predecessor": "a former member's records were not searched; search the systems you took over",
     "undecrypted": "some records cannot be decrypted; search the systems that sent them",
     "unindexed": "some records failed to be indexed; see `medlock status`",

@@ -11,7 +11,7 @@ from ledger.schema.supply_fields import Gtin, ProductName
 
 T = TypeVar("T")
 HexBytes = Annotated[bytes, Meta(extra=HEX)]
-EventGaps = tuple[Literal["behind"], ...]
+EventGaps = tuple[Literal["behind", "inherited"], ...]
 
 
 class Page(Record, Generic[T], frozen=True):
@@ -29,7 +29,8 @@ class GoodsPage(Page[T], Generic[T], frozen=True):
 
 class RecallPage(GoodsPage[T], Generic[T], frozen=True):
     """One page of a recall's patients or customers. `gaps` has `behind` if some may be missing,
-    because this node may lack blocks or still has queued capture jobs of the organization."""
+    because this node may lack blocks or still has queued capture jobs of the organization. It has
+    `inherited` if a former member that the organization took over may have dispensed the goods."""
 
     gaps: EventGaps = ()
 

@@ -331,7 +331,8 @@ class RecallDetails(AboutGoods, frozen=True):
     in stock count as `returned` if their manufacturer has them, even if they never left it.
     Otherwise they are `held` if their custodian has acknowledged the recall, and `unanswered` if
     not. `removed` goods were destroyed or decommissioned, and `exported` ones were sold outside the
-    consortium. `gaps` has `behind` if events of the caller's organization may be missing.
+    consortium. `gaps` has `behind` if events of the caller's organization may be missing, and
+    `inherited` if a former member that it took over may have dispensed the goods.
     """
 
     id: SupplyId

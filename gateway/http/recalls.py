@@ -27,7 +27,13 @@ from ledger.ids import organization_owner
 from ledger.queries import predecessors
 from ledger.supply.queries import quality
 from node.api.auth.access import Scope, fhir, scoped
-from node.api.routes.supply import AFTER_DISPENSING, RECALL_ID, dispensings_of, event_gaps
+from node.api.routes.supply import (
+    AFTER_DISPENSING,
+    RECALL_ID,
+    dispensings_of,
+    event_gaps,
+    inherited_gaps,
+)
 from node.api.server.bodies import parse_json, read_bounded
 from node.api.server.calls import JSON, Call
 from node.api.server.paging import or_404, read_state, with_product_names
@@ -89,7 +95,8 @@ async def find_recall_patients(call: Call) -> web.Response:
     names = await call.backend.in_thread(
         lambda: from_document(Candidates, parse_json(body)).patients
     )
-    page = await dispensings_of(call, call.request.app[CHAIN].member)
+    page = await dispensings_of(call, member := call.request.app[CHAIN].member)
+    gaps = await read_state(call, lambda state: inherited_gaps(state, call.arguments["id"], member))
     opened = await call.request.app[SUPPLY].events.open([each.number for each in page.items])
     keys = tag_keys(call.request.app[CHAIN].wallet)
     tags = {
@@ -106,7 +113,7 @@ async def find_recall_patients(call: Call) -> web.Response:
         MatchDocument(each, found.get(each.number), each.number in tags) for each in page.items
     )
     return call.reply(
-        await with_product_names(call, RecallPage(matches, page.next, gaps=page.gaps))
+        await with_product_names(call, RecallPage(matches, page.next, gaps=page.gaps + gaps))
     )
 
 

@@ -8,7 +8,7 @@ import datetime as dt
 from collections.abc import Iterable, Iterator
 from functools import lru_cache, partial
 from itertools import islice
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from chain.errors import InvalidMessage
 from chain.transaction import BODY, SIGNED
@@ -390,7 +390,8 @@ async def get_recall(call: Call) -> RecallDetails:
         derived = _derived(state, made[:OUTCOMES_LISTED_MAX])
         cut = cut or len(made) > OUTCOMES_LISTED_MAX
         progress = tuple(RecallProgress(*it) for it in rows)
-        return RecallDetails(recall, entry, scope, derived, progress, distribution, cut, gaps)
+        missing = gaps + inherited_gaps(state, recall, call.authenticated.member)
+        return RecallDetails(recall, entry, scope, derived, progress, distribution, cut, missing)
 
     return await read_state(call, read)
 
@@ -413,7 +414,15 @@ async def list_dispensings(call: Call) -> RecallPage[Dispensing]:
     return await dispensings_of(call, await requested_organization(call), index)
 
 
-def event_gaps(call: Call, member: str) -> EventGaps:
+def inherited_gaps(state: StateReader, recall: bytes, member: str) -> EventGaps:
+    """Warns about the patients of the members that `member` took over, which no route matches."""
+    pages = (
+        recalled.dispensings(state, recall, it, 1) for it in queries.predecessors(state, member)
+    )
+    return ("inherited",) if any(it.dispensings or it.next for it in pages) else ()
+
+
+def event_gaps(call: Call, member: str) -> tuple[Literal["behind"], ...]:
     """Returns why a recall may miss events of `member`. Call it before reading the state, so that
     a capture job which ends in between cannot go unnoticed."""
     return ("behind",) if call.api.is_capturing(member) or not call.backend.can_commit() else ()

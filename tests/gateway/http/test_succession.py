@@ -374,15 +374,23 @@ async def test_new_members_gateway_follows_from_genesis_and_attests_only_later_e
         assert (await clinic.post("/Patient", patient("Ann"))).status == 201
 
 
-async def test_a_recall_says_that_it_skips_a_predecessors_records(harness: Harness) -> None:
-    a, gtin = harness.a, "00614141123452"
-    await b_leaves(harness, a)
-    intake = events.commissioning(A, [f"01/{gtin}/21/1"], "L1", "2031-06-30", 1_700_000_000_000)
+@pytest.mark.parametrize("has_dispensed", [False, True])
+async def test_a_recall_says_what_it_skips_of_a_predecessor(
+    harness: Harness, has_dispensed: bool
+) -> None:
+    a, gtin, at_ms = harness.a, "00614141123452", 1_700_000_000_000
+    intake = events.commissioning(A, [pack := f"01/{gtin}/21/1"], "L1", "2031-06-30", at_ms)
     client = EpcisClient(a)
     job = await client.post("/capture", document(intake), headers={"Medlock-Intake": "true"})
     assert (await client.finished(job.headers["Location"]))["success"]
+    if has_dispensed:
+        given = document(events.dispensing(B, [pack], at_ms + 1))
+        await EpcisClient(harness.b).post("/events", given, headers={"Medlock-Patient": "7"})
+    await b_leaves(harness, a)
     builder = harness.builder(a.staff["administrator"])
     builder.add(RecallOpen(recall := builder.new_id(), (f"01/{gtin}/10/L1",), False, "I", None))
     await harness.finish(builder)
-    reply = await a.get(f"{a.runner.url}/v1/recalls/{recall.hex()}/records")
-    assert reply.document["gaps"] == ["predecessor"]
+    url = f"{a.runner.url}/v1/recalls/{recall.hex()}"
+    assert (await a.get(f"{url}/records")).document["gaps"] == ["predecessor"]
+    for reply in (await a.get(url), await client.post(f"{url}/patients", {"patients": ["7"]})):
+        assert reply.document["gaps"] == ["inherited"] * has_dispensed
