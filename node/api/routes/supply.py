@@ -13,6 +13,7 @@ from typing import Any, Final, Literal
 from chain.errors import InvalidMessage
 from chain.transaction import BODY, SIGNED
 from client import endpoints
+from client.epcis.keys import from_elements
 from client.models.paging import EventGaps, Page, RecallPage
 from client.models.supply import (
     DerivedLot,
@@ -145,6 +146,9 @@ async def get_verdict(call: Call) -> Verdict:
     """Checks whether the caller's organization may dispense a pack, and advises what to do next."""
     given = call.arguments
     code = scan(given["code"], year_of(int(call.api.clock() * 1_000)), "query.code")
+    if is_product(code.name) and given["lot"]:
+        elements = ("01", code.identifier.gtin), ("10", given["lot"])
+        code = Scanned(from_elements(elements, "query.lot", any_lot=True), None, code.expires_ms)
     label = Scanned(
         code.identifier, code.lot or given["lot"] or None, code.expires_ms or given["expires_ms"]
     )

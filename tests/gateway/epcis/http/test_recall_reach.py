@@ -118,6 +118,20 @@ async def test_a_lot_is_found_in_either_case(market: Market, spelling: str, is_f
     assert ("recall.held" in {it["kind"] for it in alerts.document["alerts"]}) == is_found
 
 
+async def test_a_lot_beside_a_product_code_is_checked(market: Market) -> None:
+    await market.register(PRODUCT)
+    bags = [{"epcClass": names.link(it), "quantity": 5} for it in (LOT, f"01/{PRODUCT}")]
+    made = events.commissioning("manufacturer", [], "L1", "2031-06-30", AT_MS)
+    del made["ilmd"]
+    sent = events.shipping("manufacturer", [], B, AT_MS + 1)
+    await market.a.captured(*(it | {"quantityList": bags} for it in (made, sent)))
+    await market.recall(LOT)
+    url = f"{market.b.hospital.runner.url}/v1/supply/verdict"
+    for label, codes in (({}, []), ({"lot": "L1"}, ["recalled"]), ({"lot": "L2"}, ["unknown"])):
+        reply = await market.b.get(url, params={"code": f"(01){PRODUCT}", **label})
+        assert [it["code"] for it in reply.document["findings"]] == codes
+
+
 TOTE, CART, BOX = (names.sscc(number, B) for number in range(3))
 STRAY_PRODUCT = names.gtin(10_104)
 STRAY, STRAY_LOT = names.pack(STRAY_PRODUCT, "S9"), names.lot(STRAY_PRODUCT, "L9")
