@@ -49,6 +49,9 @@ def scan(text: str, this_year: int, where: str = "") -> Scanned:
     Raises `InvalidMessage` if `text` is invalid. `where` names the input in errors.
     """
     text = text.strip()
+    # A scanner that names the barcode type also does so for a link in a QR code or Data Matrix.
+    if text[:7].lower() in ("]q1http", "]d1http"):
+        text = text[3:]
     hidden = _HIDDEN.match(text)
     if hidden is not None:
         product = from_elements([("01", hidden[1])], where)

@@ -22,12 +22,16 @@ _GTIN_SYSTEM: Final = re.compile(
     r"https?://(www\.)?gs1\.org(/gtin)?/?|urn:oid:(2\.51\.1\.1|1\.3\.160)|.*/NamingSystem/gs1(-di)?"
 )
 _LEADING_GTIN: Final = re.compile(r"(?:\]..)?\W?01[)}]? ?([0-9]{14})")
-_SCANNED: Final = re.compile(rf"{_LEADING_GTIN.pattern}|urn:epc:|(?i:http).*/(01|gtin)/[0-9]{{8}}")
+_SCANNED: Final = re.compile(
+    rf"{_LEADING_GTIN.pattern}|urn:epc:|(?:\]..)?(?i:http).*/(01|gtin)/[0-9]{{8}}"
+)
 _LOT_EXTENSION: Final = re.compile(r"((lot|batch)[-_]?number|[-_/](lot|batch))$", re.IGNORECASE)
 """R4 has no element for the lot of an administration, so vendors define their own."""
 _NEXT_FIELD: Final = re.compile(".(10.|21.|1[17][0-9]{6}|3[07][0-9]{1,8}$)")
 _RUNS_ON: Final = "\u2026"
 """Marks a scanned lot whose end is unknown, because the barcode's next field may be part of it."""
+_LONG_LOT: Final = rf"{_LEADING_GTIN.pattern}(?:1[1357][0-9]{{6}})*10([-0-9A-Za-z]{{21,}})"
+"""A barcode that is invalid because its lot and the following fields are too long for one field."""
 _EXTRA_FIELD: Final = "(?<=.)(?=24[01]..|15[0-9]{6})"
 """The start of a catalog number or best-before date. Many lots, such as `A240315`, look as if they
 had one, so it makes a lot stand only for the text before it, not for every lot."""
@@ -142,7 +146,7 @@ def _combined(
             # The scanner may have dropped or replaced the separator between two fields.
             if _NEXT_FIELD.search(serial) or re.search(_EXTRA_FIELD, serial):
                 yield gtin, "", ""
-            if re.search(".[0-9]{2}.", lot):
+            if re.search(".[0-9]{2}.", lot) and not lot.endswith(_RUNS_ON):
                 yield gtin, lot + _RUNS_ON, ""
         if not _gtin(gtin):  # It may be the second of two barcodes, or have a mistyped GTIN.
             printed = dict(_PRINTED.findall(barcode.replace(" ", "")))
@@ -169,7 +173,7 @@ def readings(lot: str) -> set[str]:
     trimmed = [re.sub(each, "", lot) for each in (_DATED_LOT, _TITLE, _LAST_DATE)]
     trimmed += (lot[: it.start()] for it in re.finditer(_EXTRA_FIELD, lot[:SERIAL_CHARS_MAX]))
     if lot.endswith(_RUNS_ON):  # A field has at least three characters.
-        trimmed += (lot[:end] for end in range(min(len(lot) - 3, SERIAL_CHARS_MAX)))
+        trimmed += (lot[:end] for end in range(min(len(lot) - 3, SERIAL_CHARS_MAX + 1)))
     return set(map(bare, (lot, unicodedata.normalize("NFKC", lot), *trimmed, *words))) - {""}
 
 
@@ -200,7 +204,8 @@ def _stated(resource: Resource) -> Iterator[Goods]:
         values = _texts(resource, *_VALUES)
         barcodes += values
         codes.update(it.strip() for each in values for it in re.split("[\n,;~]", each))
-    yield from _combined(gtins, lots, serials, barcodes)
+    # A retail barcode is only a GTIN. Other digits can look like one, so it must rule nothing out.
+    yield from _combined(gtins + ([] if lots or serials else barcodes), lots, serials, barcodes)
     yield from _loose(resource, loose, codes)
 
 
@@ -227,13 +232,15 @@ def _texts(element: Resource, *paths: str) -> list[str]:
 
 
 def _scanned(barcode: str) -> Goods:
-    """Reads a GS1 barcode or URI. Of a malformed barcode, it reads only a leading GTIN, and of a
-    link with a malformed query, only the path."""
+    """Reads a GS1 barcode or URI. Of a malformed barcode, it reads only a leading GTIN and a lot
+    that runs on, and of a link with a malformed query, only the path."""
     texts = barcode.replace("<GS>", SEPARATOR), re.sub(r"^(\w+://[^?]*).*", r"\1", barcode)
     for text in dict.fromkeys(texts):
         with suppress(InvalidMessage):
             read = scan(text, _ANY_YEAR)
             return read.identifier.gtin, read.lot or "", read.identifier.serial
+    if too_long := re.fullmatch(_LONG_LOT, barcode):
+        return too_long[1], too_long[2] + _RUNS_ON, ""
     leading = _LEADING_GTIN.match(barcode)
     return leading[1] if leading else "", "", ""
 
