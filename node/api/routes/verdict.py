@@ -19,12 +19,12 @@ from ledger.codes import REJECTIONS
 from ledger.schema.goods import Amendment, LotEntry
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
-from ledger.supply.custody import ORDER, Origin, lot_for, origin_at, origin_of
+from ledger.supply.custody import ORDER, lot_for, origin_at, origin_of
 from ledger.supply.holdings import free_at
 from ledger.supply.naming import is_lot
 from ledger.supply.queries import items
 from ledger.supply.queries.dry_run import dispensing_rejections
-from ledger.supply.queries.inventory import inventory_of, other_spellings
+from ledger.supply.queries.inventory import inventory_of
 from ledger.supply.queries.recalled import unapplied_dispensing
 from ledger.supply.queries.summaries import ItemSummary, Reason, class_reasons, item_summary
 from ledger.supply.queries.trace import ActionAt
@@ -141,16 +141,12 @@ class Examiner:
         if found is None:
             return Examined((self._unknown(label),))
         reasons = tuple(dict.fromkeys((*found.reasons, *self._reasons_inside(found))))
-        problems, entry = self._problems(found, reasons), found.custody.entry
-        inside = (it.item_class for it in found.container.contents) if found.container else ()
-        respelled = self._respelled((entry.lot, *inside), origin_of(entry), reasons)
+        problems = self._problems(found, reasons)
         findings = (
             *self._given_out(found),
             *self._label_findings(label, found),
             *self._ledger_findings(name, problems),
-            *_respelled_findings(respelled),
         )
-        reasons += respelled
         amendment = None if found.lot is None else found.lot.amendment
         vouch = found.custody.entry.vouch
         vouchers = () if vouch is None else (vouch.member,)
@@ -214,31 +210,14 @@ class Examiner:
             problems.append(Finding("no_serial", message))
         else:
             problems = self._ledger_findings(name, problems) or self._damaged(name)
-        respelled = self._respelled((name,), origin, reasons)
         return Examined(
-            (*_expiry_findings(label, lot), *problems, *_respelled_findings(respelled)),
+            (*_expiry_findings(label, lot), *problems),
             name,
             label.identifier.lot or None,
             lot.expires_ms,
-            reasons + respelled,
+            reasons,
             lot.amendment,
             items.vouchers(base, name),
-        )
-
-    def _respelled(
-        self, lots: Iterable[str], origin: Origin, known: Sequence[Reason]
-    ) -> tuple[Reason, ...]:
-        """Returns the recalls that name one of `lots` in other upper and lower case, unless the
-        goods are `known` to be recalled. An importer's recall counts only for its own goods."""
-        if any(it.hold == "recalled" for it in known):
-            return ()
-        base = decoded(self.state)
-        return tuple(
-            reason
-            for name in (it for each in lots for it in other_spellings(self.state, each))
-            if (lot := lot_for(base, name, self.organization))
-            for reason in class_reasons(base, name, lot, self.now_ms, origin=origin or ())
-            if reason.recall and not reason.source
         )
 
     def _damaged(self, lot: str) -> list[Finding]:
@@ -351,12 +330,6 @@ def _expiry_findings(label: Scanned, lot: LotEntry | None) -> Iterator[Finding]:
         expires_ms = None if lot is None else lot.expires_ms
         message = "the expiry date on the label is wrong; according to the ledger: "
         yield Finding("expiry_differs", message + format_expiry(expires_ms))
-
-
-def _respelled_findings(reasons: Sequence[Reason]) -> Iterator[Finding]:
-    if lots := dict.fromkeys(each.subject for each in reasons):
-        message = f"a recall names {', '.join(lots)}, which differs only in upper and lower case"
-        yield Finding("recalled", message)
 
 
 def _hold_findings(reasons: Sequence[Reason], inside: Container[Reason] = ()) -> list[Finding]:

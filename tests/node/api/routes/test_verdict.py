@@ -13,7 +13,7 @@ from ledger.supply.naming import is_class
 from node.api.routes.verdict import Examined, Examiner
 from tests.ledger.harness import DictState, person
 from tests.ledger.supply.harness import TAG, SupplyHarness, lot, pack, quantities
-from tests.ledger.supply.quality_harness import closing, quarantine, recall, suspect_report
+from tests.ledger.supply.quality_harness import quarantine, recall, suspect_report
 from tests.ledger.supply.stock_harness import LARGE, SMALL, register_group
 
 MAKER, WARD = "manufacturer", "hospital"
@@ -116,19 +116,6 @@ def test_the_verdict_on_a_kit_names_the_recall_of_its_contents() -> None:
     examined = examine(after(["recall"]), WARD, KIT)
     assert [(each.subject, each.recall) for each in examined.reasons] == [(LOT, person("recall"))]
     assert LOT in examined.findings[0].message
-
-
-@pytest.mark.parametrize("name", GOODS)
-def test_a_recall_that_differs_only_in_case_is_not_overlooked(name: str) -> None:
-    chain = after(["receive"])
-    scope = lot("Bags") if name == BAGS else LOT.swapcase()
-    assert chain.submit("regulator-admin", recall(scope)).ok
-    examined = examine(chain, WARD, name)
-    assert [each.code for each in examined.findings] == ["recalled"]
-    assert scope in examined.findings[0].message
-    assert [each.recall for each in examined.reasons] == [person("recall")]
-    assert chain.submit("regulator-admin", closing(lift=True)).ok
-    assert not examine(chain, WARD, name).findings
 
 
 @pytest.mark.parametrize("is_received", [False, True])
