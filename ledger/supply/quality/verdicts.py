@@ -185,9 +185,9 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
     save_held(state, lot, member, log)
     passed = context.passed_voidings(card)
     reports = log.reports_after(card.opening.at_ms, delivered_too=True)
+    # A hold can be dated after its receipt. Its goods were in stock then, but `held` omits them.
+    reports = [it for it in reports if not (it.delivered_ms or NEVER) <= context.at_ms < it.at_ms]
     for line in [it for it in reports if it.at_ms not in passed]:
-        if line.delivered_ms is not None and line.delivered_ms <= context.at_ms < line.at_ms:
-            continue  # These goods were in stock at the event's time, but `held` omits them.
         if log.held() - log.held_for(passed) > staying and len(lines) < HOLD_LINES_MAX:
             log.reduce(line, line.change)
             lines.append(replace(line, caused_by=context.number))

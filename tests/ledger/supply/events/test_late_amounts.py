@@ -876,11 +876,11 @@ def test_a_recall_follows_a_case_that_was_not_taken_off_its_pallet(
     text = f"{sent}, P receiving pallet, P {step}, H shipping 2 P, P receiving 2, P destroying 1"
     lines, real, start = text.split(", "), Bags(), dict(chain.state.scan(b""))
     assert all(map(real.happen, lines))
+    opened, index = recall(lot()), DISPENSING if "dispensing" in step else EXPORT
     for order in permutations((3, 4, 5, 7)):
         chain.state = DictState(dict(start))
         assert not faults(chain, lines, [0, 1, 2, *order, 6], real), order
-        assert chain.submit("regulator-admin", opened := recall(lot())) == OK
-        index = DISPENSING if "dispensing" in step else EXPORT
+        assert chain.submit("regulator-admin", opened) == OK
         found = recalled.dispensings(chain.state, opened.recall, "pharmacy", 9, index=index)
         assert len(found.dispensings) == 1, order
 
