@@ -57,6 +57,8 @@ _UNITS: Final = {
 _MEASURED: Final = frozenset({"value", "minValue", "maxValue", "meanValue"})
 _TIMES: Final = frozenset({"time", "startTime", "endTime"})
 _MISSPELLED: Final = r"(?i)alarm|exception|sensor_?reports?|(min|max|mean)?_?(value|temp(erature)?)"
+_OFF: Final = ("false", "no", "none", "off", "0")
+"""The ways in which loggers say that there was no alarm. XML has only text."""
 _UNIT_FIELD: Final = r"(?i)uom|(temp(erature)?)?_?units?"
 _REPAIRED_MAX: Final = 200_000
 """About as many reports as fit into a document. Each takes long to repair, however short it is."""
@@ -250,7 +252,7 @@ def _repaired_report(found: _Object, prefixes: Mapping[str, str], *, is_timed: b
         text = str(found[name]).strip().lower() if isinstance(found[name], str) else ""
         if name in _MEASURED and re.fullmatch(r"-?(0|[1-9][0-9]{0,9})(\.[0-9]{1,20})?", text):
             report[name] = Number(text)
-        elif name in units and (unit := _UNITS.get(re.sub(r"^(°|deg(rees?)?) ?", "", text))):
+        elif name in (units or {"type"}) and (unit := _unit_of(text)):
             report["uom"] = unit
         elif name == "type" and "temp" in text:
             report[name] = "Temperature"
@@ -273,8 +275,16 @@ def _repaired_report(found: _Object, prefixes: Mapping[str, str], *, is_timed: b
 
 def _may_hide_alarm(unknown: _Object) -> bool:
     """Returns whether one of the `unknown` fields is named like a temperature or an alarm."""
-    stated = (name for name, it in unknown.items() if it and it != "false")  # XML has only text.
-    return any(re.fullmatch(_MISSPELLED, name) for name in stated)
+    for name, value in unknown.items():
+        is_off = name.lower() == "alarm" and str(value).lower() in _OFF
+        if value and value != "false" and not is_off and re.fullmatch(_MISSPELLED, name):
+            return True
+    return False
+
+
+def _unit_of(text: str) -> str | None:
+    """Returns the code of the temperature unit that lowercase `text` names, if it names one."""
+    return _UNITS.get(re.sub(r"^(°|deg(rees?)?) ?", "", text))
 
 
 def _set_aside(found: _Object, wrong: set[str]) -> _Object:

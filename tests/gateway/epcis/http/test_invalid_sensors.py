@@ -38,6 +38,9 @@ USABLE: list[tuple[Any, bool]] = [
     (sensed(COLD | {"unit": "F"}), False),
     (sensed(COLD, {"type": "Humidity", "value": 40, "uom": "%", "tempUnit": "C"}), False),
     (sensed(COLD | {"alarm": "false"}), False),  # XML has only text.
+    (sensed(COLD | {"alarm": "None"}, COLD | {"alarm": "0"}), False),
+    (sensed({"type": "Celsius", "value": 25}), True),
+    (sensed({"type": "Fahrenheit", "value": 41}), False),
     (sensed(COLD, {"type": "Humidity", "value": 40, "uom": "%"}), False),
     (sensed(WARM, time="noon", deviceID=names.link(names.asset(1))), True),
     (sensed(WARM, time="0001-01-01T00:00:00+01:00"), True),
@@ -51,6 +54,7 @@ UNCLEAR: list[Any] = [
     sensed({"type": "Temperature", "temp": 25, "uom": "CEL"}),
     sensed(COLD | {"exception": "too warm"}),
     sensed({"value": 25}),
+    sensed(COLD | {"maxvalue": "0"}),
     sensed({"type": "Temperature", "value": 25, "unit": "degrees"}),
     [{"sensorReports": [WARM]}],
     "25 C",
