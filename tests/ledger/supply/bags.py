@@ -213,9 +213,12 @@ class Bags:
         return True
 
 
-def history(rng: Random, kinds: tuple[str, ...], length: int) -> tuple[list[str], Bags]:
-    """Returns `length` events of the given `kinds`, and their real outcome."""
-    real, lines, members = Bags(), list[str](), rng.choice(["HP", "HPW"])
+def history(
+    rng: Random, kinds: tuple[str, ...], length: int, start: tuple[str, ...] = ()
+) -> tuple[list[str], Bags]:
+    """Returns `length` events, which are of `kinds` after `start`, and their real outcome."""
+    real, lines, members = Bags(), list(start), rng.choice(["HP", "HPW"])
+    assert all(map(real.happen, start))
     for _ in range(500 * length):  # Nothing more can happen once all bags are used.
         if len(lines) == length:
             break

@@ -1623,6 +1623,19 @@ def test_a_shuffled_history_gives_the_true_stock(
     assert not faults(chain, lines, order, real), (lines, order)
 
 
+@pytest.mark.parametrize("seed", range(campaign.examples(30)))
+def test_a_shuffled_history_of_a_pallet_gives_the_true_stock(
+    chain: SupplyHarness, seed: int
+) -> None:
+    """Random events rarely nest containers, so these histories start with a pallet on its way."""
+    start = ("H packing case 7", "H packing pallet case", "H shipping pallet P", "H shipping 2 P")
+    endings = ("shipping pallet outside", "dispensing pallet", "destroying pallet")
+    kinds = (*RETURNS[2:], "administering 1", "destroying 1", *CASES, *PALLETS * 2, *endings * 2)
+    lines, real = history(rng := Random(seed), kinds, 11, start)
+    order = [*range(3), *rng.sample(range(3, len(lines)), len(lines) - 3)]
+    assert not faults(chain, lines, order, real, waits_end=True), (lines, order)
+
+
 @pytest.mark.parametrize("seed", range(8))
 @pytest.mark.parametrize(
     "kinds", [LOOSE + WRITE_OFFS + SIGHTINGS, RETURNS + VOIDS, RIVALS * 3], ids=len
