@@ -123,15 +123,12 @@ class HoldLog:
                 found = self.provisional(event.recorded_ms - _TIME_ZONE_ERROR_MS if event else 0)
                 yield from (it for it in found if it[0].caused_by == cause)
 
-    def reports_after(self, at_ms: int, *, delivered_too: bool = False) -> list[HoldLine]:
+    def reports_after(self, at_ms: int, intakes: Collection[int] = ()) -> list[HoldLine]:
         """Returns the holds that the custodian's own events placed after `at_ms`, latest first.
-        `delivered_too` adds those that came with deliveries."""
+        That includes those that were delivered at the times of its `intakes`."""
         holds = (it for it in self._lines[::-1] if it.change > 0 and it.at_ms > at_ms)
         return [
-            it
-            for it in holds
-            if it == HoldLine(it.at_ms, it.change)
-            or (delivered_too and it.delivered_ms is not None)
+            it for it in holds if it == HoldLine(it.at_ms, it.change) or it.delivered_ms in intakes
         ]
 
     def brought_at(self, at_ms: int, *, with_reports: bool) -> int:
@@ -155,13 +152,6 @@ class HoldLog:
         at = len(self._lines) - 1 - self._lines[::-1].index(line)
         rest = [replace(line, change=line.change - count)] if count < line.change else []
         self._save([*self._lines[:at], *rest, *self._lines[at + 1 :]])
-
-    def reduce_renewed(self, after_ms: int, count: int) -> None:
-        """Takes up to `count` off the holds that were renewed after `after_ms`."""
-        for line in [it for it in self._lines if it.is_renewed and it.at_ms > after_ms]:
-            if count > 0:
-                self.reduce(line, count)
-                count -= line.change
 
     def detachable(self) -> list[HoldLine]:
         """Returns the provisional holds that can leave with their goods, latest first."""
@@ -317,7 +307,7 @@ class HoldLog:
         self._save([*earlier, line, *later])
 
     def _withdraw_deferred(self, delivered_ms: int, count: int) -> None:
-        """Takes `count` off a delivery's hold that has become an unmatched report."""
+        """Takes `count` off an intake's hold that has become an unmatched report."""
         if known := UNMATCHED.get(*self._key):
             lines = []
             for line in known.lines:

@@ -100,11 +100,16 @@ def expect_export(context: EventContext) -> None:
     action, member = context.action, context.organization
     exports = ended(member, "exported")
     for each in action.quantities if is_export(action) and action.parent is None else ():
-        log = DELIVERY_LOG.get(context.state, exports, each.item_class)
-        if log and any(it.held and not it.is_shipping for it in log.lines):
+        if held_intakes(context, each.item_class):
             begin_delivery(context, exports, each.item_class)
             line = DeliveryLine(context.at_ms, "shipped", member, millionths(each.amount))
             _Deliveries(context, exports, each.item_class).expect(line)
+
+
+def held_intakes(context: EventContext, lot: str) -> list[int]:
+    """Returns the times at which the event's member took back exported goods with a hold."""
+    log = DELIVERY_LOG.get(context.state, ended(context.organization, "exported"), lot)
+    return [it.at_ms for it in (log.lines if log else ()) if it.held and not it.is_shipping]
 
 
 def note_arrival(

@@ -48,6 +48,7 @@ from ledger.supply.debts import pledge
 from ledger.supply.departures import forget_report, report_key
 from ledger.supply.events.delivering import (
     has_only_returns,
+    held_intakes,
     hold_routes_again,
     receivers_since,
 )
@@ -139,7 +140,7 @@ def _await_goods(context: EventContext, quantity: ClassQuantity) -> None:
 
 
 def defer_holds(context: EventContext) -> None:
-    """Lets a late event take goods that were free at its time, although the member's holds need
+    """Lets a late event take goods that were free at its time, although the member's own holds need
     them now, because they may have come back since. Those holds become unmatched reports, which
     quarantine all of its stock of the lot. It shows as unbacked unless that stock covers them."""
     action, effect = context.action, context.rule.effect
@@ -180,13 +181,8 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
     # A container that is dispensed gets back what later events were assumed to have taken from it.
     drawn = sum([it.count for it in card.draws if it.container and it.at_ms > context.at_ms])
     staying = max(-context.lack(quantity) if quantity else loose_at(state, lot, member) - drawn, 0)
-    # If no goods stay for a renewed hold, the later return or write-off did take the damaged ones.
-    log.reduce_renewed(context.at_ms, log.held() - staying)
-    save_held(state, lot, member, log)
     passed = context.passed_voidings(card)
-    reports = log.reports_after(card.opening.at_ms, delivered_too=True)
-    # A hold can be dated after its receipt. Its goods were in stock then, but `held` omits them.
-    reports = [it for it in reports if not (it.delivered_ms or NEVER) <= context.at_ms < it.at_ms]
+    reports = log.reports_after(card.opening.at_ms, held_intakes(context, lot))
     for line in [it for it in reports if it.at_ms not in passed]:
         if log.held() - log.held_for(passed) > staying and len(lines) < HOLD_LINES_MAX:
             log.reduce(line, line.change)

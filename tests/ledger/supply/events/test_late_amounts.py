@@ -1492,6 +1492,36 @@ def test_a_withdrawn_hold_frees_none_of_the_receivers_own(
     assert (usable(chain, "pharmacy"), usable(chain, "hospital")) == (before, 1)
 
 
+def test_a_renewed_hold_outlasts_goods_that_leave_and_come_back(chain: SupplyHarness) -> None:
+    """The release is meant for the hold that the voiding withdraws."""
+    story = begin(
+        chain,
+        "H shipping 3 P, P receiving 3, P dispensing 3, P receiving 3 returned ward, "
+        "P inspecting 3 damaged, H shipping 3 damaged P, H void_shipping 3 P, H shipping 3 P, "
+        "P receiving 3, P inspecting 3 conformant, P dispensing 3",
+    )
+    assert all(chain.capture(*story[int(at, 16)]).ok for at in "01457896a")
+    for each in story[2:4]:
+        chain.capture(*each)
+    assert usable(chain, "pharmacy") == 0
+
+
+@pytest.mark.parametrize("packed", [0, 4])
+def test_a_senders_hold_neither_quarantines_nor_indebts_its_receiver(
+    chain: SupplyHarness, packed: int
+) -> None:
+    """The wholesaler claims that its bag was damaged, once the pharmacy has dispensed it."""
+    *story, late, claim, sending, receipt, use = begin(
+        chain,
+        "H packing case 4, H shipping case P, P receiving case, " * bool(packed)
+        + "H shipping 1 W, W receiving 1, H shipping 1 P, P receiving 1 from H, P dispensing 1, "
+        "W inspecting 1 damaged, W shipping 1 returned P, P receiving 1 from W, P dispensing 1",
+    )
+    assert all(chain.capture(*each).ok for each in (*story, sending, receipt, use, claim))
+    chain.capture(*late)
+    assert (usable(chain, "pharmacy"), debtors(chain)) == (packed, [])
+
+
 def test_releasing_one_delivery_does_not_free_the_next(chain: SupplyHarness) -> None:
     text = f"H shipping 3 P, {DAMAGED}, P receiving 3, P inspecting 3 conformant, P receiving 3"
     assert all(chain.capture(*each).ok for each in begin(chain, text))
