@@ -322,13 +322,22 @@ def close_refilled(context: EventContext) -> None:
     while context.refilled:
         container, _ = context.refilled.popitem()
         last, around = timeline.locate(container, context.now_ms)
-        if last is None:
+        # Retiring a pallet's label leaves its cases in stock.
+        if last is None or last.status == "decommissioned":
             continue
         outer, member = None, custody(context, container).custodian
         for item in (*reversed(around), container):
-            if _is_intact(context, item, member, last):
+            # A pallet that has left the stock must not take goods that have been seen without it.
+            may_close = last.status == "active" or _is_untouched(context, item)
+            if may_close and _is_intact(context, item, member, last):
                 _close(context, item, outer, last)
             outer = item
+
+
+def _is_untouched(context: EventContext, case: str) -> bool:
+    """Returns True if neither a case nor its contents have had events since it was packed."""
+    moves = context.timeline.after(case, -1)
+    return bool(moves and moves[-1].container) and _is_unscanned(context, case, moves[-1])
 
 
 def _is_intact(context: EventContext, item: str, member: str, last: Move) -> bool:

@@ -885,6 +885,22 @@ def test_a_recall_follows_a_case_that_was_not_taken_off_its_pallet(
         assert len(found.dispensings) == 1, order
 
 
+@pytest.mark.parametrize(
+    "ending", ["P decommissioning pallet", "P dispensing pallet, P receiving case returned"]
+)
+def test_a_case_that_has_outlasted_its_pallet_stays_in_stock(
+    chain: SupplyHarness, ending: str
+) -> None:
+    sent = "H packing case 6, H packing pallet case, H shipping pallet P"
+    text = f"{sent}, H shipping 2 P, P receiving 2, P dispensing 2, P receiving pallet, {ending}"
+    story = begin(chain, text)
+    late, receipt = story.pop(3), story.pop(3)
+    assert all(
+        chain.capture(*each).ok for each in (*story[:4], *story[5:], story[4], late, receipt)
+    )
+    assert usable(chain, "pharmacy") == 6
+
+
 def test_a_late_unpacking_inherits_only_the_quarantine_of_its_own_lot(chain: SupplyHarness) -> None:
     packing, late, *delivery = begin(
         chain, "H packing case 10, H unpacking case 4, H shipping case P, P receiving case"
@@ -1513,7 +1529,8 @@ def test_a_senders_hold_neither_quarantines_nor_indebts_its_receiver(
     """The wholesaler claims that its bag was damaged, once the pharmacy has dispensed it."""
     *story, late, claim, sending, receipt, use = begin(
         chain,
-        "H packing case 4, H shipping case P, P receiving case, " * bool(packed)
+        "H packing case 4, H shipping case P, P receiving case, "
+        * bool(packed)
         + "H shipping 1 W, W receiving 1, H shipping 1 P, P receiving 1 from H, P dispensing 1, "
         "W inspecting 1 damaged, W shipping 1 returned P, P receiving 1 from W, P dispensing 1",
     )
