@@ -124,7 +124,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     write_offs.restore()
     if context.is_late and not was_late:
         _record(context, reversed_event)
-    reviewing.review(context)
+    reviewing.review(context, before)
     returns.conserve_holds(context, before)
     handovers.update_indexes(context)
     note_corrections(context)

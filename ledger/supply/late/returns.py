@@ -63,12 +63,13 @@ def _hold_surrogate(context: EventContext, lot: str, count: int, location: str, 
     context.settle()
 
 
-def end_surrogates(context: EventContext) -> None:
+def end_surrogates(context: EventContext, before: Overlay) -> None:
     """Ends the surrogates of the event's lots, if every other hold now has goods of its own."""
     state = context.state
     for lot in list(context.posted) if context.action.binding else ():
-        is_involved = HOLD_LOG.get(state, lot, context.organization) and not context.dropped[lot]
-        if not is_involved or is_nearly_spent(state, context.action):
+        # The search reads every member's holds, which is too much for an everyday event.
+        old, new = (HOLD_LOG.get(it, lot, context.organization) for it in (before, state))
+        if old == new or context.dropped[lot] or is_nearly_spent(state, context.action):
             continue
         logs = hold_logs(state, lot)
         lines = [it for log in logs.values() for it, _ in log.spare()]

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from ledger.schema.goods import NEVER
 from ledger.schema.stock import DRAWS_MAX, Draw, Loan
+from ledger.state import Overlay
 from ledger.supply import cards
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events.delivering import detach_holds, hold_routes_again, pass_on_holds
@@ -50,7 +51,7 @@ _ROUNDS_MAX: Final = 2 * DRAWS_MAX
 """How often a card is checked. Contradictory events can make guesses undo each other forever."""
 
 
-def review(context: EventContext) -> None:
+def review(context: EventContext, before: Overlay) -> None:
     """Corrects the counts and draws on each card whose past the stored event has changed."""
     close_unopened(context)
     review_moved(context)
@@ -60,7 +61,7 @@ def review(context: EventContext) -> None:
     update_returns(context)
     match_reports(context)
     update_returns(context)
-    end_surrogates(context)
+    end_surrogates(context, before)
     while context.unreviewed:
         _review_cards(context)
         update_returns(context)

@@ -30,8 +30,11 @@ from ledger.schema.stock import (
     DOSE_LINES_MAX,
     DRAWS_MAX,
     HOLD_LINES_MAX,
+    HOLD_LOG,
     ROUTE_LINES_MAX,
     UNMATCHED,
+    HoldLine,
+    HoldLogEntry,
 )
 from ledger.state import decoded
 from ledger.supply import cards, packed_amounts, timeline
@@ -865,6 +868,16 @@ def test_a_surrogate_lasts_while_its_hold_has_no_goods(chain: SupplyHarness, tex
     chain.pass_time(1_000)  # The story is longer than the time that `begin` allows for it.
     assert all(chain.capture(*each).ok for each in (*story, report, last))
     assert usable(chain, "hospital") == 1
+
+
+def test_the_holds_of_other_members_do_not_make_a_dispensing_heavy(chain: SupplyHarness) -> None:
+    *story, use = begin(chain, "H inspecting 1 damaged, H inspecting 1 conformant, H dispensing 1")
+    assert all(chain.capture(*each).ok for each in story)
+    lines = tuple(HoldLine(it, (-1) ** it) for it in range(HOLD_LINES_MAX))
+    full = HOLD_LOG.encode(HoldLogEntry(lines))
+    others = {HOLD_LOG.key(lot(), f"member-{it}"): full for it in range(300)}
+    chain.state = DictState(dict(chain.state.scan(b"")) | others)
+    assert chain.capture(*use) == OK
 
 
 @pytest.mark.parametrize("step", ["dispensing pallet", "shipping pallet outside"])
