@@ -225,7 +225,7 @@ def _vague_names(
     state: StateReader, recall: bytes, names: set[str], unmarked: set[str], kits: set[str]
 ) -> tuple[set[str], set[str]]:
     """Returns the names for goods that may be among a recall's `names` or `kits`, and the further
-    names for what was made from those or from its `unmarked` lots."""
+    names: its `unmarked` lots, and what was made from any of these."""
     products = {wider_class(name) for name in names if is_class(name)}
     vague = {level for product in products for level in packaging_levels(product)}
     of_packs = {(wider_class(it), lot_of_pack(state, it)) for it in names if is_pack(it)}
@@ -236,7 +236,7 @@ def _vague_names(
     vague.update(it + SOME_PACKS for kit in kits for it in (kit, wider_class(kit)))
     entry = RECALL.get(decoded(state), recall)
     if entry is None or not entry.outcomes:
-        return vague, set()
+        return vague, unmarked
     found = reachable(vague | unmarked, partial(possible_outcomes, state), set(names))
     return vague, set(found) - vague
 

@@ -67,6 +67,14 @@ def reported(chain: SupplyHarness, member: str) -> Progress:
     return own
 
 
+@pytest.mark.parametrize("outcomes", [True, False])
+def test_a_lot_is_found_in_another_case(chain: SupplyHarness, *, outcomes: bool) -> None:
+    given(chain)
+    assert chain.submit("manufacturer-admin", recall(lot("l1"), outcomes=outcomes)).ok
+    assert [(it.lot, it.cautions) for it in found(chain, "hospital")] == [(lot(), ("lot_unknown",))]
+    assert reported(chain, "pharmacy").held == pieces(1)
+
+
 def test_each_site_finds_its_own_dispensings_of_a_lot(chain: SupplyHarness) -> None:
     given(chain)
     chain.submit("manufacturer-admin", recall(lot()))
