@@ -321,6 +321,8 @@ class Timeline:
             return None, []
         guesses = [it for it in self._guesses[item] if it.number > start.number]
         if start.container is not None:  # It cannot have come out before it went in.
+            # A late pick concerns the container's earlier pallet.
+            guesses = [it for it in guesses if it > start or not self._events[it.number].late]
             guesses = [it._replace(at_ms=max(it.at_ms, start.at_ms)) for it in guesses]
         ahead = sorted(it for it in (*moves, *guesses) if it > start)
         self._count_reads(len(ahead) // _STEPS_PER_READ)

@@ -211,6 +211,9 @@ def finish_all(context: EventContext, status: Status) -> Tally:
             found[None] = None
             REMARK.put(context.state, context.number, item, entry=RemarkEntry("held"))
             context.write(item, entry)
+            # The late return or voiding of its containers has to find the item.
+            place = custody_of(context.state, item)
+            context.note_ahead(place.containers if place else (), context.at_ms)
             return
         found[entry.status] = None
         context.tally(item, entry, tallies[entry.status])

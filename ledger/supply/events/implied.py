@@ -278,7 +278,8 @@ class _Steps:
             REMARK.put(context.state, context.number, found.item, entry=remark)
             # It may turn out to have left its container, or the container to have come back first.
             is_leaving = self._effect == "ship" or context.rule.is_write_off
-            if is_leaving or (is_inside and self._effect not in {"receive", "accept"}):
+            is_listed = is_inside and self._effect not in {"receive", "accept"}
+            if is_leaving or is_listed or context.action.disposition == RETURNED:
                 context.note_ahead(found.containers, context.at_ms)
             if is_leaving and found.containers and not is_inside:
                 # Reversing the container's event would also bring this item back into stock.

@@ -9,7 +9,16 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.schema.goods import HELD_EXCURSION, IMPLIED, ImpliedEntry, ItemEntry
+from ledger.schema.goods import (
+    EVENT,
+    HELD_EXCURSION,
+    IMPLIED,
+    RECENT_EVENTS_MAX,
+    REMARK,
+    ImpliedEntry,
+    ItemEntry,
+    RemarkEntry,
+)
 from ledger.schema.quality import EXCURSION
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.blocked import count_blocked
@@ -66,7 +75,7 @@ def put_back(context: EventContext, number: int, container: str, items: Sequence
     """Repacks `items` into `container` after event `number`, which implicitly unpacked them, was
     reversed. An item stays unpacked if it or any container involved has had another event since."""
     around = custody(context, container)
-    if not all(is_untouched(context, number, each) for each in (container, *around.containers)):
+    if not all(_is_as_left(context, number, each) for each in (container, *around.containers)):
         return
     # `finish_all` has counted a use for each pack that it took from a ward.
     is_used = around.status == "dispensed" and context.rule.status in {"destroyed", "consumed"}
@@ -90,6 +99,21 @@ def is_untouched(context: EventContext, number: int, item: str) -> bool:
     """Returns True if `item` has had no event between event `number` and the current one."""
     events = latest(context.state, item, context.known(item).history, 2)
     return all(each <= number or each == context.number for each in events)
+
+
+def _is_as_left(context: EventContext, number: int, container: str) -> bool:
+    """Like `is_untouched`, but overlooks the member's earlier picks that have arrived since."""
+    state = context.state
+    events = latest(state, container, context.known(container).history, RECENT_EVENTS_MAX)
+    later = [it for it in events if it > number]
+    return len(later) < RECENT_EVENTS_MAX and all(
+        (event := EVENT.get(state, it))
+        and event.organization == context.organization
+        and event.event_time_ms < context.at_ms
+        and REMARK.get(state, it, container) == RemarkEntry("unnamed")
+        for it in later
+        if it != context.number
+    )
 
 
 def count_inside(

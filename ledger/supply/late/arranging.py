@@ -261,14 +261,16 @@ class Late:
 
     def _open_cases(self, item: str) -> None:
         """Has the cases around `item` taken off their pallet, as a timely event would."""
-        context = self._context
-        if self._effect not in {*_ARRIVALS, "unpack"}:
-            for case in self._timeline.locate(item, context.at_ms)[1][:-1]:
-                entry = context.known(case)
-                # A case that has been seen since is where that event says.
-                seen_ms = max(entry.dated_ms, context.container(case).scanned_ms)
-                if case != self._parent and seen_ms <= context.at_ms:
-                    context.write(case, entry)
+        context, timeline, at_ms = self._context, self._timeline, self._context.at_ms
+        for case in () if self._effect in _ARRIVALS else timeline.locate(item, at_ms)[1][:-1]:
+            entry = context.known(case)
+            # A case that has been seen since is where that event says. If the member itself took it
+            # off the pallet, its history must show that it missed the pallet's events in between.
+            is_seen = max(entry.dated_ms, context.container(case).scanned_ms) > at_ms
+            first = sorted(timeline.after(case, at_ms) + timeline.openings(case, at_ms))[:1]
+            is_off = any(it.member == self._member and not it.is_receipt for it in first)
+            if is_off or not (is_seen or case == self._parent or self._effect == "unpack"):
+                context.write(case, entry)
 
     def _arrange_return(self, item: str) -> None:
         """Has an item taken out of a container that came back after it. Otherwise, lets the return

@@ -126,7 +126,8 @@ def settle(context: EventContext) -> None:
         _retract_openings(context, item)
         settle_item(context, item)
         later = context.timeline.after(item, context.at_ms)
-        if not (context.is_late or later) and context.known(item).contains:
+        has_stayed = all(it.is_receipt for it in later)
+        if has_stayed and not context.is_late and context.known(item).contains:
             # A trace must not give goods the observations of a container that they had left.
             context.is_late = context.timeline.is_observed(item, context.at_ms)
         if packed := context.known(item).packed:

@@ -150,6 +150,15 @@ def test_reversals_put_back_a_pack_that_was_beside_its_case(step: str) -> None:
     assert (place[:3], tote) == (("hospital", None, "active"), (ITEMS["K"],))
 
 
+@pytest.mark.parametrize("order", [(2, 3), (3, 2)])
+def test_a_reversal_puts_a_pack_back_despite_an_earlier_pick(order: tuple[int, int]) -> None:
+    gateways = Gateways(["M packing K a b", "M packing P K", "M shipping a H", "M shipping b H"])
+    gateways.deliver([0, 1, *order])
+    gateways.reverse(3)
+    assert gateways.result("b")[1] == (ITEMS["K"],)
+    assert gateways.result("K")[1] == ()
+
+
 @pytest.mark.parametrize("order", [(3, 4), (4, 3)])
 @pytest.mark.parametrize("use", ["H dispensing K", "H shipping K outside"])
 def test_reversing_the_returns_of_a_tote_and_its_pack_restocks_nothing(
@@ -808,6 +817,29 @@ HISTORIES = {
         3 H dispensing K""",
     "a case from a pallet is stored with its pack after its dispensing": """
         0 M packing K a b, 1 M packing P K, 2 M shipping P H, 4 H storing K a, 3 H dispensing K""",
+    "a pack's destruction overtakes the voiding of its case": """
+        0 M packing K a b, 1 M shipping K H, 3 M void_shipping K H, 2 M destroying b""",
+    "a case's destruction overtakes the voiding of its pallet": """
+        0 M packing K a b, 1 M packing P K c, 2 M shipping P H, 4 M void_shipping P H,
+        3 M destroying K, 5 M shipping P outside""",
+    "a pack's destruction overtakes the round trip of its case": """
+        0 M packing K a b, 1 M shipping K H, 3 H receiving K, 4 H shipping K M, 5 M receiving K,
+        2 M destroying b""",
+    "a pack's return overtakes its tote's second trip to a ward": """
+        0 M packing K a b, 1 M shipping K H, 2 H dispensing K, 3 H receiving K returned,
+        5 H dispensing K, 4 H receiving a returned""",
+    "a case's use overtakes the pick that took it off a sold pallet": """
+        0 M packing K a b, 1 M packing P K c, 2 M shipping P H, 3 H receiving P, 5 H dispensing a,
+        6 H shipping P outside, 4 H dispensing K""",
+    "a case's use overtakes its unpacking on a destroyed pallet": """
+        0 M packing K a b, 1 M packing P K c, 3 M unpacking K b, 4 M destroying P,
+        2 M shipping K H""",
+    "a case's new pallet overtakes the pick that took it off its old one": """
+        0 M packing K a b, 1 M packing L K c, 3 M destroying a, 4 M shipping L outside,
+        2 M packing P K""",
+    "a pallet is stored after one of its cases was used": """
+        0 M packing K a b, 1 M packing P K c, 2 M shipping P H, 5 H receiving P, 4 H dispensing K,
+        3 H storing P""",
 }
 """Each line starts with its place in the order of arrival."""
 
