@@ -598,15 +598,18 @@ class Late:
             later = list(dropwhile(lambda it: it.rule.is_ward_dose and it.member == member, later))
         # A use would block the events that have yet to bring the item here.
         is_use = self._context.rule.who == "dispenser"
-        course = course_of(self._context, item) if later and (is_use or self._has(item)) else None
-        if course is not None and course.until_ms <= at_ms:
+        is_leaving = is_use or is_export(self._context.action)
+        is_back = is_leaving and any(it.is_return and it.member == member for it in later[:1])
+        # A return cannot be followed until the event has taken its item out of a container.
+        is_back = is_back and bool(self._timeline.locate(item, at_ms)[1])
+        may_lag = later and not is_back and (is_use or self._has(item))
+        if may_lag and (course := course_of(self._context, item)) and course.until_ms <= at_ms:
             return []  # The item has yet to catch up with these moves.
         # A delivery is often booked, or announced again, after the goods were put to use.
         is_paperwork = all(
             it.holder == member and it.effect in {"ship", *_RECEIPTS} and it.status == "active"
             for it in later
         )
-        is_leaving = is_use or is_export(self._context.action)
         is_round_trip = any(
             it.member == self._context.action.receiver or (is_leaving and it.is_return)
             for it in later
@@ -685,7 +688,10 @@ class Late:
             exits = (it for it in self._later(item)[:1] if not it.stays_in(containers[0]))
             is_repeat = any(it.member == move.holder for it in exits)
         is_sender = is_repeat or context.is_report or context.rule.who in {"sender", "party"}
-        if move.holder != self._member and not (is_sender and self._is_sending(item)):
+        # The member has since handled an item that seemed to leave in a container. The sale or
+        # dispensing that had taken it out of there is waiting for this return.
+        is_back = self._is_return and containers and self._has(item) and self._later(item)
+        if move.holder != self._member and not (is_back or (is_sender and self._is_sending(item))):
             return False
         if any(context.now_ms > each.recorded_ms + LATE_MS for each in later):
             return False

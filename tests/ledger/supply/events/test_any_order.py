@@ -840,6 +840,15 @@ HISTORIES = {
     "a pallet is stored after one of its cases was used": """
         0 M packing K a b, 1 M packing P K c, 2 M shipping P H, 5 H receiving P, 4 H dispensing K,
         3 H storing P""",
+    "a pack's return and its case's shipping overtake its dispensing": """
+        0 M shipping a b H, 1 H receiving a b, 3 H packing K a b, 5 H dispensing a,
+        4 H shipping K W, 2 H receiving a returned""",
+    "a pack's second dispensing overtakes its first, and its case has left in between": """
+        0 M packing K a b, 1 M shipping K H, 2 H receiving K, 6 H dispensing a, 4 H shipping K W,
+        5 W receiving K, 7 H receiving a returned, 3 H dispensing a""",
+    "a pack's destruction overtakes its sale, and its case has left in between": """
+        0 M packing K a b, 3 M shipping a outside, 2 M shipping K W, 4 M receiving a returned,
+        1 M destroying a""",
 }
 """Each line starts with its place in the order of arrival."""
 
