@@ -75,7 +75,7 @@ def put_back(context: EventContext, number: int, container: str, items: Sequence
     """Repacks `items` into `container` after event `number`, which implicitly unpacked them, was
     reversed. An item stays unpacked if it or any container involved has had another event since."""
     around = custody(context, container)
-    if not all(_is_as_left(context, number, each) for each in (container, *around.containers)):
+    if not all(is_as_left(context, number, each) for each in (container, *around.containers)):
         return
     # `finish_all` has counted a use for each pack that it took from a ward.
     is_used = around.status == "dispensed" and context.rule.status in {"destroyed", "consumed"}
@@ -101,15 +101,15 @@ def is_untouched(context: EventContext, number: int, item: str) -> bool:
     return all(each <= number or each == context.number for each in events)
 
 
-def _is_as_left(context: EventContext, number: int, container: str) -> bool:
-    """Like `is_untouched`, but overlooks the member's earlier picks that have arrived since."""
+def is_as_left(context: EventContext, number: int, container: str) -> bool:
+    """Like `is_untouched`, but overlooks the member's earlier or late picks since."""
     state = context.state
     events = latest(state, container, context.known(container).history, RECENT_EVENTS_MAX)
     later = [it for it in events if it > number]
     return len(later) < RECENT_EVENTS_MAX and all(
         (event := EVENT.get(state, it))
         and event.organization == context.organization
-        and event.event_time_ms < context.at_ms
+        and (event.late or event.event_time_ms < context.at_ms)
         and REMARK.get(state, it, container) == RemarkEntry("unnamed")
         for it in later
         if it != context.number

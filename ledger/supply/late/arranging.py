@@ -32,7 +32,7 @@ from ledger.supply.custody import custody_of, item_of
 from ledger.supply.events.event_context import FUTURE_MS, EventContext, alert_corrected
 from ledger.supply.events.observing import Observer
 from ledger.supply.events.packing import parent_of
-from ledger.supply.events.picking import custody, is_untouched, pick
+from ledger.supply.events.picking import custody, is_as_left, pick
 from ledger.supply.events.steps import IN_STOCK, RETURNED, applies_to, is_export
 from ledger.supply.events.vials import reopen, takes_remainder
 from ledger.supply.late.draws import drawn_from, is_drawn_later
@@ -487,7 +487,7 @@ class Late:
             if remark.packed is not None:
                 around = custody(context, remark.packed.container)
                 if not all(
-                    is_untouched(context, number, it) for it in (around.item, *around.containers)
+                    is_as_left(context, number, it) for it in (around.item, *around.containers)
                 ):
                     raise Rejected("supply.not_undoable", "event")
                 there = place_in(context, remark.packed)

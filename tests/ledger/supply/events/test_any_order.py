@@ -159,6 +159,16 @@ def test_a_reversal_puts_a_pack_back_despite_an_earlier_pick(order: tuple[int, i
     assert gateways.result("K")[1] == ()
 
 
+@pytest.mark.parametrize(("wrong", "other", "name"), [(2, 3, "a"), (3, 2, "b")])
+def test_a_late_pick_can_be_reversed_after_another(wrong: int, other: int, name: str) -> None:
+    lines = "M packing K a b c, M packing P K, M destroying a, M destroying b, M shipping K outside"
+    gateways = Gateways(lines.split(", "))
+    gateways.deliver([0, 1, 4, wrong, other])
+    gateways.reverse(wrong)
+    place, tote = gateways.result(name)
+    assert (place[2], tote) == ("exported", (ITEMS["K"],))
+
+
 @pytest.mark.parametrize("order", [(3, 4), (4, 3)])
 @pytest.mark.parametrize("use", ["H dispensing K", "H shipping K outside"])
 def test_reversing_the_returns_of_a_tote_and_its_pack_restocks_nothing(
