@@ -4,10 +4,11 @@ A *handover* is an event that gave a container to a patient or an outside custom
 """
 
 from collections.abc import Iterable
+from functools import partial
 from itertools import product
 from typing import Final
 
-from ledger.schema.goods import DISPENSING, EXPORT, Content, DispensingEntry
+from ledger.schema.goods import DISPENSING, EXPORT, Content, DispensingEntry, ItemEntry
 from ledger.schema.stock import DepartureEntry
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
@@ -34,8 +35,12 @@ def goods_at(
     """Returns an item and what it contained at `at_ms`, by lot. If its history is too long to tell,
     the result includes `ANY_GOODS`. With `outside`, it omits the goods still in that container."""
     entry, goods = context.known(item), Tally()
+    is_omitted = outside and outside in (item, *custody(context, item).containers)
     if entry.contains and levels:
-        goods, items = amounts_at(context, item, at_ms), context.timeline.contents(item, at_ms)
+        # A pallet has too many packs to read the histories of those that will be omitted.
+        only = partial(_may_have_left, context, item) if is_omitted else None
+        goods = amounts_at(context, item, at_ms)
+        items = context.timeline.contents(item, at_ms, only)
         if items is None:
             goods.count(ANY_GOODS)
         for each in items or ():
@@ -43,9 +48,15 @@ def goods_at(
         for content in context.container(item).contents if item == outside else ():
             if content.amount is not None:
                 goods.amounts.pop(content.item_class, None)
-    if entry.lot and not (outside and outside in (item, *custody(context, item).containers)):
+    if entry.lot and not is_omitted:
         goods.count(entry.lot)
     return bounded(goods)
+
+
+def _may_have_left(context: EventContext, container: str, entry: ItemEntry) -> bool:
+    """Returns True unless `entry` is a pack without contents that is now in `container`."""
+    link = entry.packed and (entry.packed.container, entry.packed.generation)
+    return entry.contains or link != (container, context.container(container).generation)
 
 
 def add_contents(

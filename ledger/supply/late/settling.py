@@ -4,7 +4,7 @@
 reads the moves in the order of their times, so their order of arrival does not matter.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cache
 from itertools import islice, pairwise, takewhile
 from typing import NamedTuple
@@ -182,15 +182,20 @@ def _retract_openings(context: EventContext, case: str) -> None:
     """Notes that a case stayed on its pallet, if the items for which it was assumed to have been
     taken off had left it earlier."""
     timeline = context.timeline
+    # Each pick is an opening. Searching the case for each would use up a pallet's reads.
+    moved = cache(
+        lambda name, at_ms: timeline.contents(name, at_ms, lambda it: it.dated_ms > at_ms)
+    )
     for opening in timeline.openings(case, context.at_ms) if context.known(case).contains else ():
         _, around = timeline.locate(case, opening.at_ms)
         for inner, outer in pairwise((case, *around)):
             is_open = context.now_ms <= opening.recorded_ms + LATE_MS
-            if not (is_open and _stayed_shut(context, inner, opening)):
+            if not (is_open and _stayed_shut(context, inner, opening, moved)):
                 break
             _reinterpret(context, inner, opening.number, RemarkEntry("retracted"))
             add_contents(context, outer, opening.at_ms, [inner], Tally())
             settle_item(context, inner)
+            moved.cache_clear()
 
 
 def is_drawn(context: EventContext, member: str, container: str, since_ms: int) -> bool:
@@ -202,8 +207,11 @@ def is_drawn(context: EventContext, member: str, container: str, since_ms: int) 
     )
 
 
-def _stayed_shut(context: EventContext, case: str, opening: Move) -> bool:
-    """Returns True if nothing left a case between its own moves before and after `opening`."""
+def _stayed_shut(
+    context: EventContext, case: str, opening: Move, moved: Callable[[str, int], list[str] | None]
+) -> bool:
+    """Returns True if nothing left a case between its own moves before and after `opening`. `moved`
+    returns those of its contents at a time that have had events since."""
     timeline, moves = context.timeline, context.timeline.after(case, -1)
     from_ms = max((it.at_ms for it in moves if it < opening), default=opening.at_ms)
     until = min((it for it in moves if it > opening), default=None)
@@ -211,7 +219,7 @@ def _stayed_shut(context: EventContext, case: str, opening: Move) -> bool:
         return False
     if is_drawn(context, opening.member, case, from_ms):
         return False
-    items = timeline.contents(case, from_ms, lambda it: it.dated_ms > from_ms)
+    items = moved(case, from_ms)
     return items is not None and all(
         move.is_rescan or (until is not None and move[:2] >= until[:2])
         for item in items

@@ -174,14 +174,39 @@ def test_a_late_return_from_a_ward_does_not_check_each_item_for_each_lot() -> No
     assert calls(101, 21) - calls(101, 1) - calls(1, 21) + calls(1, 1) < 100 * 20 * 8
 
 
-def test_a_pallet_of_12000_packs_takes_late_events(chain: SupplyHarness) -> None:
-    maker, at_ms = "manufacturer", chain.timestamp_ms - 900
+def load_pallet(chain: SupplyHarness, at_ms: int) -> dict[str, list[str]]:
+    """Packs 12,000 packs on `PALLET`, and returns them by case."""
+    maker = "manufacturer"
     cases = {f"urn:case:{it}": [pack(f"{it}x{at}") for at in range(150)] for it in range(80)}
     for case, packs in cases.items():
         assert chain.commission(maker, *packs, event_time_ms=0) == OK
         assert chain.pack(maker, case, *packs, event_time_ms=at_ms) == OK
     assert chain.pack(maker, PALLET, *cases, event_time_ms=at_ms + 1) == OK
+    return cases
+
+
+def test_a_pallet_of_12000_packs_takes_late_events(chain: SupplyHarness) -> None:
+    maker, at_ms = "manufacturer", chain.timestamp_ms - 900
+    cases = load_pallet(chain, at_ms)
     ship, picked = partial(chain.ship, heavy=True, may_wait=True), [it[0] for it in cases.values()]
     assert ship(maker, "wholesaler", PALLET, event_time_ms=at_ms + 9) == OK
     assert ship(maker, "hospital", *picked, event_time_ms=at_ms + 5) == OK
     assert chain.receive("hospital", *picked) == OK
+
+
+def test_a_full_pallet_can_be_dispensed_before_a_packs_destruction(chain: SupplyHarness) -> None:
+    at_ms = chain.timestamp_ms - 900
+    picked = [it[0] for it in load_pallet(chain, at_ms).values()]
+    assert chain.ship("manufacturer", "hospital", PALLET, event_time_ms=at_ms + 2) == OK
+    assert chain.observe("manufacturer", "destroying", *picked, event_time_ms=at_ms + 9) == OK
+    assert chain.dispense("hospital", PALLET, heavy=True, event_time_ms=at_ms + 5) == OK
+
+
+def test_each_case_of_a_full_pallet_takes_several_late_picks(chain: SupplyHarness) -> None:
+    at_ms = chain.timestamp_ms - 900
+    cases = load_pallet(chain, at_ms)
+    sell = partial(chain.ship, "manufacturer", None, heavy=True, may_wait=True)
+    for number in range(7):
+        picked = [it[number] for it in cases.values()]
+        assert sell(*picked, event_time_ms=at_ms + 50 - number) == OK
+        assert number or sell(PALLET, event_time_ms=at_ms + 60) == OK
