@@ -24,6 +24,7 @@ from ledger.supply.late import fillings
 from ledger.supply.late.recounting import MOVED_MAX, lots_in
 from ledger.supply.late.relocating import (
     Place,
+    alert_about_lots,
     holder_of,
     move_to,
     overtaken,
@@ -378,6 +379,8 @@ def _close(context: EventContext, item: str, outer: str | None, last: Move) -> N
         context.cards[member, lot] = cards.with_receipt(
             context.card(member, lot), context.action.event_time_ms, count
         )
+    if last.status != "active" and member != context.organization:
+        alert_about_lots(context, member, item)  # A false shipping could end the member's goods.
     if last.holder == member:
         _move_quietly(context, item, place, place.shipment)
     else:

@@ -898,6 +898,16 @@ def test_a_recall_follows_a_case_that_was_not_taken_off_its_pallet(
         assert len(found.dispensings) == 1, order
 
 
+def test_a_receiver_is_told_if_a_late_shipping_ends_its_case(chain: SupplyHarness) -> None:
+    """The shipping may be false, and the case may really have been taken off the pallet."""
+    sent = "H packing case 6, H packing pallet case, H shipping pallet P, H shipping 2 P"
+    story = begin(chain, f"{sent}, P dispensing 2, P receiving pallet, P destroying pallet")
+    late = story.pop(3)
+    assert all(chain.capture(*each).ok for each in (*story, late))
+    assert usable(chain, "pharmacy") == 0
+    assert "hospital" in correctors(chain, "pharmacy")
+
+
 @pytest.mark.parametrize(
     "ending", ["P decommissioning pallet", "P dispensing pallet, P receiving case returned"]
 )
