@@ -305,11 +305,13 @@ def close_unopened(context: EventContext) -> None:
             _close(context, item, None, last)
 
 
-def _is_unscanned(context: EventContext, container: str, shipping: Move) -> bool:
-    """Returns True if a container has all that was shipped in it, and none has had events since."""
+def _is_unscanned(context: EventContext, container: str, shipping: Move, closed: str = "") -> bool:
+    """Returns True if a container has all that was shipped in it, and none has had events since.
+    That omits a case that has been `closed`, because it keeps the date of its implied opening."""
     shipped = context.timeline.contents(container, shipping.at_ms)
     if shipped is None or len(shipped) != context.container(container).children:
         return False
+    shipped = [it for it in shipped if it != closed]
     times = [context.known(it).dated_ms for it in shipped]
     for inside in map(context.container, shipped):
         times += (inside.scanned_ms, *(it.at_ms for it in inside.receipts))
@@ -326,19 +328,20 @@ def close_refilled(context: EventContext) -> None:
         # Retiring a pallet's label leaves its cases in stock.
         if last is None or last.status == "decommissioned":
             continue
-        outer, member = None, custody(context, container).custodian
-        for item in (*reversed(around), container):
+        member, closed = custody(context, container).custodian, ""
+        # A tote is intact only once its case is back inside, so the innermost goes first.
+        for item, outer in zip((container, *around), (*around, None), strict=True):
             # A pallet that has left the stock must not take goods that have been seen without it.
-            may_close = last.status == "active" or _is_untouched(context, item)
+            may_close = last.status == "active" or _is_untouched(context, item, closed)
             if may_close and _is_intact(context, item, member, last):
                 _close(context, item, outer, last)
-            outer = item
+                closed = item
 
 
-def _is_untouched(context: EventContext, case: str) -> bool:
+def _is_untouched(context: EventContext, case: str, closed: str) -> bool:
     """Returns True if neither a case nor its contents have had events since it was packed."""
     moves = context.timeline.after(case, -1)
-    return bool(moves and moves[-1].container) and _is_unscanned(context, case, moves[-1])
+    return bool(moves and moves[-1].container) and _is_unscanned(context, case, moves[-1], closed)
 
 
 def _is_intact(context: EventContext, item: str, member: str, last: Move) -> bool:

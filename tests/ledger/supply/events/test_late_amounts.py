@@ -880,19 +880,23 @@ def test_the_holds_of_other_members_do_not_make_a_dispensing_heavy(chain: Supply
     assert chain.capture(*use) == OK
 
 
+@pytest.mark.parametrize(
+    "packing", ["H packing pallet case", "H packing tote case, H packing pallet tote"]
+)
 @pytest.mark.parametrize("step", ["dispensing pallet", "shipping pallet outside"])
 def test_a_recall_follows_a_case_that_was_not_taken_off_its_pallet(
-    chain: SupplyHarness, step: str
+    chain: SupplyHarness, step: str, packing: str
 ) -> None:
     """The last event seems to need the case, until the receipt of its own goods arrives."""
-    sent = "H packing case 8, H packing pallet case, H shipping pallet P"
+    sent = f"H packing case 8, {packing}, H shipping pallet P"
     text = f"{sent}, P receiving pallet, P {step}, H shipping 2 P, P receiving 2, P destroying 1"
     lines, real, start = text.split(", "), Bags(), dict(chain.state.scan(b""))
     assert all(map(real.happen, lines))
     opened, index = recall(lot()), DISPENSING if "dispensing" in step else EXPORT
-    for order in permutations((3, 4, 5, 7)):
+    *first, arrival, ending, shipping, receipt, use = range(len(lines))
+    for order in permutations((arrival, ending, shipping, use)):
         chain.state = DictState(dict(start))
-        assert not faults(chain, lines, [0, 1, 2, *order, 6], real), order
+        assert not faults(chain, lines, [*first, *order, receipt], real), order
         assert chain.submit("regulator-admin", opened) == OK
         found = recalled.dispensings(chain.state, opened.recall, "pharmacy", 9, index=index)
         assert len(found.dispensings) == 1, order
