@@ -58,7 +58,7 @@ _MEASURED: Final = frozenset({"value", "minValue", "maxValue", "meanValue"})
 _TIMES: Final = frozenset({"time", "startTime", "endTime"})
 _MISSPELLED: Final = r"(?i)alarm|exception|sensor_?reports?|(min|max|mean)?_?(value|temp(erature)?)"
 _OFF: Final = ("false", "no", "none", "off", "0")
-"""The ways in which loggers say that there was no alarm. XML has only text."""
+"""The ways in which loggers say that there was no alarm."""
 _UNIT_FIELD: Final = r"(?i)uom|(temp(erature)?)?_?units?"
 _REPAIRED_MAX: Final = 200_000
 """About as many reports as fit into a document. Each takes long to repair, however short it is."""
@@ -276,8 +276,9 @@ def _repaired_report(found: _Object, prefixes: Mapping[str, str], *, is_timed: b
 def _may_hide_alarm(unknown: _Object) -> bool:
     """Returns whether one of the `unknown` fields is named like a temperature or an alarm."""
     for name, value in unknown.items():
-        is_off = name.lower() == "alarm" and str(value).lower() in _OFF
-        if value and value != "false" and not is_off and re.fullmatch(_MISSPELLED, name):
+        # XML has only text. In a field other than an alarm, "0" may be a temperature.
+        is_off = str(value).lower() in _OFF if name.lower() == "alarm" else value == "false"
+        if value and not is_off and re.fullmatch(_MISSPELLED, name):
             return True
     return False
 

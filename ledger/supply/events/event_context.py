@@ -116,6 +116,7 @@ class EventContext:
         "at_ms",
         "before",
         "borrowed",
+        "borrowed_from",
         "cards",
         "corrected",
         "delivered",
@@ -131,7 +132,6 @@ class EventContext:
         "is_on_ward",
         "is_report",
         "labels",
-        "lender",
         "moves",
         "net_gains",
         "now_ms",
@@ -187,8 +187,9 @@ class EventContext:
         """Whether the event was put before later ones (`ledger.supply.late.arranging`)."""
         self.borrowed: str | None = None
         """The container that a late event fills or empties, if it has moved on since."""
-        self.lender: str | None = None
-        """Its holder, if only that member's quarantines by lot or product put it on hold."""
+        self.borrowed_from: str | None = None
+        """The holder of that container, if its only hold is that member's quarantine of a lot or
+        product."""
         self.labels: dict[str, str] = {}
         """The custodians of a late transformation's outputs whose labels are already in use."""
         self.corrected: dict[str, Tally] = {}

@@ -585,7 +585,7 @@ class _Amounts:
             return max(lack, millionths(quantity.amount) - had)
         return lack
 
-    def _spares_held(self, quantity: ClassQuantity, lack: int) -> bool:
+    def _skips_deliveries(self, quantity: ClassQuantity, lack: int) -> bool:
         """Returns True if deliveries on hold would reject a late export that can do without them.
         The intake that explains the export may be waiting for it."""
         context, lot, member = self._context, quantity.item_class, self._context.organization
@@ -599,7 +599,7 @@ class _Amounts:
     def _receive(self, quantity: ClassQuantity) -> bool:
         """Receives unpacked deliveries. Returns True if that brought in any unbacked goods."""
         context, lack = self._context, self._lack(quantity)
-        if lack <= 0 or self._spares_held(quantity, lack):
+        if lack <= 0 or self._skips_deliveries(quantity, lack):
             return False
         arrivals = Arrivals(context, returning=False)
         taken = arrivals.take_implied(quantity, lack)

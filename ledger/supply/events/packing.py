@@ -374,11 +374,11 @@ class Unpacker:
         if not self._entry.holds:
             return
         count_blocked(context.state, context.organization, loose.contents(), -1)
-        lender, at_ms = context.lender, max(context.at_ms, self._entry.dated_ms)
+        holder, at_ms = context.borrowed_from, max(context.at_ms, self._entry.dated_ms)
         for lot, count in loose.amounts.items():
-            if lender is None or has_quarantined(context.state, lender, lot):
-                # This hold ends with the lender's quarantine, if its reports meant other goods.
-                reports = UNMATCHED.get(context.state, lot, lender) if lender else None
+            if holder is None or has_quarantined(context.state, holder, lot):
+                # If the holder's reports turn out to mean other goods, this hold ends too.
+                reports = UNMATCHED.get(context.state, lot, holder) if holder else None
                 cause = reports.lines[0].caused_by if reports else None
                 context.moves.hold(context.goods(lot, count), context.organization, at_ms, cause)
 

@@ -507,14 +507,14 @@ class Late:
         is_blocked = lent or custody(context, parent).holds or context.container(parent).held
         settles = bool(is_blocked or context.action.items)
         if lent and not (found := custody(context, parent)).holds:
-            context.lender = holder_of(context, found)
+            context.borrowed_from = holder_of(context, found)
         relocate(context, parent, there, here, settles=settles)
         if lent:
             place_hold(context.state, parent, lent)
         yield
         if lent:
             lift_hold(context.state, parent, lent)
-            context.lender = None
+            context.borrowed_from = None
         relocate(context, parent, here, there, settles=settles)
         context.settle()
 
@@ -599,10 +599,10 @@ class Late:
         # A use would block the events that have yet to bring the item here.
         is_use = self._context.rule.who == "dispenser"
         is_leaving = is_use or is_export(self._context.action)
-        is_back = is_leaving and any(it.is_return and it.member == member for it in later[:1])
-        # A return cannot be followed until the event has taken its item out of a container.
-        is_back = is_back and bool(self._timeline.locate(item, at_ms)[1])
-        may_lag = later and not is_back and (is_use or self._has(item))
+        comes_back = is_leaving and any(it.is_return and it.member == member for it in later[:1])
+        # A packed item cannot catch up with its return until this event has unpacked it.
+        is_needed = comes_back and self._timeline.locate(item, at_ms)[1]
+        may_lag = later and not is_needed and (is_use or self._has(item))
         if may_lag and (course := course_of(self._context, item)) and course.until_ms <= at_ms:
             return []  # The item has yet to catch up with these moves.
         # A delivery is often booked, or announced again, after the goods were put to use.

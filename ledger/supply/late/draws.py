@@ -332,13 +332,13 @@ def close_refilled(context: EventContext) -> None:
         # A tote is intact only once its case is back inside, so the innermost goes first.
         for item, outer in zip((container, *around), (*around, None), strict=True):
             # A pallet that has left the stock must not take goods that have been seen without it.
-            may_close = last.status == "active" or _is_untouched(context, item, closed)
+            may_close = last.status == "active" or _is_as_packed(context, item, closed)
             if may_close and _is_intact(context, item, member, last):
                 _close(context, item, outer, last)
                 closed = item
 
 
-def _is_untouched(context: EventContext, case: str, closed: str) -> bool:
+def _is_as_packed(context: EventContext, case: str, closed: str) -> bool:
     """Returns True if neither a case nor its contents have had events since it was packed."""
     moves = context.timeline.after(case, -1)
     return bool(moves and moves[-1].container) and _is_unscanned(context, case, moves[-1], closed)
