@@ -864,10 +864,11 @@ def test_a_late_hold_stays_with_its_sender_if_the_return_is_gone(
     ids=["goods have left", "receipt is missing", "return is forgotten"],
 )
 def test_a_surrogate_lasts_while_its_hold_has_no_goods(chain: SupplyHarness, text: str) -> None:
-    report, *story, last = begin(chain, f"H inspecting 3 damaged, {text}, H dispensing 1")
+    """The last event changes the hospital's holds, so the ledger checks the surrogate again."""
+    report, *story, last = begin(chain, f"H inspecting 3 damaged, {text}, H shipping 1 returned P")
     chain.pass_time(1_000)  # The story is longer than the time that `begin` allows for it.
     assert all(chain.capture(*each).ok for each in (*story, report, last))
-    assert usable(chain, "hospital") == 1
+    assert usable(chain, "hospital") == 2
 
 
 def test_the_holds_of_other_members_do_not_make_a_dispensing_heavy(chain: SupplyHarness) -> None:
