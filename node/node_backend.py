@@ -261,6 +261,7 @@ class NodeBackend:
             "objects_backlog": 0 if node.parts.objects is None else node.parts.objects.backlog,
             "disk": self._disk(self.me),
             "syncing": node.sync.active,
+            "caught_up": not self.health.is_behind(),
             "validator_removal": self._removal.document(replica),
             "reasons": [reason.document() for reason in self.reasons()],
             "warnings": [asdict(each) for each in node.health.warnings()],

@@ -264,9 +264,10 @@ class LocalNetwork:
                 )
             seen = self._get("/v1/status", names)
             tips = {each["block_hash"] for each in seen}
+            is_waiting = any(each["attachments_missing"] or self._lags(each) for each in seen)
             if any(each["mempool"]["transactions"] for each in seen):
                 self._check_quorum(names)
-            elif len(tips) == 1 and not any(each["attachments_missing"] for each in seen):
+            elif len(tips) == 1 and not is_waiting:
                 return int(seen[0]["height"])
             self._check_wait(start_s, timeout_s, "the nodes to agree")
             time.sleep(network.POLL_S)
@@ -313,12 +314,22 @@ class LocalNetwork:
         return list(filter(self._is_running, group))
 
     def _await_links(self) -> None:
-        """Waits until each running node is connected to all nodes that it should reach."""
+        """Waits until each running node is connected to all nodes that it should reach, and has
+        caught up if they are a quorum."""
         start_s = time.monotonic()
         for name in filter(self._is_running, self.names):
             while not self._is_connected(name):
                 self._check_wait(start_s, network.READY_S, f"{name} to connect to its peers")
                 time.sleep(network.POLL_S)
+            while self._lags(self._get("/v1/status", [name])[0]):
+                self._check_wait(start_s, network.READY_S, f"{name} to catch up")
+                time.sleep(network.POLL_S)
+
+    def _lags(self, status: Mapping[str, Any]) -> bool:
+        """Returns whether the node with `status` can reach a quorum, but may still reject writes.
+        An open link is not enough, because the node waits for a heartbeat on it."""
+        voters = set(self._reachable(status["node"])) & set(status["validators"])
+        return len(voters) >= status["quorum"] and not status["caught_up"]
 
     def _is_connected(self, name: str) -> bool:
         peers, reachable = self._get("/v1/peers", [name])[0]["peers"], self._reachable(name)

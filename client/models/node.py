@@ -103,6 +103,7 @@ class NodeStatus(TypedDict):
 
     `reasons` lists why the node is not ready. `tables` shows how full each of its size-limited
     queues and caches is. `rules` has the rules version and each peer's software version.
+    `caught_up` is true if a quorum of connected validators has reported no later block.
     `native_library` is true if the node verifies signatures in batches. Hashes are in hex.
     `epcis_policy` and `epcis_visibility` are the member's defaults for captured events.
     """
@@ -128,6 +129,7 @@ class NodeStatus(TypedDict):
     objects_backlog: int
     disk: DiskStatus | None
     syncing: bool
+    caught_up: bool
     validator_removal: dict[str, Any] | None
     reasons: list[dict[str, Any]]
     warnings: list[dict[str, Any]]

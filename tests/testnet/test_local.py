@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 import threading
+import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -16,6 +17,7 @@ from typing import Any
 import pytest
 
 from medlock import LocalNetwork, MedlockError, OutcomeUnknown, endpoints
+from node.health.condition import BEHIND_S
 from node.operator.directory import Directory
 from testnet.blocking import LoopThread
 from testnet.creation import Settings, make_testnet
@@ -111,6 +113,21 @@ def test_faults_survive_restarts_until_they_are_healed(network: LocalNetwork) ->
     network.heal()
     assert set(peers(network, W)) == {A, B, M}
     assert network.wait_for_agreement() >= height
+
+
+@pytest.mark.parametrize("way", ["method", "command"])
+def test_a_write_succeeds_as_soon_as_the_quorum_is_back(network: LocalNetwork, way: str) -> None:
+    # The latency separates the opening of a link from the first heartbeat on it.
+    network.set_latency(300, A)
+    network.partition([A, B])
+    assert not network.client(A).get_json("/v1/status")["caught_up"]
+    time.sleep(BEHIND_S)  # A node accepts writes during a shorter outage.
+    if way == "method":
+        network.partition(W)
+    else:
+        network.run("testnet", "partition", W)
+        network.wait_for_agreement(A)
+    network.new_patient()
 
 
 def test_impossible_requests_fail_with_the_cause_and_the_fix(network: LocalNetwork) -> None:
