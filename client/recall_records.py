@@ -7,7 +7,8 @@ from client.endpoints import Endpoint
 from client.redacted import Redacted
 
 RecordCaution = Literal["product_unknown", "lot_unknown", "serial_unknown", "partly_indexed"]
-RecordGap = Literal["behind", "predecessor", "undecrypted", "unindexed"]
+RecordGap = Literal["behind", "predecessor", "rejected", "undecrypted", "unindexed"]
+REJECTED_MAX: Final = 1_000
 
 
 class AffectedRecord(Redacted, frozen=True):
@@ -37,16 +38,27 @@ class AffectedPatient(Redacted, frozen=True):
     aliases: tuple[str, ...]
 
 
+class RejectedMessage(Redacted, frozen=True):
+    """A rejected HL7 v2 message that may name recalled goods. Its `sender` and `control_id`
+    (MSH-10) are empty if the gateway has lost its database since."""
+
+    time_ms: Milliseconds
+    sender: str
+    control_id: str
+
+
 class AffectedPatients(Redacted, frozen=True):
     """One page of affected patients. `unread` counts the matching records that are missing from
     it, because they are denied to the caller or cannot be read now. `gaps` names the records that
     were not searched: those in blocks that this node may lack or in queued capture jobs, those of a
-    former member that this one took over, or those that failed to be decrypted or indexed."""
+    former member that this one took over, or those that failed to be decrypted or indexed. The
+    first page has the newest `REJECTED_MAX` messages that cause the gap `rejected`."""
 
     items: tuple[AffectedPatient, ...]
     unread: Unsigned
     next: str | None
     gaps: tuple[RecordGap, ...] = ()
+    rejected: tuple[RejectedMessage, ...] = ()
 
 
 RECALL_RECORDS: Final = Endpoint("/v1/recalls/{id}/records", AffectedPatients)

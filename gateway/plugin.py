@@ -91,6 +91,7 @@ class GatewayPlugin:
             credentials=Credentials(senders, directory.path, tls),
             socket=open_port(*split_address(config.hl7v2_listen)),
             accept=self._serving(gateway.intake.accept),
+            note_rejected=self._serving(gateway.intake.note_rejected),
             workers=self._requests,
             clock=gateway.chain.clock,
             connections_max=max(1, mllp_connections(raise_limit())),
@@ -126,6 +127,7 @@ def extension_of(gateway: Gateway) -> Extension:
         app[app_keys.CHAIN] = gateway.chain
         app[app_keys.RESOURCES] = gateway.resources
         app[app_keys.FAILURES] = gateway.failures
+        app[app_keys.REJECTED] = gateway.rejected_messages
         app[app_keys.EXPORTS] = gateway.exports
         app[app_keys.REPAIRS] = gateway.repairs
         app[app_keys.IDENTITY_FEEDS] = gateway.identity_feeds
@@ -148,6 +150,7 @@ def extension_of(gateway: Gateway) -> Extension:
             gateway.chain.member,
             gateway.supply.products.key,
             cleared=gateway.cleared_recalls,
+            rejected=gateway.rejected_messages,
         )
         app[API].waiting_goods = gateway.supply.waiting_goods
         app[API].is_capturing = gateway.supply.is_capturing

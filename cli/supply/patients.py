@@ -34,7 +34,7 @@ from client.errors import ApiError, NotARecipient, Tampered
 from client.files import read_bounded
 from client.models.supply import Dispensing
 from client.reading import RecordReader
-from client.recall_records import RECALL_RECORDS
+from client.recall_records import RECALL_RECORDS, REJECTED_MAX, RejectedMessage
 from ledger.schema.goods import EventEntry
 from ledger.supply.events.steps import ADMINISTERING, PARTIALLY_DISPENSED
 from ledger.supply.naming import ANY_GOODS
@@ -61,6 +61,7 @@ GAPS: Final = {
     "behind": "this node is cut off, catching up or still capturing events; try again later",
     "inherited": "a former member also dispensed the goods; run `medlock supply recall patients`",
     "predecessor": "a former member's records were not searched; search the systems you took over",
+    "rejected": "rejected HL7 v2 messages may name the goods; look up their patients at the sender",
     "undecrypted": "some records cannot be decrypted; search the systems that sent them",
     "unindexed": "some records failed to be indexed; see `medlock status`",
 }
@@ -96,7 +97,7 @@ async def patients(session: Session, recall: bytes, names: tuple[str, ...]) -> N
         )
     search = _Search(session, session.api.reader(), session.products())
     # Each page of records waits for a block that logs its reads, so read the events meanwhile.
-    (recorded, record_gaps), (dispensings, gaps) = await asyncio.gather(
+    (recorded, rejected, record_gaps), (dispensings, gaps) = await asyncio.gather(
         _recorded(session, recall), search.read(recall)
     )
     aliases = {it for each in recorded for it in each["aliases"]}
@@ -119,6 +120,7 @@ async def patients(session: Session, recall: bytes, names: tuple[str, ...]) -> N
         "organization": member,
         "given": given + inherited,
         "recorded": recorded,
+        "rejected": rejected,
         "gaps": list(dict.fromkeys(gaps + inherited_gaps + record_gaps)),
         "counts": counts,
     }
@@ -180,14 +182,18 @@ def format_gaps(gaps: Iterable[str]) -> str:
     return "".join(f"\nthe list may be incomplete: {each}" for each in gaps)
 
 
-async def _recorded(session: Session, recall: bytes) -> tuple[list[dict[str, Any]], list[str]]:
-    """Returns the patients whose records name recalled goods, and why any may be missing."""
-    found, unread, gaps = [], 0, list[str]()
+async def _recorded(
+    session: Session, recall: bytes
+) -> tuple[list[dict[str, Any]], list[dict[str, Any]], list[str]]:
+    """Returns the patients whose records name recalled goods, the rejected messages that may name
+    them, and why any patients may be missing."""
+    found, unread, gaps, rejected = [], 0, list[str](), list[RejectedMessage]()
     try:
         async for page in session.api.pages(RECALL_RECORDS, "after", recall):
             found += [to_document(each) for each in page.items]
             unread += page.unread
             gaps += [GAPS[each] for each in page.gaps]
+            rejected += page.rejected
     except ApiError as error:  # The patients of the dispensing events must still be listed.
         gaps.append(
             f"your medical records were not searched in full ({error.code}); if you keep any here, "
@@ -198,7 +204,9 @@ async def _recorded(session: Session, recall: bytes) -> tuple[list[dict[str, Any
             f"{unread} matching record(s) are denied to this wallet or cannot be read now; try "
             "again, or ask a clinician to search in the web app"
         )
-    return found, gaps
+    if len(rejected) == REJECTED_MAX:
+        gaps.append("only the newest rejected messages are listed; search the senders' archives")
+    return found, [to_document(each) for each in rejected], gaps
 
 
 def read_patients(file: Path) -> tuple[str, ...]:
@@ -317,6 +325,13 @@ def _text(result: dict[str, Any]) -> str:
     else:
         head = f"{result['organization']} has not dispensed any of the recalled goods"
     head += format_gaps(result["gaps"])
+    for each in result["rejected"]:
+        name = (
+            one_line(f"{each['control_id']} from {each['sender']}")
+            if each["sender"]
+            else "of an unknown sender"
+        )
+        head += f"\n  message {name}, rejected at {format_time(each['time_ms'])}"
     unknown = len({each["event"] for each in given if each["patient"] is None})
     lost = f"; the patients of {unknown} events are unknown" if unknown else ""
     if any(each["why"] == _NO_MATCH and "no_patient" not in each["cautions"] for each in given):

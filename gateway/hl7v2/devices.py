@@ -4,12 +4,16 @@ A message rarely says whether a device is an implant or an analyzer, so none bec
 """
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from itertools import islice
 from typing import Final
 
-from gateway.fhir.goods import LOINC_LOT, LOINC_UDI, is_scanned
+from gateway.fhir.goods import LOINC_LOT, LOINC_UDI, goods_named, is_scanned
 from gateway.fhir.names import GOODS_USED
+from gateway.fhir.search.extract import recall_tokens
 from gateway.hl7v2.datatypes import Element, identity, words
-from gateway.hl7v2.message import Segment
+from gateway.hl7v2.message import SEGMENTS_MAX, Rejected, Segment
+from gateway.index.cleared_recalls import MATCH_ANY
 
 BARCODE_FIELDS: Final = {"OBX": 18, "PRT": 10, "RXA": 25, "RXG": 25}
 LOT_FIELDS: Final = {"RXA": 15, "RXD": 18, "RXG": 19}
@@ -55,6 +59,20 @@ def coded_goods(segment: Segment) -> Iterator[Element]:
         )
     for text in filter(str.strip, texts):
         yield {"url": GOODS_USED, "extension": [{"url": name, "valueString": text}]}
+
+
+def recall_terms(segments: Iterator[Segment]) -> set[tuple[str, str]]:
+    """Returns the search terms of all goods in a rejected message. A dose counts whatever its
+    status, which may be the mistake. If the goods are too many, the terms match any recall."""
+    read = islice(segments, 10 * SEGMENTS_MAX)
+    # In this order, a drug's GTIN counts even beside a lot, which the ledger may not know.
+    used = (it for each in read for it in (*unread_goods([each]), *coded_goods(each)))
+    named = (it for each in islice(used, SEGMENTS_MAX) for it in goods_named(each))
+    with suppress(Rejected):
+        goods = set(islice(named, SEGMENTS_MAX))
+        if not any(next(each, None) for each in (named, used, segments)):
+            return {(name, it) for name, each in recall_tokens(goods).items() for _, it in each}
+    return set(MATCH_ANY)
 
 
 def unread_goods(segments: Iterable[Segment]) -> Iterator[Element]:

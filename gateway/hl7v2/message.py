@@ -20,6 +20,7 @@ SEGMENTS_MAX: Final = 10_000
 DELIMITERS_MAX: Final = 500_000
 REPETITIONS_MAX: Final = 100
 HEADER_BYTES_MAX: Final = 4_096
+_FIELDS_MAX: Final = 100
 NULL: Final = '""'
 """The value with which a sender deletes what the receiver has stored for a field."""
 
@@ -266,6 +267,20 @@ def parse(data: bytes, charset: str = "UTF-8") -> Message:
         text = "the frame has several MSH segments; send each message in its own frame"
         raise Rejected(header.problem("hl7v2.several_messages", text))
     return message
+
+
+def salvage(data: bytes, charset: str) -> Iterator[Segment]:
+    """Yields whatever looks like a segment, even if `parse` rejects the message."""
+    header = read_header(data)
+    codec = CHARSETS.get((header.value(18) or charset).upper(), "latin-1")
+    encoding = Encoding(header.encoding.delimiters, codec)
+    separator = re.escape(encoding.field)
+    content = re.sub(rf"[\r\n]{{1,2}}ADD{separator}", "", data.decode(codec, "replace"))
+    # Any other line break may be inside a field, and must not shift the fields after it.
+    start = rf"[ \t]{{0,80}}{_SEGMENT_NAME.pattern}{separator}"
+    for line in re.finditer(rf"(?ms)(?:^|(?<=\r)){start}.*?(?=[\r\n]{start}|\Z)", content):
+        fields = line[0].strip().split(encoding.field, _FIELDS_MAX)
+        yield Segment(fields[0], fields, encoding)
 
 
 def _decoded(data: bytes, codec: str) -> str | None:

@@ -82,9 +82,10 @@ class _Place:
 
 class MllpServer:
     """Serves the listening `socket`, with up to `connections_max` connections from senders and as
-    many from unrecognized clients. Only a `development` node accepts test messages."""
+    many from unrecognized clients. Only a `development` node accepts test messages.
+    `note_rejected` is awaited before a rejection is sent, and raises `Busy` to withhold it."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - all are passed by name
         self,
         *,
         socket: sockets.socket,
@@ -94,11 +95,12 @@ class MllpServer:
         clock: Clock,
         connections_max: int,
         development: bool,
+        note_rejected: Callable[[Sender, bytes], Awaitable[None]] | None = None,
     ) -> None:
         self.socket = socket
         self.traffic = Traffic(each.name for each in credentials.senders)
         self._credentials = credentials
-        self._accept = accept
+        self._accept, self._note_rejected = accept, note_rejected
         self._workers = workers
         self._clock = clock
         self._development = development
@@ -203,9 +205,23 @@ class MllpServer:
         acknowledgment, so that the sender repeats the message."""
         if header.sequence and header.value(11) != "P" and not self._development:
             return "AR", [_NOT_PRODUCTION]
-        try:
+
+        async def store() -> Sequence[Problem]:
             message = await self._workers.run(lambda: parse(data, sender.charset))
-            return "AA", list(await self._accept(sender, data, message))
+            return await self._accept(sender, data, message)
+
+        outcome, problems = await self._outcome(sender, store())
+        if outcome in ("AE", "AR") and self._note_rejected is not None:
+            # A sender does not repeat a rejected message, so recalls must know of it first.
+            noted = await self._outcome(sender, self._note_rejected(sender, data))
+            return (outcome, problems) if noted[0] else noted
+        return outcome, problems
+
+    async def _outcome(
+        self, sender: Sender, work: Awaitable[Sequence[Problem] | None]
+    ) -> tuple[str, list[Problem]]:
+        try:
+            return "AA", list(await work or ())
         except Rejected as rejected:
             return rejected.kind.acknowledgment, [rejected.problem]
         except Exception as error:  # noqa: BLE001 - a message must not stop the node

@@ -16,7 +16,7 @@ from client.models.paging import RecallPage
 from client.models.supply import Dispensing
 from client.recall_records import RECALL_RECORDS, AffectedPatients, RecordGap
 from client.redacted import Redacted
-from gateway.http.app_keys import CHAIN, FAILURES, RESOURCES, SUPPLY
+from gateway.http.app_keys import CHAIN, FAILURES, REJECTED, RESOURCES, SUPPLY
 from gateway.http.records import NoteDocument
 from gateway.index.search.tables import CURSOR
 from gateway.records.permissions import Requester
@@ -138,11 +138,14 @@ async def find_recall_records(call: Call) -> AffectedPatients:
     gaps: list[RecordGap] = [*event_gaps(call, app[CHAIN].member)]
     page = await affected_patients(
         Context(app[RESOURCES], caller),
+        app[REJECTED],
         recall,
         app[SUPPLY].products.key,
         call.arguments["limit"],
         call.arguments["after"] or "",
     )
+    if page.rejected:
+        gaps.append("rejected")
     if app[FAILURES].next(CURSOR):
         gaps.append("unindexed")
     if await call.backend.in_thread(app[RESOURCES].record_index.has_undecrypted):

@@ -24,7 +24,8 @@ NEW_RECORDS_MAX: Final = 5_000
 """With this many new records, it costs less to check every recall again than to read them."""
 _OPEN: Final = LINEAGE.prefix_for(ANY_GOODS)
 _EVERY: Final = ""
-_MATCH_ANY: Final = ((HAS_GOODS, "cut"), (WITHOUT_GTIN, "true"))
+MATCH_ANY: Final = ((HAS_GOODS, "cut"), (WITHOUT_GTIN, "true"))
+"""The terms of goods that any recall may concern."""
 
 Input = bytes | tuple[str, str]
 """A key or key prefix of the state, or a (search parameter, code) of the record index."""
@@ -65,7 +66,7 @@ class ClearedRecalls:
                 self._stamp, NEW_RECORDS_MAX * bool(self._readers)
             )
             if len(entries) == NEW_RECORDS_MAX or stamp < self._stamp:
-                self._forget()
+                self.forget()
             self._wake(
                 (name, code) for it in entries for name in it.tokens for _, code in it.tokens[name]
             )
@@ -91,7 +92,7 @@ class ClearedRecalls:
                 # The query's other recalls would be cleared without these inputs.
                 self._generation += 1
                 return
-            self._depend(_EVERY, (*shared, *_MATCH_ANY))
+            self._depend(_EVERY, (*shared, *MATCH_ANY))
             if self._count + len(own) <= INPUTS_MAX and (source := self._unchecked.pop(recall, "")):
                 self._depend(source, own)
             # The check has not seen what happened since its query started, so read that again.
@@ -111,7 +112,7 @@ class ClearedRecalls:
             while self._unchecked is not None and self._height < height:
                 self._height += 1
                 if (keys := self._chain.written_keys(self._height)) is None:
-                    return self._forget()
+                    return self.forget()
                 for source in (it[len(_OPEN) :].decode() for it in keys if it.startswith(_OPEN)):
                     self._unchecked[recall_in(source)] = source
                 lengths = self._lengths.get
@@ -123,12 +124,14 @@ class ClearedRecalls:
         self._count -= len(woken)
         for source in set(woken):
             if source == _EVERY:
-                self._forget()
+                self.forget()
             elif self._unchecked is not None:
                 self._unchecked[recall_in(source)] = source
 
-    def _forget(self) -> None:
-        self._generation += 1
-        self._unchecked, self._count = None, 0
-        self._readers.clear()
-        self._lengths.clear()
+    def forget(self) -> None:
+        """Makes the next query check every recall."""
+        with self._lock:
+            self._generation += 1
+            self._unchecked, self._count = None, 0
+            self._readers.clear()
+            self._lengths.clear()

@@ -12,7 +12,7 @@ from functools import cache, partial
 from typing import Final, NamedTuple
 
 from client.bundle import objects_at
-from client.recall_records import AffectedPatient, AffectedPatients, AffectedRecord
+from client.recall_records import REJECTED_MAX, AffectedPatient, AffectedPatients, AffectedRecord
 from gateway.core.index_status import IndexStatus
 from gateway.database import DatabaseProblem
 from gateway.fhir.goods import Goods
@@ -23,6 +23,7 @@ from gateway.fhir.search.parameters import WITHOUT_GTIN
 from gateway.fhir.supported import DRUG_TYPES, USING_TYPES
 from gateway.index.cleared_recalls import ClearedRecalls, Input
 from gateway.index.record_index import RecordIndex
+from gateway.index.rejected_messages import RejectedMessages, Terms
 from gateway.records.reading import Opened
 from gateway.repository.context import Context
 from gateway.repository.recalled_goods import Cautions, RecalledGoods, Serials
@@ -66,12 +67,17 @@ class _Person(NamedTuple):
 
 
 async def affected_patients(
-    context: Context, recall: bytes, key_of: Callable[[str], bytes | None], limit: int, after: str
+    context: Context,
+    rejected: RejectedMessages,
+    recall: bytes,
+    key_of: Callable[[str], bytes | None],
+    limit: int,
+    after: str,
 ) -> AffectedPatients:
     """Returns up to `limit` patients after the page token `after`. `key_of` returns the key that
     hides a GTIN's serial numbers. Raises `Busy` while the index is incomplete."""
     await context.store.index_status.wait_until_current()
-    people = await context.in_search_thread(
+    people, terms = await context.in_search_thread(
         partial(_people, context, recall, key_of, limit + 1, after)
     )
     page, records = people[:limit], list[bytes]()
@@ -89,12 +95,13 @@ async def affected_patients(
             tuple(each for each in rows if each.records),
             sum(match.record not in opened for each in page for match in each.matches),
             page[-1].place if len(people) > limit else None,
+            rejected=() if after else tuple(rejected.newest(terms, REJECTED_MAX)),
         )
 
     return await context.in_thread(build)
 
 
-def recall_alerts(
+def recall_alerts(  # noqa: PLR0913 - the gateway binds all but two
     index: RecordIndex,
     status: IndexStatus,
     member: str,
@@ -103,13 +110,14 @@ def recall_alerts(
     height: int = 0,
     *,
     cleared: ClearedRecalls | None = None,
+    rejected: RejectedMessages | None = None,
 ) -> Recorded | None:
     """Returns the alerts of one query about the patients' records that may name recalled goods. It
     identifies nobody, so no read is logged. `state` is that of the block at `height`. Returns None
-    if no record can name goods."""
+    if no record or `rejected` message can name goods."""
     is_complete, start = status.is_complete(), None
     with suppress(DatabaseProblem):
-        if is_complete and not index.may_have_goods():
+        if is_complete and not index.may_have_goods() and not (rejected and rejected.exist()):
             return None
         start = cleared.start(state, height) if cleared and is_complete else None
     view = decoded(shared := NotingState(state))
@@ -121,13 +129,14 @@ def recall_alerts(
         return key_of(gtin)
 
     def newest_ms(goods: RecalledGoods, inputs: set[Input]) -> int | None:
-        """Returns None if no record has the terms of `goods`, which it adds to `inputs`."""
+        """Returns None if nothing has the terms of `goods`, which it adds to `inputs`."""
         inputs |= (terms := set(goods.terms(serials())))
-        if not (candidates := list(index.with_goods(terms))):
+        noted = [it.time_ms for it in rejected.newest(terms, 1)] if rejected else []
+        if not (candidates := list(index.with_goods(terms))) and not noted:
             return -1 if goods.lacks_key else None  # A damaged key is repaired without a block.
         found = _matches(index, plain, goods, candidates)
         own = (it for it in found if not queries.organization_of_owner(plain, owner_of(it.record)))
-        return max((it.changed_ms for it in own), default=-1)
+        return max((*noted, *(it.changed_ms for it in own)), default=-1)
 
     @cache  # Any member can record packings that concern every recall.
     def newest_kit_ms(kits: Kits) -> int | None:
@@ -158,16 +167,15 @@ def recall_alerts(
 
 def _people(
     context: Context, recall: bytes, key_of: Callable[[str], bytes | None], limit: int, after: str
-) -> list[_Person]:
+) -> tuple[list[_Person], Terms]:
     store = context.store
     by_ids: defaultdict[tuple[bytes, ...], list[_Match]] = defaultdict(list)
     with store.chain.snapshot() as state:
         recalled = RecalledGoods(state, key_of)
         for kits in recalled.add_recall(recall, RecordedPackings(state, store.chain.member)):
             recalled.add_kits(kits)
-        candidates = store.record_index.with_goods(
-            set(recalled.terms(_serials(store.record_index)))
-        )
+        terms = set(recalled.terms(_serials(store.record_index)))
+        candidates = store.record_index.with_goods(terms)
         for match in _matches(store.record_index, state, recalled, candidates):
             if queries.organization_of_owner(state, owner := owner_of(match.record)) is None:
                 by_ids[person_of(state, owner).merged(owner)].append(match)
@@ -179,7 +187,7 @@ def _people(
         ids = places[place]
         patients = store.record_index.own_of_type(ids, "Patient")
         people.append(_Person(place, ids, patients, by_ids[ids]))
-    return people
+    return people, terms
 
 
 def _serials(index: RecordIndex) -> Serials:

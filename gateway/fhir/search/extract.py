@@ -5,7 +5,7 @@ so that records written by other tools are indexed as far as possible.
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, tzinfo
 from functools import cache, lru_cache, partial
@@ -101,6 +101,18 @@ def goods_tokens(goods: Goods) -> set[tuple[str, Token]]:
     gtin, lot, serial = goods
     pairs = ("gtin", "", gtin), ("lot", gtin, lot), ("serial", gtin, serial)
     return {(name, (system, fold_code(code))) for name, system, code in pairs if code}
+
+
+def recall_tokens(goods: Collection[Goods]) -> dict[str, set[Token]]:
+    """Returns the values by which recalls find `goods`, for each search parameter."""
+    lots = {lot[:CODE_CHARACTERS_MAX] for _, lot, _ in goods if lot}
+    return {
+        ANY_GTIN: {("", gtin) for gtin, _, _ in goods if gtin},
+        ANY_SERIAL: {("", fold_code(serial)) for _, _, serial in goods if serial},
+        LOT_READING: {("", it) for lot in lots for it in readings(lot) or {fold_code(lot)}},
+        WITHOUT_LOT: {("", gtin) for gtin, lot, _ in goods if gtin and not lot},
+        WITHOUT_GTIN: {("", "true") for gtin, _, serial in goods if serial and not gtin},
+    }
 
 
 class Extractor:
@@ -234,14 +246,9 @@ class _Extraction:
         if next(found, None) or len(named) > self.values_max:
             self.cut += [each.name for each in GOODS]
             marks = {"some", "cut"}
-        lots = {lot for _, lot, _ in self.goods if lot}
         tokens = {
             HAS_GOODS: {("", it) for it in marks},
-            ANY_GTIN: {("", gtin) for gtin, _, _ in self.goods if gtin},
-            ANY_SERIAL: {("", fold_code(serial)) for _, _, serial in self.goods if serial},
-            LOT_READING: {("", it) for lot in lots for it in readings(lot) or {fold_code(lot)}},
-            WITHOUT_LOT: {("", gtin) for gtin, lot, _ in self.goods if gtin and not lot},
-            WITHOUT_GTIN: {("", "true") for gtin, _, serial in self.goods if serial and not gtin},
+            **recall_tokens(self.goods),
             USED_IDENTIFIER: set(sorted(named)[: self.values_max]),
         }
         # A search must not reveal a shared Medication to a caller who may not read it.
