@@ -40,6 +40,8 @@ class RejectedMessages:
         self._labels = EncryptedMap(self._database, "rejected")
         self._key = vault.derive_for_ids(b"reject terms")
         self.marks = Marks(chain, vault.derive_for_ids(b"reject marks"))
+        self._may_exist = True
+        """Spares accepted messages a query. Only `follow` uses it, which runs once at a time."""
 
     async def add(self, digest: bytes, sender: str, control_id: str, terms: Terms) -> None:
         """Commits the `terms` of the message with the hash `digest`, unless it is a repeat. Raises
@@ -56,11 +58,13 @@ class RejectedMessages:
         if new := [
             (it[:_HALF], it[_HALF:], block.timestamp_ms) for it in self.marks.values_in(block)
         ]:
+            self._may_exist = True
             with self._database.writing() as rows:
                 insert = "INSERT INTO rejected_goods (term, message, time_ms) VALUES (?, ?, ?)"
                 rows.many(f"{insert} ON CONFLICT DO NOTHING", new)
             self._cleared.forget()
-        for message in (each[:_HALF] for each in accepted):
+        self._may_exist = self._may_exist and self.exist()
+        for message in (each[:_HALF] for each in accepted if self._may_exist):
             with self._database.reading() as rows:
                 is_noted = rows.one("SELECT 1 FROM rejected_goods WHERE message = ?", (message,))
             if is_noted:
