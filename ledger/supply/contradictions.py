@@ -141,8 +141,9 @@ def _moves_from(timeline: Timeline, item: str, from_ms: int) -> list[Move]:
     without naming it. Otherwise, a false emptying could explain its member's next move."""
     found: dict[Move, None] = {}
     for move in timeline.after(item, from_ms - 1):
-        last, around = timeline.locate(item, move.at_ms - 1)
-        if last and last.effect == "unpack" and last.at_ms >= from_ms and not around:
+        last, around = timeline.locate_with_openings(item, move.at_ms - 1)
+        is_emptied = last and last.effect == "unpack" and not (last.is_guess or around)
+        if last and is_emptied and last.at_ms >= from_ms:
             found[last] = None
         found[move] = None
     return list(found)

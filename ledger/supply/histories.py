@@ -1,6 +1,6 @@
 """Stores an item's or lot's event numbers: the latest in its state entry, older ones in pages.
 
-A page is written once, when it is full, so adding an event has a constant cost.
+A page is written when it is full, so appending an event has a constant cost.
 """
 
 from bisect import bisect_left
@@ -31,6 +31,19 @@ def append_event(state: Overlay, subject: str, history: History, number: EventNu
         return History((*events, number), history.pages)
     HISTORY_PAGE.put(state, subject, history.pages, entry=PageEntry(events))
     return History((number,), history.pages + 1)
+
+
+def insert_event(state: Overlay, subject: str, history: History, number: EventNumber) -> History:
+    """Like `append_event`, for an event that may have arrived before others in the history. This
+    rewrites the pages since then, so the caller must limit their number."""
+    events, pages = history.events, history.pages
+    while pages and number < events[0]:
+        pages -= 1
+        events = (*_page(state, subject, pages), *events)
+    history = History((), pages)
+    for each in sorted((*events, number)):
+        history = append_event(state, subject, history, each)
+    return history
 
 
 def latest(

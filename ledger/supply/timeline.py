@@ -282,11 +282,15 @@ class Timeline:
         """Like `locate`, but also believes the ledger's guess that an opened case left its pallet.
         A late event must not be judged by that guess, because it may refute it."""
         last, around = self.locate(item, at_ms)
-        for level, case in enumerate([item, *around][:-1]):
-            if last and self.openings(case, 0):
-                packed_ms = max(it.at_ms for it in self._until(case, at_ms) if it.container)
-                if found := [it for it in self.openings(case, packed_ms) if it.at_ms < last.at_ms]:
-                    return found[-1], around[:level]
+        for level, case in enumerate([item, *around]):
+            if not (last and self.openings(case, 0)):
+                continue
+            moves = [it for it in self._until(case, at_ms) if not it.is_rescan]
+            # The outermost counts too if only an emptying has taken it off its pallet.
+            moves = moves if level < len(around) else moves[-1:]
+            packed_ms = max((it.at_ms for it in moves if it.container), default=at_ms)
+            if found := [it for it in self.openings(case, packed_ms) if it.at_ms < last.at_ms]:
+                return found[-1], around[:level]
         return last, around
 
     def has_arrived_packed(self, item: str, member: str, at_ms: int) -> bool:
@@ -322,8 +326,8 @@ class Timeline:
         guesses = [it for it in self._guesses[item] if it.number > start.number]
         if start.container is not None:  # It cannot have come out before it went in.
             # A late pick concerns the container's earlier pallet.
-            guesses = [it for it in guesses if it > start or not self._events[it.number].late]
-            guesses = [it._replace(at_ms=max(it.at_ms, start.at_ms)) for it in guesses]
+            early = [it for it in guesses if it < start and not self._events[it.number].late]
+            guesses = [*(it._replace(at_ms=start.at_ms) for it in early), *self._guesses[item]]
         ahead = sorted(it for it in (*moves, *guesses) if it > start)
         self._count_reads(len(ahead) // _STEPS_PER_READ)
         return start, ahead

@@ -228,11 +228,8 @@ class Late:
         elif later or (has_left and self._turned_up(item)):
             self._pass_over(item)
             self._note_receipt(item)
-            if has_left:
-                self._open_cases(item)
         elif has_left:
             self._take_back(item)
-            self._open_cases(item)
         elif self._effect == "pack" and self._context.borrowed:
             self._pass_over(item)  # The repeat must not imply the arrival of a later shipment.
         elif self._is_return:
@@ -258,19 +255,6 @@ class Late:
         context.note_ahead(around, context.at_ms)
         self._note_receipt(item)
         self._remark(item, RemarkEntry("repeated", packed=packed_in(context, around[0])))
-
-    def _open_cases(self, item: str) -> None:
-        """Has the cases around `item` taken off their pallet, as a timely event would."""
-        context, timeline, at_ms = self._context, self._timeline, self._context.at_ms
-        for case in () if self._effect in _ARRIVALS else timeline.locate(item, at_ms)[1][:-1]:
-            entry = context.known(case)
-            # A case that has been seen since is where that event says. If the member itself took it
-            # off the pallet, its history must show that it missed the pallet's events in between.
-            is_seen = max(entry.dated_ms, context.container(case).scanned_ms) > at_ms
-            first = sorted(timeline.after(case, at_ms) + timeline.openings(case, at_ms))[:1]
-            is_off = any(it.member == self._member and not it.is_receipt for it in first)
-            if is_off or not (is_seen or case == self._parent or self._effect == "unpack"):
-                context.write(case, entry)
 
     def _arrange_return(self, item: str) -> None:
         """Has an item taken out of a container that came back after it. Otherwise, lets the return
@@ -669,7 +653,7 @@ class Late:
     def _had(self, item: str) -> bool:
         """Returns True if the member had the item at the event's time, and may still say so."""
         context = self._context
-        move, containers = self._timeline.locate(item, context.at_ms)
+        move, containers = self._locate(item)
         later = [it for each in (item, *containers) for it in self._later(each)]
         for each in (item, *containers):
             later += self._timeline.openings(each, context.at_ms)
@@ -702,6 +686,16 @@ class Late:
             is_tote = not context.known(item).lot and move.status != "destroyed"
             return move.status == "active" or (is_tote and move.at_ms < context.at_ms)
         return applies_to(context.rule, context.known(item), move.status)
+
+    def _locate(self, item: str) -> tuple[Move | None, list[str]]:
+        """Returns where an item was at the event's time. If its pallet had left, the member may
+        have kept the case that it had opened."""
+        move, around = self._timeline.locate(item, self._context.at_ms)
+        if around and move and (move.holder, move.status) != (self._member, "active"):
+            opening, inner = self._timeline.locate_with_openings(item, self._context.at_ms)
+            if opening and opening.is_guess and opening.member == self._member:
+                return opening, inner
+        return move, around
 
     def _origin(self, item: str) -> Move | None:
         """Returns a stand-in for the missing first move of a container that a later packing has

@@ -21,6 +21,7 @@ from ledger.supply.events.receiving import deliveries, imply_arrival
 from ledger.supply.events.shipping import read_shipment
 from ledger.supply.holdings import ask_for_count, free_at, in_transit, loose_at
 from ledger.supply.late import fillings
+from ledger.supply.late.openings import is_drawn, picks_from
 from ledger.supply.late.recounting import MOVED_MAX, lots_in
 from ledger.supply.late.relocating import (
     Place,
@@ -31,7 +32,7 @@ from ledger.supply.late.relocating import (
     packed_in,
     place_in,
 )
-from ledger.supply.late.settling import is_drawn, place_underway
+from ledger.supply.late.settling import place_underway
 from ledger.supply.packed_amounts import containers_at, incoming, update_index
 from ledger.supply.quality.roles import classes_in
 from ledger.supply.tallies import Tally
@@ -365,10 +366,14 @@ def _is_intact(context: EventContext, item: str, member: str, last: Move) -> boo
 
 
 def _close(context: EventContext, item: str, outer: str | None, last: Move) -> None:
-    """Retracts the implied openings of `item`. It belongs in `outer`, or where `last` left it."""
+    """Retracts the implied openings of `item` that no pick needs. It then belongs in `outer`, or
+    where `last` left it."""
     member = custody(context, item).custodian
+    picks = picks_from(context.timeline, item)
+    if outer is not None and any(not context.timeline.after(item, it.at_ms) for it in picks):
+        return
     for opening in context.timeline.openings(item, 0):
-        if opening.member == member:
+        if opening.member == member and all(it.number != opening.number for it in picks):
             REMARK.put(context.state, opening.number, item, entry=RemarkEntry("retracted"))
     context.timeline.refresh()
     if outer is not None:

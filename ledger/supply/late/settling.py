@@ -4,9 +4,9 @@
 reads the moves in the order of their times, so their order of arrival does not matter.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import cache
-from itertools import islice, pairwise, takewhile
+from itertools import islice, takewhile
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -30,6 +30,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.identity import ORGANIZATION
 from ledger.schema.stock import DRAWN
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.contradictions import is_doubtful, possible_parties
 from ledger.supply.custody import Custody, item_of
 from ledger.supply.events.event_context import EventContext
@@ -39,6 +40,7 @@ from ledger.supply.events.steps import IN_STOCK, RETURNED, is_ending, rule_of
 from ledger.supply.histories import NO_HISTORY, latest, numbers_between
 from ledger.supply.inquiries import contradiction_kinds, has_inquiry, open_inquiry
 from ledger.supply.late.handovers import add_contents, add_to_shippings
+from ledger.supply.late.openings import cases_of, correct_openings, reinterpret
 from ledger.supply.late.relocating import (
     Place,
     holder_of,
@@ -121,9 +123,9 @@ def settle(context: EventContext) -> None:
     # These go first, because the place of a container can depend on whether it is empty.
     for item in filter(context.timeline.listings, context.unsettled):
         settle_item(context, item)
+    _review_cases(context)
     for item in context.unsettled:
         _retract_moves(context, item)
-        _retract_openings(context, item)
         settle_item(context, item)
         later = context.timeline.after(item, context.at_ms)
         has_stayed = all(it.is_receipt for it in later)
@@ -178,53 +180,20 @@ def note_contradictions(context: EventContext) -> None:
         open_inquiry(state, kinds[0], item, *named, *parties)
 
 
-def _retract_openings(context: EventContext, case: str) -> None:
-    """Notes that a case stayed on its pallet, if the items for which it was assumed to have been
-    taken off had left it earlier."""
-    timeline = context.timeline
-    # Each pick is an opening. Searching the case for each would use up a pallet's reads.
-    moved = cache(
-        lambda name, at_ms: timeline.contents(name, at_ms, lambda it: it.dated_ms > at_ms)
-    )
-    for opening in timeline.openings(case, context.at_ms) if context.known(case).contains else ():
-        _, around = timeline.locate(case, opening.at_ms)
-        for inner, outer in pairwise((case, *around)):
-            is_open = context.now_ms <= opening.recorded_ms + LATE_MS
-            if not (is_open and _stayed_shut(context, inner, opening, moved)):
-                break
-            _reinterpret(context, inner, opening.number, RemarkEntry("retracted"))
-            add_contents(context, outer, opening.at_ms, [inner], Tally())
-            settle_item(context, inner)
-            moved.cache_clear()
-
-
-def is_drawn(context: EventContext, member: str, container: str, since_ms: int) -> bool:
-    """Returns True if `member` seems to have taken a quantity from `container` since a time."""
-    entry = DRAWN.get(context.state, container)
-    cards = (context.card(member, lot) for lot in (entry.lots if entry else ()))
-    return any(
-        it.container == container and it.at_ms >= since_ms for card in cards for it in card.draws
-    )
-
-
-def _stayed_shut(
-    context: EventContext, case: str, opening: Move, moved: Callable[[str, int], list[str] | None]
-) -> bool:
-    """Returns True if nothing left a case between its own moves before and after `opening`. `moved`
-    returns those of its contents at a time that have had events since."""
-    timeline, moves = context.timeline, context.timeline.after(case, -1)
-    from_ms = max((it.at_ms for it in moves if it < opening), default=opening.at_ms)
-    until = min((it for it in moves if it > opening), default=None)
-    if from_ms == opening.at_ms or opening not in timeline.openings(case, from_ms):
-        return False
-    if is_drawn(context, opening.member, case, from_ms):
-        return False
-    items = moved(case, from_ms)
-    return items is not None and all(
-        move.is_rescan or (until is not None and move[:2] >= until[:2])
-        for item in items
-        for move in (*timeline.after(item, from_ms), *timeline.openings(item, from_ms))
-    )
+def _review_cases(context: EventContext) -> None:
+    """Corrects the openings of the cases that the event concerns, and of those around them."""
+    timeline, cases = context.timeline, cases_of(context)
+    reads, timeline.reads = timeline.reads, 0  # The search must not use up the event's own reads.
+    for _ in range(NESTED_LEVELS_MAX):
+        outer = dict[str, None]()
+        for case in sorted(cases, key=lambda it: context.container(it).levels):
+            outer.pop(case, None)
+            if changed := correct_openings(context, case):
+                outer |= dict.fromkeys(changed)
+                context.unsettled[case] = None
+                settle_item(context, case)
+        cases = list(outer)
+    timeline.reads = reads
 
 
 def _retract_picks(context: EventContext, item: str) -> None:
@@ -252,7 +221,7 @@ def _retract_picks(context: EventContext, item: str) -> None:
             # Unlike `Timeline.has_arrived_packed`, this includes a tote that the member filled.
             if last.effect != "ship" and last.member == event.organization:
                 IMPLIED.put(state, number, item, entry=ImpliedEntry(None, 0))
-                _reinterpret(context, item, number, RemarkEntry("repeated"))
+                reinterpret(context, item, number, RemarkEntry("repeated"))
                 add_contents(context, around[0], at_ms, [item], Tally())
                 if event.before:  # Its return is moot now, so no reversal may take it out again.
                     _catch_up(context, item)
@@ -278,7 +247,7 @@ def note_finds(context: EventContext, item: str) -> bool:
             if member not in apart:  # Its first observation shows how the member got the pack.
                 apart[member] = _was_apart(context, found, number, event)
             if apart[member]:
-                _reinterpret(context, item, number, RemarkEntry("stocked"))
+                reinterpret(context, item, number, RemarkEntry("stocked"))
     return any(apart.values())
 
 
@@ -310,15 +279,8 @@ def note_arrival(context: EventContext, item: str, number: int, member: str, at_
     last, around = context.timeline.locate(item, at_ms - 1)
     if around or not (last and last.is_underway and last.holder == member):
         return False
-    _reinterpret(context, item, number, RemarkEntry("stocked"))
+    reinterpret(context, item, number, RemarkEntry("stocked"))
     return True
-
-
-def _reinterpret(context: EventContext, item: str, number: int, remark: RemarkEntry) -> None:
-    """Changes what event `number` means for an item."""
-    context.timeline_before.after(item, 0)  # That timeline must keep the old meaning.
-    REMARK.put(context.state, number, item, entry=remark)
-    context.timeline.forget(item)
 
 
 def _restore_return(context: EventContext, item: str, number: int, at_ms: int) -> None:
@@ -328,7 +290,7 @@ def _restore_return(context: EventContext, item: str, number: int, at_ms: int) -
     last, around = context.timeline.locate(item, at_ms - 1)
     is_gone = around and last and last.status in {"exported", "dispensed"}
     if last and is_gone and any(it.is_return and last.allows(it) for it in moves):
-        _reinterpret(context, item, number, RemarkEntry("passed"))
+        reinterpret(context, item, number, RemarkEntry("passed"))
 
 
 def _retract_moves(context: EventContext, item: str) -> None:

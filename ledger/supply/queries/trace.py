@@ -294,28 +294,15 @@ class _Tracer:
             (_moment(number, event), self._packed_by(subject, event))
             for number, event in self._events(subject, history, first, last)
             if is_effective(event) and not _stayed(self.state, subject, number, event)
+            if _remark(self.state, subject, number) != "retracted"
             # A late emptying ends only a stay in its own container, which `_ended` finds.
             if event.parent in (None, subject) or not _is_late_emptying(self.state, number, event)
         ]
-        changes = self._without_refuted(subject, changes)
         if any(moment.late for moment, _ in changes):
             changes.sort()
         for (start, container), (end, _) in pairwise([*changes, (_NEVER, None)]):
             if container is not None:
                 yield self._ended(_Packing(container, start, end, emptied=False))
-
-    def _without_refuted(
-        self, subject: str, changes: list[tuple[_Moment, str | None]]
-    ) -> list[tuple[_Moment, str | None]]:
-        """Drops the implied openings that were guessed before an earlier packing had arrived."""
-        kept, packed = [], _NEVER
-        for moment, container in reversed(changes):
-            if container is not None:
-                packed = min(packed, moment)
-            remark = _remark(self.state, subject, moment.number)
-            if remark != "retracted" and (moment <= packed or remark != "unnamed"):
-                kept.append((moment, container))
-        return kept[::-1]
 
     def _packed_by(self, subject: str, event: EventEntry) -> str | None:
         """Returns the container into which `event` packed `subject`, if any."""

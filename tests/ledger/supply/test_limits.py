@@ -210,3 +210,15 @@ def test_each_case_of_a_full_pallet_takes_several_late_picks(chain: SupplyHarnes
         picked = [it[number] for it in cases.values()]
         assert sell(*picked, event_time_ms=at_ms + 50 - number) == OK
         assert number or sell(PALLET, event_time_ms=at_ms + 60) == OK
+
+
+@pytest.mark.parametrize("count", [1, 100])
+def test_a_full_pallets_packing_can_follow_its_picks(chain: SupplyHarness, count: int) -> None:
+    maker, at_ms = "manufacturer", chain.timestamp_ms - 900
+    cases = load_pallet(chain, at_ms)
+    assert chain.unpack(maker, PALLET, *cases, event_time_ms=at_ms + 2) == OK
+    for packs in cases.values():
+        assert chain.ship(maker, None, *packs[:count], event_time_ms=at_ms + 9) == OK
+    assert chain.pack(maker, "urn:truck", *cases, heavy=True, event_time_ms=at_ms + 5) == OK
+    # The search for picks ends early if there are too many.
+    assert sum(not chain.custody(it).containers for it in cases) >= (80 if count == 1 else 40)

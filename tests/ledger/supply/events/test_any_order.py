@@ -10,9 +10,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from ledger.state import decoded
 from ledger.supply.queries.alerts import alerts
+from ledger.supply.timeline import Timeline
+from tests.ledger.supply.events.stories import Ledger, parse
 from tests.ledger.supply.events.totes import INFUSION, ITEMS, MEMBERS, PACKS, Gateways, World
-from tests.ledger.supply.harness import SupplyHarness, pack
+from tests.ledger.supply.harness import SupplyHarness, lot, pack, quantities
 from tests.support.campaign import budget
 
 
@@ -157,6 +160,77 @@ def test_a_reversal_puts_a_pack_back_despite_an_earlier_pick(order: tuple[int, i
     gateways.reverse(3)
     assert gateways.result("b")[1] == (ITEMS["K"],)
     assert gateways.result("K")[1] == ()
+
+
+@pytest.mark.parametrize("wrong", [(2,), (3,), (2, 3), (3, 2)])
+@pytest.mark.parametrize("order", [(2, 3), (3, 2)])
+def test_a_case_returns_to_its_pallet_once_all_picks_are_reversed(
+    order: tuple[int, int], wrong: tuple[int, ...]
+) -> None:
+    gateways = Gateways(["M packing K a b c", "M packing P K", "M destroying a", "M destroying b"])
+    gateways.deliver([0, 1, *order])
+    for each in wrong:
+        gateways.reverse(each)
+    assert gateways.result("K")[1] == (ITEMS["P"],) * (len(wrong) - 1)
+
+
+@pytest.mark.parametrize("scan", ["H receiving b", "H storing K", "H dispensing b"])
+@pytest.mark.parametrize("pick", ["M destroying a", "M unpacking K a", "M shipping a W"])
+def test_a_backdated_pick_does_not_take_back_a_case_that_was_seen(pick: str, scan: str) -> None:
+    ledger = Ledger()
+    ledger.play(
+        parse(f"0 M packing K a b c, 1 M packing P K, 3 M shipping P H, 4 H receiving P, 5 {scan}")
+    )
+    ledger.play(parse(f"2 {pick}"))
+    assert ledger.custody(ITEMS["b"]).custodian == "hospital"
+
+
+@pytest.mark.parametrize("scans", [14, 15, 40])
+def test_a_pick_finds_its_place_in_a_long_history_of_its_case(scans: int) -> None:
+    lines = ["M packing K a b", "M packing P K c", "M destroying a", *["M inspecting K"] * scans]
+    check([*lines, "M shipping P H"], [0, *range(2, len(lines)), 1, len(lines)])
+
+
+def test_putting_a_quantity_back_does_not_undo_a_pick(chain: SupplyHarness) -> None:
+    member, at_ms, case, pallet = "manufacturer", chain.timestamp_ms - 900, "urn:K", "urn:P"
+    bags = quantities((lot("B"), 4, 0, ""))
+    assert chain.commission(member, pack("a"), pack("c"), event_time_ms=0).ok
+    assert chain.commission(member, lot=None, quantities=bags, event_time_ms=0).ok
+    assert chain.pack(member, case, pack("a"), quantities=bags, event_time_ms=at_ms).ok
+    assert chain.pack(member, pallet, case, pack("c"), event_time_ms=at_ms + 1).ok
+    assert chain.ship(member, "hospital", pack("a"), event_time_ms=at_ms + 2).ok
+    assert chain.ship(member, None, pallet, event_time_ms=at_ms + 3).ok
+    assert chain.ship(member, None, quantities=bags, event_time_ms=at_ms + 5).ok
+    assert chain.unpack(member, case, event_time_ms=at_ms + 4).ok
+    found = alerts(chain.state, member, chain.timestamp_ms, 99).alerts
+    assert "shipment.unbacked" not in {it.kind for it in found}
+    assert Timeline(decoded(chain.state)).openings(case, 0)
+
+
+@pytest.mark.parametrize("order", [(0, 2, 1), (2, 0, 1), (0, 2, 1, 3), (2, 0, 1, 3)])
+def test_a_case_joins_its_pallet_if_an_early_pick_is_reversed(order: tuple[int, ...]) -> None:
+    lines = ["M packing K a b", "M packing P K c", "M destroying a", "M shipping P outside"]
+    gateways = Gateways(lines)
+    gateways.deliver(list(order))
+    gateways.reverse(2)
+    assert gateways.result("K")[1] == (ITEMS["P"],)
+    assert gateways.recalled("b") == gateways.recalled("c")
+
+
+def test_a_tote_joins_its_pallet_if_an_early_pick_is_reversed() -> None:
+    lines = "M packing K a b, M packing L K c, M packing P L, M destroying a, M shipping P outside"
+    gateways = Gateways(lines.split(", "))
+    gateways.deliver([0, 1, 3, 2, 4])
+    gateways.reverse(3)
+    assert gateways.result("L")[1] == (ITEMS["P"],)
+    assert gateways.recalled("b") == gateways.recalled("c") == {4}
+
+
+def test_a_packing_that_a_pick_overtook_can_be_reversed() -> None:
+    gateways = Gateways(["M packing K a b", "M packing P K c", "M destroying a"])
+    gateways.deliver([0, 2, 1])
+    gateways.reverse(1)
+    assert gateways.result("K")[1] == gateways.result("c")[1] == ()
 
 
 @pytest.mark.parametrize(("wrong", "other", "name"), [(2, 3, "a"), (3, 2, "b")])
@@ -859,6 +933,47 @@ HISTORIES = {
     "a pack's destruction overtakes its sale, and its case has left in between": """
         0 M packing K a b, 3 M shipping a outside, 2 M shipping K W, 4 M receiving a returned,
         1 M destroying a""",
+    "a pick overtakes the packing of its case": """
+        0 M packing K a b, 2 M packing P K c, 1 M destroying a, 3 M shipping P outside,
+        4 M shipping K H""",
+    "a pick overtakes the packings of its pack and its case": """
+        1 M packing K a b, 2 M packing P K c, 0 M destroying a, 3 M shipping P outside,
+        4 M shipping K H""",
+    "an unpacking overtakes the packings of its pack and its case": """
+        1 M packing K a b, 2 M packing P K c, 0 M unpacking K a, 3 M shipping P H""",
+    "a pick and its case's sale overtake the case's packing": """
+        0 M packing K a b, 3 M packing P K c, 1 M destroying a, 4 M shipping P H,
+        2 M shipping K outside""",
+    "a pick overtakes the packing of its tote": """
+        0 M packing K a b, 1 M packing L K c, 3 M packing P L, 2 M destroying a,
+        4 M shipping P H""",
+    "a pack's destruction overtakes the voiding of its pallet": """
+        0 M packing K a b, 1 M packing P K c, 2 M shipping P H, 4 M void_shipping P H,
+        3 M destroying a, 5 M shipping P outside, 6 M shipping K W""",
+    "a returned pack's destruction overtakes its pallet's dispensing": """
+        0 M packing K a b, 1 M packing P K c, 2 M shipping P H, 3 H receiving P, 6 H dispensing P,
+        4 H receiving b returned, 5 H destroying b""",
+    "a case's use overtakes the pick after which its tote went back on the pallet": """
+        0 M packing K a b, 1 M packing L K c, 2 M packing P L, 4 M destroying b, 6 M packing P L,
+        3 M shipping K H, 5 M shipping P outside""",
+    "a tote's sale overtakes the emptying of its former pallet": """
+        0 M packing K a b, 1 M packing L K c, 2 M packing P L, 4 M packing P K, 5 M shipping P W,
+        6 W receiving P, 7 W unpacking P, 3 M shipping L outside""",
+    "a case that was taken off a sold pallet has a late shipping": """
+        0 M packing K a b, 1 M packing P K c, 2 M destroying a, 3 M shipping P outside,
+        6 M shipping K H, 4 M void_shipping K H, 5 M destroying K""",
+    "a case's refill overtakes its unpacking on a pallet": """
+        0 M packing K a, 1 M packing P K c, 3 M unpacking K a, 4 M shipping P outside,
+        2 M packing K b""",
+    "a case's return overtakes its unpacking and its sale": """
+        0 M packing K a b, 1 M packing P K c, 5 M unpacking K a, 2 M shipping P H,
+        3 M shipping K outside, 4 M receiving K returned""",
+    "a case is stored after the pick that took it off a sold pallet": """
+        0 M packing K a b, 1 M packing P K c, 2 M shipping P H, 6 H receiving P, 4 H destroying b,
+        5 H shipping P outside, 3 H storing K""",
+    "a case's emptying overtakes a pick and its packing": """
+        0 M packing K a b, 1 M packing P c, 4 M packing P K, 3 M destroying b,
+        5 M shipping P outside, 2 M unpacking K""",
 }
 """Each line starts with its place in the order of arrival."""
 

@@ -1,0 +1,225 @@
+"""Decides whether a case stayed on its pallet.
+
+Taking goods out of a case implies its *opening*, which takes it off its pallet. That guess depends
+on what the ledger knew when the pick arrived, so a late event has it made again from the histories.
+"""
+
+from collections.abc import Iterator
+from itertools import zip_longest
+from typing import Final
+
+from msgspec.structs import replace
+
+from ledger.schema.goods import EVENT, IMPLIED, ITEM, REMARK, RemarkEntry
+from ledger.schema.stock import DRAWN
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.picking import custody
+from ledger.supply.histories import insert_event
+from ledger.supply.late.handovers import add_contents
+from ledger.supply.late.relocating import holder_of
+from ledger.supply.tallies import Tally
+from ledger.supply.timeline import LATE_MS, READS_MAX, Move, Timeline
+
+_READS_MAX: Final = READS_MAX * 3 // 4
+"""When a search gives up. Rejecting a true event would be worse than keeping some guesses."""
+
+
+def cases_of(context: EventContext) -> list[str]:
+    """Returns the containers whose openings the stored event may have changed."""
+    timeline, action, at_ms = context.timeline, context.action, context.at_ms
+    named = list(context.named()) if action.binding and not action.vouched else []
+    cases = [it for item in context.unsettled for it in timeline.locate(item, at_ms - 1)[1]]
+    cases += (it for it in context.unsettled if timeline.openings(it, at_ms))
+    # Goods may have left a case before its packing arrived.
+    moved = (*context.unsettled, *(named if context.rule.effect == "pack" else ()))
+    cases += (it for it in moved if context.container(it).ahead_ms > at_ms)
+    if context.rule.effect == "pack":  # An emptied case does not note later picks.
+        cases += (it for it in context.passed if context.container(it).generation)
+    if (number := _reversed(context)) and context.rule.effect != "observe":
+        for case in dict.fromkeys(
+            it for item in named for it in _picked_from(context, item, number)
+        ):
+            is_opened = REMARK.get(context.state, number, case) == RemarkEntry("unnamed")
+            cases += (case, *(timeline.locate(case, at_ms)[1] if is_opened else ()))
+    return list(dict.fromkeys(cases))
+
+
+def _reversed(context: EventContext) -> int | None:
+    """Returns the number of the event that the stored one reverses, if any."""
+    event = EVENT.get(context.state, context.number) if context.action.declares_error else None
+    return event.error if event else None
+
+
+def _picked_from(context: EventContext, item: str, number: int) -> list[str]:
+    """Returns the containers that event `number` may have taken an item from."""
+    if (was := IMPLIED.get(context.state, number, item)) and was.packed:
+        return [was.packed.container]
+    entry = ITEM.get(context.state, item)
+    # A large event has too many items to read all their histories.
+    if entry and any(number < it < context.number for it in entry.history.events):
+        is_in_reach = context.timeline.reads <= _READS_MAX // 2
+        return context.timeline.locate(item, context.at_ms - 1)[1] if is_in_reach else []
+    return [entry.packed.container] if entry and entry.packed else []
+
+
+def correct_openings(context: EventContext, case: str) -> list[str]:
+    """Retracts the openings of a case that nothing needs, and adds those that its picks lack.
+    Returns the containers around it at the times that have changed."""
+    timeline, changed = context.timeline, list[str]()
+    if timeline.reads > _READS_MAX:
+        return []
+    for start, end in _stays(timeline, case, context.at_ms):
+        openings = [it for it in timeline.openings(case, start.at_ms) if end is None or it < end]
+        if any(it.at_ms <= context.at_ms for it in openings):
+            continue  # The event cannot refute that.
+        if (exits := _exits(timeline, case, start.at_ms, end)) is None:
+            continue
+        pick = min((it for _, it in exits if _is_pick(timeline, case, it)), default=None)
+        if pick is not None and all(pick[:2] < it[:2] for it in openings):
+            changed += _add(context, case, pick)
+        for opening in () if exits else openings:
+            if not is_drawn(context, opening.member, case, start.at_ms):
+                changed += _retract(context, case, opening)
+    return changed or _withdrawn_from(context, case)
+
+
+def _withdrawn_from(context: EventContext, case: str) -> list[str]:
+    """Returns the containers that a case goes back into, because the event has reversed its
+    opening. It stays out if it has had another event since."""
+    state, timeline, at_ms = context.state, context.timeline, context.at_ms
+    number = _reversed(context)
+    if not number or REMARK.get(state, number, case) != RemarkEntry("unnamed"):
+        return []
+    _, around = timeline.locate(case, at_ms)
+    # After a timely pick, the member has known that the pallet went on without the case.
+    names = (case, *around) if IMPLIED.get(state, number, case) else (case,)
+    is_left = any(timeline.after(it, at_ms) or timeline.is_observed(it, at_ms) for it in names)
+    is_left = is_left or is_drawn(context, context.organization, case, at_ms)
+    if is_left or not around or context.known(case).packed:
+        return []
+    add_contents(context, around[0], at_ms, [case], Tally())
+    return around
+
+
+def picks_from(timeline: Timeline, case: str, levels: int = NESTED_LEVELS_MAX) -> list[Move]:
+    """Returns the moves that have opened a case by taking items out of it, or out of its cases."""
+    picks = []
+    for start, end in _stays(timeline, case, 0) if levels else ():
+        for item, move in _exits(timeline, case, start.at_ms, end) or ():
+            # An inner case may have been opened only for a quantity.
+            is_real = not move.is_guess or any(
+                it.number == move.number for it in picks_from(timeline, item, levels - 1)
+            )
+            if is_real and _is_pick(timeline, case, move):
+                picks.append(move)
+    return picks
+
+
+def _stays(timeline: Timeline, case: str, since_ms: int) -> Iterator[tuple[Move, Move | None]]:
+    """Yields the moves that begin and end a case's stays in containers since a time."""
+    moves = timeline.after(case, -1)
+    for start, end in zip_longest(moves, moves[1:]):
+        if (end is None or end.at_ms >= since_ms) and timeline.locate(case, start.at_ms)[1]:
+            yield start, end
+
+
+def _exits(
+    timeline: Timeline, case: str, from_ms: int, end: Move | None
+) -> list[tuple[str, Move]] | None:
+    """Returns the items that left a case between `from_ms` and the move `end`, each with its move.
+    Returns None if its contents are out of sight."""
+    if timeline.reads > _READS_MAX:
+        return None
+    items = timeline.contents(
+        case, from_ms, lambda it: it.dated_ms > from_ms and timeline.reads <= _READS_MAX
+    )
+    if items is None or timeline.reads > _READS_MAX:
+        return None
+    exits = ((item, it) for item in items for it in _exit_of(timeline, item, case, from_ms))
+    return [(item, it) for item, it in exits if end is None or it[:2] < end[:2]]
+
+
+def _exit_of(timeline: Timeline, item: str, case: str, from_ms: int) -> Iterator[Move]:
+    """Yields the move that took an item out of a case after `from_ms`, if that needed the case."""
+    moves = [it for it in timeline.after(item, -1) if not it.is_rescan]
+    packed_ms = max((it.at_ms for it in moves if it.at_ms <= from_ms), default=from_ms)
+    later = [it for it in moves if it.at_ms > from_ms and it.container != case]
+    first = min((*later, *timeline.openings(item, packed_ms)), default=None)
+    if first is not None and first.at_ms > from_ms:
+        last, _ = timeline.locate(case, first.at_ms - 1)
+        # A pack that comes back alone leaves its case with the ward or customer.
+        if not (first.is_return and last and last.status != "active" and last.allows(first)):
+            yield first
+
+
+def is_drawn(context: EventContext, member: str, container: str, since_ms: int) -> bool:
+    """Returns True if `member` seems to have taken a quantity from `container` since a time."""
+    entry = DRAWN.get(context.state, container)
+    cards = (context.card(member, lot) for lot in (entry.lots if entry else ()))
+    return any(
+        it.container == container and it.at_ms >= since_ms for card in cards for it in card.draws
+    )
+
+
+def _is_pick(timeline: Timeline, case: str, move: Move) -> bool:
+    """Returns True if `move` would have opened a case, had all events arrived in order."""
+    last, around = timeline.locate(case, move.at_ms - 1)
+    is_at_hand = last is not None and (last.holder, last.status) == (move.member, "active")
+    is_scan = move.rule.effect in {"receive", "accept", "void", "observe"}
+    return bool(around) and is_at_hand and not is_scan
+
+
+def _add(context: EventContext, case: str, pick: Move) -> list[str]:
+    """Adds a pick to the history of its case. Returns the containers that the case has left."""
+    state, timeline, entry = context.state, context.timeline, context.known(case)
+    remark = REMARK.get(state, pick.number, case)
+    kind = remark.kind if remark else None
+    is_in_reach = pick.number == context.number or not timeline.is_cut(case)
+    is_new = is_in_reach and kind in {None, "retracted", "borrowed"}
+    if not is_new or context.now_ms > pick.recorded_ms + LATE_MS or _is_seen(context, case, pick):
+        return []
+    # An unpacking names the case, so it becomes a move of its own.
+    remark = RemarkEntry("borrowed" if kind == "borrowed" else "unnamed")
+    reinterpret(context, case, pick.number, remark)
+    history = insert_event(state, case, entry.history, pick.number)
+    dated_ms = max(entry.dated_ms, pick.at_ms)
+    ITEM.put(state, case, entry=replace(entry, history=history, dated_ms=dated_ms))
+    context.is_late = True
+    _, around = timeline.locate(case, pick.at_ms - 1)
+    context.note_ahead(around, pick.at_ms)
+    return around
+
+
+def _is_seen(context: EventContext, case: str, pick: Move) -> bool:
+    """Returns True if a case has been seen where its pallet went after a pick. It stays there, or a
+    sender could take it back by backdating a pick."""
+    timeline, at_ms = context.timeline, pick.at_ms
+    if max(context.known(case).dated_ms, context.container(case).scanned_ms) <= at_ms:
+        return False
+    first = min((*timeline.after(case, at_ms), *timeline.openings(case, at_ms)), default=None)
+    if first is None:
+        return holder_of(context, custody(context, case)) != pick.member
+    if first.member == pick.member:
+        return first.is_receipt and not first.is_applied
+    # If the pallet does not explain a move of the case itself, the opening takes nothing back.
+    last, _ = timeline.locate(case, first.at_ms - 1)
+    has_moved = any(it.is_applied for it in timeline.after(case, at_ms))
+    return not has_moved or last is None or last.allows(first)
+
+
+def _retract(context: EventContext, case: str, opening: Move) -> list[str]:
+    """Takes back an opening. Returns the containers in which the case has stayed."""
+    _, around = context.timeline.locate(case, opening.at_ms)
+    if not around or context.now_ms > opening.recorded_ms + LATE_MS:
+        return []
+    reinterpret(context, case, opening.number, RemarkEntry("retracted"))
+    add_contents(context, around[0], opening.at_ms, [case], Tally())
+    return around
+
+
+def reinterpret(context: EventContext, item: str, number: int, remark: RemarkEntry) -> None:
+    """Changes what event `number` means for an item."""
+    context.timeline_before.after(item, 0)  # That timeline must keep the old meaning.
+    REMARK.put(context.state, number, item, entry=remark)
+    context.timeline.forget(item)
