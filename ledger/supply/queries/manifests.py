@@ -187,7 +187,10 @@ class CorrectedManifest(Manifest):
             return (then_ms, number) <= (at_ms, self._shipping)
 
         try:
-            items = Timeline(self._state).contents(container, at_ms)
+            timeline = Timeline(self._state)
+            items = timeline.contents(container, at_ms)
+            # A pick may have taken a case off its pallet.
+            items = items and [it for it in items if timeline.locate_with_openings(it, at_ms)[1]]
         except Rejected:  # The container has too many events to put in order.
             items = None
         packings = [

@@ -1,5 +1,8 @@
 """What a shipment contained when it left."""
 
+from functools import partial
+from itertools import permutations
+
 import pytest
 
 from chain.block import Result
@@ -95,3 +98,21 @@ def test_lists_an_amount_whose_packing_arrives_after_the_emptying(chain: Shipper
     chain.pack("manufacturer", CASE, quantities=units, event_time_ms=at_ms)
     manifest = CorrectedManifest(chain.state, lambda it, _: chain.actions[it], 4)
     assert list(manifest.loads())[1].amounts == units
+
+
+@pytest.mark.parametrize("order", list(permutations(range(3))))
+def test_omits_a_case_that_a_pick_took_off_its_pallet(order: tuple[int, ...]) -> None:
+    chain, maker, pallet, spare = Shipper(), "manufacturer", "urn:pallet", pack("3")
+    at_ms = chain.timestamp_ms - 900
+    chain.commission(maker, ONE, TWO, spare, event_time_ms=0)
+    chain.pack(maker, CASE, ONE, TWO, event_time_ms=at_ms)
+    chain.pack(maker, pallet, spare, event_time_ms=at_ms)
+    steps = (
+        partial(chain.pack, maker, pallet, CASE),
+        partial(chain.ship, maker, "hospital", ONE),
+        partial(chain.ship, maker, "wholesaler", pallet),
+    )
+    for each in order:
+        steps[each](event_time_ms=at_ms + 1 + each)
+    manifest = CorrectedManifest(chain.state, lambda it, _: chain.actions[it], 4 + order.index(2))
+    assert [it.items for it in manifest.loads()] == [(pallet,), (spare,)]
