@@ -123,14 +123,12 @@ class HoldLog:
                 found = self.provisional(event.recorded_ms - _TIME_ZONE_ERROR_MS if event else 0)
                 yield from (it for it in found if it[0].caused_by == cause)
 
-    def reports_after(self, at_ms: int, deliveries: Collection[int] = ()) -> list[HoldLine]:
+    def reports_after(self, at_ms: int, intakes: Collection[int] = ()) -> list[HoldLine]:
         """Returns the holds that the custodian's own events placed after `at_ms`, latest first.
-        That includes those that were delivered at the times of `deliveries`."""
+        That includes those that were delivered at the times of its `intakes`."""
         holds = (it for it in self._lines[::-1] if it.change > 0 and it.at_ms > at_ms)
         return [
-            it
-            for it in holds
-            if it == HoldLine(it.at_ms, it.change) or it.delivered_ms in deliveries
+            it for it in holds if it == HoldLine(it.at_ms, it.change) or it.delivered_ms in intakes
         ]
 
     def brought_at(self, at_ms: int, *, with_reports: bool) -> int:
@@ -309,7 +307,7 @@ class HoldLog:
         self._save([*earlier, line, *later])
 
     def _withdraw_deferred(self, delivered_ms: int, count: int) -> None:
-        """Takes `count` off a delivery's hold that has become an unmatched report."""
+        """Takes `count` off an intake's hold that has become an unmatched report."""
         if known := UNMATCHED.get(*self._key):
             lines = []
             for line in known.lines:

@@ -468,15 +468,12 @@ class Arrivals:
         """Yields the shipments that the event may mean, the most likely first. A receipt means the
         oldest, and a voiding the latest. Those that are dated after the event come last."""
         context, prefix = self._context, SHIPMENT_LOOSE.prefix_for(route, lot)
-        deferred, may_wait = [], context.rule.effect == "ship" and context.action.may_wait
+        deferred = []
         for key, entry in context.state.scan(prefix, SHIPMENT_LOOSE):
             self._lots_read += 1
             context.check_lots(self._lots_read)
             number = int.from_bytes(key[len(prefix) :], "big")
-            shipping = shipping_of(context.state, number)
-            age_ms = context.at_ms - time_of(shipping)
-            if age_ms < 0 and may_wait and shipping.organization == context.action.receiver:
-                continue  # Each shipment would consist of the other, and pass its holds back to it.
+            age_ms = context.at_ms - time_of(shipping_of(context.state, number))
             if age_ms >= 0 and not self._returning:
                 yield number, entry
             else:

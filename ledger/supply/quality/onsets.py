@@ -2,8 +2,8 @@
 
 An event's time is only its sender's word. An event may therefore pass a later hold only if that
 hold follows the goods: any hold goes along with a shipment to a member, but only a recall reaches
-outside customers and the outputs of a transformation. The exception is a hold on a member's
-own quantity or open vial, which it could release anyway
+outside customers and the outputs of a transformation. The exception is a member's own report about
+a quantity or an open vial, which it could release anyway
 (`ledger.supply.quality.verdicts.defer_holds`).
 """
 

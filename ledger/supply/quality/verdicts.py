@@ -41,7 +41,7 @@ from ledger.schema.stock import (
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
-from ledger.supply.cards import balance_at, credit, held_surplus, past_stock, unpacked_levels
+from ledger.supply.cards import balance_at, credit, held_surplus, past_stock
 from ledger.supply.contradictions import long_timeline
 from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
 from ledger.supply.debts import pledge
@@ -140,7 +140,7 @@ def _await_goods(context: EventContext, quantity: ClassQuantity) -> None:
 
 
 def defer_holds(context: EventContext) -> None:
-    """Lets a late event take goods that were free at its time, although the member's holds need
+    """Lets a late event take goods that were free at its time, although the member's own holds need
     them now, because they may have come back since. Those holds become unmatched reports, which
     quarantine all of its stock of the lot. It shows as unbacked unless that stock covers them."""
     action, effect = context.action, context.rule.effect
@@ -182,8 +182,7 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
     drawn = sum([it.count for it in card.draws if it.container and it.at_ms > context.at_ms])
     staying = max(-context.lack(quantity) if quantity else loose_at(state, lot, member) - drawn, 0)
     passed = context.passed_voidings(card)
-    deliveries = [*held_intakes(context, lot), *_backed_deliveries(context, lot, log, wanted)]
-    reports = log.reports_after(card.opening.at_ms, deliveries)
+    reports = log.reports_after(card.opening.at_ms, held_intakes(context, lot))
     for line in [it for it in reports if it.at_ms not in passed]:
         if log.held() - log.held_for(passed) > staying and len(lines) < HOLD_LINES_MAX:
             log.reduce(line, line.change)
@@ -196,17 +195,6 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
         impose(request, lot, "custodian", "non_conformant", None)
     pledge(request, lot, member, is_owed=True)
     context.onsets.deferred[lot] = None
-
-
-def _backed_deliveries(context: EventContext, lot: str, log: HoldLog, wanted: int) -> list[int]:
-    """Returns the times of the deliveries after an event that takes `wanted`, if the member's own
-    later events show that enough came back for all its holds. Otherwise, a sender's word could
-    keep the member's whole stock in quarantine."""
-    levels = unpacked_levels(context.card(context.organization, lot))
-    later = [it for it in levels if it > context.at_ms]
-    back = wanted - min([levels[it] for it in later], default=wanted)
-    left = loose_at(context.state, lot, context.organization) - wanted
-    return later if back > 0 and log.held() <= left + back else []
 
 
 def match_reports(context: EventContext) -> None:

@@ -1567,6 +1567,29 @@ def test_a_senders_hold_neither_quarantines_nor_indebts_its_receiver(
     assert (usable(chain, "pharmacy"), debtors(chain)) == (packed, [])
 
 
+def test_a_senders_hold_takes_only_its_own_goods_while_a_receipt_is_missing(
+    chain: SupplyHarness,
+) -> None:
+    """The pharmacy's return seems to need the bag that it dispensed earlier."""
+    *story, late, _, _, returned, claim, sending, receipt, supply, arrival = begin(
+        chain,
+        "H shipping 1 W, W receiving 1, H shipping 1 P, P receiving 1 from H, P dispensing 1, "
+        "H shipping 1 P, P receiving 1 from H, P shipping 1 H, W inspecting 1 damaged, "
+        "W shipping 1 returned P, P receiving 1 from W, H shipping 7 P, P receiving 7 from H",
+    )
+    assert all(chain.capture(*each).ok for each in (*story, returned, sending, receipt, claim))
+    is_waiting = not chain.capture(*late).ok
+    assert all(chain.capture(*each).ok for each in (supply, arrival, *[late] * is_waiting))
+    assert (usable(chain, "pharmacy"), debtors(chain)) == (6, [])
+
+
+def test_a_slow_clock_does_not_indebt_a_member_that_sends_goods_back(chain: SupplyHarness) -> None:
+    """The hospital reports no receipt, and dates its shipping before the pharmacy's."""
+    first, again, back = begin(chain, "H shipping 10 P, H shipping 7 P, P shipping 10 H")
+    assert all(chain.capture(*each).ok for each in (first, back, again))
+    assert debtors(chain) == []
+
+
 def test_releasing_one_delivery_does_not_free_the_next(chain: SupplyHarness) -> None:
     text = f"H shipping 3 P, {DAMAGED}, P receiving 3, P inspecting 3 conformant, P receiving 3"
     assert all(chain.capture(*each).ok for each in begin(chain, text))
