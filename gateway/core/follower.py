@@ -45,6 +45,8 @@ class FollowedBlock(NamedTuple):
     height: int
     timestamp_ms: int
     actions: tuple[FollowedAction, ...]
+    parts: tuple["FollowedBlock", ...] = ()
+    """The blocks that were merged into this one for a `BatchConsumer`."""
 
 
 def _reduced(block: FreshBlock | FollowedBlock, kinds: frozenset[type[Action]]) -> FollowedBlock:
@@ -368,7 +370,7 @@ async def _try_batch(consumer: BlockConsumer, blocks: Sequence[FollowedBlock]) -
     one by one and attribute the failure to the right block."""
     actions = tuple([each for block in blocks for each in block.actions])
     try:
-        await consumer.consume(blocks[0]._replace(actions=actions))
+        await consumer.consume(blocks[0]._replace(actions=actions, parts=tuple(blocks)))
     except Exception as error:
         if is_local(error):
             raise

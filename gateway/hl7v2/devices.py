@@ -8,6 +8,7 @@ from contextlib import suppress
 from itertools import islice
 from typing import Final
 
+from chain.transaction import ACTIONS_MAX
 from gateway.fhir.goods import LOINC_LOT, LOINC_UDI, goods_named, is_scanned
 from gateway.fhir.names import GOODS_USED
 from gateway.fhir.search.extract import recall_tokens
@@ -18,6 +19,8 @@ from gateway.index.cleared_recalls import MATCH_ANY
 BARCODE_FIELDS: Final = {"OBX": 18, "PRT": 10, "RXA": 25, "RXG": 25}
 LOT_FIELDS: Final = {"RXA": 15, "RXD": 18, "RXG": 19}
 DRUG_FIELDS: Final = {"RXA": 5, "RXC": 2, "RXD": 2, "RXG": 4}
+_REJECTED_CHARACTERS_MAX: Final = 100_000
+"""Limits the work on a rejected message, whose sender would otherwise time out and repeat it."""
 _RESULTS: Final = {LOINC_LOT: "lot", LOINC_UDI: "identifier"}
 _DETAILS: Final = {
     "PRT": {"identifier": 16, "lot": 19, "serial": 20},
@@ -67,11 +70,13 @@ def recall_terms(segments: Iterator[Segment]) -> set[tuple[str, str]]:
     read = islice(segments, 10 * SEGMENTS_MAX)
     # In this order, a drug's GTIN counts even beside a lot, which the ledger may not know.
     used = (it for each in read for it in (*unread_goods([each]), *coded_goods(each)))
-    named = (it for each in islice(used, SEGMENTS_MAX) for it in goods_named(each))
     with suppress(Rejected):
-        goods = set(islice(named, SEGMENTS_MAX))
-        if not any(next(each, None) for each in (named, used, segments)):
-            return {(name, it) for name, each in recall_tokens(goods).items() for _, it in each}
+        distinct = {repr(it): it for it in islice(used, SEGMENTS_MAX)}
+        if sum(map(len, distinct)) <= _REJECTED_CHARACTERS_MAX:
+            named = (it for each in distinct.values() for it in goods_named(each))
+            goods = set(islice(named, ACTIONS_MAX))
+            if not any(next(each, None) for each in (named, used, segments)):
+                return {(name, it) for name, each in recall_tokens(goods).items() for _, it in each}
     return set(MATCH_ANY)
 
 

@@ -121,6 +121,8 @@ MESSAGES = {
     "serial": (message("ADT^A08", 1, "PID|1", f"PRT|1{'|' * 19}S"), "lot pack other"),
     "repetitions": (vxu(rxa("L2~" * 101)), "lot pack other"),
     "flood": (misdated(",".join(map(str, range(600)))), "lot pack other"),
+    "verbose": (misdated("urn:epc:," * 20_000), "lot pack other"),
+    "repeated": (vxu(*[rxa(day="x")] * 2_000), "lot"),
     "competitor": (misdated("L10"), ""),
     "lotless": (misdated(""), ""),
     "training": (vxu(rxa()).replace(b"|P|", b"|T|"), ""),
@@ -187,6 +189,20 @@ async def test_outlives_the_database_until_the_message_is_accepted(ward: Ward, r
     assert await listed(ward, recall) == [""]
     await send(ward, misdated())
     assert await listed(ward, recall) == ["1"]
+
+
+async def test_a_rebuild_keeps_the_times_and_so_the_alert(ward: Ward, recall: str) -> None:
+    """The gateway processes old blocks in batches."""
+    assert await send(ward, adt("A01", 0, pid())) == ["AA"]
+    ward.harness.clock.now_s += 60
+    answer = RecallAcknowledge(bytes.fromhex(recall), (), (), 0, 0)
+    await ward.harness.submit(ward.harness.a.staff["service"], answer)
+    ward.harness.clock.now_s += 60
+    await send(ward, misdated())
+    (before,) = (await search(ward, recall)).document["rejected"]
+    await ward.restart(lose_database=True)
+    (after,) = (await search(ward, recall)).document["rejected"]
+    assert (after["time_ms"], await alerts(ward)) == (before["time_ms"], ["recall.dispensed"])
 
 
 @pytest.mark.parametrize("is_suspended", [False, True])
