@@ -1873,7 +1873,7 @@ def test_the_destruction_of_several_lots_waits_for_their_return(chain: SupplyHar
     there, back, (who, waste) = begin(chain, "H shipping 10 P, H void_shipping 6 P, H destroying 6")
     other = quantities((lot("L2"), 1, 0, ""))
     assert chain.commission("manufacturer", quantities=other, lot="L2", event_time_ms=0).ok
-    delivery = {"quantities": other, "receiver": who, "event_time_ms": 1}
+    delivery: dict[str, Any] = {"quantities": other, "receiver": who, "event_time_ms": 1}
     assert chain.capture(
         "manufacturer", chain.event("object", "OBSERVE", "shipping", **delivery)
     ).ok
