@@ -189,8 +189,7 @@ class CorrectedManifest(Manifest):
         try:
             timeline = Timeline(self._state)
             items = timeline.contents(container, at_ms)
-            # A pick may have taken a case off its pallet.
-            items = items and [it for it in items if timeline.locate_with_openings(it, at_ms)[1]]
+            items = items and [it for it in items if not _was_kept(timeline, it, at_ms)]
         except Rejected:  # The container has too many events to put in order.
             items = None
         packings = [
@@ -216,3 +215,12 @@ class CorrectedManifest(Manifest):
     def _since(self, item: str, first: int) -> Iterator[int]:
         last = next_event(self._state)
         return numbers_between(self._state, item, self._history(item), first, last)
+
+
+def _was_kept(timeline: Timeline, case: str, at_ms: int) -> bool:
+    """Returns True if a member had picked from a case, and then passed its pallet on by `at_ms`.
+    A receiver's pick does not count, because a slow clock can date it before the shipping."""
+    opening, around = timeline.locate_with_openings(case, at_ms)
+    moves = timeline.moves_since(case, opening.at_ms) if opening and not around else ()
+    members = (it.member for it in moves if it.at_ms <= at_ms and not it.is_receipt)
+    return opening is not None and opening.member in members

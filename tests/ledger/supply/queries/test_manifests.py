@@ -116,3 +116,26 @@ def test_omits_a_case_that_a_pick_took_off_its_pallet(order: tuple[int, ...]) ->
         steps[each](event_time_ms=at_ms + 1 + each)
     manifest = CorrectedManifest(chain.state, lambda it, _: chain.actions[it], 4 + order.index(2))
     assert [it.items for it in manifest.loads()] == [(pallet,), (spare,)]
+
+
+@pytest.mark.parametrize("is_received", [False, True])
+def test_keeps_a_case_whose_receiver_has_a_slow_clock(chain: Shipper, is_received: bool) -> None:
+    pallet, at_ms = "urn:pallet", chain.timestamp_ms
+    chain.pack("manufacturer", pallet, CASE, event_time_ms=at_ms)
+    chain.ship("manufacturer", "hospital", pallet, event_time_ms=at_ms + 9)
+    if is_received:
+        chain.receive("hospital", pallet, event_time_ms=at_ms + 1)
+    chain.dispense("hospital", ONE, event_time_ms=at_ms + 2)
+    manifest = CorrectedManifest(chain.state, lambda it, _: chain.actions[it], 4)
+    assert [it.items for it in manifest.loads()][:2] == [(pallet,), (CASE,)]
+
+
+def test_omits_a_case_that_an_earlier_sender_kept(chain: Shipper) -> None:
+    pallet, spare, at_ms = "urn:pallet", pack("3"), chain.timestamp_ms
+    chain.commission("manufacturer", spare, event_time_ms=0)
+    chain.pack("manufacturer", pallet, CASE, spare, event_time_ms=at_ms)
+    chain.ship("manufacturer", "wholesaler", pallet, event_time_ms=at_ms + 2)
+    chain.ship("wholesaler", "hospital", pallet, event_time_ms=at_ms + 3)
+    chain.ship("manufacturer", None, ONE, event_time_ms=at_ms + 1)
+    manifest = CorrectedManifest(chain.state, lambda it, _: chain.actions[it], 6)
+    assert [it.items for it in manifest.loads()] == [(pallet,), (spare,)]
