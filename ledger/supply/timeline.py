@@ -409,7 +409,7 @@ class Timeline:
             if move.is_filling and move.at_ms <= at_ms and all(it <= move[:2] for it in emptied):
                 entry = PACKED_ITEMS.get(self._state, move.number)
                 names = dict.fromkeys(entry.items if entry else ())
-                self._count_reads(len(names) // (2 if only else 1))
+                self._count_reads((len(names) + 1) // 2 if only else len(names))
                 packed |= names
                 is_complete = is_complete or (entry is not None and entry.had_none)
         if not is_complete:

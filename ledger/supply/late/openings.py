@@ -102,18 +102,26 @@ def _withdrawn_from(context: EventContext, case: str) -> list[str]:
     return around
 
 
-def picks_from(timeline: Timeline, case: str, levels: int = NESTED_LEVELS_MAX) -> list[Move]:
+def picks_from(timeline: Timeline, case: str) -> list[Move]:
     """Returns the moves that have opened a case by taking items out of it, or out of its cases."""
-    picks = []
-    for start, end in _stays(timeline, case, 0) if levels else ():
-        for item, move in _exits(timeline, case, start.at_ms, end) or ():
-            # An inner case may have been opened only for a quantity.
-            is_real = not move.is_guess or any(
-                it.number == move.number for it in picks_from(timeline, item, levels - 1)
-            )
-            if is_real and _is_pick(timeline, case, move):
-                picks.append(move)
-    return picks
+    return [
+        move
+        for start, end in _stays(timeline, case, 0)
+        for item, move in _exits(timeline, case, start.at_ms, end) or ()
+        if _is_pick(timeline, case, move) and _took_item(timeline, item, move, NESTED_LEVELS_MAX)
+    ]
+
+
+def _took_item(timeline: Timeline, item: str, move: Move, levels: int) -> bool:
+    """Returns False if `move` has opened `item` only for a quantity. It follows that move alone,
+    because searching each level's whole history would take exponential time."""
+    if not (move.is_guess and levels):
+        return not move.is_guess
+    exits = _exits(timeline, item, move.at_ms - 1, None) or ()
+    return any(
+        it.number == move.number and _took_item(timeline, inner, it, levels - 1)
+        for inner, it in exits
+    )
 
 
 def _stays(timeline: Timeline, case: str, since_ms: int) -> Iterator[tuple[Move, Move | None]]:

@@ -222,3 +222,29 @@ def test_a_full_pallets_packing_can_follow_its_picks(chain: SupplyHarness, count
     assert chain.pack(maker, "urn:truck", *cases, heavy=True, event_time_ms=at_ms + 5) == OK
     # The search for picks ends early if there are too many.
     assert sum(not chain.custody(it).containers for it in cases) >= (80 if count == 1 else 40)
+
+
+def test_repacking_nested_cases_does_not_multiply_the_search_for_picks() -> None:
+    def play(rounds: int) -> None:
+        chain, maker, member = SupplyHarness(), "manufacturer", "hospital"
+        cases = [f"urn:case:{it}" for it in range(7)]
+        packs = [pack(f"p{it}") for it in range(rounds)]
+        clock = iter(range(chain.timestamp_ms - 900, chain.timestamp_ms))
+        bags = quantities((lot(), 3, 0, ""))
+        assert chain.commission(maker, *packs, quantities=bags, event_time_ms=0) == OK
+        assert chain.pack(maker, cases[0], quantities=ONE, event_time_ms=next(clock)) == OK
+        for each in (*packs, None):
+            assert not each or chain.pack(maker, cases[0], each, event_time_ms=next(clock)) == OK
+            for inner, outer in pairwise(cases):
+                assert chain.pack(maker, outer, inner, event_time_ms=next(clock)) == OK
+            assert not each or chain.ship(maker, None, each, event_time_ms=next(clock)) == OK
+        assert chain.ship(maker, member, cases[-1], event_time_ms=next(clock)) == OK
+        sent_ms, received_ms = next(clock), next(clock)
+        assert chain.dispense(member, quantities=ONE, event_time_ms=next(clock)) == OK
+        assert not chain.custody(cases[0]).containers
+        assert chain.ship(maker, member, quantities=ONE, event_time_ms=sent_ms, heavy=True) == OK
+        assert chain.receive(member, quantities=ONE, event_time_ms=received_ms, heavy=True) == OK
+        assert chain.custody(cases[0]).containers == tuple(cases[1:])
+
+    few, many = (count_calls(partial(play, it))[1] for it in (3, 6))
+    assert many < 4 * few
