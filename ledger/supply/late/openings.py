@@ -30,16 +30,14 @@ def cases_of(context: EventContext) -> list[str]:
     timeline, action, at_ms = context.timeline, context.action, context.at_ms
     named = list(context.named()) if action.binding and not action.vouched else []
     cases = [it for item in context.unsettled for it in timeline.locate(item, at_ms - 1)[1]]
-    cases += (it for it in context.unsettled if timeline.openings(it, at_ms))
     # Goods may have left a case before its packing arrived.
     moved = (*context.unsettled, *(named if context.rule.effect == "pack" else ()))
     cases += (it for it in moved if context.container(it).ahead_ms > at_ms)
     if context.rule.effect == "pack":  # An emptied case does not note later picks.
         cases += (it for it in context.passed if context.container(it).generation)
     if (number := _reversed(context)) and context.rule.effect != "observe":
-        for case in dict.fromkeys(
-            it for item in named for it in _picked_from(context, item, number)
-        ):
+        picked = (IMPLIED.get(context.state, number, it) for it in named)
+        for case in dict.fromkeys(it.packed.container for it in picked if it and it.packed):
             is_opened = REMARK.get(context.state, number, case) == RemarkEntry("unnamed")
             cases += (case, *(timeline.locate(case, at_ms)[1] if is_opened else ()))
     return list(dict.fromkeys(cases))
@@ -49,18 +47,6 @@ def _reversed(context: EventContext) -> int | None:
     """Returns the number of the event that the stored one reverses, if any."""
     event = EVENT.get(context.state, context.number) if context.action.declares_error else None
     return event.error if event else None
-
-
-def _picked_from(context: EventContext, item: str, number: int) -> list[str]:
-    """Returns the containers that event `number` may have taken an item from."""
-    if (was := IMPLIED.get(context.state, number, item)) and was.packed:
-        return [was.packed.container]
-    entry = ITEM.get(context.state, item)
-    # A large event has too many items to read all their histories.
-    if entry and any(number < it < context.number for it in entry.history.events):
-        is_in_reach = context.timeline.reads <= _READS_MAX // 2
-        return context.timeline.locate(item, context.at_ms - 1)[1] if is_in_reach else []
-    return [entry.packed.container] if entry and entry.packed else []
 
 
 def correct_openings(context: EventContext, case: str) -> list[str]:

@@ -207,6 +207,27 @@ def test_putting_a_quantity_back_does_not_undo_a_pick(chain: SupplyHarness) -> N
     assert Timeline(decoded(chain.state)).openings(case, 0)
 
 
+@pytest.mark.parametrize("is_picked", [False, True])
+def test_a_tote_stays_off_its_pallet_for_a_pick_from_its_case(
+    chain: SupplyHarness, is_picked: bool
+) -> None:
+    maker, member, at_ms = "manufacturer", "hospital", chain.timestamp_ms - 900
+    bag, bags = (quantities((lot("B"), it, 0, "")) for it in (1, 3))
+    assert chain.commission(maker, *map(pack, PACKS), event_time_ms=0).ok
+    assert chain.commission(maker, lot=None, quantities=bags, event_time_ms=0).ok
+    assert chain.pack(maker, "urn:K", pack("a"), pack("b"), quantities=bag, event_time_ms=at_ms).ok
+    assert chain.pack(maker, "urn:L", "urn:K", event_time_ms=at_ms + 1).ok
+    assert chain.pack(maker, "urn:P", "urn:L", pack("c"), event_time_ms=at_ms + 2).ok
+    assert chain.ship(maker, member, "urn:P", event_time_ms=at_ms + 3).ok
+    assert chain.receive(member, "urn:P", event_time_ms=at_ms + 6).ok
+    assert not is_picked or chain.dispense(member, pack("a"), event_time_ms=at_ms + 7).ok
+    assert chain.dispense(member, quantities=bag, event_time_ms=at_ms + 8).ok
+    assert chain.ship(member, "wholesaler", "urn:P", event_time_ms=at_ms + 9).ok
+    assert chain.ship(maker, member, quantities=bag, event_time_ms=at_ms + 4).ok
+    assert chain.receive(member, quantities=bag, event_time_ms=at_ms + 5).ok
+    assert chain.custody("urn:L").containers == (() if is_picked else ("urn:P",))
+
+
 @pytest.mark.parametrize("order", [(0, 2, 1), (2, 0, 1), (0, 2, 1, 3), (2, 0, 1, 3)])
 def test_a_case_joins_its_pallet_if_an_early_pick_is_reversed(order: tuple[int, ...]) -> None:
     lines = ["M packing K a b", "M packing P K c", "M destroying a", "M shipping P outside"]
