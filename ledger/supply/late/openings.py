@@ -30,6 +30,7 @@ def cases_of(context: EventContext) -> list[str]:
     timeline, action, at_ms = context.timeline, context.action, context.at_ms
     named = list(context.named()) if action.binding and not action.vouched else []
     cases = [it for item in context.unsettled for it in timeline.locate(item, at_ms - 1)[1]]
+    cases += (it for it in context.unsettled if timeline.openings(it, at_ms))
     # Goods may have left a case before its packing arrived.
     moved = (*context.unsettled, *(named if context.rule.effect == "pack" else ()))
     cases += (it for it in moved if context.container(it).ahead_ms > at_ms)
