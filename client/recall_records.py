@@ -1,14 +1,20 @@
 """The endpoint that finds a recall's patients in medical records. Only a gateway serves it."""
 
-from typing import Final, Literal
+from typing import Annotated, Final, Literal
 
-from chain.types import Milliseconds, PrincipalId, Unsigned
+from msgspec import Meta
+
+from chain.types import HEX, Milliseconds, PrincipalId, Unsigned
 from client.endpoints import Endpoint
 from client.redacted import Redacted
 
 RecordCaution = Literal["product_unknown", "lot_unknown", "serial_unknown", "partly_indexed"]
 RecordGap = Literal["behind", "predecessor", "rejected", "undecrypted", "unindexed"]
 REJECTED_MAX: Final = 1_000
+MESSAGE_ID_BYTES: Final = 8
+MessageId = Annotated[
+    bytes, Meta(min_length=MESSAGE_ID_BYTES, max_length=MESSAGE_ID_BYTES, extra=HEX)
+]
 
 
 class AffectedRecord(Redacted, frozen=True):
@@ -39,12 +45,17 @@ class AffectedPatient(Redacted, frozen=True):
 
 
 class RejectedMessage(Redacted, frozen=True):
-    """A rejected HL7 v2 message that may name recalled goods. Its `sender` and `control_id`
-    (MSH-10) are empty if the gateway has lost its database since."""
+    """An HL7 v2 message or FHIR write that was not stored, and may name recalled goods.
 
+    For HL7 v2, `sender` is the sender's name and `label` is the control ID (MSH-10). For FHIR, they
+    are the caller's principal ID and a resource type. Both are empty if the gateway has lost its
+    database since.
+    """
+
+    id: MessageId
     time_ms: Milliseconds
     sender: str
-    control_id: str
+    label: str
 
 
 class AffectedPatients(Redacted, frozen=True):

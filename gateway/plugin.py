@@ -127,7 +127,6 @@ def extension_of(gateway: Gateway) -> Extension:
         app[app_keys.CHAIN] = gateway.chain
         app[app_keys.RESOURCES] = gateway.resources
         app[app_keys.FAILURES] = gateway.failures
-        app[app_keys.REJECTED] = gateway.rejected_messages
         app[app_keys.EXPORTS] = gateway.exports
         app[app_keys.REPAIRS] = gateway.repairs
         app[app_keys.IDENTITY_FEEDS] = gateway.identity_feeds

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from chain.document import to_document
 from chain.errors import InvalidMessage
 from cli.arguments import EXISTING_FILE, hex_id
-from cli.output import format_time, one_line, table
+from cli.output import format_time, one_line, print_document, table
 from cli.session import Session, member_command
 from cli.supply.formatting import format_amount, format_totals, print_goods
 from client import endpoints
@@ -34,7 +34,7 @@ from client.errors import ApiError, NotARecipient, Tampered
 from client.files import read_bounded
 from client.models.supply import Dispensing
 from client.reading import RecordReader
-from client.recall_records import RECALL_RECORDS, REJECTED_MAX, RejectedMessage
+from client.recall_records import MESSAGE_ID_BYTES, RECALL_RECORDS, REJECTED_MAX, RejectedMessage
 from ledger.schema.goods import EventEntry
 from ledger.supply.events.steps import ADMINISTERING, PARTIALLY_DISPENSED
 from ledger.supply.naming import ANY_GOODS
@@ -61,7 +61,7 @@ GAPS: Final = {
     "behind": "this node is cut off, catching up or still capturing events; try again later",
     "inherited": "a former member also dispensed the goods; run `medlock supply recall patients`",
     "predecessor": "a former member's records were not searched; search the systems you took over",
-    "rejected": "rejected HL7 v2 messages may name the goods; look up their patients at the sender",
+    "rejected": "messages that were not stored may name the goods; search the sending systems",
     "undecrypted": "some records cannot be decrypted; search the systems that sent them",
     "unindexed": "some records failed to be indexed; see `medlock status`",
 }
@@ -209,6 +209,21 @@ async def _recorded(
     return found, [to_document(each) for each in rejected], gaps
 
 
+@click.command()
+@click.argument("messages", type=hex_id(MESSAGE_ID_BYTES), nargs=-1, required=True)
+@member_command
+async def dismiss(session: Session, messages: tuple[bytes, ...]) -> None:
+    """Stop all recalls from listing rejected HL7 v2 messages or FHIR writes.
+
+    MESSAGES are IDs that `medlock supply recall patients` prints. Dismiss a message only if its
+    correction has been stored, or if no patient received any of its goods.
+    """
+    ids = [each.hex() for each in dict.fromkeys(messages)]
+    for each in ids:
+        await session.api.post_json(f"/v1/rejected-messages/{each}/dismiss")
+    print_document({"dismissed": ids}, f"dismissed {len(ids)} message(s)")
+
+
 def read_patients(file: Path) -> tuple[str, ...]:
     """Reads patient identifiers, one per line. Raises `MalformedFile` if empty or not UTF-8."""
     raw = read_bounded(file, PATIENTS_BYTES_MAX)
@@ -327,11 +342,11 @@ def _text(result: dict[str, Any]) -> str:
     head += format_gaps(result["gaps"])
     for each in result["rejected"]:
         name = (
-            one_line(f"{each['control_id']} from {each['sender']}")
+            one_line(f"{each['label']} from {each['sender']}")
             if each["sender"]
             else "of an unknown sender"
         )
-        head += f"\n  message {name}, rejected at {format_time(each['time_ms'])}"
+        head += f"\n  {each['id']}: message {name}, received at {format_time(each['time_ms'])}"
     unknown = len({each["event"] for each in given if each["patient"] is None})
     lost = f"; the patients of {unknown} events are unknown" if unknown else ""
     if any(each["why"] == _NO_MATCH and "no_patient" not in each["cautions"] for each in given):

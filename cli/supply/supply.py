@@ -4,7 +4,7 @@ import click
 
 from cli.supply.capture import capture, waiting
 from cli.supply.customers import customers
-from cli.supply.patients import patients
+from cli.supply.patients import dismiss, patients
 from cli.supply.quality import claim, excursion, quarantine, recall, suspect, verification
 from cli.supply.reads import alerts, locate, trace, verify
 from cli.supply.registers import lot, party, product
@@ -20,4 +20,5 @@ supply = click.Group(
 for _command in (shipment, quarantine, excursion, suspect, verification, lot, stock, count, notice):
     supply.add_command(_command)
 recall.add_command(patients)
+recall.add_command(dismiss)
 recall.add_command(customers)

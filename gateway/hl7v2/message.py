@@ -6,6 +6,7 @@ escape. Positions start at 1, as in the standard.
 
 import codecs
 import dataclasses
+import json
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -226,7 +227,9 @@ def read_header(data: bytes) -> Segment:
     Each byte is read as one character (Latin-1), so that it can be echoed. If `data` does not start
     with a header, all fields are empty.
     """
-    start = data[:HEADER_BYTES_MAX].removeprefix(codecs.BOM_UTF8).lstrip().decode("latin-1")
+    start = (
+        _narrowed(data[:HEADER_BYTES_MAX]).removeprefix(codecs.BOM_UTF8).lstrip().decode("latin-1")
+    )
     if found := _HEADER.match(start):
         # Some senders double the backslash. A fifth encoding character only marks truncation.
         delimiters = found[1] + found[2].replace("\\\\", "\\")[:4]
@@ -275,12 +278,20 @@ def salvage(data: bytes, charset: str) -> Iterator[Segment]:
     codec = CHARSETS.get((header.value(18) or charset).upper(), "latin-1")
     encoding = Encoding(header.encoding.delimiters, codec)
     separator = re.escape(encoding.field)
-    content = re.sub(rf"[\r\n]{{1,2}}ADD{separator}", "", data.decode(codec, "replace"))
+    content = re.sub(rf"[\r\n]{{1,2}}ADD{separator}", "", _narrowed(data).decode(codec, "replace"))
     # Any other line break may be inside a field, and must not shift the fields after it.
-    start = rf"[ \t]{{0,80}}{_SEGMENT_NAME.pattern}{separator}"
+    start = rf"[ \t]{{0,80}}(?:{_SEGMENT_NAME.pattern}|(?i:{_MAPPED}|RXG)){separator}"
     for line in re.finditer(rf"(?ms)(?:^|(?<=\r)){start}.*?(?=[\r\n]{start}|\Z)", content):
         fields = line[0].strip().split(encoding.field, _FIELDS_MAX)
-        yield Segment(fields[0], fields, encoding)
+        yield Segment(fields[0].upper(), fields, encoding)
+
+
+def _narrowed(data: bytes) -> bytes:
+    """Converts UTF-16 and UTF-32 to UTF-8. `parse` rejects both, but recalls must see the goods."""
+    if b"\0" not in data[:4]:
+        return data
+    # Like JSON, a message starts with ASCII characters, whose zero bytes reveal the encoding.
+    return data.decode(json.detect_encoding(data), "replace").encode()
 
 
 def _decoded(data: bytes, codec: str) -> str | None:

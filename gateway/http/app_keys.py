@@ -9,7 +9,6 @@ from gateway.core.chain import Chain
 from gateway.core.failures import Failures
 from gateway.core.index_status import IndexStatus
 from gateway.epcis.service.supply import Supply
-from gateway.index.rejected_messages import RejectedMessages
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.service_keys import ServiceKeys
 from gateway.patients.repairs import PatientRepairs
@@ -23,7 +22,6 @@ from gateway.signin.staff_names import StaffNames
 CHAIN: Final = web.AppKey[Chain]("chain")
 RESOURCES: Final = web.AppKey[ResourceStore]("resources")
 FAILURES: Final = web.AppKey[Failures]("failures")
-REJECTED: Final = web.AppKey[RejectedMessages]("rejected")
 EXPORTS: Final = web.AppKey[Exports]("exports")
 REPAIRS: Final = web.AppKey[PatientRepairs]("repairs")
 IDENTITY_FEEDS: Final = web.AppKey[set[bytes]]("identity_feeds")

@@ -14,9 +14,15 @@ from client.dispensing import patients_of, tag_keys
 from client.errors import NotARecipient, Tampered
 from client.models.paging import RecallPage
 from client.models.supply import Dispensing
-from client.recall_records import RECALL_RECORDS, AffectedPatients, RecordGap
+from client.recall_records import (
+    MESSAGE_ID_BYTES,
+    RECALL_RECORDS,
+    AffectedPatients,
+    MessageId,
+    RecordGap,
+)
 from client.redacted import Redacted
-from gateway.http.app_keys import CHAIN, FAILURES, REJECTED, RESOURCES, SUPPLY
+from gateway.http.app_keys import CHAIN, FAILURES, RESOURCES, SUPPLY
 from gateway.http.records import NoteDocument
 from gateway.index.search.tables import CURSOR
 from gateway.records.permissions import Requester
@@ -37,7 +43,7 @@ from node.api.routes.supply import (
 from node.api.server.bodies import parse_json, read_bounded
 from node.api.server.calls import JSON, Call
 from node.api.server.paging import or_404, read_state, with_product_names
-from node.api.server.parameters import matching, named, number
+from node.api.server.parameters import identifier, matching, named, number
 from node.api.server.problems import not_found
 from node.api.server.routing import Media, Router, responds_with
 from storage.errors import AttachmentErased
@@ -68,6 +74,12 @@ class MatchDocument(Redacted, frozen=True):
     dispensing: Dispensing
     patient: str | None
     readable: bool
+
+
+class Dismissal(Redacted, frozen=True):
+    """The ID of a rejected message that recalls no longer list."""
+
+    dismissed: MessageId
 
 
 # The response identifies patients, so the supply chain query scope is not enough.
@@ -138,7 +150,6 @@ async def find_recall_records(call: Call) -> AffectedPatients:
     gaps: list[RecordGap] = [*event_gaps(call, app[CHAIN].member)]
     page = await affected_patients(
         Context(app[RESOURCES], caller),
-        app[REJECTED],
         recall,
         app[SUPPLY].products.key,
         call.arguments["limit"],
@@ -153,6 +164,23 @@ async def find_recall_records(call: Call) -> AffectedPatients:
     if await read_state(call, lambda state: predecessors(state, known.member)):
         gaps.append("predecessor")
     return replace(page, gaps=tuple(gaps))
+
+
+@RECALL_ROUTES.route(
+    "POST /v1/rejected-messages/{id}/dismiss",
+    scoped(Scope.NODE_OPERATE),
+    responds_with(Dismissal),
+    identifier("id", MESSAGE_ID_BYTES, "the rejected message's ID"),
+    problems=(404,),
+)
+async def dismiss_rejected_message(call: Call) -> web.Response:
+    """Stops all recalls from listing a rejected HL7 v2 message or FHIR write."""
+    store, message = call.request.app[RESOURCES], call.arguments["id"]
+    await store.index_status.wait_until_current()
+    if not await store.rejected.dismiss([message]):
+        raise not_found("message", "path.id")
+    _LOG.info("%s dismissed message %s", call.authenticated.principal.hex(), message.hex())
+    return call.reply(Dismissal(message))
 
 
 @RECALL_ROUTES.route(

@@ -1,12 +1,14 @@
-"""Remembers which goods the rejected HL7 v2 messages named, so that recalls can point to them.
+"""Remembers which goods were named by the HL7 v2 messages and FHIR writes that were not stored, so
+that recalls can point to them. Both are called rejected messages here.
 
 Nothing about the patient is kept, because the message may have been rejected for naming the wrong
 one. Each search term is a keyed hash in a `gateway.mark`, so it outlives the database.
 """
 
 import hmac
-from collections.abc import Collection, Iterable
-from typing import Final
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping
+from typing import Final, NamedTuple
 
 from client.recall_records import RejectedMessage
 from gateway.core.chain import Chain
@@ -14,9 +16,11 @@ from gateway.core.follower import FollowedBlock
 from gateway.core.marks import VALUE_BYTES, Marks
 from gateway.database import Primary
 from gateway.database.encrypted_map import EncryptedMap
+from gateway.fhir.search.parameters import USED_IDENTIFIER
 from gateway.index.cleared_recalls import MATCH_ANY, ClearedRecalls
 from gateway.index.record_index import BATCH_RECORDS_MAX
 from gateway.keys.vault import Vault
+from ledger.ids import SUFFIX_BYTES
 
 SCHEMA: Final = Primary(
     "rejected",
@@ -28,7 +32,28 @@ SCHEMA: Final = Primary(
 )
 _HALF: Final = VALUE_BYTES // 2
 """A mark has the start of a term's hash, followed by the start of its message's hash."""
+_DISMISSED: Final = bytes(_HALF)
+"""Replaces the term in a mark that takes its message off the list."""
 Terms = Collection[tuple[str, str]]
+
+
+class Note(NamedTuple):
+    """What is kept of a message. `sender` and `label` are those of a `RejectedMessage`."""
+
+    sender: str
+    label: str
+    terms: set[tuple[str, str]]
+
+
+def record_term(record: bytes) -> tuple[str, str]:
+    """Returns the term of a reference to a drug or device. It uses only the end of the record's ID,
+    which a client-assigned id determines even before the record exists."""
+    return "_id", record[-SUFFIX_BYTES:].hex()
+
+
+def identifier_term(value: str) -> tuple[str, str]:
+    """Returns the term of a reference to a drug or device by its identifier."""
+    return USED_IDENTIFIER, value
 
 
 class RejectedMessages:
@@ -40,37 +65,84 @@ class RejectedMessages:
         self._labels = EncryptedMap(self._database, "rejected")
         self._key = vault.derive_for_ids(b"reject terms")
         self.marks = Marks(chain, vault.derive_for_ids(b"reject marks"))
-        self._may_exist = True
-        """Spares accepted messages a query. Only `follow` uses it, which runs once at a time."""
+        self._may_exist: bool | None = None
 
-    async def add(self, digest: bytes, sender: str, control_id: str, terms: Terms) -> None:
-        """Commits the `terms` of the message with the hash `digest`, unless it is a repeat. Raises
+    def hash_of(self, data: bytes) -> bytes:
+        return hmac.digest(self._key, data, "sha256")[:_HALF]
+
+    async def may_exist(self) -> bool:
+        """Returns False if no message is listed, which spares accepted ones all further work."""
+        if self._may_exist is None:
+            self._may_exist = await self._chain.in_thread(self.exist) or bool(self._may_exist)
+        return self._may_exist
+
+    async def add(self, notes: Mapping[bytes, Note]) -> None:
+        """Commits the terms of each message that is not a repeat. The keys are the messages' keyed
+        hashes. Raises the errors of `Chain.send`."""
+        new = {digest[:_HALF]: note for digest, note in notes.items()}
+
+        def values() -> list[bytes]:
+            missing = (it for it in new if self._labels.get(it) is None)
+            return [self._hash(term) + it for it in missing for term in new[it].terms]
+
+        def store_labels() -> None:
+            with self._database.writing():
+                for message, note in new.items():
+                    self._labels.put(message, f"{note.sender} {note.label}".encode())
+
+        if new and (found := await self._chain.in_thread(values)):
+            self._may_exist = True
+            await self._commit(found)
+            await self._chain.in_thread(store_labels)
+
+    async def dismiss(self, messages: Collection[bytes]) -> int:
+        """Takes the messages with these IDs off the list, and returns how many were on it. Raises
         the errors of `Chain.send`."""
-        chain, message = self._chain, digest[:_HALF]
-        if await chain.in_thread(lambda: self._labels.get(message)) is None:
-            fitting = terms if len(terms) <= chain.parameters().actions_max else MATCH_ANY
-            await chain.commit_actions(*(self.marks.of(self._hash(it) + message) for it in fitting))
-            label = f"{sender} {control_id}".encode()
-            await chain.in_thread(lambda: self._labels.put(message, label))
+        listed = await self._chain.in_thread(lambda: self._listed(messages)) if messages else []
+
+        def remove_labels() -> None:
+            with self._database.writing():
+                for each in listed:
+                    self._labels.remove(each)
+
+        if listed:
+            await self._commit([_DISMISSED + each for each in listed])
+            # Until `follow` runs, another rejection would otherwise look like a repeat.
+            await self._chain.in_thread(remove_labels)
+        return len(listed)
+
+    async def _commit(self, values: list[bytes]) -> None:
+        size = self._chain.parameters().actions_max
+        for start in range(0, len(values), size):
+            await self._chain.commit_actions(*map(self.marks.of, values[start : start + size]))
 
     def follow(self, block: FollowedBlock, accepted: Iterable[bytes]) -> None:
-        """Stores the terms in `block`, and forgets the messages whose hashes it has `accepted`."""
-        if new := [
-            (it[:_HALF], it[_HALF:], block.timestamp_ms) for it in self.marks.values_in(block)
-        ]:
+        """Applies the marks in `block`, and forgets the messages whose hashes it has `accepted`."""
+        if marks := [(it[:_HALF], it[_HALF:]) for it in self.marks.values_in(block)]:
             self._may_exist = True
+            insert = "INSERT INTO rejected_goods (term, message, time_ms) VALUES (?, ?, ?)"
+            insert += " ON CONFLICT DO NOTHING"
             with self._database.writing() as rows:
-                insert = "INSERT INTO rejected_goods (term, message, time_ms) VALUES (?, ?, ?)"
-                rows.many(f"{insert} ON CONFLICT DO NOTHING", new)
+                for term, message in marks:
+                    if term == _DISMISSED:
+                        self._remove([message])
+                    else:
+                        rows.run(insert, (term, message, block.timestamp_ms))
             self._cleared.forget()
-        self._may_exist = self._may_exist and self.exist()
-        for message in (each[:_HALF] for each in accepted if self._may_exist):
-            with self._database.reading() as rows:
-                is_noted = rows.one("SELECT 1 FROM rejected_goods WHERE message = ?", (message,))
-            if is_noted:
-                with self._database.writing() as rows:
-                    rows.run("DELETE FROM rejected_goods WHERE message = ?", (message,))
-                    self._labels.remove(message)
+        if self._may_exist is not False and (listed := self._listed(it[:_HALF] for it in accepted)):
+            self._remove(listed)
+
+    def _listed(self, messages: Iterable[bytes]) -> list[bytes]:
+        # A new message may have only its label, and after a rebuild, only its rows.
+        select = "SELECT 1 FROM rejected_goods WHERE message = ? LIMIT 1"
+        with self._database.reading() as rows:
+            return [it for it in messages if rows.one(select, (it,)) or self._labels.get(it)]
+
+    def _remove(self, messages: list[bytes]) -> None:
+        with self._database.writing() as rows:
+            for each in messages:
+                rows.run("DELETE FROM rejected_goods WHERE message = ?", (each,))
+                self._labels.remove(each)
 
     def exist(self) -> bool:
         with self._database.reading() as rows:
@@ -79,19 +151,19 @@ class RejectedMessages:
     def newest(self, terms: Terms, limit: int) -> list[RejectedMessage]:
         """Returns up to `limit` messages that may have one of `terms`, newest first."""
         hashes = [self._hash(it) for it in (*terms, *MATCH_ANY)] if self.exist() else []
-        select = "SELECT DISTINCT time_ms, message FROM rejected_goods WHERE term IN ({})"
-        select += " ORDER BY time_ms DESC LIMIT ?"
-        found = set[tuple[int, bytes]]()
+        select = "SELECT message, max(time_ms) FROM rejected_goods WHERE term IN ({})"
+        select += " GROUP BY message ORDER BY 2 DESC LIMIT ?"
+        found = Counter[bytes]()
         with self._database.reading() as rows:
             for start in range(0, len(hashes), BATCH_RECORDS_MAX):
                 part = hashes[start : start + BATCH_RECORDS_MAX]
                 query = select.format(", ".join("?" * len(part)))
-                found.update((time_ms, it) for time_ms, it in rows.all(query, (*part, limit)))
-            return [self._described(*each) for each in sorted(found, reverse=True)[:limit]]
+                found |= Counter(dict(rows.all(query, (*part, limit))))
+            return [self._described(*each) for each in found.most_common(limit)]
 
-    def _described(self, time_ms: int, message: bytes) -> RejectedMessage:
-        sender, _, control_id = (self._labels.get(message) or b"").decode().partition(" ")
-        return RejectedMessage(time_ms, sender, control_id)
+    def _described(self, message: bytes, time_ms: int) -> RejectedMessage:
+        sender, _, label = (self._labels.get(message) or b"").decode().partition(" ")
+        return RejectedMessage(message, time_ms, sender, label)
 
     def _hash(self, term: tuple[str, str]) -> bytes:
-        return hmac.digest(self._key, ascii(term).encode(), "sha256")[:_HALF]
+        return self.hash_of(ascii(term).encode())

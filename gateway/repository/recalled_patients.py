@@ -23,7 +23,7 @@ from gateway.fhir.search.parameters import WITHOUT_GTIN
 from gateway.fhir.supported import DRUG_TYPES, USING_TYPES
 from gateway.index.cleared_recalls import ClearedRecalls, Input
 from gateway.index.record_index import RecordIndex
-from gateway.index.rejected_messages import RejectedMessages, Terms
+from gateway.index.rejected_messages import RejectedMessages, Terms, identifier_term, record_term
 from gateway.records.reading import Opened
 from gateway.repository.context import Context
 from gateway.repository.recalled_goods import Cautions, RecalledGoods, Serials
@@ -68,7 +68,6 @@ class _Person(NamedTuple):
 
 async def affected_patients(
     context: Context,
-    rejected: RejectedMessages,
     recall: bytes,
     key_of: Callable[[str], bytes | None],
     limit: int,
@@ -95,7 +94,7 @@ async def affected_patients(
             tuple(each for each in rows if each.records),
             sum(match.record not in opened for each in page for match in each.matches),
             page[-1].place if len(people) > limit else None,
-            rejected=() if after else tuple(rejected.newest(terms, REJECTED_MAX)),
+            rejected=() if after else tuple(context.store.rejected.newest(terms, REJECTED_MAX)),
         )
 
     return await context.in_thread(build)
@@ -131,10 +130,11 @@ def recall_alerts(  # noqa: PLR0913 - the gateway binds all but two
     def newest_ms(goods: RecalledGoods, inputs: set[Input]) -> int | None:
         """Returns None if nothing has the terms of `goods`, which it adds to `inputs`."""
         inputs |= (terms := set(goods.terms(serials())))
-        noted = [it.time_ms for it in rejected.newest(terms, 1)] if rejected else []
-        if not (candidates := list(index.with_goods(terms))) and not noted:
+        candidates = list(index.with_goods(terms))
+        found, references = _matches(index, plain, goods, candidates)
+        noted = [it.time_ms for it in rejected.newest(terms | references, 1)] if rejected else []
+        if not candidates and not noted:
             return -1 if goods.lacks_key else None  # A damaged key is repaired without a block.
-        found = _matches(index, plain, goods, candidates)
         own = (it for it in found if not queries.organization_of_owner(plain, owner_of(it.record)))
         return max((*noted, *(it.changed_ms for it in own)), default=-1)
 
@@ -176,7 +176,8 @@ def _people(
             recalled.add_kits(kits)
         terms = set(recalled.terms(_serials(store.record_index)))
         candidates = store.record_index.with_goods(terms)
-        for match in _matches(store.record_index, state, recalled, candidates):
+        found, references = _matches(store.record_index, state, recalled, candidates)
+        for match in found:
             if queries.organization_of_owner(state, owner := owner_of(match.record)) is None:
                 by_ids[person_of(state, owner).merged(owner)].append(match)
     # A page token must not reveal a patient whose records the caller may not read.
@@ -187,7 +188,7 @@ def _people(
         ids = places[place]
         patients = store.record_index.own_of_type(ids, "Patient")
         people.append(_Person(place, ids, patients, by_ids[ids]))
-    return people, terms
+    return people, terms | references
 
 
 def _serials(index: RecordIndex) -> Serials:
@@ -200,9 +201,10 @@ def _matches(
     state: StateReader,
     recalled: RecalledGoods,
     candidates: Iterable[tuple[bytes, Entry]],
-) -> list[_Match]:
-    """Returns the records that say that recalled goods were used, each with its surest match.
-    `candidates` are those that have the goods' terms."""
+) -> tuple[list[_Match], set[tuple[str, str]]]:
+    """Returns the records that say that recalled goods were used, each with its surest match, and
+    the terms of the rejected messages that refer to those drugs and devices.
+    `candidates` are the records that have the goods' terms."""
     cautions_of = cache(lambda goods: list(recalled.matches(goods)))
     pending: list[tuple[_Match, Entry]] = []
     for record, entry in candidates:
@@ -217,7 +219,7 @@ def _matches(
         pending += [(_Match(record, entry.type, *each), entry) for each in stated]
     # The stack reaches every record from its surest match first.
     pending.sort(key=lambda each: -len(each[0].cautions))
-    found, seen = [], set()
+    found, seen, references = [], set(), set[tuple[str, str]]()
     while pending:
         match, entry = pending.pop()
         if match.record in seen:
@@ -227,6 +229,8 @@ def _matches(
             match = match._replace(changed_ms=max(match.changed_ms, stored.timestamp_ms))
         is_drug, uses = entry.type in DRUG_TYPES, []
         if is_drug or entry.type == "Device":
+            references.add(record_term(match.record))
+            references.update(identifier_term(it) for _, it in entry.tokens.get("identifier", ()))
             users = index.referring_to(match.record)
             uses = [(match.used_by(it, use), use) for it, use in users if use.type in USING_TYPES]
             pending += uses
@@ -236,7 +240,7 @@ def _matches(
         is_given = _NOT_GIVEN.isdisjoint(code for _, code in entry.tokens.get("status", ()))
         if is_given and not (is_drug and uses):
             found.append(match)
-    return sorted(found)
+    return sorted(found), references
 
 
 def _is_stated(goods: Goods, entry: Entry) -> bool:

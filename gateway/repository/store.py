@@ -14,6 +14,7 @@ from gateway.core.turns import Claims
 from gateway.fhir.categories import CategoryRules
 from gateway.index.outside_names import OutsideNames
 from gateway.index.record_index import RecordIndex
+from gateway.index.rejected_messages import RejectedMessages
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.patients.known_patients import KnownPatients
@@ -51,6 +52,7 @@ class ResourceStore:
     names: OutsideNames
     known_patients: KnownPatients
     record_index: RecordIndex
+    rejected: RejectedMessages
     index_status: IndexStatus
     search_executor: FairExecutor
     time_zone: tzinfo

@@ -115,6 +115,14 @@ def recall_tokens(goods: Collection[Goods]) -> dict[str, set[Token]]:
     }
 
 
+def recall_terms_of(resource_type: str, resource: dict[str, Value]) -> set[tuple[str, str]]:
+    """Returns the (search parameter, code) pairs by which recalls would find a stored resource."""
+    (found := _Extraction(VALUES_MAX, UTC)).take_goods(resource_type, resource)
+    names = (*recall_tokens(()), HAS_GOODS, USED_IDENTIFIER) if found.tokens else ()
+    terms = {(name, code) for name in names for _, code in found.tokens.get(name, ())}
+    return terms - {(HAS_GOODS, "some")}
+
+
 class Extractor:
     """Builds the index entries of one batch, reading an element only once if it repeats. It holds
     plaintext, so it must not outlive the batch. Dates without a time are interpreted in `zone`."""
@@ -135,6 +143,7 @@ class Extractor:
                 self._part(known_type, names, {each: resource[each] for each in fields}, values_max)
                 for fields, names in groups.items()
             )
+            whole.take_goods(known_type, resource)
             whole.take_special(known_type, resource)
             entry = whole.entry(resource_type, resource)
             if len(ENTRY.encode(entry)) <= ENTRY_BYTES_MAX:
@@ -195,8 +204,8 @@ class _Extraction:
             self.bare += part.bare
             self.cut += part.cut
 
-    def take_special(self, resource_type: str, resource: dict[str, Value]) -> None:
-        """Collects a Binary's security context, goods, and the values of composite parameters."""
+    def take_goods(self, resource_type: str, resource: dict[str, Value]) -> None:
+        """Collects the goods that a resource of this type can say were used."""
         # Most resources are Observations, which can name goods only in a few elements.
         is_measurement = resource_type == "Observation" and _MAY_NAME_GOODS.isdisjoint(resource)
         if is_measurement and "component" in resource:
@@ -204,9 +213,12 @@ class _Extraction:
             is_measurement = all(_MAY_NAME_GOODS.isdisjoint(each) for _, each in parts)
         if resource_type in GOODS_TYPES:
             if not is_measurement or goods_used(resource):
-                self._take_goods(resource)
+                self._take_stated(resource)
         elif "contained" in resource and "intent" not in resource:  # Orders have an intent.
-            self._take_goods({"contained": resource["contained"]})
+            self._take_stated({"contained": resource["contained"]})
+
+    def take_special(self, resource_type: str, resource: dict[str, Value]) -> None:
+        """Collects a Binary's security context, and the values of composite parameters."""
         if resource_type == "Binary":
             self._take(
                 Parameter(SECURITY_CONTEXT, "reference", (Path((SECURITY_CONTEXT,)),)), resource
@@ -233,7 +245,7 @@ class _Extraction:
             self.goods,
         )
 
-    def _take_goods(self, resource: dict[str, Value]) -> None:
+    def _take_stated(self, resource: dict[str, Value]) -> None:
         used = identifiers_used(resource)
         named = {it for it in used if max(map(len, it)) <= CODE_CHARACTERS_MAX}
         stated = list(islice(goods_in(resource), self.values_max + 1))

@@ -39,6 +39,7 @@ from node.backend import Busy
 
 T = TypeVar("T")
 BASE: Final = "/fhir/R4"
+_BODY: Final = web.RequestKey("fhir_body", bytes)
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,8 +114,14 @@ class RequestContext:
         must be one of `media_types`."""
         if self.entry is not None:
             return await self.in_thread(partial(use, self.entry.resource))
-        raw = await read_bounded(self.request, media_types, DOCUMENT_BYTES_MAX)
+        raw = await self.raw_body(media_types)
         return await self.in_thread(lambda: use(parse(raw)))
+
+    async def raw_body(self, media_types: tuple[str, ...]) -> bytes:
+        """Returns the request's body, which is read only once."""
+        if _BODY not in self.request:
+            self.request[_BODY] = await read_bounded(self.request, media_types, DOCUMENT_BYTES_MAX)
+        return self.request[_BODY]
 
     async def form(self) -> list[tuple[str, str]]:
         """Returns the URL's parameters followed by those of a posted form (FHIR R4 §3.1.0.8.1)."""

@@ -12,6 +12,7 @@ from gateway.http.fhir import binaries, bundles, export, operations, reads, writ
 from gateway.http.fhir.context import BASE, RequestContext, as_handler
 from gateway.http.fhir.negotiation import JSON_TYPES, check_binary_format
 from gateway.http.fhir.read_interactions import READ_INTERACTIONS, ReadInteraction
+from gateway.http.fhir.rejections import noting_rejections
 from node.api.auth.access import PUBLIC, Access, fhir
 from node.api.routes.operations import get_smart_configuration
 from node.api.server.bodies import FORM
@@ -191,7 +192,7 @@ FHIR_ROUTES: Final = (
         "",
         "postBundle",
         "Submit a batch, or a transaction that commits atomically",
-        as_handler(bundles.bundle),
+        as_handler(noting_rejections(bundles.bundle)),
         fhir("", apps=True),
         body=_JSON_BODY,
     ),
@@ -236,7 +237,7 @@ FHIR_ROUTES: Final = (
         "/{type}",
         "createResource",
         "Create a resource, conditionally with If-None-Exist",
-        as_handler(writes.create),
+        as_handler(noting_rejections(writes.create)),
         fhir("c"),
         (_CREATED, _EXISTING),
         _JSON_BODY,
@@ -247,7 +248,7 @@ FHIR_ROUTES: Final = (
             "/{type}/{id}",
             "updateResource",
             "Update or create a resource, or correct a Patient with Medlock-Correction",
-            as_handler(writes.update),
+            as_handler(noting_rejections(writes.update)),
             fhir("u"),
             (_EXISTING, _CREATED, _KEPT),
             _JSON_BODY,
@@ -259,7 +260,7 @@ FHIR_ROUTES: Final = (
             "/{type}/{id}",
             "patchResource",
             "Patch a resource, or correct a Patient with Medlock-Correction",
-            as_handler(writes.patch),
+            as_handler(noting_rejections(writes.patch)),
             fhir("ru"),
             (_EXISTING,),
             _PATCH_BODY,

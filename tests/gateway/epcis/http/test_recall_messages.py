@@ -56,7 +56,7 @@ def misdated(lot: str = "L1") -> bytes:
 
 async def send(ward: Ward, *messages: bytes, application: str = "APP") -> list[str]:
     """Sends messages to the port that a node opens. Returns the code of each acknowledgment."""
-    senders = {ADT.name: replace(ADT, application=application)}
+    senders = {ADT.name: replace(ADT, application=application, ignore=("BAR",))}
     node: Any = SimpleNamespace(
         path=Path(), hl7v2_senders=senders, hl7v2_listen="127.0.0.1:0", development=False
     )
@@ -86,7 +86,7 @@ async def listed(ward: Ward, recall: str) -> list[str]:
     """Returns the control IDs of the rejected messages."""
     page = (await search(ward, recall)).document
     assert page["gaps"] == (["rejected"] if page.get("rejected") else [])
-    return sorted(each["control_id"] for each in page.get("rejected", ()))
+    return sorted(each["label"] for each in page.get("rejected", ()))
 
 
 async def alerts(ward: Ward) -> list[str]:
@@ -113,6 +113,7 @@ MESSAGES = {
     "unix": (misdated().replace(b"\r", b"\n"), "lot"),
     "continued": (vxu(rxa("L\r\nADD|1")), "lot"),
     "indented": (misdated().replace(b"\rRXA|0", b"\r RXA|0"), "lot"),
+    "lowercase": (vxu(rxa()).replace(b"RXA", b"rxa"), "lot"),
     "dispensed": (message("RDS^O13", 1, "PID|1", f"RXD|1|7{'|' * 16}L1"), "lot"),
     "given": (message("RGV^O15", 1, "PID|1", f"RXG|1|||7{'|' * 15}L1"), "lot"),
     "separator": (vxu(rxa(f"{BARCODE}\x1d21S")), "lot pack"),
@@ -120,7 +121,8 @@ MESSAGES = {
     "coded": (vxu(rxa("", "x", drug=f"{PRODUCT}^^GTIN")), "lot pack"),
     "serial": (message("ADT^A08", 1, "PID|1", f"PRT|1{'|' * 19}S"), "lot pack other"),
     "repetitions": (vxu(rxa("L2~" * 101)), "lot pack other"),
-    "flood": (misdated(",".join(map(str, range(600)))), "lot pack other"),
+    "many": (misdated(",".join(f"L{it}" for it in range(600))), "lot"),
+    "flood": (misdated(",".join(map(str, range(6_000)))), "lot pack other"),
     "verbose": (misdated("urn:epc:," * 20_000), "lot pack other"),
     "repeated": (vxu(*[rxa(day="x")] * 2_000), "lot"),
     "competitor": (misdated("L10"), ""),
@@ -144,6 +146,20 @@ async def test_lists_messages_whatever_they_were_rejected_for(market: Market, wa
         assert await listed(ward, await market.recall(scope)) == expected
 
 
+@pytest.mark.parametrize("codec", ["utf-16", "utf-16-be", "utf-32"])
+async def test_lists_a_message_in_a_wide_encoding(ward: Ward, recall: str, codec: str) -> None:
+    assert await send(ward, vxu(rxa()).decode().encode(codec)) == ["AE"]
+    assert await listed(ward, recall) == ["1"]
+
+
+async def test_lists_a_message_that_its_senders_settings_ignore(ward: Ward, recall: str) -> None:
+    height = ward.height
+    assert await send(ward, message("BAR^P01", 1, pid())) == ["AA"]
+    assert ward.height == height
+    assert await send(ward, message("BAR^P01", 1, pid(), rxa())) == ["AA"]
+    assert await listed(ward, recall) == ["1"]
+
+
 async def test_the_command_names_a_rejected_sample(
     market: Market, ward: Ward, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -155,10 +171,16 @@ async def test_the_command_names_a_rejected_sample(
     save_wallets(folder, market.harness, [Person("own", hospital, hospital.gateway.chain.wallet)])
     with settings(folder, hospital.runner.url):
         line = ("supply", "recall", "patients", recall, "--as", "own")
-        result = await asyncio.to_thread(Terminal(capsys).run, *line)
+        result = await asyncio.to_thread(run := Terminal(capsys).run, *line)
+        (found,) = (await search(ward, recall)).document["rejected"]
+        assert found["id"] in result.out
+        dismiss = ("supply", "recall", "dismiss", found["id"], "--as", "own")
+        assert (await asyncio.to_thread(run, *dismiss)).code == 0
+        assert "has not dispensed" in (await asyncio.to_thread(run, *line)).out
+        assert (await asyncio.to_thread(run, *dismiss)).code == 1
     assert "has not dispensed" not in result.out
-    assert "the list may be incomplete: rejected HL7 v2 messages" in result.out
-    assert "message NIST-IZ-AD-2.1_Send_V04_Z22 from admissions, rejected at" in result.out
+    assert "the list may be incomplete: messages that were not stored" in result.out
+    assert "message NIST-IZ-AD-2.1_Send_V04_Z22 from admissions, received at" in result.out
 
 
 @pytest.mark.parametrize("has_records", [False, True])
@@ -219,7 +241,8 @@ async def test_names_no_patient_and_only_to_its_own_staff(ward: Ward, recall: st
     await send(ward, misdated(), adt("A01", 1, pid("2")), merge(2, pid(), "2"))
     accesses, page = ward.accesses, (await search(ward, recall)).document
     assert page["items"] == []
-    assert [set(it) for it in page["rejected"]] == [{"time_ms", "sender", "control_id"}]
+    (found,) = page["rejected"]
+    assert set(found) == {"id", "time_ms", "sender", "label"}
     assert ward.accesses == accesses
     ward.harness.a.staff = {
         **ward.harness.a.staff,

@@ -3,6 +3,7 @@
 import asyncio
 import cProfile
 import itertools
+import json
 from base64 import b64encode
 from datetime import UTC
 from functools import partial
@@ -40,6 +41,7 @@ from tests.cli.member_commands import settings
 from tests.cli.terminal import Terminal
 from tests.gateway.epcis.epcis_client import document
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, B, Market, commissioning
+from tests.gateway.fhir.bundles.importer import Importer
 from tests.gateway.following import paused
 from tests.gateway.hl7v2.feeds import ADT, MRN, merge, message, pid
 from tests.gateway.http.decision_table import Person
@@ -1157,3 +1159,124 @@ async def test_a_lot_in_an_obx_is_new_care_with_each_dose(market: Market) -> Non
         assert len(records) == count
         reply = await market.harness.b.get(f"/{records[0]['reference']}")
         assert reply.document["code"] == {"text": "Goods named in a message"}
+
+
+async def rejected(market: Market, recall: str) -> dict[str, str]:
+    """Returns the label of each rejected write that a recall lists, by its ID."""
+    reply = await market.b.get(f"{market.harness.b.runner.url}/v1/recalls/{recall}/records")
+    assert ("rejected" in reply.document["gaps"]) == bool(reply.document["rejected"])
+    return {each["id"]: each["label"] for each in reply.document["rejected"]}
+
+
+async def dismiss(market: Market, message: str, **request: Any) -> int:
+    path = f"{market.harness.b.runner.url}/v1/rejected-messages/{message}/dismiss"
+    return (await market.harness.b.ask("POST", path, **{"who": "service"} | request)).status
+
+
+async def test_finds_in_a_rejected_write_whatever_it_finds_in_a_record(market: Market) -> None:
+    await market.register(PRODUCT)
+    await market.a.captured(commissioning())
+    recalls = [await market.recall(it) for it in (LOT, f"01/{PRODUCT}", PACK)]
+    known = set[tuple[str, str]]()
+    for family, (resources, *cautions) in CHARTS.items():
+        bundle = transaction(patient(family, gender="?"), *resources)
+        assert (await market.harness.b.post("", bundle)).status == 422
+        for recall, caution in zip(recalls, cautions, strict=True):
+            new = {(recall, it) for it in await rejected(market, recall)} - known
+            assert new or caution is None, family
+            assert not new or family not in {"Ordered", "Slot", "Suffixed"}
+            known |= new
+
+
+async def test_lists_writes_whatever_they_were_rejected_for(market: Market) -> None:
+    hospital, recall = market.harness.b, await recalled_lot(market)
+    numeric = await market.recall(names.lot(PRODUCT, "4711"))
+    drug = DRUG | PUBLIC | {"id": "d", "identifier": [{"system": "urn:x", "value": "Ab"}]}
+    stored = (await hospital.put("/Medication/d", drug)).headers["Location"]
+    mixture = MIXTURE | PUBLIC | {"ingredient": [{"itemReference": {"reference": "Medication/d"}}]}
+    assert (await hospital.put("/Medication/m", mixture | {"id": "m"})).status == 201
+    dose, patch = json.dumps(shot("L1")), [{"op": "add", "path": "/lotNumber", "value": "L1"}]
+    binary = {"resourceType": "Binary", "data": b64encode(json.dumps(patch).encode()).decode()}
+    binary["contentType"] = "application/json-patch+json"
+    entry = {"request": {"method": "PATCH", "url": "Immunization/7"}, "resource": binary}
+    references = (stored, "Medication/d", "Medication/m", "Medication?identifier=urn:x|Ab")
+    writes = [
+        *((f"POST /Immunization{it}", dose) for it in ("", "?bogus=1")),
+        ("PUT /Immunization/7", dose),
+        ("POST /Device", dose),
+        ("POST /Immunization", dose.replace("resourceType", "type")),
+        ("POST /Immunization", dose.replace('"L1"', '["L2", "L1"]')),
+        ("POST /Immunization", dose.replace('"L1"', '"L1", "lotNumber": "L2"')),
+        ("POST /Immunization", dose.replace('"L1"', "4711")),
+        ("POST /Immunization", dose.replace("May", "M\u00e4rz\n")),
+        ("POST /Immunization", dose.replace("L1", "L1,\\ud800")),
+        ("PATCH /Immunization/7", patch),
+        ("PATCH /Immunization/7", {"lotNumber": f"01{PRODUCT}10L1"}),
+        ("POST ", transaction() | {"entry": [entry]}),
+        ("POST ", dose),
+        *(("POST ", transaction(shot("L1"), kind=it)) for it in ("batch", "collection")),
+        ("POST ", transaction(*(shot(f"L{it}") for it in range(600)))),
+        ("POST /MedicationAdministration", given({"identifier": {"value": "Ab"}})),
+        *(("POST /MedicationAdministration", given({"reference": it})) for it in references),
+    ]
+    for line, body in writes:
+        raw = (body if isinstance(body, str) else json.dumps(body)).encode("latin-1")
+        headers = {"Content-Type": "application/fhir+json"}
+        assert (await hospital.ask(*line.split(" "), data=raw, headers=headers)).status < 500
+        found = [*await rejected(market, recall), *await rejected(market, numeric)]
+        assert len(found) == 1, (line, body)
+        assert await dismiss(market, found[0]) == 200
+
+
+async def test_a_write_stays_listed_until_its_goods_are_stored(market: Market) -> None:
+    hospital, recall = market.harness.b, await recalled_lot(market)
+    dose = shot("L1", id="7", patient={"reference": "Patient/p"})
+    batch = transaction(patient("Other"), dose, kind="batch")
+    await hospital.put("/Immunization/7", dose | {"status": "?"})
+    await hospital.post("/Immunization", dose)
+    await hospital.post("", batch)
+    assert [*(await rejected(market, recall)).values()] == ["Immunization"] * 3
+    reply = await hospital.put("/Patient/p", patient("Ames", id="p"), who="service")
+    assert reply.status == 201, reply.body
+    for method, path, body, left in (
+        ("PUT", "/Immunization/7", dose | {"lotNumber": "L2"}, 3),
+        ("PUT", "/Immunization/7", dose, 2),
+        ("POST", "/Immunization", dose, 1),
+        ("POST", "", batch | {"entry": batch["entry"][1:]}, 0),
+    ):
+        assert (await hospital.ask(method, path, resource=body)).status < 300
+        assert len(await rejected(market, recall)) == left
+
+
+async def test_a_write_is_noted_or_must_be_sent_again(market: Market) -> None:
+    hospital, recall = market.harness.b, await recalled_lot(market)
+    bundle = transaction(shot("L1", status="?"))
+    assert (await hospital.post("", bundle, scope="system/*.rs")).status == 422
+    hospital.solo.is_ready = False
+    assert (await hospital.post("", bundle)).status == 503
+    assert (await hospital.post("/Patient", patient("A", gender="?"))).status == 422
+    hospital.solo.is_ready = True
+    assert await rejected(market, recall) == {}
+    assert (await hospital.post("", bundle)).status == 422
+    (message,) = await rejected(market, recall)
+    assert await dismiss(market, message, who="clinician") == 403
+    assert [await dismiss(market, message) for _ in range(2)] == [200, 404]
+    await hospital.post("", bundle)
+    assert [*await rejected(market, recall)] == [message]
+
+
+async def test_an_import_leaves_only_its_rejections_listed(
+    market: Market, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    hospital, recall = market.harness.b, await recalled_lot(market)
+    for name in ("commands", "export"):
+        (tmp_path / name).mkdir()
+    service = Person("service", hospital, hospital.staff["service"])
+    save_wallets(tmp_path / "commands", market.harness, [service])
+    importer = Importer(market.harness, Terminal(capsys), tmp_path / "export")
+    first, *others = (shot("L1", id=it, patient={"reference": "Patient/p"}) for it in "abc")
+    for status, left in (("?", 1), ("completed", 0)):
+        importer.write("a.ndjson", [patient("Ames", id="p"), first | {"status": status}, *others])
+        with settings(tmp_path / "commands", hospital.runner.url):
+            assert (await importer.run()).code == left
+        assert len(await rejected(market, recall)) == left

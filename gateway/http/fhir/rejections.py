@@ -1,0 +1,92 @@
+"""Keeps the list of rejected messages current as FHIR writes fail and succeed."""
+
+import logging
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final
+
+from aiohttp import web
+
+from chain.errors import Kind, MedlockError
+from client.bundle import objects_at
+from gateway.fhir.bundles import EntryResponse
+from gateway.fhir.names import Resource
+from gateway.http.fhir.context import BASE, RequestContext
+from gateway.index.rejected_messages import Note
+from gateway.repository.errors import to_problem
+from gateway.repository.rejected_writes import notes_of
+
+_LOG: Final = logging.getLogger("medlock.gateway")
+_Work = Callable[[RequestContext], Awaitable[web.Response | Resource]]
+
+
+def noting_rejections(write: _Work) -> _Work:
+    """Wraps the handler `write`, so that recalls know the goods in whatever it rejects. A sender
+    does not repeat a rejected write, so it gets 503 instead while those cannot be noted."""
+
+    async def work(context: RequestContext) -> web.Response | Resource:
+        try:
+            result = await write(context)
+        except MedlockError as error:
+            if _is_final(error.status):
+                await _note(context, lambda _: True)
+            raise
+        if isinstance(result, dict):
+            await _follow_entries(context, [it for _, it in objects_at(result, ("entry",))])
+        elif result.status < 300:
+            await _forget(context, lambda _: True)
+        return result
+
+    return work
+
+
+async def _follow_entries(context: RequestContext, entries: list[Resource]) -> None:
+    responses = (it for each in entries for _, it in objects_at(each, ("response",)))
+    statuses = [int(str(each["status"])[:3]) for each in responses]
+    failed = {position for position, status in enumerate(statuses) if _is_final(status)}
+    await _forget(context, lambda position: position < len(statuses) and statuses[position] < 300)
+    try:
+        if failed:
+            await _note(context, failed.__contains__)
+    except MedlockError as error:
+        # The other entries are committed, so the client must not repeat the whole batch.
+        failure = to_problem(error)
+        for position in failed:
+            entries[position] |= EntryResponse(
+                failure.status, outcome=failure.document()
+            ).document()
+
+
+def _is_final(status: int) -> bool:
+    """Returns whether `status` is an error that does not ask the client to try again."""
+    return status >= 400 and bool(Kind.of(status).acknowledgment)
+
+
+async def _note(context: RequestContext, is_wanted: Callable[[int], bool]) -> None:
+    if not (notes := await _notes(context, is_wanted)):
+        return
+    # A suspended member cannot note anything, and must see why its writes fail.
+    if await context.in_thread(context.store.chain.may_send):
+        await context.store.rejected.add(notes)
+
+
+async def _forget(context: RequestContext, is_wanted: Callable[[int], bool]) -> None:
+    try:
+        if await context.store.rejected.may_exist():
+            await context.store.rejected.dismiss(await _notes(context, is_wanted))
+    except MedlockError as error:  # The write is committed, so the request must succeed.
+        _LOG.warning("recalls may still list a write that has now been accepted: %s", error.code)
+
+
+async def _notes(context: RequestContext, is_wanted: Callable[[int], bool]) -> dict[bytes, Note]:
+    request = context.request
+    try:
+        body = await context.raw_body((request.content_type,))
+    except MedlockError as error:
+        if not _is_final(error.status):
+            raise
+        return {}
+    url = request.path_qs.removeprefix(BASE).strip("/") if context.path else ""
+    return await context.in_thread(
+        partial(notes_of, context.repository, request.method, url, body, is_wanted)
+    )
