@@ -98,6 +98,7 @@ VALUES = {
     **dict.fromkeys(("emergency", "request", "change", "claims"), LONG_ID),
     **dict.fromkeys(("item", "subject"), PACK),
     "access": "ab" * 40,
+    "messages": "ab" * 8,
     "event": "urn:uuid:1",
     "gtin": "10614141073464",
     "goods": "01/10614141073464/10/A1",

@@ -3,12 +3,11 @@
 import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final
+from typing import Any, Final
 
 from aiohttp import web
 
 from chain.errors import Kind, MedlockError
-from client.bundle import objects_at
 from gateway.fhir.bundles import EntryResponse
 from gateway.fhir.names import Resource
 from gateway.http.fhir.context import BASE, RequestContext
@@ -32,7 +31,7 @@ def noting_rejections(write: _Work) -> _Work:
                 await _note(context, lambda _: True)
             raise
         if isinstance(result, dict):
-            await _follow_entries(context, [it for _, it in objects_at(result, ("entry",))])
+            await _follow_entries(context, result.get("entry", []))
         elif result.status < 300:
             await _forget(context, lambda _: True)
         return result
@@ -40,10 +39,10 @@ def noting_rejections(write: _Work) -> _Work:
     return work
 
 
-async def _follow_entries(context: RequestContext, entries: list[Resource]) -> None:
-    responses = (it for each in entries for _, it in objects_at(each, ("response",)))
-    statuses = [int(str(each["status"])[:3]) for each in responses]
-    failed = {position for position, status in enumerate(statuses) if _is_final(status)}
+async def _follow_entries(context: RequestContext, entries: Any) -> None:
+    statuses = [int(each["response"]["status"][:3]) for each in entries]
+    final = set(filter(_is_final, set(statuses)))
+    failed = {position for position, status in enumerate(statuses) if status in final}
     await _forget(context, lambda position: position < len(statuses) and statuses[position] < 300)
     try:
         if failed:
