@@ -1,7 +1,7 @@
 """Says where an item was at a past time, from its history in the order of event times."""
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -16,6 +16,7 @@ from ledger.schema.goods import (
     RECENT_EVENTS_MAX,
     REMARK,
     EventEntry,
+    History,
     ItemEntry,
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Status
@@ -570,11 +571,14 @@ class Timeline:
         if self.reads > self._reads_max:
             raise Rejected("supply.overtaken", "items")
 
+    def _numbers(self, item: str, history: History) -> Sequence[int]:
+        """Returns the numbers of the events of `item` that are put in order."""
+        return latest(self._state, item, history, self._look_back, self._before)
+
     def _moves_of(self, item: str) -> list[Move]:
         if item not in self._moves:
             entry = ITEM.get(self._state, item)
-            history = entry.history if entry else NO_HISTORY
-            numbers = latest(self._state, item, history, self._look_back, self._before)
+            numbers = self._numbers(item, entry.history if entry else NO_HISTORY)
             self._count_reads(len(numbers))
             if len(numbers) == self._look_back:
                 self._cut.add(item)

@@ -34,9 +34,9 @@ _STEPS: Final = {
     "packing": ("AggregationEvent", "ADD", "in_progress"),
     "shipping": ("ObjectEvent", "OBSERVE", "in_transit"),
 }
-_REORDERED: Final = (
-    "Events about this shipment's containers arrived out of order. This file replaces any earlier "
-    "one, but can be inexact. Check it against the goods."
+_UNCERTAIN: Final = (
+    "Events about this shipment's containers arrived out of order, or are still waiting. This "
+    "file replaces any earlier one, but can be inexact. Check it against the goods."
 )
 _NOTICE: Final = "Seller has complied with each applicable subsection of FDCA Sec. 581(27)(A)-(G)."
 _NDC: Final = re.compile(r"([0-9]{4,5}-[0-9]{3,4}-[0-9]{1,2}|[0-9]{10,11})\Z")
@@ -72,8 +72,8 @@ class ShipmentFile:
     addresses: Mapping[str, Mapping[str, str]]
     prefixes: Collection[str]
     affirms: bool
-    is_reordered: bool = False
-    """Whether events about the shipment's containers arrived out of order."""
+    is_uncertain: bool = False
+    """Whether events about the shipment's containers arrived out of order or are waiting."""
 
     def xml(self, now_ms: int) -> bytes:
         root = ET.Element("epcis:EPCISDocument", _ROOT, creationDate=instant(now_ms))
@@ -85,8 +85,8 @@ class ShipmentFile:
             statement = _add(header, "gs1ushc:dscsaTransactionStatement")
             _add(statement, "gs1ushc:affirmTransactionStatement", "true")
             _add(statement, "gs1ushc:legalNotice", _NOTICE)
-        if self.is_reordered:
-            root.append(ET.Comment(_REORDERED))
+        if self.is_uncertain:
+            root.append(ET.Comment(_UNCERTAIN))
         listed = _add(root, "EPCISBody/EventList")
         for event in self.events:
             element = _add(listed, _STEPS[event.step][0])

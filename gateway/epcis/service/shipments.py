@@ -27,6 +27,7 @@ from gateway.epcis.problem import EpcisProblem, not_found
 from gateway.epcis.service.event_documents import Opened
 from gateway.epcis.service.events import Events
 from gateway.epcis.service.product_keys import ProductKeys
+from gateway.epcis.service.waiting import WaitingEvents
 from ledger.queries import members
 from ledger.schema.goods import ITEM, PRODUCT, VOUCHED
 from ledger.schema.supply_fields import ClassQuantity
@@ -34,7 +35,7 @@ from ledger.state import decoded
 from ledger.supply.custody import lot_for
 from ledger.supply.events.steps import rule_of
 from ledger.supply.naming import product_name
-from ledger.supply.queries.manifests import BlockMissing, CorrectedManifest, Load, Manifest
+from ledger.supply.queries.manifests import BlockMissing, Load, Manifest
 from ledger.supply.timeline import is_effective
 from node.backend import Busy
 
@@ -53,6 +54,7 @@ class Shipments:
     chain: Chain
     events: Events
     products: ProductKeys
+    waiting: WaitingEvents
     parties_file: Path | None
     affirms: bool
 
@@ -63,9 +65,10 @@ class Shipments:
         `parties_file` cannot be read or a serial number is known only as a hash. Raises `Busy`
         until this node has downloaded the events that the file is built from.
         """
-        chain = self.chain
+        # Look at these first, so that none takes effect unnoticed.
+        chain, waiting = self.chain, [dict(it.items) for it in self.waiting.in_order()]
         manifests = [
-            CorrectedManifest(chain.state, chain.supply_actions(), number)
+            Manifest(chain.state, chain.supply_actions(), number)
             for number in await self._shippings(event_id)
         ]
         if not manifests:
@@ -83,7 +86,10 @@ class Shipments:
         numbers = {*origins.values(), *(number for each in loads for number in each.events)}
         opened = await self.events.open(sorted(numbers), complete=True)
         file = await chain.in_thread(lambda: self._file(event_id, manifest, loads, origins, opened))
-        file = replace(file, is_reordered=any(each.is_reordered for each in manifests))
+        at_ms = file.shipping.event_time_ms
+        pending = (it for each in waiting for it, then_ms in each.items() if then_ms <= at_ms)
+        is_pending = await chain.in_thread(lambda: any(it in origins for it in pending))
+        file = replace(file, is_uncertain=is_pending or any(it.is_uncertain for it in manifests))
         return await chain.in_thread(lambda: file.xml(chain.clock.wall_ms()))
 
     async def _shippings(self, event_id: str) -> list[int]:
@@ -181,8 +187,12 @@ class Shipments:
 def _loads(manifests: Sequence[Manifest]) -> list[Load]:
     """Returns the top-level goods of all `manifests` as one load, and then their contents."""
     top, inside = Load("", (), (), ()), []
+    # One part can list the contents of a container that another part ships.
+    packed = {it for each in manifests for load in each.loads()[1:] for it in load.items}
     for manifest in manifests:
-        part, *rest = manifest.loads()
+        named = manifest.top()
+        outermost = tuple(it for it in named.items if it not in packed)
+        part, *rest = manifest.loads(replace(named, items=outermost))
         top = Load("", top.items + part.items, top.amounts + part.amounts, top.events + part.events)
         inside += rest
     return [top, *inside]

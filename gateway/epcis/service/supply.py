@@ -83,11 +83,16 @@ class Supply:
         self.events = Events(chain, documents, self.index, executor)
         self.indexer = EventIndexer(chain, documents, self.index, self._differs)
         ledger = LocalLedger(chain, keyring, writer, self.products, self.events, self.indexer)
-        self.shipments = Shipments(
-            chain, self.events, self.products, settings.parties_file, settings.affirms
-        )
         self.jobs = JobStore(database)
         self.captures = Captures(chain, ledger, self.events, self.jobs, settings.grace_ms)
+        self.shipments = Shipments(
+            chain,
+            self.events,
+            self.products,
+            self.captures.waiting,
+            settings.parties_file,
+            settings.affirms,
+        )
         self.queries = Queries(chain, EncryptedMap(database, QUERIES_NAMESPACE))
         self.subscriptions = Subscriptions(
             chain,

@@ -6,10 +6,11 @@ therefore come from the table `PACKED_AMOUNT`.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
+from sys import maxsize
+from typing import Final
 
-from chain.errors import Rejected
 from ledger.schema.goods import (
     CONTAINER,
     EMPTIED,
@@ -20,15 +21,18 @@ from ledger.schema.goods import (
     History,
     SupplyCapture,
 )
-from ledger.schema.stock import PACKED_AMOUNT, PackedChange
+from ledger.schema.stock import PACKED_AMOUNT
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
-from ledger.state import StateReader, decoded
+from ledger.state import DecodedState, StateReader, decoded
 from ledger.supply.amounts import amount_of
-from ledger.supply.events.steps import is_packing, rule_of
-from ledger.supply.histories import next_event, numbers_between
+from ledger.supply.events.steps import rule_of
+from ledger.supply.histories import newest_first, next_event, numbers_between
 from ledger.supply.naming import names_in
-from ledger.supply.queries.trace import ActionAt, numbers_before, stays_packed
-from ledger.supply.timeline import Timeline, is_effective, time_of
+from ledger.supply.queries.trace import ActionAt
+from ledger.supply.timeline import Move, Timeline, is_effective, time_of
+
+_TICKS: Final = 1 << 64
+"""A *moment* is a time multiplied by this, plus an event's number, so no two events share one."""
 
 
 class BlockMissing(LookupError):  # noqa: N818 - named like the storage errors
@@ -57,6 +61,10 @@ class Manifest:
         self._state = decoded(state)
         self._action_at = action_at
         self._shipping = shipping
+        self._loads: dict[str, Load | None] = {}
+        self.is_uncertain = False
+        """Whether the loads that were read may be inexact, because events arrived out of order.
+        Clocks can be wrong, and implied unpackings are guesses."""
 
     def top(self) -> Load:
         """Returns the goods that the event itself names."""
@@ -64,96 +72,45 @@ class Manifest:
         items = (action.parent,) if action.parent else tuple(names_in(action.items))
         return Load("", items, () if action.parent else action.quantities, (self._shipping,))
 
-    def loads(self, top: Load | None = None) -> Iterator[Load]:
-        """Yields the top-level goods, or only those in `top`, and then each container's contents,
-        outermost first."""
-        level = [top or self.top()]
-        for _ in range(NESTED_LEVELS_MAX + 1):
-            yield from level
-            items = (item for each in level for item in each.items)
-            inside = (self._load(item) for item in items if CONTAINER.get(self._state, item))
-            level = [each for each in inside if each.items or each.amounts]
+    def loads(self, top: Load | None = None) -> list[Load]:
+        """Returns the top-level goods, or only those in `top`, and then each container's contents,
+        outermost first. An item that is named beside its container appears only inside it."""
+        top = top or self.top()
+        packed = {item for each in self._inside(top) for item in each.items}
+        # With false times, two containers can each seem to be in the other.
+        top = replace(top, items=tuple(it for it in top.items if it not in packed) or top.items)
+        return [top, *self._inside(top)]
 
     def event(self, number: int) -> EventEntry:
-        event = EVENT.get(self._state, number)
-        assert event is not None, "an event in a history is missing from the state"
-        return event
+        return _event(self._state, number)
 
     def origin(self, name: str) -> int:
         """Returns the number of the earliest state-changing (binding) event of the item or lot
         `name` that was not reversed. This is normally the event that commissioned it."""
         numbers = numbers_between(
-            self._state, name, self._history(name), 0, next_event(self._state)
+            self._state, name, _history(self._state, name), 0, next_event(self._state)
         )
         return next((each for each in numbers if is_effective(self.event(each))), self._shipping)
 
+    def _inside(self, top: Load) -> Iterator[Load]:
+        level = [top]
+        for _ in range(NESTED_LEVELS_MAX):
+            items = dict.fromkeys(item for each in level for item in each.items)
+            for item in (it for it in items if it not in self._loads):
+                self._loads[item] = self._load(item) if CONTAINER.get(self._state, item) else None
+            level = [it for it in map(self._loads.get, items) if it and (it.items or it.amounts)]
+            yield from level
+
     def _load(self, container: str) -> Load:
-        items, events = dict[str, None](), list[int]()
-        emptied = self._last_emptied(container)
-        for number, event in self._before(container):
-            if number < emptied:
-                break
-            if event.parent == container and is_packing(event):
-                events.append(number)
-                named = names_in(self.action(event).items)
-                items |= dict.fromkeys(each for each in named if self._is_in(each, container))
-        amounts = (
-            tuple(self._amounts(container, lambda it, _: it <= self._shipping)) if events else ()
-        )
-        return Load(container, tuple(sorted(items)), amounts, tuple(events))
-
-    def _amount_rows(self, container: str) -> Iterator[tuple[int, str, PackedChange]]:
-        """Yields each change to a container's amounts, with its event number and lot."""
-        prefix, end = PACKED_AMOUNT.prefix_for(container), len(PACKED_AMOUNT.key(container, 0, ""))
-        for key, raw in self._state.scan(prefix):
-            number = int.from_bytes(key[len(prefix) : end], "big")
-            for change in PACKED_AMOUNT.decode(raw).changes:
-                yield number, key[end:].decode(), change
-
-    def _amounts(
-        self, container: str, is_earlier: Callable[[int, int], bool]
-    ) -> Iterator[ClassQuantity]:
-        """Adds up the changes to a container's amounts whose event number and time `is_earlier`."""
-        counts = Counter[str]()
-        for number, name, change in self._amount_rows(container):
-            if is_earlier(number, change.at_ms):
-                counts[name] += change.count
-        for name, count in sorted((+counts).items()):
-            lot = LOT.get(self._state, name)
-            if lot and (amount := amount_of(count, lot.unit or "")):
-                yield ClassQuantity(name, amount)
-
-    def _is_in(self, item: str, container: str) -> bool:
-        """Returns whether `item` was still packed in `container` at the time of shipping."""
-        entry = ITEM.get(self._state, item)
-        if entry is not None and entry.history.events[-1] < self._shipping:
-            return entry.packed is not None and entry.packed.container == container
-        for number, event in self._before(item):
-            if not stays_packed(self._state, item, number, event):
-                return rule_of(event).effect == "pack" and event.parent == container
-        return False
-
-    def _last_emptied(self, container: str) -> int:
-        """Returns the number of the last event before the shipping that emptied `container`, or 0.
-        Besides unpacking, bringing a container back from outside the consortium empties it."""
-        entry = CONTAINER.get(self._state, container)
-        for generation in reversed(range(0 if entry is None else entry.generation)):
-            emptied = EMPTIED.get(self._state, container, generation)
-            if emptied is not None and emptied.event < self._shipping and not emptied.is_refuted:
-                return emptied.event
-        return 0
-
-    def _before(self, item: str) -> Iterator[tuple[int, EventEntry]]:
-        """Yields the events of `item` before the shipping event, newest first, omitting those that
-        were record-only (non-binding) or have been reversed."""
-        for number in numbers_before(self._state, item, self._history(item), self._shipping):
-            if is_effective(event := self.event(number)):
-                yield number, event
-
-    def _history(self, name: str) -> History:
-        entry = ITEM.get(self._state, name) or LOT.get(self._state, name)
-        assert entry is not None, "shipped goods are missing from the state"
-        return entry.history
+        past = _Past(self._state, container, self._shipping)
+        packings = past.packings()
+        actions = ((self.action(self.event(it.number)), it) for it in packings)
+        named = ((item, it) for action, it in actions for item in names_in(action.items))
+        items = {item for item, packing in named if past.has_stayed(item, packing)}
+        amounts = tuple(past.amounts())
+        self.is_uncertain |= past.is_uncertain
+        events = tuple(it.number for it in packings) or (self._shipping,)
+        return Load(container, tuple(sorted(items)), amounts, events)
 
     def action(self, event: EventEntry) -> SupplyCapture:
         action = self._action_at(event.transaction, event.action_index)
@@ -162,65 +119,141 @@ class Manifest:
         return action
 
 
-class CorrectedManifest(Manifest):
-    """A manifest that goes by event times for the containers that late events have touched.
+class _Past(Timeline):
+    """A timeline of the events between the last emptying of `container` and event `shipping`. Its
+    moves have moments instead of times."""
 
-    Once the loads are read, `is_reordered` says if there were any. Their contents can be inexact,
-    because a long history is not put in order, and implied unpackings of amounts are guesses.
-    """
+    def __init__(self, state: DecodedState, container: str, shipping: int) -> None:
+        super().__init__(state, before=maxsize, look_back=maxsize, reads_max=maxsize)
+        self.is_uncertain = False
+        self._view, self._container, self._shipping = state, container, shipping
+        self._late_ms: dict[str, int] = {}
+        self._end = self._moment(shipping)
+        self._start = self._last_emptying()
 
-    is_reordered = False
+    def packings(self) -> list[Move]:
+        """Returns the fillings of the container that no emptying had undone, newest first."""
+        emptyings = self.emptyings(self._container)
+        fillings = (it for it in reversed(self.after(self._container, -1)) if it.is_filling)
+        return [it for it in fillings if not self._is_followed(it, emptyings)]
 
-    def _load(self, container: str) -> Load:
-        recorded, at_ms = super()._load(container), time_of(self.event(self._shipping))
-        emptied = self._last_emptied(container)
-        rows = [(number, it.at_ms) for number, _, it in self._amount_rows(container)]
-        is_corrected = any(number > self._shipping and then < at_ms for number, then in rows)
-        changes = {number for number, _ in rows if number >= emptied}
-        changes.update((self._shipping,), self._since(container, emptied))
-        changes.update(*(self._since(each, self._shipping) for each in recorded.items))
-        if not is_corrected and not any(self._is_misplaced(each, at_ms) for each in changes):
-            return recorded
-        self.is_reordered = True
-
-        def is_earlier(number: int, then_ms: int) -> bool:
-            return (then_ms, number) <= (at_ms, self._shipping)
-
-        try:
-            timeline = Timeline(self._state)
-            items = timeline.contents(container, at_ms)
-            items = items and [it for it in items if not _was_kept(timeline, it, at_ms)]
-        except Rejected:  # The container has too many events to put in order.
-            items = None
-        packings = [
-            number
-            for number in self._since(container, 0)
-            if is_effective(event := self.event(number)) and is_earlier(number, time_of(event))
-            if event.parent == container and is_packing(event)
-        ]
-        if items is None or not packings:
-            return recorded
-        amounts = tuple(self._amounts(container, is_earlier))
-        return Load(container, tuple(sorted(items)), amounts, tuple(reversed(packings)))
-
-    def _is_misplaced(self, number: int, at_ms: int) -> bool:
-        """Returns True if an event that precedes the shipping at `at_ms` arrived late."""
-        event = self.event(number)
-        if not is_effective(event) or rule_of(event).effect in {"observe", "receive", "accept"}:
+    def has_stayed(self, item: str, packing: Move) -> bool:
+        """Returns True if `packing` put `item` into the container, and nothing took it out."""
+        entry = ITEM.get(self._state, item)
+        is_idle = entry and entry.history.events[-1] < self._shipping and not self.is_uncertain
+        if entry and is_idle and entry.dated_ms * _TICKS < self._end:  # Saves reading its history.
+            return entry.packed is not None and entry.packed.container == self._container
+        moves = (*self.after(item, -1), *self.openings(item, -1))
+        exits = [it for it in moves if not it.is_rescan and it.container != self._container]
+        if self._is_followed(packing, exits, item):
+            self.is_uncertain |= any(_is_swapped(it.at_ms, self._end) for it in exits)
             return False
-        if number > self._shipping:
-            return time_of(event) < at_ms
-        return event.late
+        return any(it.number == packing.number for it in moves)
 
-    def _since(self, item: str, first: int) -> Iterator[int]:
-        last = next_event(self._state)
-        return numbers_between(self._state, item, self._history(item), first, last)
+    def amounts(self) -> Iterator[ClassQuantity]:
+        """Yields the goods without serial numbers that were directly in the container."""
+        prefix, counts = PACKED_AMOUNT.prefix_for(self._container), Counter[str]()
+        end, previous = len(PACKED_AMOUNT.key(self._container, 0, "")), 0
+        for key, raw in self._view.scan(prefix):
+            number = int.from_bytes(key[len(prefix) : end], "big")
+            for change in PACKED_AMOUNT.decode(raw).changes:
+                moment = change.at_ms * _TICKS + number
+                if self._is_counted(moment):
+                    counts[key[end:].decode()] += change.count
+                    self.is_uncertain |= previous > self._start and _is_swapped(previous, moment)
+                    previous = moment
+        for name, count in sorted((+counts).items()):
+            lot = LOT.get(self._state, name)
+            if lot and (amount := amount_of(count, lot.unit or "")):
+                yield ClassQuantity(name, amount)
+
+    def _is_counted(self, change: int) -> bool:
+        """Returns True if an amount's change at this moment was before the shipping, or its own."""
+        (at_ms, number), end_ms = divmod(change, _TICKS), self._end // _TICKS
+        is_swapped = _is_swapped(change, self._end)
+        if not is_swapped and (change <= self._end or at_ms > end_ms):
+            return change <= self._end
+        event = _event(self._view, number)
+        is_correction = time_of(event) != at_ms
+        self.is_uncertain |= is_swapped or is_correction
+        # A correction has the time of the guess that it cancels, so both must go by their times.
+        if is_correction or (is_swapped and event.parent != self._container):
+            return at_ms <= end_ms
+        return self._precedes(change, self._end)
+
+    def _is_followed(self, move: Move, others: Iterable[Move], *items: str) -> bool:
+        return any(self._precedes(move.at_ms, it.at_ms, *items) for it in others)
+
+    def _precedes(self, one: int, other: int, *items: str) -> bool:
+        """Compares two moments. If their events arrived the other way around, and the ledger found
+        nothing late about the container or `items`, it has assumed that a clock was wrong. The
+        order of arrival then counts."""
+        if not _is_swapped(one, other):
+            return one < other
+        events = [_event(self._view, it % _TICKS) for it in (one, other)]
+        self.is_uncertain |= all(map(_is_change, events))
+        late_ms = max(map(self._last_late_ms, (self._container, *items)))
+        is_late = any(it.late for it in events) or late_ms >= min(one, other) // _TICKS
+        return one < other if is_late else other < one
+
+    def _last_late_ms(self, item: str) -> int:
+        """Returns when the last late event of `item` was recorded, or -1."""
+        if item not in self._late_ms:
+            numbers = newest_first(self._state, item, _history(self._view, item))
+            events = (_event(self._view, it) for it in numbers)
+            self._late_ms[item] = next((it.recorded_ms for it in events if it.late), -1)
+        return self._late_ms[item]
+
+    def _moment(self, number: int) -> int:
+        return time_of(_event(self._view, number)) * _TICKS + number
+
+    def _last_emptying(self) -> int:
+        """Returns the moment of the last emptying before the shipping, or 0. Besides unpacking,
+        bringing a container back from outside the consortium empties it."""
+        entry = CONTAINER.get(self._state, self._container)
+        for generation in reversed(range(entry.generation if entry else 0)):
+            emptied = EMPTIED.get(self._state, self._container, generation)
+            if emptied and not emptied.is_refuted:
+                moment = self._moment(emptied.event)
+                if self._precedes(moment, self._end):
+                    return moment
+        return 0
+
+    def _numbers(self, item: str, history: History) -> list[int]:
+        found = []
+        for number in newest_first(self._state, item, history):
+            event = self._events[number] = self._events.get(number) or _event(self._view, number)
+            if event.recorded_ms < self._start // _TICKS:
+                break  # No event happens after it is recorded.
+            moment = time_of(event) * _TICKS + number
+            is_earlier = self._precedes(moment, self._end, item)
+            if is_earlier and not self._precedes(moment, self._start, item):
+                self.is_uncertain |= event.late and _is_change(event)
+                found.append(number)
+        return found
+
+    def _move(self, number: int, kind: str | None, *, is_child: bool) -> Move | None:
+        move = super()._move(number, kind, is_child=is_child)
+        return move and move._replace(at_ms=move.at_ms * _TICKS + number)
 
 
-def _was_kept(timeline: Timeline, case: str, at_ms: int) -> bool:
-    """Returns True if a member had picked from a case, and then passed its pallet on by `at_ms`.
-    A receiver's pick does not count, because a slow clock can date it before the shipping."""
-    opening, around = timeline.locate_with_openings(case, at_ms)
-    moves = timeline.moves_since(case, opening.at_ms) if opening and not around else ()
-    members = (it.member for it in moves if it.at_ms <= at_ms and not it.is_receipt)
-    return opening is not None and opening.member in members
+def _is_swapped(one: int, other: int) -> bool:
+    """Returns True if the later of two moments is that of the event which arrived first."""
+    return (one - other) * (one % _TICKS - other % _TICKS) < 0
+
+
+def _is_change(event: EventEntry) -> bool:
+    """Returns False for the scans and readings that often arrive late, and rarely move contents."""
+    return is_effective(event) and rule_of(event).effect not in {"observe", "receive", "accept"}
+
+
+def _event(state: DecodedState, number: int) -> EventEntry:
+    event = EVENT.get(state, number)
+    assert event is not None, "an event in a history is missing from the state"
+    return event
+
+
+def _history(state: DecodedState, name: str) -> History:
+    entry = ITEM.get(state, name) or LOT.get(state, name)
+    assert entry is not None, "shipped goods are missing from the state"
+    return entry.history

@@ -17,7 +17,7 @@ from ledger.supply.events.steps import RETURNED, is_export, is_on_ward, rule_of
 from ledger.supply.histories import next_event, numbers_between
 from ledger.supply.naming import names_in
 from ledger.supply.quality.conditions import verdict_of
-from ledger.supply.queries.manifests import CorrectedManifest, Load
+from ledger.supply.queries.manifests import Load, Manifest
 from ledger.supply.queries.trace import ActionAt
 from ledger.supply.usage import PIECE, by_unit
 
@@ -48,7 +48,7 @@ class EventMovements:
         self, state: DecodedState, action_at: ActionAt, number: int, event: EventEntry
     ) -> None:
         self._state, self._number, self._event = state, number, event
-        self._manifest = CorrectedManifest(state, action_at, number)
+        self._manifest = Manifest(state, action_at, number)
         self._rule = rule_of(event)
         self.may_change = False
         """Whether the movements that were read depend on contents that a late event can correct."""

@@ -416,14 +416,6 @@ def numbers_before(state: StateReader, subject: str, history: History, first: in
         yield from reversed(numbers[: bisect_left(numbers, first)])
 
 
-def stays_packed(state: StateReader, item: str, number: int, event: EventEntry) -> bool:
-    """Returns True if `event`, which has this `number` in the history of `item`, left the item in
-    whichever container the ledger had it in."""
-    return _remark(state, item, number) in {"passed", "repeated", "borrowed", "emptied"} or _stayed(
-        state, item, number, event
-    )
-
-
 def _once(steps: tuple[Step, ...]) -> Iterator[Step]:
     """Yields `steps` without the stand-ins whose reports are among them."""
     originals = (it.event for it in steps if it.event.stands_for is None)

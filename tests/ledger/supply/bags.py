@@ -85,6 +85,13 @@ class Bags:
         inside = [it for it, around in self.places.items() if around == place]
         return self.bags[place] + sum(map(self.total, inside))
 
+    def contents(self, container: str) -> dict[str, int]:
+        """Returns the bags directly in `container`, and in each one inside it that has any."""
+        found = {container: self.bags[container]} if self.bags[container] else {}
+        for case in (it for it, around in self.places.items() if around == container):
+            found |= self.contents(case)
+        return found
+
     def _open_on(self, ward: str) -> None:
         """Unpacks the cases on a ward, which throws them away."""
         for case in [it for it, place in self.places.items() if place == ward]:

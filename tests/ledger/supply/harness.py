@@ -14,6 +14,7 @@ from ledger.genesis import genesis_writes
 from ledger.ids import organization_owner
 from ledger.prepare import Prepared
 from ledger.schema.goods import (
+    EVENT,
     HELD_QUARANTINED,
     EventContent,
     ProductRegister,
@@ -33,6 +34,7 @@ from ledger.state import DecodedState, Overlay
 from ledger.supply.custody import Custody, custody_of
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.queries.daily_use import DailyUse, Recent
+from ledger.supply.queries.manifests import Manifest
 from tests.ledger.harness import (
     GENERAL,
     START_MS,
@@ -140,6 +142,10 @@ class SupplyHarness(Harness):
                 if isinstance(action, SupplyCapture):
                     self.captures[each.id, index] = action
         return super().commit(*transactions)
+
+    def manifest(self, event: SupplyCapture) -> Manifest:
+        number = [it.event for _, it in EVENT.scan(self.state)].index(event.event) + 1
+        return Manifest(self.state, lambda *at: self.captures[at], number)
 
     def recent(self, who: str) -> Recent:
         """Returns a member's recent use, and checks that a restart would not change it."""

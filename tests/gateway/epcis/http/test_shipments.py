@@ -14,7 +14,7 @@ from client.epcis.master_data import ProductData
 from gateway.epcis.service.supply import EpcisSettings
 from ledger.schema.goods import ProductRegister
 from testnet.goods import events, names
-from tests.gateway.epcis.epcis_client import EpcisClient, encoded, problem
+from tests.gateway.epcis.epcis_client import EpcisClient, document, encoded, problem
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, B, Market, commissioning
 
 MANUFACTURER = "manufacturer"
@@ -180,3 +180,20 @@ async def test_late_events_correct_the_file_and_it_says_so(market: Market, order
         ("shipping", "", {case}),
     ]
     assert (b"out of order" in raw) == (order != "01234")
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=[""])
+async def test_file_warns_of_a_packing_that_waits(market: Market) -> None:
+    await market.register(PRODUCT)
+    case, unknown = names.sscc(1), names.pack(PRODUCT, "U")
+    await market.a.captured(
+        events.commissioning(MANUFACTURER, [PACK], "L1", "2031-06-30", AT_MS),
+        events.packing(MANUFACTURER, case, [PACK], AT_MS + 1),
+    )
+    sale = await capture(market.a, events.shipping(MANUFACTURER, [case, PACK], B, AT_MS + 3))
+    raw = await shipment_file(market.a, sale)
+    assert b"can be inexact" not in raw
+    assert [it.text for it in parse_document(raw).events[0].epcs] == [PACK]
+    packing = events.packing(MANUFACTURER, case, [unknown], AT_MS + 2)
+    assert (await market.a.post("/events", document(packing))).status == 202
+    assert b"can be inexact" in await shipment_file(market.a, sale)

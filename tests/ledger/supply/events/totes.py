@@ -1,6 +1,7 @@
 """A model of three packs and three totes that go back and forth among three members, so that most
 events concern the same goods. An event is a line such as "M shipping K H"."""
 
+from collections import Counter
 from collections.abc import Collection, Sequence
 from random import Random
 from typing import Any
@@ -10,8 +11,10 @@ from msgspec.structs import replace
 from ledger.schema.goods import DISPENSING, EVENT, EXPORT, SupplyCapture
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
+from ledger.supply.queries.manifests import Manifest
 from ledger.supply.queries.recalled import indexed
 from ledger.supply.queries.trace import trace
+from ledger.supply.usage import PIECE
 from tests.ledger.supply.harness import TAG, SupplyHarness, groups, pack
 
 MEMBERS = {"M": "manufacturer", "W": "wholesaler", "H": "hospital"}
@@ -45,6 +48,8 @@ class World:
         self._used: set[str] = set()
         self.given: dict[str, set[int]] = {it: set() for it in ITEMS}
         """The lines in which each item went to a patient or an outside customer."""
+        self.shipped: dict[int, dict[str, str]] = {}
+        """The items that each line shipped or dispensed, with the tote around each, or ""."""
         for item, tote in [("a", "K"), ("b", "K"), ("K", "P")][: random.randint(1, 3)]:
             self._pack(item, tote)
         steps = [self._ship, self._pack, self._empty, self._dispense, self._sell, self._destroy]
@@ -87,6 +92,9 @@ class World:
         if step:
             named = item if step.endswith("packing") else self._listed(item)
             self.lines.append(f"{self._holder[item]} {step} {named} {rest}".strip())
+        if step in {"shipping", "dispensing"}:
+            places = {it: self._tote.get(it, "") for it in self._within(item)}
+            self.shipped[len(self.lines) - 1] = places
         for each in self._within(item) if step == "dispensing" or rest == "outside" else ():
             self.given[each].add(len(self.lines) - 1)
 
@@ -278,6 +286,18 @@ class Gateways:
         shipping = None if found.shipment is None else items.event(state, found.shipment)
         place = found.custodian, shipping and shipping.event_time_ms - self._start_ms, found.status
         return (*place, is_used, is_held, moves), found.containers[:1]
+
+    def manifest(self, index: int) -> Manifest:
+        return self._chain.manifest(self._events[index])
+
+    def dispensed(self) -> Counter[int]:
+        """Returns the number of packs that the hospital's daily use counts for each dispensing."""
+        found = Counter[int]()
+        for product in self._chain.recent("hospital").products.values():
+            for each in product.movements:
+                if each.kind == "dispensed" and each.quantity > 0:
+                    found[each.at_ms - self._start_ms] += each.quantity // PIECE
+        return found
 
     def recalled(self, name: str) -> set[int]:
         """Returns the lines that a recall of a pack lists for their patients or customers."""
