@@ -307,6 +307,14 @@ def test_a_scanned_pack_cannot_be_taken_back(chain: SupplyHarness, scan: str) ->
         chain.state = DictState(start)
 
 
+def test_a_stand_in_for_a_delivered_pack_counts_as_a_scan(chain: SupplyHarness) -> None:
+    story = "M unpacking case a, M shipping case H, H receiving case, H holding a"
+    late, *delivery, (who, held) = begin(chain, story)
+    assert all(chain.capture(*each).ok for each in delivery)
+    assert chain.capture(who, replace(held, stands_for=bytes(32))) == OK
+    assert chain.capture(*late).code == "supply.overtaken"
+
+
 @pytest.mark.parametrize("use", ["H dispensing c", "H shipping c P", "H packing pallet c"])
 def test_a_receipt_that_is_booked_late_overrides_nothing(chain: SupplyHarness, use: str) -> None:
     shipping, using, receipt = begin(chain, f"M shipping c H, {use}, H receiving c")
