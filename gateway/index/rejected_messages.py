@@ -17,7 +17,7 @@ from gateway.core.marks import VALUE_BYTES, Marks
 from gateway.database import Primary
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.fhir.search.parameters import USED_IDENTIFIER
-from gateway.index.cleared_recalls import MATCH_ANY, ClearedRecalls
+from gateway.index.cleared_recalls import ClearedRecalls
 from gateway.index.record_index import BATCH_RECORDS_MAX
 from gateway.keys.vault import Vault
 from ledger.ids import SUFFIX_BYTES
@@ -62,7 +62,8 @@ class RejectedMessages:
     def __init__(self, chain: Chain, vault: Vault, cleared: ClearedRecalls) -> None:
         self._chain, self._database, self._cleared = chain, vault.database, cleared
         self._database.declare(SCHEMA)
-        self._labels = EncryptedMap(self._database, "rejected")
+        self._labels = EncryptedMap(self._database, "rejections")
+        """Each message's block height, sender and label, separated by spaces."""
         self._key = vault.derive_for_ids(b"reject terms")
         self.marks = Marks(chain, vault.derive_for_ids(b"reject marks"))
         self._may_exist: bool | None = None
@@ -85,15 +86,15 @@ class RejectedMessages:
             missing = (it for it in new if self._labels.get(it) is None)
             return [self._hash(term) + it for it in missing for term in new[it].terms]
 
-        def store_labels() -> None:
+        def store_labels(height: int) -> None:
             with self._database.writing():
                 for message, note in new.items():
-                    self._labels.put(message, f"{note.sender} {note.label}".encode())
+                    self._labels.put(message, f"{height} {note.sender} {note.label}".encode())
 
         if new and (found := await self._chain.in_thread(values)):
             self._may_exist = True
-            await self._commit(found)
-            await self._chain.in_thread(store_labels)
+            heights = await self._commit(found)
+            await self._chain.in_thread(lambda: store_labels(heights[0]))
 
     async def dismiss(self, messages: Collection[bytes]) -> int:
         """Takes the messages with these IDs off the list, and returns how many were on it. Raises
@@ -111,10 +112,11 @@ class RejectedMessages:
             await self._chain.in_thread(remove_labels)
         return len(listed)
 
-    async def _commit(self, values: list[bytes]) -> None:
+    async def _commit(self, values: list[bytes]) -> list[int]:
+        """Commits marks, and returns the heights of their blocks."""
         size = self._chain.parameters().actions_max
-        for start in range(0, len(values), size):
-            await self._chain.commit_actions(*map(self.marks.of, values[start : start + size]))
+        parts = (map(self.marks.of, values[it : it + size]) for it in range(0, len(values), size))
+        return [(await self._chain.commit_actions(*each)).height for each in parts]
 
     def follow(self, block: FollowedBlock, accepted: Iterable[bytes]) -> None:
         """Applies the marks in `block`, and forgets the messages whose hashes it has `accepted`."""
@@ -125,12 +127,12 @@ class RejectedMessages:
             with self._database.writing() as rows:
                 for term, message in marks:
                     if term == _DISMISSED:
-                        self._remove([message])
+                        self._remove([message], block.height)
                     else:
                         rows.run(insert, (term, message, block.timestamp_ms))
             self._cleared.forget()
         if self._may_exist is not False and (listed := self._listed(it[:_HALF] for it in accepted)):
-            self._remove(listed)
+            self._remove(listed, block.height)
 
     def _listed(self, messages: Iterable[bytes]) -> list[bytes]:
         # A new message may have only its label, and after a rebuild, only its rows.
@@ -138,19 +140,20 @@ class RejectedMessages:
         with self._database.reading() as rows:
             return [it for it in messages if rows.one(select, (it,)) or self._labels.get(it)]
 
-    def _remove(self, messages: list[bytes]) -> None:
+    def _remove(self, messages: list[bytes], height: int) -> None:
         with self._database.writing() as rows:
             for each in messages:
                 rows.run("DELETE FROM rejected_goods WHERE message = ?", (each,))
-                self._labels.remove(each)
+                if int(self._label(each)[0]) <= height:  # It may have been rejected again since.
+                    self._labels.remove(each)
 
     def exist(self) -> bool:
         with self._database.reading() as rows:
             return rows.one("SELECT 1 FROM rejected_goods LIMIT 1") is not None
 
     def newest(self, terms: Terms, limit: int) -> list[RejectedMessage]:
-        """Returns up to `limit` messages that may have one of `terms`, newest first."""
-        hashes = [self._hash(it) for it in (*terms, *MATCH_ANY)] if self.exist() else []
+        """Returns up to `limit` messages that have one of `terms`, newest first."""
+        hashes = [self._hash(it) for it in terms] if self.exist() else []
         select = "SELECT message, max(time_ms) FROM rejected_goods WHERE term IN ({})"
         select += " GROUP BY message ORDER BY 2 DESC LIMIT ?"
         found = Counter[bytes]()
@@ -159,11 +162,11 @@ class RejectedMessages:
                 part = hashes[start : start + BATCH_RECORDS_MAX]
                 query = select.format(", ".join("?" * len(part)))
                 found |= Counter(dict(rows.all(query, (*part, limit))))
-            return [self._described(*each) for each in found.most_common(limit)]
+            newest = found.most_common(limit)
+            return [RejectedMessage(it, time_ms, *self._label(it)[1:]) for it, time_ms in newest]
 
-    def _described(self, message: bytes, time_ms: int) -> RejectedMessage:
-        sender, _, label = (self._labels.get(message) or b"").decode().partition(" ")
-        return RejectedMessage(message, time_ms, sender, label)
+    def _label(self, message: bytes) -> list[str]:
+        return (self._labels.get(message) or b"0  ").decode().split(" ", 2)
 
     def _hash(self, term: tuple[str, str]) -> bytes:
         return self.hash_of(ascii(term).encode())

@@ -21,7 +21,7 @@ from gateway.fhir.search.entry import Entry
 from gateway.fhir.search.extract import goods_tokens
 from gateway.fhir.search.parameters import WITHOUT_GTIN
 from gateway.fhir.supported import DRUG_TYPES, USING_TYPES
-from gateway.index.cleared_recalls import ClearedRecalls, Input
+from gateway.index.cleared_recalls import MATCH_ANY, ClearedRecalls, Input
 from gateway.index.record_index import RecordIndex
 from gateway.index.rejected_messages import RejectedMessages, Terms, identifier_term, record_term
 from gateway.records.reading import Opened
@@ -122,6 +122,7 @@ def recall_alerts(  # noqa: PLR0913 - the gateway binds all but two
     view = decoded(shared := NotingState(state))
     packings, serials = RecordedPackings(view, member), cache(partial(_serials, index))
     kit_terms, plain = set[Input](), decoded(state)
+    unknown_goods_ms = cache(partial(_rejected_ms, rejected, MATCH_ANY))
 
     def noted_key_of(gtin: str) -> bytes | None:
         shared.prefixes.add(PRODUCT_SHARE.prefix)
@@ -132,7 +133,7 @@ def recall_alerts(  # noqa: PLR0913 - the gateway binds all but two
         inputs |= (terms := set(goods.terms(serials())))
         candidates = list(index.with_goods(terms))
         found, references = _matches(index, plain, goods, candidates)
-        noted = [it.time_ms for it in rejected.newest(terms | references, 1)] if rejected else []
+        noted = _rejected_ms(rejected, terms.union(*references.values()))
         if not candidates and not noted:
             return -1 if goods.lacks_key else None  # A damaged key is repaired without a block.
         own = (it for it in found if not queries.organization_of_owner(plain, owner_of(it.record)))
@@ -151,18 +152,24 @@ def recall_alerts(  # noqa: PLR0913 - the gateway binds all but two
         try:
             groups = goods.add_recall(recall, packings)
             found = newest_ms(goods, inputs), *map(newest_kit_ms, groups)
+            unknown = unknown_goods_ms()
         except DatabaseProblem:  # The ledger's own alerts must still be listed.
             return "recall.unclear"
         times = [it for it in found if it is not None]
-        if cleared and start and not times:
+        if cleared and start and not times and not unknown:
             cleared.clear(start, recall, inputs | own.prefixes, kit_terms | shared.prefixes)
             kit_terms.clear()
             shared.prefixes.clear()
         if max(times, default=-1) >= since_ms:
             return "recall.dispensed"
-        return None if is_complete else "recall.unclear"
+        return None if is_complete and max(unknown, default=-1) < since_ms else "recall.unclear"
 
     return Recorded(alert, start.recalls if start else None)
+
+
+def _rejected_ms(rejected: RejectedMessages | None, terms: Terms) -> list[int]:
+    """Returns the time of the newest rejected message that has one of `terms`, if any."""
+    return [it.time_ms for it in rejected.newest(terms, 1)] if rejected else []
 
 
 def _people(
@@ -188,7 +195,9 @@ def _people(
         ids = places[place]
         patients = store.record_index.own_of_type(ids, "Patient")
         people.append(_Person(place, ids, patients, by_ids[ids]))
-    return people, terms | references
+    # A caller could otherwise learn what any record is, by sending an invalid reference to it.
+    readable = filter(context.may_read, references) if not after and store.rejected.exist() else ()
+    return people, terms.union(MATCH_ANY, *(references[it] for it in readable))
 
 
 def _serials(index: RecordIndex) -> Serials:
@@ -201,9 +210,9 @@ def _matches(
     state: StateReader,
     recalled: RecalledGoods,
     candidates: Iterable[tuple[bytes, Entry]],
-) -> tuple[list[_Match], set[tuple[str, str]]]:
+) -> tuple[list[_Match], dict[bytes, Terms]]:
     """Returns the records that say that recalled goods were used, each with its surest match, and
-    the terms of the rejected messages that refer to those drugs and devices.
+    the terms of the rejected messages that refer to each of those drugs and devices.
     `candidates` are the records that have the goods' terms."""
     cautions_of = cache(lambda goods: list(recalled.matches(goods)))
     pending: list[tuple[_Match, Entry]] = []
@@ -219,7 +228,7 @@ def _matches(
         pending += [(_Match(record, entry.type, *each), entry) for each in stated]
     # The stack reaches every record from its surest match first.
     pending.sort(key=lambda each: -len(each[0].cautions))
-    found, seen, references = [], set(), set[tuple[str, str]]()
+    found, seen, references = [], set(), dict[bytes, Terms]()
     while pending:
         match, entry = pending.pop()
         if match.record in seen:
@@ -229,8 +238,8 @@ def _matches(
             match = match._replace(changed_ms=max(match.changed_ms, stored.timestamp_ms))
         is_drug, uses = entry.type in DRUG_TYPES, []
         if is_drug or entry.type == "Device":
-            references.add(record_term(match.record))
-            references.update(identifier_term(it) for _, it in entry.tokens.get("identifier", ()))
+            names = (identifier_term(it) for _, it in entry.tokens.get("identifier", ()))
+            references[match.record] = (record_term(match.record), *names)
             users = index.referring_to(match.record)
             uses = [(match.used_by(it, use), use) for it, use in users if use.type in USING_TYPES]
             pending += uses

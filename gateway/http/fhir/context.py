@@ -117,7 +117,7 @@ class RequestContext:
         raw = await self.raw_body(media_types)
         return await self.in_thread(lambda: use(parse(raw)))
 
-    async def raw_body(self, media_types: tuple[str, ...]) -> bytes:
+    async def raw_body(self, media_types: tuple[str, ...] | None = None) -> bytes:
         """Returns the request's body, which is read only once."""
         if _BODY not in self.request:
             self.request[_BODY] = await read_bounded(self.request, media_types, DOCUMENT_BYTES_MAX)

@@ -27,7 +27,7 @@ def noting_rejections(write: _Work) -> _Work:
         try:
             result = await write(context)
         except MedlockError as error:
-            if _is_final(error.status):
+            if _is_final(error.status) and error.code != "http.body_too_large":
                 await _note(context, lambda _: True)
             raise
         if isinstance(result, dict):
@@ -43,7 +43,7 @@ async def _follow_entries(context: RequestContext, entries: Any) -> None:
     statuses = [int(each["response"]["status"][:3]) for each in entries]
     final = set(filter(_is_final, set(statuses)))
     failed = {position for position, status in enumerate(statuses) if status in final}
-    await _forget(context, lambda position: position < len(statuses) and statuses[position] < 300)
+    await _forget(context, lambda position: position >= len(statuses) or statuses[position] < 300)
     try:
         if failed:
             await _note(context, failed.__contains__)
@@ -80,12 +80,14 @@ async def _forget(context: RequestContext, is_wanted: Callable[[int], bool]) -> 
 async def _notes(context: RequestContext, is_wanted: Callable[[int], bool]) -> dict[bytes, Note]:
     request = context.request
     try:
-        body = await context.raw_body((request.content_type,))
+        body = await context.raw_body()
     except MedlockError as error:
         if not _is_final(error.status):
             raise
         return {}
     url = request.path_qs.removeprefix(BASE).strip("/") if context.path else ""
+    if url and (condition := request.headers.get("If-None-Exist")):
+        url += f"?{condition}"
     return await context.in_thread(
         partial(notes_of, context.repository, request.method, url, body, is_wanted)
     )

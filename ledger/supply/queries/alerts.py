@@ -153,7 +153,7 @@ SupplyAlertKind = Literal[
 
 - `recall.…`: how recalled goods affect the member. `recall.dispensed` and `recall.exported` last
   until it acknowledges the recall. `recall.unclear` means that there are too many lots to check,
-  or that the medical records cannot be searched.
+  or that the medical records or a rejected message cannot be searched.
 - `export.reported`: in the last 30 days, the member in the details reported a problem that may
   concern goods of a lot that this one has shipped out of the consortium
 - `export.taken_in`: in the last 30 days, another member brought back goods that this one had

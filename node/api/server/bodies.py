@@ -43,10 +43,13 @@ async def read_document(request: web.Request) -> object:
     return parse_json(await _read(request, DOCUMENT_BODY_BYTES_MAX, is_json=True))
 
 
-async def read_bounded(request: web.Request, media_types: tuple[str, ...], bytes_max: int) -> bytes:
-    """Reads a body of at most `bytes_max` bytes in one of `media_types`."""
-    media_type = _media_type(request, media_types)
-    return await _read(request, bytes_max, is_json=media_type.endswith("json"))
+async def read_bounded(
+    request: web.Request, media_types: tuple[str, ...] | None, bytes_max: int
+) -> bytes:
+    """Reads a body of at most `bytes_max` bytes in one of `media_types`. With None, it expects
+    JSON, whatever the headers say."""
+    is_json = media_types is None or _media_type(request, media_types).endswith("json")
+    return await _read(request, bytes_max, is_json=is_json)
 
 
 async def read_pairs(request: web.Request, bytes_max: int) -> list[tuple[str, str]]:

@@ -200,6 +200,15 @@ async def test_alerts_until_acknowledged(ward: Ward, recall: str, has_records: b
     assert await alerts(ward) == ["recall.dispensed"]
 
 
+async def test_unknown_goods_make_a_recall_only_unclear(ward: Ward, recall: str) -> None:
+    await send(ward, MESSAGES["serial"][0])
+    assert [await alerts(ward) for _ in range(2)] == [["recall.unclear"]] * 2
+    ward.harness.clock.now_s += 1
+    answer = RecallAcknowledge(bytes.fromhex(recall), (), (), 0, 0)
+    await ward.harness.submit(ward.harness.a.staff["service"], answer)
+    assert await alerts(ward) == []
+
+
 async def test_outlives_the_database_until_the_message_is_accepted(ward: Ward, recall: str) -> None:
     renamed = pid("1", "Ames^Berta")
     refused = vxu(rxa(), person=pid("1", "Ames^Berta", "19990101")).replace(b"|1|P", b"|2|P")

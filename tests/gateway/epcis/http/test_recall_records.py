@@ -4,7 +4,9 @@ import asyncio
 import cProfile
 import itertools
 import json
+import tracemalloc
 from base64 import b64encode
+from dataclasses import replace
 from datetime import UTC
 from functools import partial
 from pathlib import Path
@@ -22,6 +24,7 @@ from gateway.epcis.service.supply import EpcisSettings
 from gateway.fhir.goods import as_used, goods_in
 from gateway.fhir.names import extensions
 from gateway.fhir.search.extract import Extractor
+from gateway.hl7v2.history import MessageHistory
 from gateway.hl7v2.message import parse
 from gateway.index import cleared_recalls
 from gateway.index.record_index_follower import RecordIndexUpdater
@@ -1200,6 +1203,8 @@ async def test_lists_writes_whatever_they_were_rejected_for(market: Market) -> N
     binary["contentType"] = "application/json-patch+json"
     entry = {"request": {"method": "PATCH", "url": "Immunization/7"}, "resource": binary}
     references = (stored, "Medication/d", "Medication/m", "Medication?identifier=urn:x|Ab")
+    known = transaction(patient("A"), {"resourceType": "Medication"}, given(FIRST, status="?"))
+    known["entry"][1]["request"]["ifNoneExist"] = "identifier=urn:x|Ab"
     writes = [
         *((f"POST /Immunization{it}", dose) for it in ("", "?bogus=1")),
         ("PUT /Immunization/7", dose),
@@ -1214,18 +1219,26 @@ async def test_lists_writes_whatever_they_were_rejected_for(market: Market) -> N
         ("PATCH /Immunization/7", {"lotNumber": f"01{PRODUCT}10L1"}),
         ("POST ", transaction() | {"entry": [entry]}),
         ("POST ", dose),
+        ("POST ", known),
+        ("POST ", transaction() | {"entry": ["", entry]}),
+        ("POST /Immunization?untyped", dose),
+        ("PATCH /Device/7", [{"op": "add", "path": "/serialNumber", "value": SERIAL}]),
+        ("PATCH /Device/7", {"udiCarrier": [{"deviceIdentifier": PRODUCT}]}),
+        ("PATCH /Procedure/7", {"usedReference": [{"identifier": {"value": "Ab"}}]}),
         *(("POST ", transaction(shot("L1"), kind=it)) for it in ("batch", "collection")),
         ("POST ", transaction(*(shot(f"L{it}") for it in range(600)))),
         ("POST /MedicationAdministration", given({"identifier": {"value": "Ab"}})),
         *(("POST /MedicationAdministration", given({"reference": it})) for it in references),
     ]
+    missed = []
     for line, body in writes:
         raw = (body if isinstance(body, str) else json.dumps(body)).encode("latin-1")
-        headers = {"Content-Type": "application/fhir+json"}
+        headers = {"Content-Type": "" if "untyped" in line else "application/fhir+json"}
         assert (await hospital.ask(*line.split(" "), data=raw, headers=headers)).status < 500
-        found = [*await rejected(market, recall), *await rejected(market, numeric)]
-        assert len(found) == 1, (line, body)
-        assert await dismiss(market, found[0]) == 200
+        found = await rejected(market, recall) | await rejected(market, numeric)
+        if [await dismiss(market, it) for it in found] != [200]:
+            missed.append((line, body))
+    assert missed == []
 
 
 async def test_a_write_stays_listed_until_its_goods_are_stored(market: Market) -> None:
@@ -1280,3 +1293,85 @@ async def test_an_import_leaves_only_its_rejections_listed(
         with settings(tmp_path / "commands", hospital.runner.url):
             assert (await importer.run()).code == left
         assert len(await rejected(market, recall)) == left
+
+
+@pytest.mark.parametrize("case", ["patient", "drug", "batch", "condition", "scope"])
+async def test_another_write_does_not_hide_a_rejected_dose(market: Market, case: str) -> None:
+    hospital, recall = market.harness.b, await recalled_lot(market)
+    await hospital.put("/Patient/p", patient("Ames", id="p"), who="service")
+    dose, drug = shot("L1", id="7", patient={"reference": "Patient/p"}), DRUG | PUBLIC | {"id": "d"}
+    bundle = transaction(patient("Bell"), drug, given(FIRST, status="?"))
+    if case == "patient":
+        await hospital.put("/Immunization/7", dose | {"patient": {"reference": "Patient/q"}})
+        assert (await hospital.put("/Immunization/7", dose)).status == 201
+    elif case == "drug":
+        bundle["entry"][1]["request"] = {"method": "PUT", "url": "Medication/d"}
+        await hospital.post("", bundle)
+        assert (await hospital.put("/Medication/d", drug)).status == 201
+    elif case == "batch":
+        await hospital.post("", bundle | {"type": "batch"})
+    elif case == "condition":
+        await hospital.put("/Immunization/7", dose | {"lotNumber": "L2"})
+        for query, status in (("bogus=1", 400), ("patient=Patient/p", 200)):
+            reply = await hospital.post("/Immunization", dose, headers={"If-None-Exist": query})
+            assert reply.status == status
+    else:
+        for scope in ("system/Device.c", None):
+            await hospital.post("", transaction(device(lotNumber="L2"), shot("L1")), scope=scope)
+    assert len(await rejected(market, recall)) == 1
+
+
+async def test_a_rejected_reference_does_not_reveal_a_denied_record(market: Market) -> None:
+    harness, recall = market.harness, await recalled_lot(market)
+    ames = await write(market, "Ames", device(lotNumber="L1"))
+    (record,) = (await listed(market, recall))[0]["Ames"]
+    builder = harness.builder(harness.wallet(ames))
+    builder.grant_consent(ames, harness.b.staff["clinician"].principal, Provision("deny"))
+    await harness.finish(builder)
+    await harness.b.post("", transaction(given({"reference": record["reference"]})))
+    assert await rejected(market, recall)
+    reply = await harness.b.get(f"{harness.b.runner.url}/v1/recalls/{recall}/records")
+    assert (reply.document["rejected"], reply.document["unread"]) == ([], 1)
+
+
+async def test_limits_the_work_for_a_rejected_write(market: Market) -> None:
+    hospital, recall = market.harness.b, await recalled_lot(market)
+    costly = shot("L2", a=[{"reference": "Device?" + "a&" * 1_000}] * 101)
+    assert (await hospital.post("/Device", costly)).status == 400
+    assert len(await rejected(market, recall)) == 1
+    tracemalloc.start()
+    try:
+        await hospital.post("/Device", shot("L1") | {"a" * 100_000: [{"reference": "b"}] * 1_000})
+        assert tracemalloc.get_traced_memory()[1] < 20 << 20
+    finally:
+        tracemalloc.stop()
+
+
+async def test_too_many_goods_stay_listed_if_their_repeat_fails(market: Market) -> None:
+    hospital, recall = market.harness.b, await recalled_lot(market)
+    dose = shot("L1", patient={"reference": "Patient/p"}, note=[{"text": "," * 100_001}])
+    await hospital.post("", batch := transaction(dose, kind="batch"))
+    assert len(await rejected(market, recall)) == 1
+    height = hospital.gateway.chain.tip().height
+    await hospital.post("", batch)
+    assert hospital.gateway.chain.tip().height == height
+
+
+async def test_a_write_that_is_rejected_again_keeps_its_label(market: Market) -> None:
+    hospital, recall = market.harness.b, await recalled_lot(market)
+    await hospital.put("/Medication/d", DRUG | PUBLIC | {"id": "d"})
+    assert await rejected(market, recall) == {}
+    with paused(MessageHistory):
+        for status, code in (("?", 422), ("active", 200), ("?", 422)):
+            drug = DRUG | PUBLIC | {"id": "d", "status": status}
+            assert (await hospital.put("/Medication/d", drug)).status == code
+    assert [*(await rejected(market, recall)).values()] == ["Medication"]
+
+
+async def test_an_erasure_leaves_a_rejected_write_listed(market: Market) -> None:
+    hospital, recall = market.harness.b, await recalled_lot(market)
+    ames = await write(market, "Ames")
+    await erase(replace(market.harness, a=hospital, b=market.harness.a), ames)
+    dose = shot("L1", patient={"reference": f"Patient/{ames.hex()}"})
+    assert 400 <= (await hospital.post("/Immunization", dose)).status < 500
+    assert len(await rejected(market, recall)) == 1
