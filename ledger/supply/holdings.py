@@ -223,22 +223,6 @@ def hold_logs(state: Overlay, lot: str) -> dict[str, HoldLog]:
     return logs
 
 
-def trim_holds(state: Overlay, lot: str, member: str, needed: dict[int, int]) -> Counter[str]:
-    """Reduces the provisional holds that events of `member` have caused, wherever their goods are
-    now, to the amount that is `needed` for each cause. Returns how much that frees, by location."""
-    freed = Counter[str]()
-    for location, log in sorted(hold_logs(state, lot).items(), key=lambda it: it[0] == member):
-        for line, count in log.spare():
-            if line.caused_by in needed:
-                kept, held = min(count, needed[line.caused_by]), log.held()
-                log.reduce(line, count - kept)
-                # Goods that another hold covers too do not count.
-                needed[line.caused_by] -= min(kept, log.held() - log.held(replace(line, change=0)))
-                save_held(state, lot, location, log)
-                freed.update({location: held - log.held()} if kept < count else {})
-    return freed
-
-
 def ask_for_count(state: Overlay, member: str, lot: str, at_ms: int) -> None:
     """Gives a member the alert `stock.uncertain` until it has counted a lot after `at_ms`. With
     a time of 0, the alert shows only while the card gives a reason for doubt."""

@@ -231,7 +231,7 @@ class EventContext:
         self.dropped = Counter[str]()
         """The holds that have found no goods, by lot (`ledger.supply.late.returns`)."""
         self.trimmed = defaultdict[str, Counter[str]](Counter)
-        """The amount whose provisional holds have ended, by lot and location."""
+        """The amount that was released, or whose provisional holds ended, by lot and location."""
         self.unreviewed: dict[tuple[str, str], int] = {}
         """The time from which the event has changed the past of each card, by (member, lot)."""
         self.received_packed = Tally()
@@ -611,6 +611,14 @@ class EventContext:
 
     def card(self, member: str, lot: str) -> CardEntry:
         return self.cards.get((member, lot)) or cards.card_of(self.state, member, lot)
+
+    def stock_at(self, location: str, lot: str, at_ms: int) -> int:
+        """Returns the most that can have been at a location just after `at_ms`."""
+        assert self.state.meter is not None, "events are metered"
+        self.state.meter.spend(1)
+        card = self.card(location, lot)
+        is_known = card.lines and at_ms > card.opening.at_ms
+        return cards.balance_at(card, at_ms).stock if is_known else LOT_MILLIONTHS_MAX
 
     def note(self, member: str, lot: str, line: CardLine) -> None:
         """Adds a line to a stock card."""

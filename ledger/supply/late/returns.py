@@ -30,9 +30,13 @@ _ROUNDS_MAX: Final = 4
 
 def update_returns(context: EventContext) -> None:
     """Corrects the holds of the returns that the event makes or precedes, oldest first."""
-    named = (it.item_class for it in context.action.quantities)
-    for lot in dict.fromkeys([*named, *context.posted]) if context.action.binding else ():
+    for lot in _lots(context):
         _Returns(context, lot).update()
+
+
+def _lots(context: EventContext) -> list[str]:
+    named = (it.item_class for it in context.action.quantities)
+    return list(dict.fromkeys([*named, *context.posted])) if context.action.binding else []
 
 
 def conserve_holds(context: EventContext, before: Overlay) -> None:
@@ -66,7 +70,7 @@ def _hold_surrogate(context: EventContext, lot: str, count: int, location: str, 
 def end_surrogates(context: EventContext, before: Overlay) -> None:
     """Ends the surrogates of the event's lots, if every other hold now has goods of its own."""
     state = context.state
-    for lot in list(context.posted) if context.action.binding else ():
+    for lot in _lots(context):
         # The search reads every member's holds, which is too much for an everyday event.
         old, new = (HOLD_LOG.get(it, lot, context.organization) for it in (before, state))
         if old == new or context.dropped[lot] or is_nearly_spent(state, context.action):

@@ -10,6 +10,7 @@ the organization's whole stock of the lot. Only a person can lift that, unless a
 that the reported quantity was unpacked and in stock.
 """
 
+from collections import Counter
 from functools import partial
 from itertools import chain, islice, product
 from typing import Final
@@ -66,7 +67,6 @@ from ledger.supply.holdings import (
     parts_of,
     routes_from,
     save_held,
-    trim_holds,
     within_reach,
 )
 from ledger.supply.naming import is_class, names_in
@@ -208,34 +208,35 @@ def match_reports(context: EventContext) -> None:
     lots = [it for it in dict.fromkeys([*named, *context.posted]) if is_class(it)]
     for member, lot in product(dict.fromkeys(filter(None, (context.organization, sender))), lots):
         match_lot(context, member, lot)
+    for lot in lots:  # The holds that have ended may have left no goods for others' reports.
+        for location in list(context.trimmed[lot]):
+            if UNMATCHED.get(context.state, lot, location):
+                match_lot(context, location, lot)
 
 
-def match_lot(context: EventContext, member: str, lot: str) -> None:
-    """Like `match_reports`, for one member's stock of a lot."""
-    # A hold on a surplus would vanish with it, and leave the real goods free.
-    is_safe = not context.card(member, lot).unverified or _are_ended(context, member, lot)
-    if lot not in context.unmatched and is_safe:
-        _match(context, member, lot)
-    elif _has_only_held_surplus(context, member, lot):
-        _trim(context, member, lot, 0)
-
-
-def _are_ended(context: EventContext, member: str, lot: str) -> bool:
-    """Returns True if a member has unmatched reports, and would have nothing left on hold."""
-    known = UNMATCHED.get(context.state, lot, member)
-    return known is not None and not HoldLog(context.state, lot, member).held(*known.lines)
-
-
-def _has_only_held_surplus(context: EventContext, member: str, lot: str) -> bool:
-    """Returns True if a member's surplus lasts as long as its hold, and no report is unmatched."""
+def _may_lose_holds(context: EventContext, member: str, lot: str) -> bool:
+    """Returns True if a hold could vanish with a member's surplus, and leave real goods free."""
     state = context.state
-    is_whole = 0 < context.card(member, lot).unverified == held_surplus(state, member, lot)
-    return is_whole and not has_quarantined(state, member, lot)
+    if not (surplus := context.card(member, lot).unverified):
+        return False
+    if known := UNMATCHED.get(state, lot, member):
+        return HoldLog(state, lot, member).held(*known.lines) > 0
+    return surplus != held_surplus(state, member, lot) or has_quarantined(state, member, lot)
 
 
 def _end_holds(context: EventContext, member: str, lot: str, needed: dict[int, int]) -> list[str]:
-    """Like `trim_holds`, but returns only the locations."""
-    freed = trim_holds(context.state, lot, member, needed)
+    """Reduces the provisional holds that events of `member` have caused, wherever their goods are
+    now, to the amount that is `needed` for each cause. Returns the locations that this changes."""
+    state, freed = context.state, Counter[str]()
+    for location, log in sorted(hold_logs(state, lot).items(), key=lambda it: it[0] == member):
+        for line, count in log.spare(partial(context.stock_at, location, lot)):
+            if line.caused_by in needed:
+                kept, held = min(count, needed[line.caused_by]), log.held()
+                log.reduce(line, count - kept)
+                # Goods that another hold covers too do not count.
+                needed[line.caused_by] -= min(kept, log.held() - log.held(replace(line, change=0)))
+                save_held(state, lot, location, log)
+                freed.update({location: held - log.held()} if kept < count else {})
     context.trimmed[lot].update(freed)
     return list(freed)
 
@@ -255,7 +256,10 @@ def _review_freed(context: EventContext, lot: str, locations: list[str]) -> None
             context.review(member, lot, 0 if member == context.organization else context.now_ms)
 
 
-def _match(context: EventContext, member: str, lot: str) -> None:
+def match_lot(context: EventContext, member: str, lot: str) -> None:
+    """Like `match_reports`, for one member's stock of a lot."""
+    if lot in context.unmatched or _may_lose_holds(context, member, lot):
+        return
     known = UNMATCHED.get(context.state, lot, member)
     is_raised = _raise_limits(context, member, lot)
     if known and can_hold(context, member, lot, *known.lines):
@@ -280,7 +284,8 @@ def _match(context: EventContext, member: str, lot: str) -> None:
             # A reversed return or an export can take away the goods that had covered the reports.
             pledge(context.request, lot, member, is_owed=True)
         return  # The reports may mean the goods that have left.
-    is_trimmed = _trim(context, member, lot, 0 if known or is_raised else context.at_ms)
+    checks_all = known or is_raised or context.card(member, lot).unverified
+    is_trimmed = _trim(context, member, lot, 0 if checks_all else context.at_ms)
     if known or is_trimmed or HoldLog(context.state, lot, member).provisional():
         _drop_unfounded(context, lot)
 
@@ -405,6 +410,9 @@ def _hold_as_of(
 
 def _release(context: EventContext, amounts: Tally) -> None:
     member = context.organization
+    for lot, count in amounts.amounts.items():
+        log = HoldLog(context.state, lot, member)
+        context.trimmed[lot][member] += log.ended_by(HoldLine(context.at_ms, -count))
     context.moves.report(amounts, member, context.at_ms, -1)
     context.settle()
     for lot in amounts.amounts:

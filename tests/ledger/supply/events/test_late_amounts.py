@@ -1536,6 +1536,52 @@ def test_a_withdrawn_hold_frees_none_of_the_receivers_own(
     assert (usable(chain, "pharmacy"), usable(chain, "hospital")) == (before, 1)
 
 
+@pytest.mark.parametrize(
+    ("text", "order"),
+    [
+        pytest.param(
+            "H inspecting 10 damaged, H shipping 10 returned P, P receiving 7 returned from H, "
+            "P inspecting 7 conformant, P shipping 7 H, H receiving 1 from P",
+            "134502",
+            id="a release ends a surrogate",
+        ),
+        pytest.param(
+            "H inspecting 10 damaged, H inspecting 10 conformant, H shipping 5 returned P, "
+            "P receiving 1 returned from H, P inspecting 1 damaged, P inspecting 1 conformant, "
+            "P dispensing 1",
+            "2345016",
+            id="a release of all goods needs no renewal",
+        ),
+        pytest.param(
+            "H shipping 10 P, H void_shipping 10 P, H shipping 1 P, H shipping 1 returned P, "
+            "P void_shipping 1 from H, P receiving 1 returned from H, P inspecting 1 damaged, "
+            "P inspecting 1 conformant",
+            "02346751",
+            id="a release of all goods outlasts a guess",
+        ),
+        pytest.param(
+            "H shipping 2 outside, H shipping 8 W, W receiving 1, W receiving 7, "
+            "W inspecting 8 damaged, W inspecting 8 conformant, W shipping 2 H, H receiving 2, "
+            "H inspecting 2 damaged",
+            "146802375",
+            id="the end of a guess matches a report",
+        ),
+        pytest.param(
+            "H inspecting 10 damaged, H shipping 6 returned P, P receiving 1 returned from H, "
+            "P receiving 5 returned from H, P inspecting 4 conformant, P inspecting 2 conformant, "
+            "P shipping 6 returned H, H shipping 4 returned P, H receiving 6 returned from P, "
+            "H inspecting 4 damaged",
+            "2345067891",
+            id="a released hold needs no surrogate",
+        ),
+    ],
+)
+def test_released_goods_become_usable(chain: SupplyHarness, text: str, order: str) -> None:
+    lines, real = text.split(", "), Bags()
+    assert all(map(real.happen, lines))
+    assert not faults(chain, lines, [int(it, 16) for it in order], real)
+
+
 def test_a_renewed_hold_outlasts_goods_that_leave_and_come_back(chain: SupplyHarness) -> None:
     """The release is meant for the hold that the voiding withdraws."""
     story = begin(
