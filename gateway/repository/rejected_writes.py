@@ -49,8 +49,8 @@ def notes_of(
 ) -> dict[bytes, Note]:
     """Returns what recalls need of the writes in a request, by a hash that their repeats share.
 
-    `url` is relative to the FHIR base, and `is_wanted` selects a Bundle's entries by position. It
-    returns nothing if the body is not JSON, or the caller may write none of its goods. Blocking.
+    `url` is relative to the FHIR base, and `is_wanted` selects a Bundle's entries by position. The
+    result is empty if the body is not JSON, or the caller may write none of its types. Blocking.
     """
     caller, keyed = context.caller, context.store.rejected.hash_of
     sender, whole = caller.requester.principal.hex(), _digest(url, body)

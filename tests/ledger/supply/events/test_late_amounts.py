@@ -1582,6 +1582,24 @@ def test_released_goods_become_usable(chain: SupplyHarness, text: str, order: st
     assert not faults(chain, lines, [int(it, 16) for it in order], real)
 
 
+MANY_HOLDS = (
+    RETURNS + HOLDS * 2,
+    RETURNS[:2] * 3 + RETURNS[2:4] + HOLDS * 2,
+    RETURNS + HOLDS * 2 + VOIDS + REFUSALS,
+    RETURNS + HOLDS * 2 + WRITE_OFFS[:1] + CASES,
+    LOOSE + HOLDS * 3,
+)
+
+
+@pytest.mark.parametrize("seed", range(campaign.examples(len(MANY_HOLDS))))
+def test_a_shuffled_history_with_many_holds(chain: SupplyHarness, seed: int) -> None:
+    """With more examples, some fail. That measures the limits in docs/late-event-limits.md."""
+    random = Random(seed)
+    lines, real = history(random, MANY_HOLDS[seed % len(MANY_HOLDS)], 14)
+    order = random.sample(range(len(lines)), len(lines))
+    assert not faults(chain, lines, order, real, waits_end=True, late_ms=0), (lines, order)
+
+
 def test_a_renewed_hold_outlasts_goods_that_leave_and_come_back(chain: SupplyHarness) -> None:
     """The release is meant for the hold that the voiding withdraws."""
     story = begin(
