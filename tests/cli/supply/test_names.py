@@ -32,6 +32,7 @@ NOT_RUN = {
     "supply count",
     "supply shipment file",
     "supply waiting",
+    "supply recall dismiss",
     "supply recall open",
 }
 """Commands that need other goods or a gateway, or that read back what they committed."""
