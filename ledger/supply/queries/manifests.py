@@ -7,7 +7,7 @@ therefore come from the table `PACKED_AMOUNT`.
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from sys import maxsize
 from typing import Final
 
@@ -29,7 +29,7 @@ from ledger.supply.events.steps import rule_of
 from ledger.supply.histories import newest_first, next_event, numbers_between
 from ledger.supply.naming import names_in
 from ledger.supply.queries.trace import ActionAt
-from ledger.supply.timeline import Move, Timeline, is_effective, time_of
+from ledger.supply.timeline import LOOK_BACK_MAX, READS_MAX, Move, Timeline, is_effective, time_of
 
 _TICKS: Final = 1 << 64
 """A *moment* is a time multiplied by this, plus an event's number, so no two events share one."""
@@ -62,6 +62,7 @@ class Manifest:
         self._action_at = action_at
         self._shipping = shipping
         self._loads: dict[str, Load | None] = {}
+        self._rereads = _Rereads()
         self.is_uncertain = False
         """Whether the loads that were read may be inexact, because events arrived out of order.
         Clocks can be wrong, and implied unpackings are guesses."""
@@ -102,11 +103,12 @@ class Manifest:
             yield from level
 
     def _load(self, container: str) -> Load:
-        past = _Past(self._state, container, self._shipping)
+        past = _Past(self._state, container, self._shipping, self._rereads)
         packings = past.packings()
-        actions = ((self.action(self.event(it.number)), it) for it in packings)
-        named = ((item, it) for action, it in actions for item in names_in(action.items))
-        items = {item for item, packing in named if past.has_stayed(item, packing)}
+        actions = (self.action(self.event(it.number)) for it in packings)
+        named = dict.fromkeys(item for action in actions for item in names_in(action.items))
+        numbers = {it.number for it in packings}
+        items = [it for it in named if past.has_stayed(it, numbers)]
         amounts = tuple(past.amounts())
         self.is_uncertain |= past.is_uncertain
         events = tuple(it.number for it in packings) or (self._shipping,)
@@ -119,14 +121,23 @@ class Manifest:
         return action
 
 
+@dataclass(slots=True)
+class _Rereads:
+    """Limits how much of the long histories that its containers share one manifest reads again."""
+
+    seen: set[str] = field(default_factory=set)
+    left: int = READS_MAX
+
+
 class _Past(Timeline):
     """A timeline of the events between the last emptying of `container` and event `shipping`. Its
     moves have moments instead of times."""
 
-    def __init__(self, state: DecodedState, container: str, shipping: int) -> None:
+    def __init__(self, state: DecodedState, container: str, shipping: int, rereads: _Rereads) -> None:
         super().__init__(state, before=maxsize, look_back=maxsize, reads_max=maxsize)
         self.is_uncertain = False
         self._view, self._container, self._shipping = state, container, shipping
+        self._rereads = rereads
         self._late_ms: dict[str, int] = {}
         self._end = self._moment(shipping)
         self._start = self._last_emptying()
@@ -137,18 +148,18 @@ class _Past(Timeline):
         fillings = (it for it in reversed(self.after(self._container, -1)) if it.is_filling)
         return [it for it in fillings if not self._is_followed(it, emptyings)]
 
-    def has_stayed(self, item: str, packing: Move) -> bool:
-        """Returns True if `packing` put `item` into the container, and nothing took it out."""
+    def has_stayed(self, item: str, packings: set[int]) -> bool:
+        """Returns True if one of the events `packings` put `item` into the container for good."""
         entry = ITEM.get(self._state, item)
         is_idle = entry and entry.history.events[-1] < self._shipping and not self.is_uncertain
         if entry and is_idle and entry.dated_ms * _TICKS < self._end:  # Saves reading its history.
             return entry.packed is not None and entry.packed.container == self._container
         moves = (*self.after(item, -1), *self.openings(item, -1))
         exits = [it for it in moves if not it.is_rescan and it.container != self._container]
-        if self._is_followed(packing, exits, item):
-            self.is_uncertain |= any(_is_swapped(it.at_ms, self._end) for it in exits)
-            return False
-        return any(it.number == packing.number for it in moves)
+        self.is_uncertain |= any(_is_swapped(it.at_ms, self._end) for it in exits)
+        own = [it for it in moves if it.number in packings and it.container]
+        last = {max(own), max(own, key=lambda it: it.number)} if own else ()
+        return not all(self._is_followed(it, exits, item) for it in sorted(last))
 
     def amounts(self) -> Iterator[ClassQuantity]:
         """Yields the goods without serial numbers that were directly in the container."""
@@ -220,11 +231,19 @@ class _Past(Timeline):
         return 0
 
     def _numbers(self, item: str, history: History) -> list[int]:
-        found = []
+        found, rereads = list[int](), self._rereads
+        is_reread = item in rereads.seen and item != self._container
+        rereads.seen.add(item)
         for number in newest_first(self._state, item, history):
             event = self._events[number] = self._events.get(number) or _event(self._view, number)
             if event.recorded_ms < self._start // _TICKS:
                 break  # No event happens after it is recorded.
+            if is_reread and len(found) >= LOOK_BACK_MAX:
+                rereads.left -= 1
+                if rereads.left < 0:
+                    self._cut.add(item)
+                    self.is_uncertain = True
+                    break
             moment = time_of(event) * _TICKS + number
             is_earlier = self._precedes(moment, self._end, item)
             if is_earlier and not self._precedes(moment, self._start, item):

@@ -8,6 +8,7 @@ import pytest
 
 from client.epcis.document import parse_document
 from ledger.schema.goods import ProductRegister
+from ledger.schema.supply_fields import NAMES_MAX
 from testnet.goods import events, names
 from testnet.goods.truckload import as_xml, container, truckload
 from tests.gateway.epcis.epcis_client import EpcisClient, document
@@ -59,6 +60,21 @@ async def test_a_delivery_of_many_lots_is_shipped_filed_and_received(market: Mar
     receiving = events.receiving(THIRD, [], AT_MS + 1) | listed
     assert (await market.third.post("/events", document(receiving))).status == 201
     await market.third.captured(events.shipping(THIRD, [], "hospital-b", AT_MS + 2) | listed)
+
+
+@pytest.mark.slow
+async def test_a_divided_shipping_files_listed_packs_only_in_their_case(market: Market) -> None:
+    await market.register(PRODUCT)
+    case, packs = names.sscc(1), [names.pack(PRODUCT, f"{it:04}") for it in range(NAMES_MAX)]
+    shipping = events.shipping("manufacturer", [case, *packs], THIRD, AT_MS + 2)
+    await market.a.captured(
+        events.commissioning("manufacturer", packs, "P", "2031-06-30", AT_MS),
+        events.packing("manufacturer", case, [packs[0], packs[-1]], AT_MS + 1),
+    )
+    await market.a.captured(shipping | {"eventID": "urn:x:1"})
+    *_, packed, shipped = parse_document((await market.a.get("/shipments/urn:x:1")).body).events
+    assert [it.text for it in packed.children] == [packs[0], packs[-1]]
+    assert sorted(it.text for it in shipped.epcs) == [case, *packs[1:-1]]
 
 
 async def test_a_recording_keeps_all_of_its_lots(market: Market) -> None:

@@ -19,6 +19,7 @@ from tests.ledger.supply.events.totes import ITEMS, MEMBERS, PACKS, Gateways, Wo
 from tests.ledger.supply.harness import SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality_harness import CASE
 from tests.support import campaign
+from tests.support.calls import count_calls
 
 ONE, TWO = pack("1"), pack("2")
 
@@ -221,3 +222,33 @@ def test_lists_the_bags_of_a_generated_history(seed: int, is_shuffled: bool) -> 
             assert found == real.contents(subject), (line, lines, order)
             assert is_shuffled or not manifest.is_uncertain, (line, lines)
         assert real.happen(line)
+
+
+def test_repacking_a_pack_again_and_again_takes_linear_work(chain: Shipper) -> None:
+    def calls_after(rounds: int) -> int:
+        for _ in range(rounds):
+            chain.pack("manufacturer", CASE, ONE)
+            chain.unpack("manufacturer", CASE, ONE)
+        chain.observe("manufacturer", "inspecting", CASE)
+        number = len(chain.actions)
+        chain.observe("manufacturer", "inspecting", ONE)
+        found, calls = count_calls(lambda: chain.shipped(number))
+        assert found[CASE] == (TWO,)
+        return calls
+
+    chain.unpack("manufacturer", CASE, ONE)
+    assert 5 * calls_after(20) > calls_after(60)
+
+
+@pytest.mark.slow
+def test_gives_up_rereading_a_long_history_for_each_case_and_says_so() -> None:
+    chain, packs, cases = Shipper(), [*map(pack, "abc")], [f"urn:{it:02}" for it in range(100)]
+    chain.commission("manufacturer", *packs)
+    for case in cases:
+        chain.pack("manufacturer", case, *packs)
+        chain.unpack("manufacturer", case, *packs)
+    chain.pack("manufacturer", cases[-1], *packs)
+    chain.ship("manufacturer", "hospital", *cases, *packs)
+    manifest = chain.manifest([*chain.actions.values()][-1])
+    assert [list(it.items) for it in manifest.loads()] == [cases, packs]
+    assert manifest.is_uncertain
