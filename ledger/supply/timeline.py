@@ -386,18 +386,11 @@ class Timeline:
             kind = remark.kind if remark else None
             if event and kind == "held" and not is_ending(event):
                 continue  # The event reported a problem with a container that the item had been in.
-            if event and event.stands_for and self._is_premature(item, event):
-                continue  # Its report may be waiting for the very event that takes the item out.
             if event and event.organization != member and kind not in {"unnamed", "stocked"}:
                 is_since = number >= first and event.organization in holders
                 if is_since or time_of(event) > at_ms:
                     return True
         return False
-
-    def _is_premature(self, item: str, event: EventEntry) -> bool:
-        """Returns True if another member had `item` at the time of `event`, as far as is known."""
-        last, _ = self.locate(item, time_of(event))
-        return last is not None and last.holder != event.organization
 
     def contents(
         self,

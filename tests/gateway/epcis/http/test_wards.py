@@ -249,22 +249,3 @@ async def test_a_recalled_pack_comes_back_from_a_ward_in_a_carton(market: Market
     assert await send(market, event("send", CARTON, 5)) == ""
     await market.third.captured(events.receiving(THIRD, [CARTON], START_MS + 6_000))
     assert market.item(CARTON).custodian == THIRD
-
-
-@with_grace_period
-async def test_a_waiting_destruction_does_not_block_its_packs_delivery(market: Market) -> None:
-    maker, case, pack = "manufacturer", names.sscc(1), PACKS[0]
-    await market.register(PRODUCT)
-    await market.a.captured(
-        events.commissioning(maker, PACKS[:2], "L1", "2031-06-30", START_MS),
-        events.packing(maker, case, PACKS[:2], START_MS + 1),
-        events.shipping(maker, [case], THIRD, START_MS + 8_000),
-    )
-    await market.third.captured(events.shipping(THIRD, [case], B, START_MS + 9_000))
-    for each in (event("dispense", pack, 1), event("destroy", pack, 2)):
-        assert not await send(market, each)
-    assert market.item(pack).holds
-    shipping = events.shipping(maker, [pack], B, START_MS + 2)
-    assert (await market.a.post("/events", document(shipping))).status == 201
-    await market.retried()
-    assert market.item(pack).status == "destroyed"

@@ -307,9 +307,11 @@ def test_a_scanned_pack_cannot_be_taken_back(chain: SupplyHarness, scan: str) ->
         chain.state = DictState(start)
 
 
-def test_a_stand_in_for_a_delivered_pack_counts_as_a_scan(chain: SupplyHarness) -> None:
-    story = "M unpacking case a, M shipping case H, H receiving case, H holding a"
-    late, *delivery, (who, held) = begin(chain, story)
+@pytest.mark.parametrize("taking", ["M unpacking case a", "M shipping a H"])
+def test_a_postdated_shipping_hides_no_stand_in(chain: SupplyHarness, taking: str) -> None:
+    """Otherwise, the sender could release the pack, if necessary after voiding its shipping."""
+    story = f"{taking}, H holding a, M shipping case H, H receiving case"
+    late, (who, held), *delivery = begin(chain, story)
     assert all(chain.capture(*each).ok for each in delivery)
     assert chain.capture(who, replace(held, stands_for=bytes(32))) == OK
     assert chain.capture(*late).code == "supply.overtaken"
