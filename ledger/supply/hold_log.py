@@ -24,10 +24,6 @@ _TIME_ZONE_ERROR_MS: Final = DAY_MS
 """How much too early a release may be dated, for example because its time zone is wrong."""
 
 
-def _any_stock(_at_ms: int) -> int:
-    return LOT_MILLIONTHS_MAX
-
-
 class HoldLog:
     """The holds on one lot at one location. Each change is saved at once."""
 
@@ -106,25 +102,26 @@ class HoldLog:
         after = sorted([*before, line], key=lambda it: it.at_ms)
         return _total(before) - _total(after) + sum(_returned(before)) - sum(_returned(after))
 
-    def provisional(self) -> list[tuple[HoldLine, int]]:
-        """Returns the provisional holds, each with the part that no release can have been for."""
-        return _unreleased(self._lines, 0)
+    def provisional(self, since_ms: int = 0) -> list[tuple[HoldLine, int]]:
+        """Returns the provisional holds, each with the part that no release from `since_ms` on can
+        have been for."""
+        found, released = [], 0
+        for line in reversed(self._lines):
+            is_release = line.change < 0 and line.at_ms >= since_ms and not line.returned_to
+            if line.caused_by is not None or is_release:
+                if line.change > released:
+                    found.append((line, line.change - released))
+                released = max(released - line.change, 0)
+        return found
 
-    def spare(self, stock_at: Callable[[int], int] = _any_stock) -> Iterator[tuple[HoldLine, int]]:
+    def spare(self) -> Iterator[tuple[HoldLine, int]]:
         """Like `provisional`, but a release that surely happened before the ledger had recorded
-        the cause of a hold cannot have been meant for that hold. Nor can more of it than the stock
-        had goods without another hold."""
-        causes = [it.caused_by for it in self._lines[::-1] if it.change and it.caused_by]
-        lines, held = list(self._lines), 0
-        for index, line in enumerate(lines if causes else ()):
-            if held and line.change < 0 and line.at_ms > lines[index - 1].at_ms:
-                others = max(stock_at(line.at_ms - 1) - held, 0)
-                lines[index] = replace(line, change=max(line.change, -others))
-            held = _total(_firm([line]), held)
-        for cause in dict.fromkeys(causes):
-            event = EVENT.get(self._key[0], cause)
-            found = _unreleased(lines, event.recorded_ms - _TIME_ZONE_ERROR_MS if event else 0)
-            yield from (it for it in found if it[0].caused_by == cause)
+        the cause of a hold cannot have been meant for that hold."""
+        for cause in dict.fromkeys(it.caused_by for it in self._lines[::-1] if it.change):
+            if cause is not None:
+                event = EVENT.get(self._key[0], cause)
+                found = self.provisional(event.recorded_ms - _TIME_ZONE_ERROR_MS if event else 0)
+                yield from (it for it in found if it[0].caused_by == cause)
 
     def reports_after(self, at_ms: int, intakes: Collection[int] = ()) -> list[HoldLine]:
         """Returns the holds that the custodian's own events placed after `at_ms`, latest first.
@@ -260,18 +257,15 @@ class HoldLog:
         if count or self._lines:
             self._save([HoldLine(0, min(count, loose - _total(lines))), *lines])
 
-    def own(self, stock_at: Callable[[int], int] = _any_stock, *, overlaps: bool = False) -> int:
+    def own(self, stock_at: Callable[[int], int] = lambda _: LOT_MILLIONTHS_MAX) -> int:
         """Returns the most that can be on hold for other reasons than a sender's word. A return or
-        write-off may have meant other goods, but only as far as the stock at its time had any.
-        With `overlaps`, holds that exceed the stock count as being on the same goods."""
-        held = own = placed = at_ms = 0
+        write-off may have meant other goods, but only as far as the stock at its time had any."""
+        held = own = placed = 0
         for line in self._lines:
-            if overlaps and own and line.change < 0 and line.at_ms > at_ms:
-                held = min(held, stock_at(line.at_ms - 1))
             held, added = _total([line], held), max(line.change, 0) * (line.delivered_ms is None)
             # Otherwise, a sender could pile up holds by withdrawing its own again and again.
             placed += 0 if line.is_renewed else added
-            own, at_ms = min(own + added, held, placed), line.at_ms
+            own = min(own + added, held, placed)
             if own and line.change < 0:
                 own = max(min(own, stock_at(line.at_ms)), 0)
         return own
@@ -430,18 +424,6 @@ def _merged(lines: list[HoldLine], more: Iterable[HoldLine]) -> list[HoldLine]:
             at = index if tied.returned_to else at
         lines.insert(at, line)
     return lines
-
-
-def _unreleased(lines: list[HoldLine], since_ms: int) -> list[tuple[HoldLine, int]]:
-    """Like `HoldLog.provisional`, for the releases from `since_ms` on."""
-    found, released = [], 0
-    for line in reversed(lines):
-        is_release = line.change < 0 and line.at_ms >= since_ms and not line.returned_to
-        if line.caused_by is not None or is_release:
-            if line.change > released:
-                found.append((line, line.change - released))
-            released = max(released - line.change, 0)
-    return found
 
 
 def _cut_off(lines: list[HoldLine], *causes: int) -> int:

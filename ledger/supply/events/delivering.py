@@ -23,7 +23,8 @@ from ledger.schema.stock import (
     DeliveryLogEntry,
     HoldLine,
 )
-from ledger.supply.amounts import millionths
+from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
+from ledger.supply.cards import balance_at
 from ledger.supply.delivery_log import oldest_first, share_holds, shipping_times, summarize
 from ledger.supply.departures import departures, may_mean
 from ledger.supply.events.event_context import EventContext, alert_corrected
@@ -408,8 +409,8 @@ class _Deliveries:
         goods are about to leave with the holds that this withdraws."""
         context, state, lot, lines = self._context, self._state, self._lot, self._lines
         log, loose = HoldLog(state, lot, member), loose_at(state, lot, member)
-        stock_at = partial(context.stock_at, member, lot)
-        before, own, waiting = log.held(), log.own(stock_at, overlaps=True), 0
+        stock_at = partial(self._stock_at, member)
+        before, own, waiting = log.held(), log.own(stock_at), 0
         changes = [(share - lines[index].held, index) for index, share in shares.items()]
         shipped = shipping_times(lines, shares)
         log.redeliver(shipped)
@@ -447,6 +448,13 @@ class _Deliveries:
         if total and member != context.organization:
             context.corrected.setdefault(member, Tally()).amounts.setdefault(lot, abs(total))
         return waiting
+
+    def _stock_at(self, member: str, at_ms: int) -> int:
+        """Returns the most that a member can have had just after `at_ms`."""
+        assert self._state.meter is not None, "only events deliver goods"
+        self._state.meter.spend(1)
+        card = self._context.card(member, self._lot)
+        return balance_at(card, at_ms).stock if at_ms > card.opening.at_ms else LOT_MILLIONTHS_MAX
 
     def _hold_routes(self, coming: Counter[str | None]) -> None:
         state, lot = self._state, self._lot

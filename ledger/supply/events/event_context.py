@@ -612,14 +612,6 @@ class EventContext:
     def card(self, member: str, lot: str) -> CardEntry:
         return self.cards.get((member, lot)) or cards.card_of(self.state, member, lot)
 
-    def stock_at(self, location: str, lot: str, at_ms: int) -> int:
-        """Returns the most that can have been at a location just after `at_ms`."""
-        assert self.state.meter is not None, "events are metered"
-        self.state.meter.spend(1)
-        card = self.card(location, lot)
-        is_known = card.lines and at_ms > card.opening.at_ms
-        return cards.balance_at(card, at_ms).stock if is_known else LOT_MILLIONTHS_MAX
-
     def note(self, member: str, lot: str, line: CardLine) -> None:
         """Adds a line to a stock card."""
         self.cards[member, lot] = cards.with_line(self.card(member, lot), line)

@@ -229,7 +229,7 @@ def _end_holds(context: EventContext, member: str, lot: str, needed: dict[int, i
     now, to the amount that is `needed` for each cause. Returns the locations that this changes."""
     state, freed = context.state, Counter[str]()
     for location, log in sorted(hold_logs(state, lot).items(), key=lambda it: it[0] == member):
-        for line, count in log.spare(partial(context.stock_at, location, lot)):
+        for line, count in log.spare():
             if line.caused_by in needed:
                 kept, held = min(count, needed[line.caused_by]), log.held()
                 log.reduce(line, count - kept)

@@ -1546,20 +1546,6 @@ def test_a_withdrawn_hold_frees_none_of_the_receivers_own(
             id="a release ends a surrogate",
         ),
         pytest.param(
-            "H inspecting 10 damaged, H inspecting 10 conformant, H shipping 5 returned P, "
-            "P receiving 1 returned from H, P inspecting 1 damaged, P inspecting 1 conformant, "
-            "P dispensing 1",
-            "2345016",
-            id="a release of all goods needs no renewal",
-        ),
-        pytest.param(
-            "H shipping 10 P, H void_shipping 10 P, H shipping 1 P, H shipping 1 returned P, "
-            "P void_shipping 1 from H, P receiving 1 returned from H, P inspecting 1 damaged, "
-            "P inspecting 1 conformant",
-            "02346751",
-            id="a release of all goods outlasts a guess",
-        ),
-        pytest.param(
             "H shipping 2 outside, H shipping 8 W, W receiving 1, W receiving 7, "
             "W inspecting 8 damaged, W inspecting 8 conformant, W shipping 2 H, H receiving 2, "
             "H inspecting 2 damaged",
@@ -1598,6 +1584,36 @@ def test_a_shuffled_history_with_many_holds(chain: SupplyHarness, seed: int) -> 
     lines, real = history(random, MANY_HOLDS[seed % len(MANY_HOLDS)], 14)
     order = random.sample(range(len(lines)), len(lines))
     assert not faults(chain, lines, order, real, waits_end=True, late_ms=0), (lines, order)
+
+
+@pytest.mark.parametrize(
+    ("text", "order"),
+    [
+        pytest.param(
+            "H inspecting 3 damaged, H shipping 7 W, H inspecting 3 conformant, "
+            "H shipping 3 returned P, P receiving 3 returned from H, H packing case 3, "
+            "H shipping case P, P unpacking case",
+            "0345678912",
+            id="a delivered hold",
+        ),
+        pytest.param(
+            "H packing case 3, H unpacking case 3, H shipping case P, H inspecting 10 damaged, "
+            "H inspecting 10 conformant, P unpacking case, H shipping 3 P, P receiving 3 from H",
+            "0253678914",
+            id="a provisional hold",
+        ),
+    ],
+)
+def test_a_sender_frees_no_hold_by_shrinking_its_receivers_past_stock(
+    chain: SupplyHarness, text: str, order: str
+) -> None:
+    """The pharmacy's release is meant for the hospital's hold. The hospital withdraws that hold
+    while its second event, which it then reverses, takes the case's bags from the pharmacy."""
+    story = begin(chain, f"{text}, P inspecting 3 damaged, P inspecting 3 conformant")
+    story = [(who, replace(event, may_wait=False)) for who, event in story]
+    assert all(chain.capture(*story[int(it)]).ok for it in order)
+    assert chain.declare(*story[1]) == OK
+    assert usable(chain, "pharmacy") == 3
 
 
 def test_a_renewed_hold_outlasts_goods_that_leave_and_come_back(chain: SupplyHarness) -> None:
