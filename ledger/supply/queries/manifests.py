@@ -133,7 +133,9 @@ class _Past(Timeline):
     """A timeline of the events between the last emptying of `container` and event `shipping`. Its
     moves have moments instead of times."""
 
-    def __init__(self, state: DecodedState, container: str, shipping: int, rereads: _Rereads) -> None:
+    def __init__(
+        self, state: DecodedState, container: str, shipping: int, rereads: _Rereads
+    ) -> None:
         super().__init__(state, before=maxsize, look_back=maxsize, reads_max=maxsize)
         self.is_uncertain = False
         self._view, self._container, self._shipping = state, container, shipping
