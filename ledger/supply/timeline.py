@@ -81,6 +81,8 @@ class Move(NamedTuple):
     """True for a late unpacking that left the item where it was, but did take its contents out."""
     is_sent_back: bool
     """True for a shipping that marked the item as returned or unusable."""
+    is_report: bool
+    """True for a report that counts as a receipt. The item may have arrived long before it."""
     rule: Rule
 
     @property
@@ -672,5 +674,6 @@ class Timeline:
             is_applied=kind in (None, "made", "arrived", "unnamed", "taken"),
             is_opened=effect == "unpack" and kind in ("borrowed", "emptied"),
             is_sent_back=effect == "ship" and is_unsellable(event),
+            is_report=kind == "stocked" and rule.who != "receiver" and event.step not in IN_STOCK,
             rule=rule,
         )

@@ -578,6 +578,7 @@ class Late:
         """Returns the moves of an item after the event, unless they are only paperwork."""
         at_ms, member = self._context.at_ms, self._member
         later = self._timeline.after(item, at_ms)
+        later = [it for it in later if not (it.is_report and it.member == member)]
         if self._context.rule.status == "dispensed":
             later = list(dropwhile(lambda it: it.rule.is_ward_dose and it.member == member, later))
         # A use would block the events that have yet to bring the item here.

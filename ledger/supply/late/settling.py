@@ -7,13 +7,14 @@ reads the moves in the order of their times, so their order of arrival does not 
 from collections.abc import Iterator
 from functools import cache
 from itertools import islice, takewhile
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.schema.goods import (
     CONTRADICTION,
+    DISPENSING,
     EVENT,
     IMPLIED,
     ITEM,
@@ -55,6 +56,9 @@ from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import HANDED_OVER, LATE_MS, LOOK_BACK_MAX, Move, is_effective, time_of
 
+_SCAN_COST: Final = 256
+"""The work of a scan for a single pack, which goes through all of the block's changes."""
+
 
 class Course(NamedTuple):
     """How far an item's history leads. `start` is the last move that the ledger carried out, `end`
@@ -79,6 +83,8 @@ def course_of(context: EventContext, item: str) -> Course | None:
         is_possible = before is not None and (before.status == "active" or is_back)
         # Only an event that arrived after an implied opening can show that it was a wrong guess.
         stands = move.is_guess and containers and (before is None or before.number < move.number)
+        # Even after a gap, a reported pack must not go back to a sender that could release it.
+        stands = stands or move.is_report
         if not ((had and is_possible) or stands or _is_reflected(context, item, move)):
             continue
         until_ms = move.at_ms
@@ -241,14 +247,37 @@ def note_finds(context: EventContext, item: str) -> bool:
     if found.entry.contains or found.entry.dated_ms <= context.at_ms:
         return False
     for at_ms, number, event in _events_of(context, item):
-        member, is_new = event.organization, at_ms > context.at_ms
-        is_plain = event.min_mc is None and not event.vouched and verdict_of(event) != "hold"
-        if is_new and is_plain and _is_storing(context, item, number, event):
+        if at_ms <= context.at_ms or event.min_mc is not None or event.vouched:
+            continue
+        member = event.organization
+        if _was_taken_out(context, item, number, event):
+            apart[member] = True
+            reinterpret(context, item, number, RemarkEntry("stocked"))
+        elif verdict_of(event) != "hold" and _is_storing(context, item, number, event):
             if member not in apart:  # Its first observation shows how the member got the pack.
                 apart[member] = _was_apart(context, found, number, event)
             if apart[member]:
                 reinterpret(context, item, number, RemarkEntry("stocked"))
     return any(apart.values())
+
+
+def _was_taken_out(context: EventContext, item: str, number: int, event: EventEntry) -> bool:
+    """Returns True if `event` is another member's report about a pack whose destruction or earlier
+    dispensing is waiting. Any other reported pack may still be in its container, which must stay
+    blocked."""
+    state, member, rule = context.state, event.organization, rule_of(event)
+    is_sighting = (rule.effect, rule.who) == ("observe", "custodian") and not event.parent
+    is_report = is_sighting and is_effective(event) and verdict_of(event) == "hold"
+    if not is_report or member == context.organization or REMARK.get(state, number, item):
+        return False
+    if event.stands_for and event.disposition == "destroyed":
+        return True
+    assert state.meter is not None, "only events take packs back"
+    state.meter.spend(_SCAN_COST)
+    prefix = DISPENSING.prefix_for(item, member)
+    rows = islice(state.scan(prefix, DISPENSING), RECENT_EVENTS_MAX)
+    doses = (EVENT.get(state, int.from_bytes(key[len(prefix) :])) for key, _ in rows)
+    return any(it and context.at_ms < time_of(it) <= time_of(event) for it in doses)
 
 
 def _is_storing(context: EventContext, item: str, number: int, event: EventEntry) -> bool:

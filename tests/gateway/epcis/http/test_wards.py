@@ -9,6 +9,8 @@ from gateway.epcis.service.supply import EpcisSettings
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import document, problem
 from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, B, Market
+from tests.support import campaign
+from tests.support.randomness import rng
 
 Event = dict[str, Any]
 LOT, BAGS, CARTON = names.lot(PRODUCT, "L1"), names.lot(PRODUCT, "L2"), names.sscc(1, B)
@@ -249,3 +251,55 @@ async def test_a_recalled_pack_comes_back_from_a_ward_in_a_carton(market: Market
     assert await send(market, event("send", CARTON, 5)) == ""
     await market.third.captured(events.receiving(THIRD, [CARTON], START_MS + 6_000))
     assert market.item(CARTON).custodian == THIRD
+
+
+@pytest.mark.slow
+@with_grace_period
+@pytest.mark.parametrize("number", range(campaign.rounds(2)))
+@pytest.mark.parametrize(
+    "history",
+    [
+        "dispense destroy",
+        "dispense share destroy",
+        "dispense return destroy",
+        "decommission destroy",
+        "dispense damage destroy",
+    ],
+)
+async def test_a_ward_can_discard_a_pack_that_seems_to_be_in_a_later_case(
+    market: Market, history: str, number: int
+) -> None:
+    maker, case, pack = "manufacturer", names.sscc(1), PACKS[0]
+    await market.register(PRODUCT)
+    await market.a.captured(
+        events.commissioning(maker, PACKS[:2], "L1", "2031-06-30", START_MS),
+        events.packing(maker, case, PACKS[:2], START_MS + 1),
+        events.shipping(maker, [case], THIRD, START_MS + 6_000),
+    )
+    await market.third.captured(events.shipping(THIRD, [case], B, START_MS + 7_000))
+    pick = events.unpacking(maker, case, START_MS + 2) | {"childEPCs": [names.link(pack)]}
+    optional = [
+        (maker, pick),
+        (B, events.receiving(B, [pack], START_MS + 4)),
+        (B, events.receiving(B, [case], START_MS + 8_000)),
+    ]
+    story = [(B, event(it, pack, second)) for second, it in enumerate(history.split(), 1)]
+    story.append((maker, events.shipping(maker, [pack], B, START_MS + 3)))
+    if number:
+        story += rng.sample(optional, rng.randint(0, len(optional)))
+        rng.shuffle(story)
+    order = ", ".join(f"{each['bizStep']} {each['eventTime'][-7:]}" for _, each in story)
+    for member, each in story:
+        if member == B:
+            # A pack that is already on hold leaves the stock, although its dispensing is refused.
+            assert await send(market, each) in {"", "supply.quarantined"}, order
+        else:
+            assert (await market.a.post("/events", document(each))).status in {201, 202}, order
+        await market.retried()
+    await market.pass_grace_period()
+    page = await read(market, "supply/alerts")
+    assert page["attempts"] == [], order
+    assert "shipment.unbacked" not in [it["kind"] for it in page["alerts"]], order
+    assert market.item(pack).status == "destroyed", order
+    (row,) = (await read(market, "stock"))["rows"]
+    assert (row["usable"] + row["on_the_way"], row["held"]) == (1, 0), order

@@ -317,6 +317,22 @@ def test_a_postdated_shipping_hides_no_stand_in(chain: SupplyHarness, taking: st
     assert chain.capture(*late).code == "supply.overtaken"
 
 
+@pytest.mark.parametrize("taking", ["M unpacking case a", "M shipping a H", "M shipping a P"])
+@pytest.mark.parametrize("trip", ["H, H receiving case", "W, W shipping case H"])
+def test_a_destroyed_pack_stays_with_its_reporter(
+    chain: SupplyHarness, taking: str, trip: str
+) -> None:
+    story = f"{taking}, M void_shipping a, H holding a destroyed, M shipping case {trip}"
+    story += ", M inspecting a conformant"
+    late, voiding, (who, held), *delivery, release = begin(chain, story)
+    assert all(chain.capture(*each).ok for each in delivery)
+    assert chain.capture(who, replace(held, stands_for=bytes(32))) == OK
+    for member, each in (late, voiding, release):
+        chain.capture(member, replace(each, may_wait=True))
+        found = chain.custody(pack("a"))
+        assert (found.custodian, found.containers, bool(found.holds)) == (who, (), True)
+
+
 @pytest.mark.parametrize("use", ["H dispensing c", "H shipping c P", "H packing pallet c"])
 def test_a_receipt_that_is_booked_late_overrides_nothing(chain: SupplyHarness, use: str) -> None:
     shipping, using, receipt = begin(chain, f"M shipping c H, {use}, H receiving c")
