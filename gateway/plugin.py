@@ -24,7 +24,7 @@ from gateway.hl7v2.remapping import remap
 from gateway.http import app_keys
 from gateway.http.routes import ERROR_FORMATS, GATEWAY_ROUTES
 from gateway.records.sources import Remapped
-from gateway.repository.recalled_patients import recall_alerts
+from gateway.repository.recalls.patients import recall_alerts
 from gateway.signin.oidc.provider import OidcSettings
 from node.api.server.dispatch import API
 from node.api.server.listener import open_port

@@ -28,7 +28,7 @@ from gateway.index.search.tables import CURSOR
 from gateway.records.permissions import Requester
 from gateway.repository.caller import Caller
 from gateway.repository.context import Context
-from gateway.repository.recalled_patients import affected_patients
+from gateway.repository.recalls.patients import affected_patients
 from ledger.ids import organization_owner
 from ledger.queries import predecessors
 from ledger.supply.queries import quality

@@ -13,7 +13,7 @@ from gateway.fhir.names import Resource
 from gateway.http.fhir.context import BASE, RequestContext
 from gateway.index.rejected_messages import Note
 from gateway.repository.errors import to_problem
-from gateway.repository.rejected_writes import notes_of
+from gateway.repository.recalls.rejected_writes import notes_of
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 _Work = Callable[[RequestContext], Awaitable[web.Response | Resource]]

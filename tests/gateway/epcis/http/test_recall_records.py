@@ -31,8 +31,8 @@ from gateway.index.record_index_follower import RecordIndexUpdater
 from gateway.index.search import stamps
 from gateway.index.search.index import Index
 from gateway.index.search.tables import CURSOR
-from gateway.repository.recalled_goods import RecalledGoods, Serials
-from gateway.repository.recalled_patients import recall_alerts
+from gateway.repository.recalls.goods import RecalledGoods, Serials
+from gateway.repository.recalls.patients import recall_alerts
 from ledger.schema.quality import RECALL, RecallAcknowledge
 from ledger.schema.record import RecordRetract
 from ledger.state import decoded

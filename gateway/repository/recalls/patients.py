@@ -26,7 +26,7 @@ from gateway.index.record_index import RecordIndex
 from gateway.index.rejected_messages import RejectedMessages, Terms, identifier_term, record_term
 from gateway.records.reading import Opened
 from gateway.repository.context import Context
-from gateway.repository.recalled_goods import Cautions, RecalledGoods, Serials
+from gateway.repository.recalls.goods import Cautions, RecalledGoods, Serials
 from gateway.repository.resources import resource_of
 from gateway.repository.search_results import open_and_index
 from ledger import queries

@@ -1,0 +1,1 @@
+"""Finds recalled goods and their patients in the organization's own records."""
