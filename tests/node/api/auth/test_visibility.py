@@ -9,7 +9,9 @@ from typing import Any, get_args
 
 import pytest
 
+from cli.supply import api_ledger
 from client.builder import Provision, ProxyScope
+from client.epcis import capture
 from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.access import patient_queries
 from ledger.access.decision import Actor
@@ -21,6 +23,7 @@ from ledger.schema.fields import Purpose
 from ledger.schema.goods import PARTY
 from ledger.schema.identity import PARAMETERS
 from ledger.schema.record import RECORD, SCOPE
+from ledger.schema.table import Table
 from node.api.server.app import ROUTES
 from node.api.server.routing import Route
 from tests.node.api.conftest import Node, Reply
@@ -191,3 +194,15 @@ async def test_another_members_node_serves_only_ones_own_work(
         *(f"organizations/{own}/{each}" for each in lists),
     ):
         assert (await node.get(f"/v1/{path}", people[name])).status == 200, path
+
+
+async def test_staff_may_read_every_table_that_a_capture_needs(
+    node: Node, people: dict[str, Wallet]
+) -> None:
+    """The gateway shares this code but reads the state directly, so its tests would not notice."""
+    imported = (it for module in (api_ledger, capture) for it in vars(module).values())
+    prefixes = {it.prefix for it in imported if isinstance(it, Table)}
+    assert PARTY.prefix in prefixes
+    for prefix in sorted(prefixes):
+        reply = await node.get(f"/v1/state/{prefix.hex()}?proof=1", people["own clinician"])
+        assert reply.status == 200, prefix
