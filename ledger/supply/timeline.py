@@ -641,8 +641,9 @@ class Timeline:
         elif kind in ("arrived", "stocked") or (kind == "unnamed" and event.step in IN_STOCK):
             rule = rule._replace(effect="accept")
         effect, is_guess = rule.effect, kind == "unnamed"
+        is_report = kind == "stocked" and event.step not in IN_STOCK and is_unsellable(event)
         if (
-            not is_effective(event)
+            not (is_effective(event) or is_report)  # Like its hold, it outlasts a reversal.
             or effect in ("observe", "detach")
             or kind in ("retracted", "noted")
         ):
@@ -674,6 +675,6 @@ class Timeline:
             is_applied=kind in (None, "made", "arrived", "unnamed", "taken"),
             is_opened=effect == "unpack" and kind in ("borrowed", "emptied"),
             is_sent_back=effect == "ship" and is_unsellable(event),
-            is_report=kind == "stocked" and rule.who != "receiver" and event.step not in IN_STOCK,
+            is_report=is_report,
             rule=rule,
         )

@@ -934,8 +934,11 @@ class Late:
         holders = {holder_of(context, custody(context, outer))}
         holders = holders.union(self._timeline.holders(outer, context.at_ms)) - {self._member}
         for found in inside:
-            note_finds(context, found.item)
-            item, later = found.item, self._timeline.after(found.item, context.at_ms)
+            item = found.item
+            note_finds(context, item, with_reports=False)
+            if not self._timeline.after(item, context.at_ms):
+                note_finds(context, item)  # Reports are costly to check, so they come last.
+            later = self._timeline.after(item, context.at_ms)
             if any(each.is_receipt and each.member in holders for each in later):
                 there = place_of(context, outer)
                 if there.packed is not None:

@@ -240,17 +240,19 @@ def _events_of(context: EventContext, item: str) -> list[tuple[int, int, EventEn
     return sorted((time_of(it), key, it) for key, it in events.items() if it)
 
 
-def note_finds(context: EventContext, item: str) -> bool:
+def note_finds(context: EventContext, item: str, *, with_reports: bool = True) -> bool:
     """Lets other members' later observations of a pack in their stock count as its receipts, unless
     they may have seen it inside its container. Returns True if there are any."""
     found, apart = custody(context, item), dict[str, bool]()
     if found.entry.contains or found.entry.dated_ms <= context.at_ms:
         return False
+    # A former holder could have postdated its report to get the pack back.
+    reporter = holder_of(context, found) if with_reports else None
     for at_ms, number, event in _events_of(context, item):
         if at_ms <= context.at_ms or event.min_mc is not None or event.vouched:
             continue
         member = event.organization
-        if _was_taken_out(context, item, number, event):
+        if member == reporter and _was_taken_out(context, item, number, event):
             apart[member] = True
             reinterpret(context, item, number, RemarkEntry("stocked"))
         elif verdict_of(event) != "hold" and _is_storing(context, item, number, event):
@@ -270,6 +272,8 @@ def _was_taken_out(context: EventContext, item: str, number: int, event: EventEn
     is_report = is_sighting and is_effective(event) and verdict_of(event) == "hold"
     if not is_report or member == context.organization or REMARK.get(state, number, item):
         return False
+    if event.step in IN_STOCK:
+        return False  # It would pass for an ordinary receipt, which does not stand after a gap.
     if event.stands_for and event.disposition == "destroyed":
         return True
     assert state.meter is not None, "only events take packs back"

@@ -333,6 +333,44 @@ def test_a_destroyed_pack_stays_with_its_reporter(
         assert (found.custodian, found.containers, bool(found.holds)) == (who, (), True)
 
 
+@pytest.mark.parametrize("is_withdrawn", [False, True])
+@pytest.mark.parametrize("step", ["inspecting", "storing"])
+def test_a_sender_cannot_release_a_pack_that_a_ward_has_reported(
+    chain: SupplyHarness, step: str, *, is_withdrawn: bool
+) -> None:
+    story = f"M shipping a P, H dispensing a, H {step} a damaged, M shipping case W"
+    story += ", W shipping case H, M void_shipping a, M inspecting a conformant"
+    late, (who, dose), report, *delivery, voiding, release = begin(chain, story)
+    for each in (*delivery, (who, replace(dose, binding=False)), report):
+        assert chain.capture(*each) == OK
+    keeper = who if chain.capture(*late).ok else "wholesaler"
+    assert not is_withdrawn or chain.declare(*report) == OK
+    for each in (voiding, release):
+        chain.capture(*each)
+        found = chain.custody(pack("a"))
+        assert (found.custodian, bool(found.holds)) == (keeper, True)
+
+
+def test_a_former_holder_gets_no_pack_by_postdating_a_report(chain: SupplyHarness) -> None:
+    story = "M shipping a H, M shipping case W, W receiving case, W shipping case H"
+    story += ", H receiving case, H holding a destroyed"
+    story += ", W holding a destroyed, W stocking a conformant"
+    events = begin(chain, story)
+    for who, each in (events[int(it)] for it in "1267345"):
+        key = bytes(32) if each.step == "holding" else None
+        assert chain.capture(who, replace(each, stands_for=key)) == OK
+    chain.capture(*events[0])
+    assert chain.custody(pack("a")).custodian == "hospital"
+
+
+def test_reports_about_received_packs_make_no_late_event_heavy(chain: SupplyHarness) -> None:
+    story = "M packing pallet case, M unpacking pallet case, M shipping pallet H"
+    story += ", H receiving pallet, H receiving a b" + ", H holding a b" * 17
+    first, late, *rest = begin(chain, story)
+    assert all(chain.capture(*each).ok for each in (first, *rest))
+    assert chain.capture(*late) == OK
+
+
 @pytest.mark.parametrize("use", ["H dispensing c", "H shipping c P", "H packing pallet c"])
 def test_a_receipt_that_is_booked_late_overrides_nothing(chain: SupplyHarness, use: str) -> None:
     shipping, using, receipt = begin(chain, f"M shipping c H, {use}, H receiving c")
