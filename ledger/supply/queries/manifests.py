@@ -123,10 +123,14 @@ class Manifest:
 
 @dataclass(slots=True)
 class _Rereads:
-    """Limits how much of the long histories that its containers share one manifest reads again."""
+    """Limits how much of the long histories that its containers share one manifest reads again.
+    It also keeps what is the same for all of them."""
 
     seen: set[str] = field(default_factory=set)
     left: int = READS_MAX
+    events: dict[int, EventEntry] = field(default_factory=dict)
+    moves: dict[tuple[str, int], Move | None] = field(default_factory=dict)
+    late_ms: dict[str, int] = field(default_factory=dict)
 
 
 class _Past(Timeline):
@@ -139,8 +143,7 @@ class _Past(Timeline):
         super().__init__(state, before=maxsize, look_back=maxsize, reads_max=maxsize)
         self.is_uncertain = False
         self._view, self._container, self._shipping = state, container, shipping
-        self._rereads = rereads
-        self._late_ms: dict[str, int] = {}
+        self._rereads, self._events, self._late_ms = rereads, rereads.events, rereads.late_ms
         self._end = self._moment(shipping)
         self._start = self._last_emptying()
 
@@ -252,6 +255,19 @@ class _Past(Timeline):
                 self.is_uncertain |= event.late and _is_change(event)
                 found.append(number)
         return found
+
+    def _is_carried(self, item: str, move: Move) -> bool:
+        last = earlier[-1] if (earlier := self._moves[item]) else None
+        is_loose = last and not (last.is_packed or last.is_rescan or last.is_filling)
+        if is_loose and self._depth <= NESTED_LEVELS_MAX:  # Longer chains have their own rule.
+            return False
+        return super()._is_carried(item, move)
+
+    def _move_of(self, item: str, number: int) -> Move | None:
+        moves = self._rereads.moves
+        if (item, number) not in moves:
+            moves[item, number] = super()._move_of(item, number)
+        return moves[item, number]
 
     def _move(self, number: int, kind: str | None, *, is_child: bool) -> Move | None:
         move = super()._move(number, kind, is_child=is_child)

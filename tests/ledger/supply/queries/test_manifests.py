@@ -13,7 +13,7 @@ from ledger.schema.supply_fields import ClassQuantity
 from ledger.supply.amounts import millionths
 from ledger.supply.queries import items
 from ledger.supply.queries.manifests import Load, Manifest
-from ledger.supply.timeline import LOOK_BACK_MAX
+from ledger.supply.timeline import LOOK_BACK_MAX, READS_MAX
 from tests.ledger.supply import bags
 from tests.ledger.supply.events.totes import ITEMS, MEMBERS, PACKS, Gateways, World, event_of
 from tests.ledger.supply.harness import SupplyHarness, lot, pack, quantities
@@ -250,5 +250,7 @@ def test_gives_up_rereading_a_long_history_for_each_case_and_says_so() -> None:
     chain.pack("manufacturer", cases[-1], *packs)
     chain.ship("manufacturer", "hospital", *cases, *packs)
     manifest = chain.manifest([*chain.actions.values()][-1])
-    assert [list(it.items) for it in manifest.loads()] == [cases, packs]
+    loads, calls = count_calls(manifest.loads)
+    assert [list(it.items) for it in loads] == [cases, packs]
+    assert calls < 50 * READS_MAX
     assert manifest.is_uncertain
