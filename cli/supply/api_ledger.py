@@ -47,6 +47,10 @@ class ApiLedger:
     async def has_record(self, record: bytes) -> bool:
         return await self._get(endpoints.RECORD, record) is not None
 
+    async def container_of(self, item: str) -> str | None:
+        found = await self._get(endpoints.ITEM, item)
+        return found.containers[0] if found and found.containers else None
+
     async def owners(self, events: Sequence[Event]) -> Owners:
         parties, manufacturers = {}, {}
         for gln in {each for event in events for each in parties_named(event)}:

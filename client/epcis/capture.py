@@ -19,16 +19,27 @@ from chain.codec import Codec
 from chain.errors import InvalidMessage, MedlockError, Rejected
 from chain.genesis import Parameters
 from client.builder import TransactionBuilder
+from client.committed_events import only_event
 from client.crypto.category import CategoryKey
 from client.crypto.product_key import not_shared
 from client.epcis.document import parse_document
 from client.epcis.events import Event
-from client.epcis.facts import ledger_name
+from client.epcis.facts import ledger_name, receiver_of
 from client.epcis.faults import TOO_MANY_EVENTS, Fault, InvalidDocument
 from client.epcis.identity import event_identity, is_same
 from client.epcis.keys import Identifier
+from client.epcis.nesting import Nesting
 from client.epcis.outsiders import addressed, as_intake, check_return, glns_of, is_return, with_file
-from client.epcis.parts import parts_of
+from client.epcis.parts import (
+    CONTENTS,
+    Division,
+    contents_of,
+    is_divided,
+    items_of,
+    outline_of,
+    part_id,
+    parts_of,
+)
 from client.epcis.planning import (
     BEHIND,
     DIFFERS,
@@ -38,6 +49,7 @@ from client.epcis.planning import (
     CaptureTooLarge,
     PlannedEvent,
     disputes,
+    in_order,
     is_about_goods,
     packing_recording,
     plan,
@@ -52,6 +64,7 @@ from client.event_capture import (
     event_key,
     event_names,
     readers_of,
+    standalone,
 )
 from client.fhir_json import canonical
 from client.wallets.key_replacement import without_pending_organization_keys
@@ -130,6 +143,9 @@ class Ledger(Protocol):
     async def parameters(self) -> Parameters: ...
 
     async def has_record(self, record: bytes) -> bool: ...
+
+    async def container_of(self, item: str) -> str | None:
+        """Returns the container that an item is directly in, if any."""
 
     async def owners(self, events: Sequence[Event]) -> Owners:
         """Looks up the GLNs and GTINs in `events`."""
@@ -219,6 +235,12 @@ class _Pending:
     def readers(self) -> Readers | None:
         return self.involved if self.planned.visibility == "parties" else None
 
+    @property
+    def has_contents(self) -> bool:
+        """Whether the event is a part that relies on some items being in its containers."""
+        is_part = bool(self.planned.readers) and self.planned.binding
+        return is_part and CONTENTS in self.event.raw and not self.event.error_declaration
+
     def action(self, named: bytes = bytes(32), content: EventContent = NO_CONTENT) -> SupplyCapture:
         """Returns the event's action. With the default arguments, it is only for inspection."""
         hidden = {}
@@ -251,14 +273,57 @@ async def read_document(
         entries = [await ledger.value(each, ORGANIZATION_KEY) for each in keys]
         wallet = without_pending_organization_keys(wallet, entries)
     owners = await ledger.owners([it for it in document.events if it.sources or it.destinations])
+    divisions = await _divisions(ledger, document.events, binding=options.binding)
 
     def planned() -> tuple[PlannedEvent, ...]:
-        events = plan(document.events, options, wallet)
+        events = plan(document.events, options, wallet, divisions)
         if options.intake:
             events = as_intake(events, raw, document.products, wallet)
         return addressed(events, member, owners.parties)
 
     return await ledger.in_thread(planned)
+
+
+async def _divisions(
+    ledger: Ledger, events: Sequence[Event], *, binding: bool
+) -> dict[int, Division]:
+    """Returns how to divide those of a document's `events` that are too large, by position."""
+    ordered = await ledger.in_thread(lambda: [(*it, is_divided(it[1])) for it in in_order(events)])
+    nesting, earlier = Nesting(ledger.container_of), list[Event]()
+    found, by_id = {}, dict[str, Division]()  # An error declaration needs the parts of its event.
+    for index, event, is_large in ordered:
+        if is_large:
+            event_id, _ = await ledger.in_thread(partial(standalone, event))
+            division = await _division(ledger, event, event_id)
+            if binding and rule_of(outline_of(event)).effect != "commission":
+                *keys, own = await ledger.product_keys([*earlier, event])
+                for each in zip(earlier, keys, strict=True):
+                    await nesting.expect(*each)
+                earlier.clear()
+                division = replace(division, around=await nesting.around(items_of(event), own))
+            found[index] = by_id.setdefault(event_id, division)
+        earlier.append(event)
+    return found
+
+
+async def _division(ledger: Ledger, event: Event, event_id: str) -> Division:
+    """Looks up the readers and the receiver of `event`, and its parts that are on the chain."""
+    owners, receiver = await ledger.owners([event]), None
+    with suppress(InvalidMessage):  # The error is reported when the event is written.
+        receiver = receiver_of(event, owners.parties)
+    readers = readers_of(event, ledger.wallet.organization or "", *owners)
+    keys, captured, number = await ledger.keys(readers), dict[int, Event](), 0
+    # Rejected parts leave gaps. Keeping containers whole can double the number of parts.
+    gap_max = 2 * await ledger.in_thread(lambda: len(list(parts_of(event))))
+    while (number := number + 1) <= max(captured, default=0) + gap_max:
+        named = replace(event, event_id=part_id(event_id, number))
+        found = await ledger.find(named.event_id, event_names(named, keys))
+        for entry, document in sorted(found, key=lambda it: it.entry.binding):
+            # A recording does not bind the next attempt, but has to be withdrawn as it is.
+            part = await ledger.in_thread(partial(only_event, document)) if document else None
+            if part and (entry.binding or event.error_declaration):
+                captured[number] = part
+    return Division({}, captured, readers, receiver is not None)
 
 
 async def check_limits(ledger: Ledger, events: Sequence[PlannedEvent]) -> None:
@@ -354,7 +419,8 @@ async def _is_recorded(ledger: Ledger, declaration: PlannedEvent) -> bool:
 async def _namesakes(ledger: Ledger, event: PlannedEvent) -> list[EventEntry]:
     """Returns the events on the chain that have the ID of `event`, except error declarations."""
     parsed, member = await ledger.in_thread(event.parsed), ledger.wallet.organization or ""
-    keys = await ledger.keys(readers_of(parsed, member, *await ledger.owners([parsed])))
+    readers = event.readers or readers_of(parsed, member, *await ledger.owners([parsed]))
+    keys = await ledger.keys(readers)
     found = await ledger.find(event.id, event_names(parsed, keys))
     return [it.entry for it in found if not it.entry.declares_error]
 
@@ -518,8 +584,8 @@ async def _commit_parts(ledger: Ledger, substitute: PlannedEvent) -> bool:
     """Commits each part of `substitute` that the ledger accepts, and returns whether any was. If it
     is a report that was committed before, it now applies to the items that have arrived since."""
     committed = []
-    for part_id, document in await ledger.in_thread(lambda: list(parts_of(substitute.parsed()))):
-        part = structs.replace(substitute, id=part_id, document=document)
+    for own_id, document in await ledger.in_thread(lambda: list(parts_of(substitute.parsed()))):
+        part = structs.replace(substitute, id=own_id, document=document)
         with suppress(CaptureFailed):  # The caller reports the original failure.
             committed += await _commit(ledger, [part])
     await _complete_reports(ledger, Outcome(committed))  # The original event waits for the rest.
@@ -587,9 +653,11 @@ async def _prepare(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[_Pend
             for planned, event, keys in zip(events, parsed, product_keys, strict=True)
         ]
         for each in pending:
+            each.involved = each.planned.readers or each.involved
             each.weight, each.size = _weight_and_size(each, maximum)
             # A return is checked against the exports and returns that are already committed.
             each.must_be_first = each.planned.stepwise and is_return(each.planned)
+            each.must_be_first |= each.has_contents
         return pending
 
     return await ledger.in_thread(checked)
@@ -687,6 +755,8 @@ async def _write(ledger: Ledger, pending: Sequence[_Pending]) -> None:
     for each in await ledger.in_thread(lambda: [it for it in pending if is_return(it.planned)]):
         with _blaming(each.planned):
             await check_return(each.event, await ledger.in_thread(each.action), ledger.exports)
+    for each in (it for it in pending if it.has_contents):
+        await _check_contents(ledger, each)
 
     builder, first = ledger.builder(), pending[0].planned
     ourselves = (ledger.wallet.organization or "",)
@@ -727,6 +797,17 @@ async def _write(ledger: Ledger, pending: Sequence[_Pending]) -> None:
     for each, captured in zip(pending, actions.values(), strict=True):
         await _check_applied(ledger, captured)
         each.captured = captured
+
+
+async def _check_contents(ledger: Ledger, part: _Pending) -> None:
+    """Raises `CaptureFailed` if `part` would leave out items, because they are packed elsewhere."""
+    items, contents = items_of(part.event), await ledger.in_thread(partial(contents_of, part.event))
+    whole = replace(part.event, outputs=tuple(contents))  # Events of any type can have outputs.
+    (keys,), listed = await ledger.product_keys([whole]), set(items)
+    around = await Nesting(ledger.container_of).around(items + contents, keys)
+    if any(listed.isdisjoint(around[it]) for it in contents):
+        cause = "some items have left their containers since the event was divided; send it again"
+        raise CaptureFailed(InvalidMessage("capture.repacked", "", cause), part.planned)
 
 
 async def _check_applied(ledger: Ledger, captured: Captured) -> None:

@@ -1,15 +1,25 @@
-"""Divides an EPCIS event that is too large for one ledger action into smaller events."""
+"""Divides an EPCIS event that is too large for one ledger action into smaller events.
 
-from collections.abc import Iterator, Sequence
+The ledger leaves an item in its container only if one action lists both, so they share a part.
+Goods can be repacked between two attempts, so the parts that are on the chain keep their items.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import count
 from typing import Final, NamedTuple, cast
 from uuid import NAMESPACE_URL, uuid5
 
+from chain.errors import InvalidMessage
 from client.epcis.events import Action, Event, EventType
+from client.epcis.facts import capture_of
 from client.epcis.identifiers import parse_identifier
 from client.epcis.keys import Identifier, Kind
-from client.event_capture import standalone
+from client.event_capture import NO_CONTENT, standalone
 from client.fhir_json import Value, canonical
+from ledger.schema.goods import SupplyCapture
 from ledger.schema.supply_fields import GROUPS_MAX, NAMES_MAX, QUANTITIES_MAX, READINGS_MAX
+from ledger.supply.events.steps import is_count, keeps_packed, rule_of
 
 PART_SIZE: Final = 1_000
 """The size of a part, in which a pack counts as 1. It fits the lowest `transaction_weight_max`."""
@@ -17,10 +27,28 @@ _QUANTITY_SIZE: Final = 5
 _READING_SIZE: Final = 3
 _NAME_CHARS: Final = 28
 """A longer name counts as several packs, because an action also has a limit in bytes."""
-_LISTS: Final = (
-    *("epcList", "quantityList", "childEPCs", "childQuantityList"),
-    *("inputEPCList", "inputQuantityList", "outputEPCList", "outputQuantityList"),
+CONTENTS: Final = "urn:medlock:epcis:contents"
+"""The field of a part for the listed items that the ledger moves only with their containers."""
+_IS_LAST: Final = "urn:medlock:epcis:lastPart"
+_ITEM_LISTS: Final = ("epcList", "childEPCs", "inputEPCList")
+_OTHER_LISTS: Final = (
+    *("quantityList", "childQuantityList", "inputQuantityList"),
+    *("outputEPCList", "outputQuantityList"),
 )
+
+Around = Mapping[Identifier, Sequence[Identifier]]
+"""The listed containers around each listed item, outermost first."""
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class Division:
+    """What the chain says about an event that has to be divided. `captured` has the parts that are
+    there already, by number. `readers` are the members that the whole event concerns."""
+
+    around: Around = field(default_factory=dict)
+    captured: Mapping[int, Event] = field(default_factory=dict)
+    readers: tuple[str, ...] = ()
+    has_receiver: bool = False
 
 
 class _Line(NamedTuple):
@@ -28,9 +56,13 @@ class _Line(NamedTuple):
     item, or the lot of a quantity."""
 
     field: str
+    named: Identifier
     entries: Sequence[Value]
     group: str
     size: int
+
+    def as_content(self) -> "_Line":
+        return self._replace(field=CONTENTS, size=0)
 
 
 def derived_id(event_id: str, label: str) -> str:
@@ -43,20 +75,48 @@ def part_id(event_id: str, number: int) -> str:
     return derived_id(event_id, f"part {number}")
 
 
-def parts_of(event: Event) -> Iterator[tuple[str, bytes]]:
+def parts_of(event: Event, division: Division | None = None) -> Iterator[tuple[str, bytes]]:
     """Yields the ID and JSON of `event` or, if it `is_divided`, of each of its parts."""
     event_id, document = standalone(event)
     if not is_divided(event):
         yield event_id, document
         return
-    shared = {name: value for name, value in event.raw.items() if name not in _LISTS}
+    own = (*_ITEM_LISTS, *_OTHER_LISTS, CONTENTS, _IS_LAST)
+    shared = {name: value for name, value in event.raw.items() if name not in own}
     shared["@context"] = list(event.context)
     if event.type is EventType.TRANSFORMATION:
         shared.setdefault("transformationID", event_id)
-    parts = list(enumerate(_divided_lists(event), 1))
+    items = list(_lines(event, _ITEM_LISTS))
+    others = _filled(event, [[it] for it in _lines(event, _OTHER_LISTS)])
+    if is_count(outline_of(event)):  # Without an item, a part would state the whole stock.
+        others = [items[:1] + it for it in others]
+    # Quantities get the first numbers, which never change, so no attempt can repeat them. They are
+    # sent last, or they could be taken out of the listed containers.
+    parts = sorted(_item_parts(event, items, division or Division(), len(others) + 1).items())
+    parts += enumerate(map(_lists, others), 1)
     for number, lists in reversed(parts) if event.error_declaration else parts:
         own_id = part_id(event_id, number)
         yield own_id, canonical({**shared, **lists, "eventID": own_id})
+
+
+def items_of(event: Event) -> list[Identifier]:
+    """Returns the items that an event lists, except its parent and its outputs."""
+    return [*event.epcs, *event.children, *event.inputs]
+
+
+def contents_of(part: Event) -> list[Identifier]:
+    """Returns the items that a part has in its field `CONTENTS`, or none if that is malformed."""
+    listed = part.raw.get(CONTENTS)
+    try:
+        return [parse_identifier(str(it)) for it in listed] if isinstance(listed, list) else []
+    except InvalidMessage:
+        return []
+
+
+def outline_of(event: Event) -> SupplyCapture:
+    """Returns an action without items, which tells which ledger rule applies to `event`."""
+    bare = replace(event, event_time_ms=0, epcs=(), children=(), inputs=(), outputs=())
+    return capture_of(bare, bytes(32), NO_CONTENT, {}, binding=False)
 
 
 def is_divided(event: Event) -> bool:
@@ -68,7 +128,7 @@ def is_divided(event: Event) -> bool:
     packs = event.type is not EventType.TRANSACTION and event.action is not Action.OBSERVE
     if event.parent is not None and not packs:
         return False
-    items = (*event.epcs, *event.children, *event.inputs, *event.outputs)
+    items = (*items_of(event), *event.outputs)
     quantities = event.quantities + event.child_quantities + event.input_quantities
     lots = {each.epc_class for each in quantities + event.output_quantities}
     products = set(map(_group, items))
@@ -79,32 +139,89 @@ def is_divided(event: Event) -> bool:
     return size > NAMES_MAX or described > QUANTITIES_MAX or len(products) > GROUPS_MAX
 
 
-def _divided_lists(event: Event) -> Iterator[dict[str, list[Value]]]:
-    room = PART_SIZE - _readings_size(event)
-    lists, groups, size = dict[str, list[Value]](), set[str](), 0
-    for line in _lines(event):
-        is_full = line.group not in groups and len(groups) == QUANTITIES_MAX
-        if is_full or size + line.size > room:
-            yield lists
-            lists, groups, size = {}, set(), 0
+def _item_parts(
+    event: Event, lines: Sequence[_Line], division: Division, first: int
+) -> dict[int, dict[str, Value]]:
+    """Returns the fields of the parts that list the items `lines`, by number from `first`."""
+    left, parts = {it.named: it for it in lines}, {}
+    for number, part in division.captured.items():
+        if number >= first:
+            kept = [left.pop(it) for it in items_of(part) if it in left]
+            kept += [left.pop(it).as_content() for it in contents_of(part) if it in left]
+            parts[number] = _lists(kept) | ({_IS_LAST: True} if _IS_LAST in part.raw else {})
+    last = max(parts, default=first - 1)
+    gaps = last - first + 1 - len(parts)
+    new = _filled(event, list(_units(event, left, division)), gaps)
+    if new and not gaps and _IS_LAST in parts.get(last, ()):
+        # The event on the chain is complete, so this is another one, and has to be rejected.
+        return _item_parts(event, lines, Division(), first)
+    parts.update(
+        zip((it for it in count(first) if it not in parts), map(_lists, new), strict=False)
+    )
+    if len(new) > gaps:
+        parts[max(parts)][_IS_LAST] = True
+    return parts
+
+
+def _units(
+    event: Event, lines: Mapping[Identifier, _Line], division: Division
+) -> Iterator[list[_Line]]:
+    """Yields the groups of `lines` that have to share a part, in the order of capture."""
+    rule, families = rule_of(outline_of(event)), dict[Identifier, list[_Line]]()
+    # These events can list the contents of a container that an earlier part has moved.
+    may_repeat = rule.is_write_off or rule.who in {"receiver", "sender"} or division.has_receiver
+    for item, line in lines.items():
+        families.setdefault(next(iter(division.around.get(item, ())), item), []).append(line)
+    for outermost, family in families.items():
+        family.sort(key=lambda it: len(division.around.get(it.named, ())))
+        size, groups = sum(it.size for it in family), {it.group for it in family}
+        if outermost in lines and _fits(event, size, groups):
+            yield family
+        elif rule.status == "decommissioned":  # A container has to be empty first.
+            yield from ([it] for it in reversed(family))
+        elif may_repeat or not keeps_packed(rule.effect, rule.status):
+            yield from ([it] for it in family)
+        elif outermost in lines:  # Otherwise, an earlier attempt has moved them all.
+            yield [family[0], *(it.as_content() for it in family[1:])]
+
+
+def _filled(event: Event, units: Sequence[list[_Line]], parts_min: int = 0) -> list[list[_Line]]:
+    """Fills parts with `units`, in their order. There are at least `parts_min` if possible."""
+    parts, groups, size = list[list[_Line]](), set[str](), 0
+    for index, unit in enumerate(units):
+        own_size, own_groups = sum(it.size for it in unit), {it.group for it in unit if it.size}
+        size, groups = size + own_size, groups | own_groups
+        is_needed = not parts or len(parts) + len(units) - index <= parts_min
+        if is_needed or not _fits(event, size, groups):
+            parts.append([])
+            size, groups = own_size, own_groups
+        parts[-1] += unit
+    return parts
+
+
+def _fits(event: Event, size: int, groups: set[str]) -> bool:
+    return size + _readings_size(event) <= PART_SIZE and len(groups) <= QUANTITIES_MAX
+
+
+def _lists(lines: Iterable[_Line]) -> dict[str, Value]:
+    lists = dict[str, list[Value]]()
+    for line in lines:
         lists.setdefault(line.field, []).extend(line.entries)
-        groups.add(line.group)
-        size += line.size
-    yield lists
+    return {**lists}
 
 
-def _lines(event: Event) -> Iterator[_Line]:
+def _lines(event: Event, fields: Iterable[str]) -> Iterator[_Line]:
     """Yields an event's goods in an order that does not depend on how it lists or writes them."""
-    for field in _LISTS:
+    for name in fields:
         found = dict[Identifier, list[Value]]()
-        for entry in cast("list[Value]", event.raw.get(field, [])):
-            name = entry["epcClass"] if isinstance(entry, dict) else entry
-            found.setdefault(parse_identifier(cast("str", name)), []).append(entry)
+        for entry in cast("list[Value]", event.raw.get(name, [])):
+            uri = entry["epcClass"] if isinstance(entry, dict) else entry
+            found.setdefault(parse_identifier(cast("str", uri)), []).append(entry)
         for named, entries in sorted(found.items(), key=lambda each: each[0].text):
             if isinstance(entries[0], dict):
-                yield _Line(field, entries, named.text, _QUANTITY_SIZE)
+                yield _Line(name, named, entries, named.text, _QUANTITY_SIZE)
             else:
-                yield _Line(field, entries[:1], _group(named), _size(named))
+                yield _Line(name, named, entries[:1], _group(named), _size(named))
 
 
 def _group(item: Identifier) -> str:

@@ -16,7 +16,8 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from chain import errors
-from chain.types import Hash, Milliseconds, RecordId, Unsigned
+from chain.genesis import MEMBERS_MAX
+from chain.types import Hash, MemberId, Milliseconds, RecordId, Unsigned
 from client.dispensing import tags_of
 from client.epcis.digital_link import DOMAIN
 from client.epcis.document import DOCUMENT_BYTES_MAX, parse_document
@@ -26,7 +27,7 @@ from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.identifiers import parse_identifier
 from client.epcis.identity import event_identity, is_same
 from client.epcis.keys import Identifier, Kind
-from client.epcis.parts import derived_id, is_divided, parts_of
+from client.epcis.parts import Division, derived_id, is_divided, parts_of
 from client.event_capture import NO_CONTENT, Visibility
 from client.fhir_json import Number, Value, canonical
 from client.redacted import Redacted
@@ -109,7 +110,8 @@ class PlannedEvent(Redacted, frozen=True):
     that ID is taken and another is used. If any event is `stepwise`, the document is captured up
     to its first rejection. `vouched` marks goods from outside the consortium. The first event of
     an intake carries the supplier's original `file` and the ID of the `record` that will store it.
-    An event `is_report` if it has temperatures, or says that its goods are unusable.
+    An event `is_report` if it has temperatures, or says that its goods are unusable. A part
+    has the `readers` of its whole event, so that it can be found without knowing its goods.
     """
 
     index: Unsigned
@@ -135,6 +137,7 @@ class PlannedEvent(Redacted, frozen=True):
     was_refused: bool = False
     is_report: bool = False
     stands_for: Hash | None = None
+    readers: Annotated[tuple[MemberId, ...], Meta(max_length=MEMBERS_MAX)] = ()
 
     @property
     def label(self) -> str:
@@ -190,21 +193,26 @@ class PlannedEvent(Redacted, frozen=True):
 
 
 def plan(
-    events: Sequence[Event], options: CaptureOptions, wallet: Wallet
+    events: Sequence[Event],
+    options: CaptureOptions,
+    wallet: Wallet,
+    divisions: Mapping[int, Division] | None = None,
 ) -> tuple[PlannedEvent, ...]:
     """Prepares the `events` of an EPCIS document for capture. Drops duplicates, sorts the events
     into the order in which they take effect, and divides those that are too large.
 
     `wallet` has the keys for patient tags, the oldest last (`without_pending_organization_keys`).
+    `divisions` says how to divide the events at some positions.
     Raises `InvalidDocument` if different events have the same ID, or `CaptureTooLarge` if their
     total size exceeds the limit.
     """
     found: dict[tuple[str, bytes], PlannedEvent] = {}
     size = 0
-    for index, event in _in_order(events):
+    for index, event in in_order(events):
         declaration = canonical(event.raw.get("errorDeclaration"))
         stepwise = is_divided(event)
-        for event_id, document in parts_of(event):
+        division = (divisions or {}).get(index, Division())
+        for event_id, document in parts_of(event, division):
             size += len(document)
             if size > PLAN_BYTES_MAX:  # A large context is copied into every event.
                 raise CaptureTooLarge(
@@ -226,6 +234,7 @@ def plan(
                 may_wait=options.binding and not options.final,
                 is_intake=options.intake,
                 is_report=_is_report(event),
+                readers=division.readers,
             )
             if options.patient is not None:
                 each = replace(each, tags=tags_of(wallet, options.patient, event_id))
@@ -458,7 +467,7 @@ def _fallback_id(event: PlannedEvent) -> str:
     return derived_id(event.id, f"{event_identity(event.document).event} {patient}")
 
 
-def _in_order(events: Sequence[Event]) -> Iterator[tuple[int, Event]]:
+def in_order(events: Sequence[Event]) -> Iterator[tuple[int, Event]]:
     """Yields each event with its original position, sorted by `eventTime`. Ties keep their order.
 
     An error declaration repeats the time of the event that it corrects, so it is not sorted: it

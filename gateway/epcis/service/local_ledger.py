@@ -28,6 +28,7 @@ from ledger.schema.goods import PRODUCT
 from ledger.schema.record import CATEGORY, RECORD
 from ledger.schema.supply_fields import Amount
 from ledger.state import StateReader, decoded
+from ledger.supply.custody import item_of
 from ledger.supply.queries import items
 
 T = TypeVar("T")
@@ -79,6 +80,10 @@ class LocalLedger:
 
     async def has_record(self, record: bytes) -> bool:
         return await self.value(RECORD.key(record), RECORD) is not None
+
+    async def container_of(self, item: str) -> str | None:
+        entry = await self.in_thread(lambda: item_of(decoded(self._chain.state), item))
+        return entry.packed.container if entry and entry.packed else None
 
     async def owners(self, events: Sequence[Event]) -> Owners:
         def look() -> Owners:

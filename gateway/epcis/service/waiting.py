@@ -19,6 +19,7 @@ from client.epcis.events import Event
 from client.epcis.facts import is_adverse, ledger_name
 from client.epcis.identity import event_identity
 from client.epcis.keys import Identifier
+from client.epcis.parts import contents_of, items_of
 from client.epcis.planning import BEHIND, PlannedEvent
 from client.models.supply import WaitingEvent
 from gateway.core.chain import Chain
@@ -484,7 +485,7 @@ def _items_of(
     event: Event, serial_key: Callable[[str], bytes | None]
 ) -> list[tuple[Identifier, str]]:
     """Returns the items that `event` names, each with the ledger's name for it."""
-    named = (event.parent, *event.epcs, *event.children, *event.inputs, *event.outputs)
+    named = (event.parent, *items_of(event), *contents_of(event), *event.outputs)
     return [(it, ledger_name(it, serial_key)) for it in named if it]
 
 

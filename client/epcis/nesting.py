@@ -1,0 +1,64 @@
+"""Finds out which containers the items of an event are in, so that it can be divided."""
+
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping
+
+from client.epcis.events import Event
+from client.epcis.facts import ledger_name
+from client.epcis.keys import Identifier
+from client.epcis.parts import Around, items_of, outline_of
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX
+from ledger.supply.events.steps import keeps_packed, rule_of
+
+_Keys = Mapping[str, bytes | None]
+
+
+class Nesting:
+    """How goods are packed on the ledger, or will be after the events passed to `expect`. Its
+    methods take the product `keys` that hide serial numbers."""
+
+    def __init__(self, container_of: Callable[[str], Awaitable[str | None]]) -> None:
+        self._container_of = container_of
+        self._packed: dict[str, tuple[str, int] | None] = {}
+        """Each item's container, and how many expected emptyings preceded the packing."""
+        self._emptyings = Counter[str]()
+
+    async def around(self, items: list[Identifier], keys: _Keys) -> Around:
+        """Returns the containers among `items` that each of them is in."""
+        named = {ledger_name(it, keys.get): it for it in items}
+        return {
+            item: [named[it] for it in reversed(await self._containers(name)) if it in named]
+            for name, item in named.items()
+        }
+
+    async def expect(self, event: Event, keys: _Keys) -> None:
+        """Notes what `event` will pack or unpack, including the items that it picks from cases."""
+        rule = rule_of(outline_of(event))
+        if event.error_declaration or rule.effect in {"commission", "observe", "receive", "accept"}:
+            return
+        names = {ledger_name(it, keys.get) for it in items_of(event)}
+        parent, place = ledger_name(event.parent, keys.get) if event.parent else "", None
+        if rule.effect == "pack":
+            place = parent, self._emptyings[parent]
+        elif rule.effect == "unpack" and not (names or event.child_quantities):
+            self._emptyings[parent] += 1
+        elif rule.effect != "unpack" and parent:
+            names = {parent}
+        may_stay = keeps_packed(rule.effect, rule.status)
+        for name, containers in [(it, await self._containers(it)) for it in names]:
+            is_repeat = place is not None and self._packed[name] == place
+            if not (is_repeat or (may_stay and names.intersection(containers))):
+                self._packed |= {**dict.fromkeys(containers), name: place}
+
+    async def _containers(self, name: str) -> list[str]:
+        """Returns the containers around an item, innermost first."""
+        found = []
+        for _ in range(NESTED_LEVELS_MAX):
+            if name not in self._packed:
+                container = await self._container_of(name)
+                self._packed[name] = (container, 0) if container else None
+            place = self._packed[name]
+            if place is None or place[1] != self._emptyings[place[0]]:
+                break
+            found.append(name := place[0])
+        return found

@@ -1,0 +1,205 @@
+"""An event that is divided into parts has the same result as one that is not."""
+
+from dataclasses import dataclass
+from itertools import count, product
+from random import Random
+from typing import Any
+
+import pytest
+
+from gateway.epcis.service.supply import EpcisSettings
+from ledger.schema.goods import HOLDING
+from ledger.state import decoded
+from ledger.supply.custody import custody_of
+from testnet.goods import events, names
+from tests.gateway.epcis.epcis_client import EpcisClient
+from tests.gateway.epcis.http.market import AT_MS, THIRD, B, Market
+
+pytestmark = pytest.mark.long
+MAKER, OUTSIDER = "manufacturer", "pharmacy"
+STEPS: dict[str, dict[str, Any]] = {
+    "export": events.shipping(MAKER, [], OUTSIDER, 0),
+    "ship": events.shipping(MAKER, [], B, 0),
+    "resell": events.shipping(B, [], THIRD, 0),
+    "return": events.shipping(OUTSIDER, [], MAKER, 0)
+    | {"bizStep": "receiving", "disposition": "returned"},
+    "void": events.shipping(MAKER, [], B, 0) | {"bizStep": "void_shipping"},
+    "damage": {"bizStep": "inspecting", "disposition": "damaged"},
+    "count": {"bizStep": "stock_taking", "disposition": "completeness_verified"},
+}
+AT_HOSPITAL = ("receiving", "accepting", "stocking", "dispensing", "retail_selling", "resell")
+DECLARATION = {"errorDeclaration": {"declarationTime": "2023-11-15T00:00:00Z"}}
+
+
+@dataclass
+class Goods:
+    """Packs in cases on `pallets`, if any, loose packs, and a lot without serial numbers. Cases
+    also have sleeves, whose long names make an event too large if it `is_divided`."""
+
+    market: Market
+    pallets: int
+    is_divided: bool
+
+    def __post_init__(self) -> None:
+        self.product = names.gtin(500 + self.is_divided)
+        self.lots = [names.lot(self.product, it) for it in ("BULK", "P", "MIX")]
+        self.truck, self.mix = names.sscc(self.is_divided), names.pack(self.product, "MIX")
+        width, self._times = 140 if self.is_divided else 3, count(AT_MS)
+        self.sleeves = [f"urn:example:{it:0{width}}" for it in range(330)]
+        self.packs = [names.pack(self.product, str(it)) for it in range(36)]
+        # A container's name can sort before or after those of its contents.
+        cases = [*self.packs[30:33], *self.sleeves[-3:]]
+        pallets = [self.packs[33], *self.sleeves[-8:-3]][: self.pallets]
+        goods = self.packs[:30] + self.sleeves[:-8]
+        self.contents = {it: goods[at::6] for at, it in enumerate(cases)}
+        self.contents |= {it: cases[at :: self.pallets] for at, it in enumerate(pallets)}
+
+    def event(self, step: str) -> dict[str, Any]:
+        """Returns an event that lists all the goods, in a new order."""
+        event = events.receiving(MAKER, [], at_ms := next(self._times))
+        event |= STEPS.get(step, {"bizStep": step}) | {"eventTime": event["eventTime"]}
+        del event["epcList"]
+        items = links(*self.packs, *self.sleeves)
+        Random(at_ms).shuffle(items)
+        amounts = [{"epcClass": names.link(self.lots[0]), "quantity": 2}]
+        if step in {"packing", "unpacking"}:
+            event |= {"type": "AggregationEvent", "parentID": names.link(self.truck)}
+            event["action"] = "ADD" if step == "packing" else "DELETE"
+            return event | {"childEPCs": items, "childQuantityList": amounts}
+        if step == "repackaging":
+            del event["action"]
+            event |= {"type": "TransformationEvent", "outputEPCList": links(self.mix)}
+            event["ilmd"] = {"cbvmda:lotNumber": "MIX", "cbvmda:itemExpirationDate": "2031-01-01"}
+            return event | {"inputEPCList": items, "inputQuantityList": amounts}
+        return event | {"epcList": items, "quantityList": [] if step == "stocking" else amounts}
+
+    async def history(self) -> list[dict[str, Any]]:
+        """Registers the product, and returns the events that make and pack the goods."""
+        await self.market.register(self.product)
+        made = events.commissioning(MAKER, self.packs, "P", "2031-06-30", next(self._times))
+        found = [made, events.making(MAKER, self.lots[0], "9", "", "2031-06-30", AT_MS)]
+        found.append({it: made[it] for it in made if it != "ilmd"} | {"epcList": self.sleeves})
+        for parent, items in self.contents.items() if self.pallets else ():
+            listed = {"parentID": links(parent)[0], "childEPCs": links(*items)}
+            found.append(events.packing(MAKER, "", [], next(self._times)) | listed)
+        return found
+
+    def result(self, *, with_holds: bool = True) -> list[Any]:
+        state = decoded(self.market.harness.solo.store.state)
+        items = [*self.packs, *self.sleeves, self.truck, self.mix]
+        places = [
+            (
+                it.custodian,
+                it.status,
+                with_holds and it.holds,
+                not it.shipment,
+                *map(items.index, it.containers),
+            )
+            for item in items
+            if (it := custody_of(state, item))
+        ]
+        stocks = [
+            {
+                key.removeprefix(prefix): (it.pieces, it.amount, it.packed, with_holds and it.held)
+                for key, it in ((key, HOLDING.decode(raw)) for key, raw in state.scan(prefix))
+            }
+            for prefix in map(HOLDING.prefix_for, self.lots)
+        ]
+        return [*places, *stocks]
+
+
+def links(*items: str) -> list[str]:
+    return [it if it.startswith("urn:") else names.link(it) for it in items]
+
+
+async def errors(client: EpcisClient, *listed: Any, behaviour: str = "rollback") -> list[str]:
+    is_dose = listed[-1]["bizStep"] in {"dispensing", "retail_selling"}
+    headers = {"Medlock-Patient": "ann"} if is_dose else {}
+    job = await client.capture(*listed, behaviour=behaviour, **headers)
+    return [it["code"] for it in job["errors"]]
+
+
+STORIES = (
+    "export undo export return destroying undo decommissioning",
+    "ship undo ship void repackaging undo",
+    "ship receiving undo accepting dispensing undo",
+    "ship stocking retail_selling",
+    "ship resell",
+    "packing undo count damage destroying",
+)
+
+
+@pytest.mark.parametrize(
+    ("story", "pallets"),  # A single pallet is too large for one part.
+    [*product(STORIES, [1, 6]), ("packing unpacking undo", 0)],
+)
+async def test_has_the_result_of_the_whole_event(market: Market, story: str, pallets: int) -> None:
+    async def play(goods: Goods) -> list[Any]:
+        earlier, results, sent = await goods.history(), [], list[tuple[EpcisClient, Any]]()
+        for step in story.split():
+            if step == "undo":
+                client, event = sent[-1][0], sent[-1][1] | DECLARATION
+            else:
+                client, event = market.b if step in AT_HOSPITAL else market.a, goods.event(step)
+            assert not await errors(client, *earlier, event), (step, goods.is_divided)
+            earlier = []
+            sent.append((client, event))
+            results.append(goods.result())
+        tip = market.harness.solo.store.tip()
+        client, event = sent[0]
+        assert not await errors(client, event)
+        assert market.harness.solo.store.tip() == tip
+        return results
+
+    whole, divided = [await play(Goods(market, pallets, it)) for it in (False, True)]
+    for step, expected, found in zip(story.split(), whole, divided, strict=True):
+        assert found == expected, step
+
+
+@pytest.mark.parametrize(
+    ("step", "pallets", "behaviour"),
+    [("export", 1, "rollback"), ("ship", 6, "proceed"), ("decommissioning", 6, "rollback")],
+)
+async def test_sending_it_again_completes_it(
+    market: Market, step: str, pallets: int, behaviour: str
+) -> None:
+    results = []
+    for goods in (Goods(market, pallets, it) for it in (False, True)):
+        history = await goods.history()
+        await market.a.captured(*history)
+        event = goods.event(step)
+        event["eventID"] = f"urn:x:{goods.product}"
+        missing, extra = (f"urn:x:{it}:{goods.product}" for it in ("missing", "extra"))
+        event["epcList"].append(missing)
+        assert await errors(market.a, event, behaviour=behaviour) == ["supply.unknown_item"]
+        await market.a.captured(history[2] | {"epcList": [missing, extra]})
+        event["epcList"].reverse()
+        assert not await errors(market.a, event, behaviour=behaviour)
+        for other in (event["epcList"][:-1], [*event["epcList"], extra]):
+            assert await errors(market.a, event | {"epcList": other}) == ["supply.event_exists"]
+        # A write-off puts the goods on hold for which it is rejected.
+        results.append(goods.result(with_holds=step != "decommissioning"))
+    assert results[0] == results[1]
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+async def test_can_be_completed_if_it_arrived_before_the_packings(market: Market) -> None:
+    goods = Goods(market, 1, is_divided=True)
+    history, export = await goods.history(), goods.event("export")
+    await market.a.capture(export)
+    await market.a.captured(*history)
+    await market.retried()
+    for _ in range(2):
+        await market.a.captured(export)
+    assert {it[1] for it in goods.result()[: -len(goods.lots)]} == {"exported"}
+
+
+async def test_omits_no_pack_that_has_left_its_pallet(market: Market) -> None:
+    goods = Goods(market, 1, is_divided=True)
+    await market.a.captured(*await goods.history(), goods.event("ship"))
+    picked = goods.event("receiving") | {"epcList": links(goods.packs[0])}
+    sold = goods.event("dispensing")
+    assert await errors(market.b, picked, sold) == ["capture.repacked"]
+    assert not await errors(market.b, picked, sold)
+    assert market.item(goods.packs[0]).status == "dispensed"
+    assert await market.b.ids(f"EQ_bizStep=dispensing&MATCH_epc={names.link(goods.packs[1])}")
