@@ -30,16 +30,7 @@ from client.epcis.identity import event_identity, is_same
 from client.epcis.keys import Identifier
 from client.epcis.nesting import Nesting
 from client.epcis.outsiders import addressed, as_intake, check_return, glns_of, is_return, with_file
-from client.epcis.parts import (
-    CONTENTS,
-    Division,
-    contents_of,
-    is_divided,
-    items_of,
-    outline_of,
-    part_id,
-    parts_of,
-)
+from client.epcis.parts import Division, is_divided, items_of, outline_of, part_id, parts_of
 from client.epcis.planning import (
     BEHIND,
     DIFFERS,
@@ -90,6 +81,8 @@ from ledger.supply.queries.evidence import EARLY
 T = TypeVar("T")
 Readers = tuple[str, ...]
 """The members that may read a private event, which is one with the visibility `parties`."""
+Waiting = Callable[[str], Sequence[PlannedEvent]]
+"""Returns the events with an ID that wait at the gateway."""
 
 EVENT_EXISTS: Final = "supply.event_exists"
 CONTESTED: Final = "supply.contested"
@@ -235,12 +228,6 @@ class _Pending:
     def readers(self) -> Readers | None:
         return self.involved if self.planned.visibility == "parties" else None
 
-    @property
-    def has_contents(self) -> bool:
-        """Whether the event is a part that relies on some items being in its containers."""
-        is_part = bool(self.planned.readers) and self.planned.binding
-        return is_part and CONTENTS in self.event.raw and not self.event.error_declaration
-
     def action(self, named: bytes = bytes(32), content: EventContent = NO_CONTENT) -> SupplyCapture:
         """Returns the event's action. With the default arguments, it is only for inspection."""
         hidden = {}
@@ -253,7 +240,7 @@ class _Pending:
 
 
 async def read_document(
-    ledger: Ledger, raw: bytes, options: CaptureOptions
+    ledger: Ledger, raw: bytes, options: CaptureOptions, waiting: Waiting = lambda _: ()
 ) -> tuple[PlannedEvent, ...]:
     """Returns the events of the EPCIS document `raw`, in the order of capture. Raises
     `InvalidDocument` or `CaptureTooLarge`."""
@@ -273,7 +260,7 @@ async def read_document(
         entries = [await ledger.value(each, ORGANIZATION_KEY) for each in keys]
         wallet = without_pending_organization_keys(wallet, entries)
     owners = await ledger.owners([it for it in document.events if it.sources or it.destinations])
-    divisions = await _divisions(ledger, document.events, binding=options.binding)
+    divisions = await _divisions(ledger, document.events, waiting, binding=options.binding)
 
     def planned() -> tuple[PlannedEvent, ...]:
         events = plan(document.events, options, wallet, divisions)
@@ -285,7 +272,7 @@ async def read_document(
 
 
 async def _divisions(
-    ledger: Ledger, events: Sequence[Event], *, binding: bool
+    ledger: Ledger, events: Sequence[Event], waiting: Waiting, *, binding: bool
 ) -> dict[int, Division]:
     """Returns how to divide those of a document's `events` that are too large, by position."""
     ordered = await ledger.in_thread(lambda: [(*it, is_divided(it[1])) for it in in_order(events)])
@@ -294,7 +281,7 @@ async def _divisions(
     for index, event, is_large in ordered:
         if is_large:
             event_id, _ = await ledger.in_thread(partial(standalone, event))
-            division = await _division(ledger, event, event_id)
+            division = await _division(ledger, event, event_id, waiting)
             if binding and rule_of(outline_of(event)).effect != "commission":
                 *keys, own = await ledger.product_keys([*earlier, event])
                 for each in zip(earlier, keys, strict=True):
@@ -306,13 +293,14 @@ async def _divisions(
     return found
 
 
-async def _division(ledger: Ledger, event: Event, event_id: str) -> Division:
-    """Looks up the readers and the receiver of `event`, and its parts that are on the chain."""
+async def _division(ledger: Ledger, event: Event, event_id: str, waiting: Waiting) -> Division:
+    """Looks up the readers and the receiver of `event`, and the parts of its earlier attempts."""
     owners, receiver = await ledger.owners([event]), None
     with suppress(InvalidMessage):  # The error is reported when the event is written.
         receiver = receiver_of(event, owners.parties)
     readers = readers_of(event, ledger.wallet.organization or "", *owners)
     keys, captured, number = await ledger.keys(readers), dict[int, Event](), 0
+    pending = dict[int, Event]()
     # Rejected parts leave gaps. Keeping containers whole can double the number of parts.
     gap_max = 2 * await ledger.in_thread(lambda: len(list(parts_of(event))))
     while (number := number + 1) <= max(captured, default=0) + gap_max:
@@ -323,6 +311,15 @@ async def _division(ledger: Ledger, event: Event, event_id: str) -> Division:
             part = await ledger.in_thread(partial(only_event, document)) if document else None
             if part and (entry.binding or event.error_declaration):
                 captured[number] = part
+        if not any(it.entry.binding for it in found):
+            for each in waiting(named.event_id)[:1]:
+                pending[number] = await ledger.in_thread(each.parsed)
+    # Only an identical part repeats or withdraws a waiting one. The rest of an event is
+    # divided anew if it was corrected, or is stuck halfway.
+    known = dict(sorted((captured | pending).items()))
+    listed = {it for part in known.values() for it in items_of(part)}
+    if event.error_declaration or (not captured and listed == set(items_of(event))):
+        captured = known
     return Division({}, captured, readers, receiver is not None)
 
 
@@ -657,7 +654,6 @@ async def _prepare(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[_Pend
             each.weight, each.size = _weight_and_size(each, maximum)
             # A return is checked against the exports and returns that are already committed.
             each.must_be_first = each.planned.stepwise and is_return(each.planned)
-            each.must_be_first |= each.has_contents
         return pending
 
     return await ledger.in_thread(checked)
@@ -755,8 +751,6 @@ async def _write(ledger: Ledger, pending: Sequence[_Pending]) -> None:
     for each in await ledger.in_thread(lambda: [it for it in pending if is_return(it.planned)]):
         with _blaming(each.planned):
             await check_return(each.event, await ledger.in_thread(each.action), ledger.exports)
-    for each in (it for it in pending if it.has_contents):
-        await _check_contents(ledger, each)
 
     builder, first = ledger.builder(), pending[0].planned
     ourselves = (ledger.wallet.organization or "",)
@@ -797,17 +791,6 @@ async def _write(ledger: Ledger, pending: Sequence[_Pending]) -> None:
     for each, captured in zip(pending, actions.values(), strict=True):
         await _check_applied(ledger, captured)
         each.captured = captured
-
-
-async def _check_contents(ledger: Ledger, part: _Pending) -> None:
-    """Raises `CaptureFailed` if `part` would leave out items, because they are packed elsewhere."""
-    items, contents = items_of(part.event), await ledger.in_thread(partial(contents_of, part.event))
-    whole = replace(part.event, outputs=tuple(contents))  # Events of any type can have outputs.
-    (keys,), listed = await ledger.product_keys([whole]), set(items)
-    around = await Nesting(ledger.container_of).around(items + contents, keys)
-    if any(listed.isdisjoint(around[it]) for it in contents):
-        cause = "some items have left their containers since the event was divided; send it again"
-        raise CaptureFailed(InvalidMessage("capture.repacked", "", cause), part.planned)
 
 
 async def _check_applied(ledger: Ledger, captured: Captured) -> None:

@@ -25,6 +25,8 @@ class Nesting:
 
     async def around(self, items: list[Identifier], keys: _Keys) -> Around:
         """Returns the containers among `items` that each of them is in."""
+        if None in keys.values():
+            return {}  # A lookup would reveal hidden serial numbers to the node.
         named = {ledger_name(it, keys.get): it for it in items}
         return {
             item: [named[it] for it in reversed(await self._containers(name)) if it in named]
@@ -36,6 +38,8 @@ class Nesting:
         rule = rule_of(outline_of(event))
         if event.error_declaration or rule.effect in {"commission", "observe", "receive", "accept"}:
             return
+        if None in keys.values():
+            return  # The event will be rejected.
         names = {ledger_name(it, keys.get) for it in items_of(event)}
         parent, place = ledger_name(event.parent, keys.get) if event.parent else "", None
         if rule.effect == "pack":

@@ -10,7 +10,6 @@ from itertools import count
 from typing import Final, NamedTuple, cast
 from uuid import NAMESPACE_URL, uuid5
 
-from chain.errors import InvalidMessage
 from client.epcis.events import Action, Event, EventType
 from client.epcis.facts import capture_of
 from client.epcis.identifiers import parse_identifier
@@ -27,8 +26,6 @@ _QUANTITY_SIZE: Final = 5
 _READING_SIZE: Final = 3
 _NAME_CHARS: Final = 28
 """A longer name counts as several packs, because an action also has a limit in bytes."""
-CONTENTS: Final = "urn:medlock:epcis:contents"
-"""The field of a part for the listed items that the ledger moves only with their containers."""
 _IS_LAST: Final = "urn:medlock:epcis:lastPart"
 _ITEM_LISTS: Final = ("epcList", "childEPCs", "inputEPCList")
 _OTHER_LISTS: Final = (
@@ -43,7 +40,8 @@ Around = Mapping[Identifier, Sequence[Identifier]]
 @dataclass(frozen=True, slots=True, repr=False)
 class Division:
     """What the chain says about an event that has to be divided. `captured` has the parts that are
-    there already, by number. `readers` are the members that the whole event concerns."""
+    there already or waiting, by number. `readers` are the members that the whole event concerns.
+    """
 
     around: Around = field(default_factory=dict)
     captured: Mapping[int, Event] = field(default_factory=dict)
@@ -60,9 +58,6 @@ class _Line(NamedTuple):
     entries: Sequence[Value]
     group: str
     size: int
-
-    def as_content(self) -> "_Line":
-        return self._replace(field=CONTENTS, size=0)
 
 
 def derived_id(event_id: str, label: str) -> str:
@@ -81,7 +76,7 @@ def parts_of(event: Event, division: Division | None = None) -> Iterator[tuple[s
     if not is_divided(event):
         yield event_id, document
         return
-    own = (*_ITEM_LISTS, *_OTHER_LISTS, CONTENTS, _IS_LAST)
+    own = (*_ITEM_LISTS, *_OTHER_LISTS, _IS_LAST)
     shared = {name: value for name, value in event.raw.items() if name not in own}
     shared["@context"] = list(event.context)
     if event.type is EventType.TRANSFORMATION:
@@ -102,15 +97,6 @@ def parts_of(event: Event, division: Division | None = None) -> Iterator[tuple[s
 def items_of(event: Event) -> list[Identifier]:
     """Returns the items that an event lists, except its parent and its outputs."""
     return [*event.epcs, *event.children, *event.inputs]
-
-
-def contents_of(part: Event) -> list[Identifier]:
-    """Returns the items that a part has in its field `CONTENTS`, or none if that is malformed."""
-    listed = part.raw.get(CONTENTS)
-    try:
-        return [parse_identifier(str(it)) for it in listed] if isinstance(listed, list) else []
-    except InvalidMessage:
-        return []
 
 
 def outline_of(event: Event) -> SupplyCapture:
@@ -147,7 +133,8 @@ def _item_parts(
     for number, part in division.captured.items():
         if number >= first:
             kept = [left.pop(it) for it in items_of(part) if it in left]
-            kept += [left.pop(it).as_content() for it in contents_of(part) if it in left]
+            if event.error_declaration and not kept:
+                continue  # A later attempt has put the items of this recording into other parts.
             parts[number] = _lists(kept) | ({_IS_LAST: True} if _IS_LAST in part.raw else {})
     last = max(parts, default=first - 1)
     gaps = last - first + 1 - len(parts)
@@ -172,6 +159,7 @@ def _units(
     may_repeat = rule.is_write_off or rule.who in {"receiver", "sender"} or division.has_receiver
     for item, line in lines.items():
         families.setdefault(next(iter(division.around.get(item, ())), item), []).append(line)
+    overflow = list[_Line]()  # These go last, since they can fail once their container is gone.
     for outermost, family in families.items():
         family.sort(key=lambda it: len(division.around.get(it.named, ())))
         size, groups = sum(it.size for it in family), {it.group for it in family}
@@ -182,14 +170,16 @@ def _units(
         elif may_repeat or not keeps_packed(rule.effect, rule.status):
             yield from ([it] for it in family)
         elif outermost in lines:  # Otherwise, an earlier attempt has moved them all.
-            yield [family[0], *(it.as_content() for it in family[1:])]
+            yield family[:1]
+            overflow += family[1:]
+    yield from ([it] for it in overflow)
 
 
 def _filled(event: Event, units: Sequence[list[_Line]], parts_min: int = 0) -> list[list[_Line]]:
     """Fills parts with `units`, in their order. There are at least `parts_min` if possible."""
     parts, groups, size = list[list[_Line]](), set[str](), 0
     for index, unit in enumerate(units):
-        own_size, own_groups = sum(it.size for it in unit), {it.group for it in unit if it.size}
+        own_size, own_groups = sum(it.size for it in unit), {it.group for it in unit}
         size, groups = size + own_size, groups | own_groups
         is_needed = not parts or len(parts) + len(units) - index <= parts_min
         if is_needed or not _fits(event, size, groups):

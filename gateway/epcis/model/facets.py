@@ -14,7 +14,6 @@ from decimal import Decimal, InvalidOperation
 from typing import Final, Literal
 
 from client.epcis import vocabulary
-from client.epcis.parts import CONTENTS
 from client.epcis.vocabulary import Vocabulary
 from client.fhir_json import Number, Value
 from gateway.epcis.model import names
@@ -193,8 +192,6 @@ class _Walk:
     def _items(self, event: Event) -> None:
         for member, facet in _IDENTIFIERS.items():
             self._identifiers(facet, _texts(event.get(member)))
-        contents = _texts(event.get(CONTENTS))
-        self._identifiers("inputEPC" if "inputEPCList" in event else "epc", contents)
         parent = event.get("parentID")
         if isinstance(parent, str):
             self._identifiers("parentID", [parent])

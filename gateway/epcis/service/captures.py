@@ -142,7 +142,7 @@ class Captures:
         Raises `InvalidDocument`, `CaptureTooLarge`, `CaptureFailed`, `NoQuorum` or `Busy`.
         """
         term = queries.term_of(self._chain.state, caller)
-        event, *others = await read_document(self._ledger, raw, options)
+        event, *others = await read_document(self._ledger, raw, options, self.waiting.events)
         if any(each.index != event.index for each in others):
             raise InvalidDocument((Fault("epcis.one_event", "", "expected exactly one event"),))
         progress = self._progress(self._new_job(caller, term, "rollback", (event, *others)))
@@ -189,7 +189,7 @@ class Captures:
         says whether the job stops at a rejected event. Raises the errors of `read_document` and
         `check_limits`, or `Busy` if `caller` has too many unfinished jobs."""
         term = queries.term_of(self._chain.state, caller)
-        events = await read_document(self._ledger, raw, options)
+        events = await read_document(self._ledger, raw, options, self.waiting.events)
         if len(events) > EVENTS_MAX:
             cause = f"the request has more than {EVENTS_MAX} events"
             raise CaptureTooLarge("epcis.too_many_events", cause, "send fewer events", EVENT_LIST)

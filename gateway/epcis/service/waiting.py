@@ -19,7 +19,6 @@ from client.epcis.events import Event
 from client.epcis.facts import is_adverse, ledger_name
 from client.epcis.identity import event_identity
 from client.epcis.keys import Identifier
-from client.epcis.parts import contents_of, items_of
 from client.epcis.planning import BEHIND, PlannedEvent
 from client.models.supply import WaitingEvent
 from gateway.core.chain import Chain
@@ -418,6 +417,9 @@ class WaitingEvents:
     def with_id(self, event_id: str) -> list[Batch]:
         return list(self._by_id.get(event_id, ()))
 
+    def events(self, event_id: str) -> list[PlannedEvent]:
+        return [it for batch in self.with_id(event_id) for it in batch.events if it.id == event_id]
+
     def waits(self) -> Waits:
         """Returns the same object until a wait changes, so that routine retries share its index."""
         self._waits = self._waits or Waits({it: it.progress.waiting[it] for it in self._batches})
@@ -485,7 +487,7 @@ def _items_of(
     event: Event, serial_key: Callable[[str], bytes | None]
 ) -> list[tuple[Identifier, str]]:
     """Returns the items that `event` names, each with the ledger's name for it."""
-    named = (event.parent, *items_of(event), *contents_of(event), *event.outputs)
+    named = (event.parent, *event.epcs, *event.children, *event.inputs, *event.outputs)
     return [(it, ledger_name(it, serial_key)) for it in named if it]
 
 

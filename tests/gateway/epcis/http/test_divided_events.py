@@ -7,13 +7,15 @@ from typing import Any
 
 import pytest
 
+from client.epcis.identifiers import parse_identifier
+from client.epcis.nesting import Nesting
 from gateway.epcis.service.supply import EpcisSettings
 from ledger.schema.goods import HOLDING
 from ledger.state import decoded
 from ledger.supply.custody import custody_of
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import EpcisClient
-from tests.gateway.epcis.http.market import AT_MS, THIRD, B, Market
+from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, B, Market
 
 pytestmark = pytest.mark.long
 MAKER, OUTSIDER = "manufacturer", "pharmacy"
@@ -131,7 +133,13 @@ STORIES = (
 
 @pytest.mark.parametrize(
     ("story", "pallets"),  # A single pallet is too large for one part.
-    [*product(STORIES, [1, 6]), ("packing unpacking undo", 0)],
+    [
+        *product(STORIES, [6]),
+        ("ship undo ship void count damage destroying", 1),
+        ("destroying undo decommissioning", 1),
+        ("ship receiving undo stocking resell", 1),
+        ("packing unpacking undo", 0),
+    ],
 )
 async def test_has_the_result_of_the_whole_event(market: Market, story: str, pallets: int) -> None:
     async def play(goods: Goods) -> list[Any]:
@@ -158,7 +166,7 @@ async def test_has_the_result_of_the_whole_event(market: Market, story: str, pal
 
 @pytest.mark.parametrize(
     ("step", "pallets", "behaviour"),
-    [("export", 1, "rollback"), ("ship", 6, "proceed"), ("decommissioning", 6, "rollback")],
+    [("export", 6, "rollback"), ("ship", 6, "proceed"), ("decommissioning", 6, "rollback")],
 )
 async def test_sending_it_again_completes_it(
     market: Market, step: str, pallets: int, behaviour: str
@@ -194,12 +202,48 @@ async def test_can_be_completed_if_it_arrived_before_the_packings(market: Market
     assert {it[1] for it in goods.result()[: -len(goods.lots)]} == {"exported"}
 
 
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
 async def test_omits_no_pack_that_has_left_its_pallet(market: Market) -> None:
     goods = Goods(market, 1, is_divided=True)
-    await market.a.captured(*await goods.history(), goods.event("ship"))
-    picked = goods.event("receiving") | {"epcList": links(goods.packs[0])}
-    sold = goods.event("dispensing")
-    assert await errors(market.b, picked, sold) == ["capture.repacked"]
-    assert not await errors(market.b, picked, sold)
-    assert market.item(goods.packs[0]).status == "dispensed"
-    assert await market.b.ids(f"EQ_bizStep=dispensing&MATCH_epc={names.link(goods.packs[1])}")
+    await market.a.captured(*await goods.history())
+    pack, picked = goods.packs[0], goods.event("unpacking")
+    picked |= {"parentID": names.link(goods.packs[30]), "childEPCs": links(pack)}
+    shipped, sold = goods.event("ship"), goods.event("dispensing")
+    assert not await errors(market.b, sold)
+    await market.a.captured(picked | {"childQuantityList": []}, shipped)
+    await market.retried()
+    assert market.item(pack).status == "dispensed"
+    assert await market.patients(await market.recall(pack), ["ann"])
+    assert not await errors(market.b, sold)
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+async def test_can_be_withdrawn_if_its_goods_were_packed_while_it_waited(market: Market) -> None:
+    goods = Goods(market, 6, is_divided=True)
+    history, resold = await goods.history(), goods.event("resell")
+    await market.b.capture(resold)
+    await market.a.captured(*history)
+    await market.b.capture(resold)
+    await market.b.captured(resold | DECLARATION)
+    assert not market.b.hospital.gateway.supply.captures.waiting
+
+
+async def test_can_be_reversed_if_a_rejected_attempt_had_more_parts(market: Market) -> None:
+    goods = Goods(market, 1, is_divided=True)
+    cases, rest = goods.packs[:4], goods.packs[4:] + goods.sleeves
+    goods.contents = {it: rest[at::4] for at, it in enumerate(cases)}
+    await market.a.captured(*await goods.history())
+    emptied = [events.unpacking(MAKER, it, AT_MS + 5) for it in cases]
+    shipped, sold = goods.event("ship"), goods.event("dispensing")
+    assert await errors(market.b, sold)
+    await market.a.captured(*emptied, shipped)
+    for event in (sold, sold | DECLARATION):
+        assert not await errors(market.b, event)
+    assert market.item(rest[0]).status == "active"
+
+
+async def test_asks_no_node_about_a_serial_number_that_it_cannot_hide() -> None:
+    async def container_of(item: str) -> None:
+        pytest.fail(item)
+
+    assert not await Nesting(container_of).around([parse_identifier(PACK)], {PRODUCT: None})
