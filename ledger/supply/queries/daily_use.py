@@ -6,24 +6,26 @@ consumed and, for a supplier, what it shipped.
 
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from math import inf
 from operator import attrgetter
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from chain.types import DAY_MS
-from ledger.schema.goods import EVENT, EventEntry
+from ledger.schema.goods import EVENT, LOT, EventEntry
 from ledger.schema.identity import ORGANIZATION
 from ledger.state import DecodedState, StateReader, decoded
 from ledger.supply.custody import gtin_of
 from ledger.supply.histories import next_event
-from ledger.supply.queries.movements import EventMovements, Movement
+from ledger.supply.queries.manifests import Manifest
+from ledger.supply.queries.movements import EventMovements, Movement, date_of
 from ledger.supply.queries.trace import ActionAt
 from ledger.supply.timeline import is_effective, time_of
 
 USAGE_DAYS: Final = 28
 _KEPT_DAYS: Final = 30
+_DELIVERIES: Final = ("expected", "arrived")
 
 
 class ProductUse(NamedTuple):
@@ -78,6 +80,10 @@ class DailyUse:
             event = EVENT.get(view, number)
             return event is not None and event.recorded_ms >= start_ms
 
+        def origin_ms(lot: str) -> int:
+            manifest = Manifest(view, action_at, events)
+            return date_of(manifest.event(manifest.origin(lot))) if LOT.get(view, lot) else 0
+
         first = bisect_left(range(events + 1), 1, known.events + 1, key=is_recent)
         correctable = dict(known.correctable)
         changed, outdated = _read(view, action_at, member, first, correctable)
@@ -88,7 +94,7 @@ class DailyUse:
             found = [*(it for it in old if it.number not in outdated), *changed[gtin]]
             if kept := [it for it in found if it.at_ms >= start_ms]:
                 kept.sort(key=attrgetter("number"))
-                products[gtin] = totals(kept, day, is_supplier=supplies)
+                products[gtin] = totals(kept, day, origin_ms, is_supplier=supplies)
         correctable = {at: it for at, it in correctable.items() if it.event.recorded_ms >= start_ms}
         events = max(events, known.events)
         recent = self._members[member] = Recent(day, events, supplies, products, correctable)
@@ -144,17 +150,30 @@ def _read(
     return found, outdated
 
 
-def totals(movements: Sequence[Movement], day: int, *, is_supplier: bool) -> ProductUse:
-    """Adds up one product's `movements`, which are in chain order, as of `day`."""
+def totals(
+    movements: Sequence[Movement],
+    day: int,
+    origin_ms: Callable[[str], int],
+    *,
+    is_supplier: bool,
+) -> ProductUse:
+    """Adds up one product's `movements` as of `day`. `origin_ms` says when a lot was made."""
     uses = ("dispensed", "administered", "consumed", *(("shipped",) if is_supplier else ()))
     used, days, spans = Counter[tuple[str, str]](), set[int](), dict[str, tuple[int, int]]()
     wards: Counter[tuple[str, str, bool]] = Counter()
-    began = {each.lot: each.kind for each in reversed(movements) if each.kind != "taken_in"}
-    for each in sorted(movements):
+    movements_by_time = sorted(movements)
+    began = {it.lot: it for it in reversed(movements_by_time) if it.kind != "taken_in"}
+    # Use before a lot's first delivery shows older stock, unless it even precedes the lot.
+    new_lots = {
+        lot
+        for lot in {it.lot for it in movements if it.kind in _DELIVERIES}
+        if began[lot].kind in _DELIVERIES or began[lot].at_ms < origin_ms(lot)
+    }
+    for each in movements_by_time:
         if each.kind in {"expected", "taken_in"}:
             continue
         age, count = max(day - each.at_ms // DAY_MS, 0), each.quantity
-        first = age if began[each.lot] in {"expected", "arrived"} else USAGE_DAYS
+        first = age if each.lot in new_lots else USAGE_DAYS
         spans[each.lot] = spans.get(each.lot, (first,))[0], age
         if each.kind == "dispensed":
             ward = each.lot, each.unit, each.by_serial

@@ -19,6 +19,7 @@ from ledger.supply.naming import names_in
 from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.queries.manifests import Load, Manifest
 from ledger.supply.queries.trace import ActionAt
+from ledger.supply.timeline import time_of
 from ledger.supply.usage import PIECE, by_unit
 
 Kind = Literal[
@@ -41,6 +42,12 @@ class Movement(NamedTuple):
     quantity: int = 0
 
 
+def date_of(event: EventEntry) -> int:
+    """Returns when an event's member had its goods, which an outside supplier cannot know."""
+    is_suppliers = event.vouched and rule_of(event).effect != "receive"
+    return event.recorded_ms if is_suppliers else time_of(event)
+
+
 class EventMovements:
     """Reads the movements of the binding event `number`, which must not have been reversed."""
 
@@ -52,11 +59,7 @@ class EventMovements:
         self._rule = rule_of(event)
         self.may_change = False
         """Whether the movements that were read depend on contents that a late event can correct."""
-        # An outside supplier's times say nothing about when the member had the goods.
-        is_suppliers = event.vouched and self._rule.effect != "receive"
-        self._at_ms = min(
-            event.recorded_ms if is_suppliers else event.event_time_ms, event.recorded_ms
-        )
+        self._at_ms = date_of(event)
 
     def of(self, member: str) -> Iterator[Movement]:
         """Yields the movements of a member's goods."""
@@ -64,8 +67,7 @@ class EventMovements:
         if effect == "void":
             yield from self._voided(member)
         elif effect == "ship" and event.receiver == member:
-            is_own = event.organization == member and not event.vouched
-            yield from self._shipment("seen" if is_own else "expected", self._number)
+            yield from self._incoming()
         elif event.organization != member:
             if event.before == "exported" and effect in {"commission", "pack"}:
                 yield from self._taken_in(member)
@@ -79,6 +81,13 @@ class EventMovements:
             yield from self._made()
         elif effect == "finish" or event.step == "stock_taking" or verdict_of(event) == "hold":
             yield from self._ended()
+
+    def _incoming(self) -> Iterator[Movement]:
+        event = self._event
+        is_own = event.organization == event.receiver and not event.vouched
+        for each in self._shipment("seen" if is_own else "expected", self._number):
+            # The goods may have been used before their supplier's file was captured.
+            yield each._replace(at_ms=time_of(event)) if event.vouched else each
 
     def _ended(self) -> Iterator[Movement]:
         event, status = self._event, self._rule.status
