@@ -22,7 +22,7 @@ from client.builder import TransactionBuilder
 from client.committed_events import only_event
 from client.crypto.category import CategoryKey
 from client.crypto.product_key import not_shared
-from client.epcis.document import parse_document
+from client.epcis.document import Document, parse_document
 from client.epcis.events import Event
 from client.epcis.facts import ledger_name, receiver_of
 from client.epcis.faults import TOO_MANY_EVENTS, Fault, InvalidDocument
@@ -244,8 +244,13 @@ async def read_document(
 ) -> tuple[PlannedEvent, ...]:
     """Returns the events of the EPCIS document `raw`, in the order of capture. Raises
     `InvalidDocument` or `CaptureTooLarge`."""
+
+    def parsed() -> tuple[Document, bool]:
+        document = parse_document(raw)
+        return document, any(map(is_divided, document.events))
+
     try:
-        document = await ledger.in_thread(partial(parse_document, raw))
+        document, has_large = await ledger.in_thread(parsed)
     except InvalidDocument as error:
         if error.code != TOO_MANY_EVENTS:
             raise
@@ -260,7 +265,9 @@ async def read_document(
         entries = [await ledger.value(each, ORGANIZATION_KEY) for each in keys]
         wallet = without_pending_organization_keys(wallet, entries)
     owners = await ledger.owners([it for it in document.events if it.sources or it.destinations])
-    divisions = await _divisions(ledger, document.events, waiting, binding=options.binding)
+    divisions = {}
+    if has_large:
+        divisions = await _divisions(ledger, document.events, waiting, binding=options.binding)
 
     def planned() -> tuple[PlannedEvent, ...]:
         events = plan(document.events, options, wallet, divisions)

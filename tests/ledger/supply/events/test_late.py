@@ -10,10 +10,12 @@ import pytest
 from msgspec.structs import replace
 
 from chain.block import OK
+from chain.types import DAY_MS
 from ledger.schema.goods import DISPENSING, EXPORT, SupplyCapture
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import CORRECTED_MS, alerts
+from ledger.supply.queries.daily_use import USAGE_DAYS
 from ledger.supply.queries.recalled import dispensings
 from ledger.supply.timeline import LATE_MS
 from tests.ledger.harness import DictState
@@ -947,3 +949,19 @@ def test_a_postdated_shipping_does_not_let_its_sender_void_a_refilled_tote(
     story = begin(chain, f"{use}, M shipping pallet H, M void_shipping pallet H")
     assert all(chain.capture(*story[each]).ok for each in (0, 1, 2, 5, 3, 4))
     assert chain.capture(*story[6]).code == "supply.not_in_transit"
+
+
+@pytest.mark.parametrize("order", [(0, 1), (1, 0)])
+def test_use_before_a_delivery_shows_older_stock(
+    chain: SupplyHarness, order: tuple[int, ...]
+) -> None:
+    """The days in stock, by which daily use is divided, go by event time."""
+    story = begin(chain, "M shipping c H, H receiving c, H dispensing c, M shipping case H")
+    assert all(chain.capture(*each).ok for each in story[:2])
+    chain.timestamp_ms += 40 * DAY_MS
+    for index in order:
+        member, event = story[2 + index]
+        at_ms = event.event_time_ms + 40 * DAY_MS
+        assert chain.capture(member, replace(event, event_time_ms=at_ms)).ok
+    (product,) = chain.recent("hospital").products.values()
+    assert product.spans == {lot(): (USAGE_DAYS, 0)}
