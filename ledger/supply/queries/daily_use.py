@@ -153,7 +153,7 @@ def _read(
 def totals(
     movements: Sequence[Movement],
     day: int,
-    origin_ms: Callable[[str], int],
+    origin_ms: Callable[[str], int] = lambda _: 0,
     *,
     is_supplier: bool,
 ) -> ProductUse:
