@@ -418,8 +418,6 @@ def _observation(
         "bizStep": "holding" if is_adverse(parsed) else "inspecting",
         **goods,
     }
-    if parsed.biz_step == "destroying":
-        holding["disposition"] = "destroyed"  # Unlike damaged goods, these are in no container.
     if parsed.event_time_ms > now_ms:
         holding["eventTime"] = datetime.fromtimestamp(now_ms // 1_000, UTC).isoformat()
     if "sensorElementList" in holding and _latest_ms(parsed) > now_ms:

@@ -565,8 +565,7 @@ class RemarkEntry(Record, frozen=True):
       events had already used its label, it stayed with `custodian`.
     - `arrived`: the event only observed it in stock, which implied its receipt
     - `stocked`: like `arrived`, but it came in a container that the event names too, or the ledger
-      learned of its arrival too late for the event to move it. That includes the report of a
-      problem with a pack that the member has dispensed or destroyed.
+      learned of its arrival too late for the event to move it
     - `unnamed`: the event only implied a step for it, such as opening it
     - `retracted`: a late event has shown that such a step did not happen, or the event needed none
       because it only repeated the shipping or write-off of an item inside

@@ -81,8 +81,6 @@ class Move(NamedTuple):
     """True for a late unpacking that left the item where it was, but did take its contents out."""
     is_sent_back: bool
     """True for a shipping that marked the item as returned or unusable."""
-    is_report: bool
-    """True for a report that counts as a receipt. The item may have arrived long before it."""
     rule: Rule
 
     @property
@@ -641,9 +639,8 @@ class Timeline:
         elif kind in ("arrived", "stocked") or (kind == "unnamed" and event.step in IN_STOCK):
             rule = rule._replace(effect="accept")
         effect, is_guess = rule.effect, kind == "unnamed"
-        is_report = kind == "stocked" and event.step not in IN_STOCK and is_unsellable(event)
         if (
-            not (is_effective(event) or is_report)  # Like its hold, it outlasts a reversal.
+            not is_effective(event)
             or effect in ("observe", "detach")
             or kind in ("retracted", "noted")
         ):
@@ -675,6 +672,5 @@ class Timeline:
             is_applied=kind in (None, "made", "arrived", "unnamed", "taken"),
             is_opened=effect == "unpack" and kind in ("borrowed", "emptied"),
             is_sent_back=effect == "ship" and is_unsellable(event),
-            is_report=is_report,
             rule=rule,
         )

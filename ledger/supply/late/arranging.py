@@ -33,7 +33,7 @@ from ledger.supply.events.event_context import FUTURE_MS, EventContext, alert_co
 from ledger.supply.events.observing import Observer
 from ledger.supply.events.packing import parent_of
 from ledger.supply.events.picking import custody, is_as_left, pick
-from ledger.supply.events.steps import IN_STOCK, RETURNED, applies_to, is_export
+from ledger.supply.events.steps import IN_STOCK, RETURNED, applies_to, is_export, rule_of
 from ledger.supply.events.vials import reopen, takes_remainder
 from ledger.supply.late.draws import drawn_from, is_drawn_later
 from ledger.supply.late.fillings import empty_late, level_at
@@ -57,7 +57,7 @@ from ledger.supply.products import check_prefix
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import LATE_MS, Move, Timeline, events_of
+from ledger.supply.timeline import LATE_MS, Move, Timeline, events_of, time_of
 
 _REPACKED_MAX: Final = 256
 """How many scanned items a late receipt puts back into their containers."""
@@ -578,7 +578,6 @@ class Late:
         """Returns the moves of an item after the event, unless they are only paperwork."""
         at_ms, member = self._context.at_ms, self._member
         later = self._timeline.after(item, at_ms)
-        later = [it for it in later if not (it.is_report and it.member == member)]
         if self._context.rule.status == "dispensed":
             later = list(dropwhile(lambda it: it.rule.is_ward_dose and it.member == member, later))
         # A use would block the events that have yet to bring the item here.
@@ -839,8 +838,22 @@ class Late:
         found = custody(context, item)
         # A slow clock does not explain a sighting of goods that were on another trip.
         is_away = self._effect == "observe" and last is not None and last.is_underway
-        later += [it for it in self._later(found.outermost) if is_away or it.holder != self._member]
-        return bool(later) and may_hold(context.state, found.outer, self._member)
+        outer = [it for it in self._later(found.outermost) if is_away or it.holder != self._member]
+        if not may_hold(context.state, found.outer, self._member):
+            return False
+        return bool(later or (outer and not self._blocks_sender(item, last)))
+
+    def _blocks_sender(self, item: str, last: Move | None) -> bool:
+        """Returns True if the member has observed a packed item that the move `last` left with
+        another. That member's late shipping waits for this event, which must not wait in turn."""
+        found = custody(self._context, item)
+        if self._effect == "observe" or not (last and found.containers and self._has(item)):
+            return False
+        return last.holder != self._member and any(
+            (it.organization, rule_of(it).effect) == (self._member, "observe")
+            and time_of(it) > last.at_ms
+            for it in events_of(self._context.state, item) or ()
+        )
 
     def _pass_over(self, item: str) -> None:
         context = self._context
@@ -934,11 +947,8 @@ class Late:
         holders = {holder_of(context, custody(context, outer))}
         holders = holders.union(self._timeline.holders(outer, context.at_ms)) - {self._member}
         for found in inside:
-            item = found.item
-            note_finds(context, item, with_reports=False)
-            if not self._timeline.after(item, context.at_ms):
-                note_finds(context, item)  # Reports are costly to check, so they come last.
-            later = self._timeline.after(item, context.at_ms)
+            note_finds(context, found.item)
+            item, later = found.item, self._timeline.after(found.item, context.at_ms)
             if any(each.is_receipt and each.member in holders for each in later):
                 there = place_of(context, outer)
                 if there.packed is not None:

@@ -7,14 +7,13 @@ reads the moves in the order of their times, so their order of arrival does not 
 from collections.abc import Iterator
 from functools import cache
 from itertools import islice, takewhile
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.schema.goods import (
     CONTRADICTION,
-    DISPENSING,
     EVENT,
     IMPLIED,
     ITEM,
@@ -56,9 +55,6 @@ from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import HANDED_OVER, LATE_MS, LOOK_BACK_MAX, Move, is_effective, time_of
 
-_SCAN_COST: Final = 256
-"""The work of a scan for a single pack, which goes through all of the block's changes."""
-
 
 class Course(NamedTuple):
     """How far an item's history leads. `start` is the last move that the ledger carried out, `end`
@@ -83,8 +79,6 @@ def course_of(context: EventContext, item: str) -> Course | None:
         is_possible = before is not None and (before.status == "active" or is_back)
         # Only an event that arrived after an implied opening can show that it was a wrong guess.
         stands = move.is_guess and containers and (before is None or before.number < move.number)
-        # Even after a gap, a reported pack must not go back to a sender that could release it.
-        stands = stands or move.is_report
         if not ((had and is_possible) or stands or _is_reflected(context, item, move)):
             continue
         until_ms = move.at_ms
@@ -240,48 +234,21 @@ def _events_of(context: EventContext, item: str) -> list[tuple[int, int, EventEn
     return sorted((time_of(it), key, it) for key, it in events.items() if it)
 
 
-def note_finds(context: EventContext, item: str, *, with_reports: bool = True) -> bool:
+def note_finds(context: EventContext, item: str) -> bool:
     """Lets other members' later observations of a pack in their stock count as its receipts, unless
     they may have seen it inside its container. Returns True if there are any."""
     found, apart = custody(context, item), dict[str, bool]()
     if found.entry.contains or found.entry.dated_ms <= context.at_ms:
         return False
-    # A former holder could have postdated its report to get the pack back.
-    reporter = holder_of(context, found) if with_reports else None
     for at_ms, number, event in _events_of(context, item):
-        if at_ms <= context.at_ms or event.min_mc is not None or event.vouched:
-            continue
-        member = event.organization
-        if member == reporter and _was_taken_out(context, item, number, event):
-            apart[member] = True
-            reinterpret(context, item, number, RemarkEntry("stocked"))
-        elif verdict_of(event) != "hold" and _is_storing(context, item, number, event):
+        member, is_new = event.organization, at_ms > context.at_ms
+        is_plain = event.min_mc is None and not event.vouched and verdict_of(event) != "hold"
+        if is_new and is_plain and _is_storing(context, item, number, event):
             if member not in apart:  # Its first observation shows how the member got the pack.
                 apart[member] = _was_apart(context, found, number, event)
             if apart[member]:
                 reinterpret(context, item, number, RemarkEntry("stocked"))
     return any(apart.values())
-
-
-def _was_taken_out(context: EventContext, item: str, number: int, event: EventEntry) -> bool:
-    """Returns True if `event` is another member's report about a pack whose destruction or earlier
-    dispensing is waiting. Any other reported pack may still be in its container, which must stay
-    blocked."""
-    state, member, rule = context.state, event.organization, rule_of(event)
-    is_sighting = (rule.effect, rule.who) == ("observe", "custodian") and not event.parent
-    is_report = is_sighting and is_effective(event) and verdict_of(event) == "hold"
-    if not is_report or member == context.organization or REMARK.get(state, number, item):
-        return False
-    if event.step in IN_STOCK:
-        return False  # It would pass for an ordinary receipt, which does not stand after a gap.
-    if event.stands_for and event.disposition == "destroyed":
-        return True
-    assert state.meter is not None, "only events take packs back"
-    state.meter.spend(_SCAN_COST)
-    prefix = DISPENSING.prefix_for(item, member)
-    rows = islice(state.scan(prefix, DISPENSING), RECENT_EVENTS_MAX)
-    doses = (EVENT.get(state, int.from_bytes(key[len(prefix) :])) for key, _ in rows)
-    return any(it and context.at_ms < time_of(it) <= time_of(event) for it in doses)
 
 
 def _is_storing(context: EventContext, item: str, number: int, event: EventEntry) -> bool:

@@ -71,7 +71,6 @@ def replaces(report: EventEntry, stand_in: EventEntry) -> bool:
     """Returns True if `report` says all that `stand_in` does. Otherwise, a member could hide
     damage, readings or a release from traces by letting them stand in for another event."""
     readings = stand_in.min_mc, stand_in.max_mc
-    implied = "destroyed" if report.step == "destroying" else None
     return (
         key_of(report.event, report.facts) == stand_in.stands_for
         and report.organization == stand_in.organization
@@ -81,7 +80,7 @@ def replaces(report: EventEntry, stand_in: EventEntry) -> bool:
         and report.event_time_ms == stand_in.event_time_ms
         and (stand_in.kind, stand_in.action) == ("object", "OBSERVE")
         and stand_in.step in {"holding", "inspecting"}
-        and stand_in.disposition in {None, implied, report.disposition, *report.conditions}
+        and stand_in.disposition in {None, report.disposition, *report.conditions}
         and all(it in report.conditions for it in stand_in.conditions)
         and report.excursion >= stand_in.excursion
         and report.reports_problem >= stand_in.reports_problem

@@ -264,6 +264,9 @@ async def test_a_recalled_pack_comes_back_from_a_ward_in_a_carton(market: Market
         "dispense return destroy",
         "decommission destroy",
         "dispense damage destroy",
+        "share damage destroy",
+        "compound damage destroy",
+        "damage destroy",
     ],
 )
 async def test_a_ward_can_discard_a_pack_that_seems_to_be_in_a_later_case(
@@ -274,21 +277,22 @@ async def test_a_ward_can_discard_a_pack_that_seems_to_be_in_a_later_case(
     await market.a.captured(
         events.commissioning(maker, PACKS[:2], "L1", "2031-06-30", START_MS),
         events.packing(maker, case, PACKS[:2], START_MS + 1),
-        events.shipping(maker, [case], THIRD, START_MS + 6_000),
+        events.shipping(maker, [case], THIRD, START_MS + 2_600_000),
     )
-    await market.third.captured(events.shipping(THIRD, [case], B, START_MS + 7_000))
+    await market.third.captured(events.shipping(THIRD, [case], B, START_MS + 2_700_000))
     pick = events.unpacking(maker, case, START_MS + 2) | {"childEPCs": [names.link(pack)]}
     optional = [
         (maker, pick),
         (B, events.receiving(B, [pack], START_MS + 4)),
-        (B, events.receiving(B, [case], START_MS + 8_000)),
+        (B, events.receiving(B, [case], START_MS + 2_800_000)),
     ]
-    story = [(B, event(it, pack, second)) for second, it in enumerate(history.split(), 1)]
+    # A use passes a later report only if clocks cannot explain their order.
+    story = [(B, event(it, pack, 700 * at)) for at, it in enumerate(history.split(), 1)]
     story.append((maker, events.shipping(maker, [pack], B, START_MS + 3)))
     if number:
         story += rng.sample(optional, rng.randint(0, len(optional)))
         rng.shuffle(story)
-    order = ", ".join(f"{each['bizStep']} {each['eventTime'][-7:]}" for _, each in story)
+    order = ", ".join(f"{each.get('bizStep')} {each['eventTime'][-10:]}" for _, each in story)
     for member, each in story:
         if member == B:
             # A pack that is already on hold leaves the stock, although its dispensing is refused.
@@ -300,6 +304,6 @@ async def test_a_ward_can_discard_a_pack_that_seems_to_be_in_a_later_case(
     page = await read(market, "supply/alerts")
     assert page["attempts"] == [], order
     assert "shipment.unbacked" not in [it["kind"] for it in page["alerts"]], order
-    assert market.item(pack).status == "destroyed", order
+    assert market.item(pack).status == ("consumed" if "compound" in history else "destroyed"), order
     (row,) = (await read(market, "stock"))["rows"]
     assert (row["usable"] + row["on_the_way"], row["held"]) == (1, 0), order

@@ -66,6 +66,23 @@ def test_storing_a_pack_beside_its_tote_does_not_unpack_it(picking: list[str]) -
         assert gateways.refuses(last + 1) == (not picking), order
 
 
+@pytest.mark.parametrize("arrival", [[], ["H receiving K"]])
+@pytest.mark.parametrize(
+    "shuffled",
+    [
+        "H receiving a, H inspecting a",
+        "H receiving a, H inspecting a damaged, H inspecting a conformant",
+        "H inspecting a damaged, H shipping a returned M",
+    ],
+)
+def test_observing_a_pack_does_not_block_its_delivery(shuffled: str, arrival: list[str]) -> None:
+    """Until its own shipping arrives, the pack seems to be in a case that comes later."""
+    own = ["M packing K a b", "M shipping a H", *shuffled.split(", ")]
+    lines = [*own, "M shipping K W", "W shipping K H", *arrival]
+    for order in permutations(range(1, len(own))):
+        check(lines, [0, *range(len(own), len(lines)), *order])
+
+
 def test_a_late_scan_that_is_marked_as_a_return_does_not_void_a_later_trip() -> None:
     lines = ["M packing K a b", "M shipping K H", "H receiving K", "H receiving a returned"]
     gateways = Gateways([*lines, "H shipping K W", "W receiving K"])

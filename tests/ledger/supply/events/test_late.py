@@ -321,7 +321,7 @@ def test_a_postdated_shipping_hides_no_stand_in(chain: SupplyHarness, taking: st
 
 @pytest.mark.parametrize("taking", ["M unpacking case a", "M shipping a H", "M shipping a P"])
 @pytest.mark.parametrize("trip", ["H, H receiving case", "W, W shipping case H"])
-def test_a_destroyed_pack_stays_with_its_reporter(
+def test_a_sender_cannot_take_back_a_destroyed_pack(
     chain: SupplyHarness, taking: str, trip: str
 ) -> None:
     story = f"{taking}, M void_shipping a, H holding a destroyed, M shipping case {trip}"
@@ -329,10 +329,11 @@ def test_a_destroyed_pack_stays_with_its_reporter(
     late, voiding, (who, held), *delivery, release = begin(chain, story)
     assert all(chain.capture(*each).ok for each in delivery)
     assert chain.capture(who, replace(held, stands_for=bytes(32))) == OK
+    keeper = who if "receiving" in trip else "wholesaler"
     for member, each in (late, voiding, release):
         chain.capture(member, replace(each, may_wait=True))
         found = chain.custody(pack("a"))
-        assert (found.custodian, found.containers, bool(found.holds)) == (who, (), True)
+        assert (found.custodian, bool(found.holds)) == (keeper, True)
 
 
 @pytest.mark.parametrize("is_withdrawn", [False, True])

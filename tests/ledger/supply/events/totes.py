@@ -20,6 +20,7 @@ from tests.ledger.supply.harness import TAG, SupplyHarness, groups, pack
 MEMBERS = {"M": "manufacturer", "W": "wholesaler", "H": "hospital"}
 PACKS, TOTES, INFUSION = "abc", "KLP", "i"
 ITEMS = {**{it: pack(it) for it in PACKS}, **{it: f"urn:{it}" for it in TOTES + INFUSION}}
+_DISPOSITIONS = ("returned", "damaged", "conformant")
 
 
 class World:
@@ -29,6 +30,7 @@ class World:
     - `stored`: a receiver only stores a delivery, without reporting its receipt
     - `split`: a pack comes back without the tote in which it was sold or dispensed
     - `slow`: a delivery is still on its way while other goods move
+    - `damaged`: a member reports damage, and then releases, destroys or returns the goods
     """
 
     def __init__(
@@ -53,7 +55,8 @@ class World:
         for item, tote in [("a", "K"), ("b", "K"), ("K", "P")][: random.randint(1, 3)]:
             self._pack(item, tote)
         steps = [self._ship, self._pack, self._empty, self._dispense, self._sell, self._destroy]
-        steps += [self._void, self._observe]
+        steps += [self._void, self._observe, self._damage]
+        weights = (8, 4, 2, 5, 2, 0.3, 2, 2, 8 * ("damaged" in quirks))
         for _ in range(4 * length):
             item = random.choice("aabcKKLP")
             if len(self.lines) >= length:
@@ -65,7 +68,7 @@ class World:
             elif item in self._seller:
                 self._come_back(item)
             elif self._holder.get(item) and not set(PACKS).isdisjoint(self._within(item)):
-                (step,) = random.choices(steps, (8, 4, 2, 5, 2, 0.3, 2, 2))
+                (step,) = random.choices(steps, weights)
                 if item in self._used:  # Used goods cannot be shipped or packed.
                     step = random.choice([self._dispense, self._empty])
                 if item not in self._retired:
@@ -130,6 +133,22 @@ class World:
     def _observe(self, item: str) -> None:
         step = self._random.choice(["storing", "inspecting"])
         self.lines.append(f"{self._holder[item]} {step} {item}")
+
+    def _damage(self, item: str) -> None:
+        member = self._holder[item]
+        self.lines.append(f"{member} inspecting {item} damaged")
+        ending = self._random.choice(["released"] * 3 + ["destroyed", "returned", "sorted"])
+        for bad in self._children(item)[:1] if ending == "sorted" else ():
+            self._report(bad, "")  # It keeps its hold.
+            self._retired.update(self._within(bad))
+        if ending == "returned" and member != "M":
+            self._report(item, "shipping", "returned M")
+            self._holder.update(dict.fromkeys(self._within(item), "M"))
+            self._report(item, "receiving", "returned")
+        if ending in {"destroyed", "returned"}:
+            self._destroy(item)
+        else:
+            self.lines.append(f"{self._holder[item]} inspecting {item} conformant")
 
     def _pack(self, item: str, tote: str = "") -> None:
         tote, member = tote or self._random.choice(TOTES), self._holder[item]
@@ -197,7 +216,7 @@ def event_of(chain: SupplyHarness, line: str, at_ms: int) -> SupplyCapture:
     fields: dict[str, Any] = {
         "event_time_ms": at_ms,
         "receiver": MEMBERS.get(words[-1]),
-        "disposition": "returned" if "returned" in words else None,
+        "disposition": next((it for it in words if it in _DISPOSITIONS), None),
         "tag": TAG if step in {"dispensing", "administering"} else None,
     }
     if step == "compounding":
