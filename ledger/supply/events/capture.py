@@ -51,7 +51,7 @@ from ledger.supply.late import draws, handovers, refills, returns, reviewing, se
 from ledger.supply.late.arranging import Late
 from ledger.supply.late.relocating import note_corrections
 from ledger.supply.naming import subjects_at
-from ledger.supply.quality import stand_ins
+from ledger.supply.quality import inherited, stand_ins
 from ledger.supply.quality.late_reports import follow_packing, follow_verdict, restore_holds
 from ledger.supply.quality.readings import measure
 from ledger.supply.quality.spoiled import follow_products
@@ -122,6 +122,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     settling.settle(context)
     refills.recount_uses(context)
     write_offs.restore()
+    inherited.correct_holds(context)
     if context.is_late and not was_late:
         _record(context, reversed_event)
     reviewing.review(context, before)
@@ -234,6 +235,7 @@ def apply_event(context: EventContext) -> int | None:
         late = Late(context)
         late.arrange()
         implied.imply(context)
+        inherited.free_picked(context)
         late.add_absent()
         if effect in _REMOVING:
             apply_verdict(context)

@@ -68,7 +68,7 @@ def follow_verdict(context: EventContext) -> None:
     """Places or lifts the hold that an event implies on the goods that its member had at the time,
     if they have since gone to another member or come out of the event's containers."""
     for item in context.labels if context.verdict == "hold" else ():
-        _hold(context, Stay(item, context.at_ms, NEVER), context.at_ms)
+        hold_stay(context, Stay(item, context.at_ms, NEVER), context.at_ms)
     if context.verdict is None or context.rule.effect not in _REPORTING or context.action.vouched:
         return
     passed, timeline = set(context.passed), long_timeline(context.state)
@@ -80,7 +80,7 @@ def follow_verdict(context: EventContext) -> None:
             released_ms = first_release_ms(context, item, context.at_ms)
             for stay in (it for it in stays if _concerns(context, timeline, item, it)):
                 if context.verdict == "hold" and stay.until_ms <= released_ms:
-                    _hold(context, stay, context.at_ms)
+                    hold_stay(context, stay, context.at_ms)
                 elif context.verdict == "release" and not stay.amount:
                     _release(context, stay.goods, events)
 
@@ -95,7 +95,7 @@ def restore_holds(context: EventContext) -> None:
         return
     before = long_timeline(context.state, found.number)
     for item in dict.fromkeys(context.named()) if context.rule.effect in _RELEASING else ():
-        if not _is_unanswered(context, item) or _only_saw(context, before, found.number, item):
+        if not is_unanswered(context, item) or _only_saw(context, before, found.number, item):
             continue
         context.touch_containers(custody(context, item).containers)
         for stay in stays_in(context, Stay(item, at_ms, NEVER), at_ms):
@@ -106,7 +106,7 @@ def restore_holds(context: EventContext) -> None:
                 holder = holder_of(context, custody(context, stay.goods))
                 alert_about_lots(context, holder, stay.goods)
                 continue
-            _hold(context, stay, at_ms - 1)
+            hold_stay(context, stay, at_ms - 1)
             if stay.goods == item:
                 REMARK.put(context.state, context.number, item, entry=_HELD)
 
@@ -138,7 +138,7 @@ def _only_saw(context: EventContext, before: Timeline, number: int, item: str) -
     return last is None or last.holder != member
 
 
-def _is_unanswered(context: EventContext, item: str) -> bool:
+def is_unanswered(context: EventContext, item: str) -> bool:
     """Returns True if, at the event's time, no release had followed a problem with `item`, or with
     a container that it had left."""
     released_ms, is_held = _last_verdict(context, item, context.at_ms)
@@ -192,31 +192,40 @@ def follow_packing(context: EventContext) -> None:
     known = {it: (context.container(it), list(_events_since(context, it))) for it in names}
     for each in containers:
         _note_goods(context, each, limits)
-    problem_ms = min(_problem_ms(context, it, *known[it.goods], limits) for it in containers)
+
+    def problem_until(until_ms: int) -> int:
+        parts = (it._replace(until_ms=min(it.until_ms, until_ms)) for it in containers)
+        return min(_problem_ms(context, it, *known[it.goods], limits) for it in parts)
+
     outside = [
         Reading(None, max(span.from_ms, it.since_ms), min(span.to_ms, it.until_ms), 0, 0)
         for it in (containers if limits else ())
         for span in context.container(it.goods).outside
         if span.from_ms < it.until_ms and span.to_ms > it.since_ms
     ]
-    if problem_ms == NEVER and not outside:
+    is_reported = any(it.reports_problem for _, events in known.values() for it in events)
+    if not (is_reported or outside) and problem_until(NEVER) == NEVER:
         return
-    stays = list[Stay]()
-    for item in items:
-        whole = Stay(item, at_ms, left_ms(context.timeline, item, parent, at_ms))
-        stays += stays_in(context, whole, whole.until_ms)
+    wholes = (Stay(it, at_ms, left_ms(context.timeline, it, parent, at_ms)) for it in items)
+    stays = [it for whole in wholes for it in stays_in(context, whole, whole.until_ms)]
     # A reusable tote may have had goods with other limits on its earlier trips.
     limits = strictest([limits_of_classes(context.state, lots), limits_of_stays(context, stays)])
-    problem_ms = min(_problem_ms(context, it, *known[it.goods], limits) for it in containers)
     if lots:
         found = stays_in(context, Stay(parent, at_ms, NEVER), at_ms)
         inherited = set(held_emptyings(context, parent, at_ms))  # These have held their amounts.
         found = [it for it in found if not (it.amount and it.until_ms in inherited)]
         stays += [it._replace(since_ms=at_ms) for it in found if it.goods in {parent, *lots}]
-    for stay in (it for it in stays if it.until_ms > problem_ms):
-        if stay.amount or not custody(context, stay.goods).holds & HELD_BY_EVENT:
+    # The release of a container does not free the goods that had left it.
+    ends = dict.fromkeys(it.until_ms for it in stays if is_reported)
+    lasting_ms = problem_until(NEVER)
+    problems = {it: problem_until(it) for it in ends if it <= lasting_ms}
+    for stay in stays:
+        problem_ms = problems.get(stay.until_ms, lasting_ms)
+        if problem_ms < stay.until_ms and (
+            stay.amount or not custody(context, stay.goods).holds & HELD_BY_EVENT
+        ):
             # Goods that were released inside their container would still have inherited its hold.
-            _hold(context, stay, problem_ms if stay.goods == parent else stay.until_ms)
+            hold_stay(context, stay, problem_ms if stay.goods == parent else stay.until_ms)
     if outside and (limits := limits_of_stays(context, stays)):
         # The parent has the time of its own readings, and passes on that of the other containers.
         around = custody(context, parent)
@@ -313,7 +322,7 @@ def _concerns(context: EventContext, timeline: Timeline, named: str, stay: Stay)
     return False
 
 
-def _hold(context: EventContext, stay: Stay, since_ms: int) -> None:
+def hold_stay(context: EventContext, stay: Stay, since_ms: int) -> None:
     """Holds the goods of a `stay`, unless the member has released them after `since_ms`."""
     if stay.amount:
         hold_portion(context, stay)
@@ -338,7 +347,8 @@ def mark_held(context: EventContext, item: str) -> None:
     found = custody(context, item)
     if found.entry.lot or found.status in {"active", "exported", "dispensed", "consumed"}:
         place_hold(context.state, item, HELD_BY_LATE_REPORT)
-    if not context.is_named(item):  # Its history has to show why it is on hold.
+    # Its history has to show why it is on hold, but must keep any move that the event implied.
+    if not (context.is_named(item) or REMARK.get(context.state, context.number, item)):
         context.write(item, context.known(item))
         REMARK.put(context.state, context.number, item, entry=_HELD)
 

@@ -50,11 +50,11 @@ def stays_in(context: EventContext, whole: Stay, to_ms: int) -> list[Stay]:
         return [whole]
     found = list[Stay]()
     try:
-        _check_budget(context)
+        check_budget(context)
         for stay in _Search(context, to_ms).visit(whole):
             if stay.until_ms > context.now_ms - LATE_MS:
                 found.append(stay)
-            _check_budget(context)
+            check_budget(context)
     except Rejected as rejection:
         if rejection.code != "supply.overtaken":
             raise
@@ -84,7 +84,7 @@ def left_ms(timeline: Timeline, item: str, container: str, since_ms: int) -> int
     return min((it.at_ms for it in exits), default=NEVER)
 
 
-def _check_budget(context: EventContext) -> None:
+def check_budget(context: EventContext) -> None:
     """Ends a search while a heavy event can still place its holds. A rejection would lose them."""
     reads = context.state.history_meter
     is_short = context.action.heavy and reads is not None and reads.left < 2 * READS_MAX
@@ -140,7 +140,7 @@ class _Search:
             listed = PACKED_ITEMS.get(context.state, move.number) if move.is_filling else None
             if listed and move.at_ms <= to_ms:
                 context.state.history_meter.spend(len(listed.items))
-                _check_budget(context)
+                check_budget(context)
                 items |= dict.fromkeys(listed.items)
         for item in items:
             # Most goods in a refrigerator stay or left long ago, so skip their histories.

@@ -22,11 +22,13 @@ from ledger.schema.goods import (
     EVENT,
     HELD_BY_CUSTODIAN,
     HELD_BY_EVENT,
+    HELD_BY_LATE_REPORT,
     HELD_BY_WRITE_OFF,
     HOLDING,
     LOT,
     NEVER,
     Content,
+    EventEntry,
 )
 from ledger.schema.quality import QUARANTINE
 from ledger.schema.stock import (
@@ -44,7 +46,7 @@ from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.cards import balance_at, credit, held_surplus, past_stock
 from ledger.supply.contradictions import long_timeline
-from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
+from ledger.supply.custody import Custody, custody_of, has_quarantined, item_of, lot_of
 from ledger.supply.debts import pledge
 from ledger.supply.departures import forget_report, report_key
 from ledger.supply.events.delivering import (
@@ -629,7 +631,15 @@ def _apply(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:
         if is_held:
             lift_hold(context.state, item, bit)
         elif lots or not _yield_to_release(context, item):
-            place_hold(context.state, item, bit)
+            is_late = not lots and _was_shipped_since(context, found)
+            place_hold(context.state, item, HELD_BY_LATE_REPORT if is_late else bit)
+
+
+def _was_shipped_since(context: EventContext, found: Custody) -> bool:
+    """Returns True if the event saw an item before its member sent that on its present way."""
+    shipping = None if found.shipment is None else EVENT.get(context.state, found.shipment)
+    is_own = found.custodian == context.organization and context.rule.effect in _SIGHTINGS
+    return is_own and shipping is not None and context.at_ms < time_of(shipping)
 
 
 def _yield_to_release(context: EventContext, item: str) -> bool:
@@ -651,14 +661,20 @@ def _yield_to_release(context: EventContext, item: str) -> bool:
 def first_release_ms(context: EventContext, item: str, since_ms: int) -> int:
     """Returns when the member first released `item` after `since_ms`, or `NEVER`. Another member's
     release does not count, because that member did not know of the problem."""
+    dated = answered_ms if context.verdict == "hold" else time_of
+    own = (
+        it for it in events_of(context.state, item) or () if it.organization == context.organization
+    )
+    return min(
+        (time_of(it) for it in own if is_release(it) and dated(it) > since_ms), default=NEVER
+    )
+
+
+def answered_ms(release: EventEntry) -> int:
+    """Returns the time before which a problem must have been found for `release` to answer it."""
     # Routine scans mark goods as sellable too, and may follow a report only because clocks differ.
-    times, margin_ms = [NEVER], CLOCK_ERROR_MS if context.verdict == "hold" else 0
-    for event in events_of(context.state, item) or ():
-        is_routine = rule_of(event).effect != "observe" or event.step in IN_STOCK
-        is_later = time_of(event) > since_ms + (margin_ms if is_routine else 0)
-        if is_later and event.organization == context.organization and is_release(event):
-            times.append(time_of(event))
-    return min(times)
+    is_routine = rule_of(release).effect != "observe" or release.step in IN_STOCK
+    return time_of(release) - (CLOCK_ERROR_MS if is_routine else 0)
 
 
 def has_later_problem(context: EventContext, item: str) -> bool:

@@ -45,10 +45,17 @@ class History:
     If the history `is_ambiguous`, they also administer straight from the store while the ward has
     the same lot. Without serial numbers, that gives the same events as a dose from the ward.
     If it `has_busy_ward`, the ward also shares, compounds and discards the packs that it scans.
+    If it `has_damage`, members also put packs and cases on hold.
     """
 
     def __init__(
-        self, number: int, steps: int, *, is_ambiguous: bool = False, has_busy_ward: bool = False
+        self,
+        number: int,
+        steps: int,
+        *,
+        is_ambiguous: bool = False,
+        has_busy_ward: bool = False,
+        has_damage: bool = False,
     ) -> None:
         self._is_ambiguous = is_ambiguous
         self.products = names.gtin(2 * number + 1), names.gtin(2 * number + 2)
@@ -74,7 +81,7 @@ class History:
         self._make()
         usual = (self._deliver, self._deliver, self._give) * 2
         others = [self._sell, self._repackage, self._compound, self._supply_ward, self._use_on_ward]
-        others += [self._handle_on_ward] * 3 * has_busy_ward
+        others += [self._handle_on_ward] * 3 * has_busy_ward + [self._inspect] * 3 * has_damage
         for _ in range(steps):
             rng.choice((*usual, *others, self._count))()
 
@@ -231,6 +238,29 @@ class History:
         elif ending == "discarded":
             event = events.receiving(HOSPITAL, self._ward.pop()[0], self._moving(items))
             self._report(HOSPITAL, event | {"bizStep": "destroying"})
+
+    def _inspect(self) -> None:
+        """Reports a pack or case as damaged. It is then released, destroyed or sent back."""
+        member = rng.choice(MEMBERS)
+        items, _ = self._pick(member, containers=True, most=1)
+        if not items:
+            return
+        self._observe(member, items, "inspecting", disposition="damaged")
+        ending = rng.choice(("released", "released", "destroyed", "sent back"))
+        if ending == "released":
+            self._observe(member, items, "inspecting", disposition="conformant")
+            return
+        self._take_out(member, items, {})
+        if ending == "sent back" and member != MANUFACTURER:
+            shipping = events.shipping(member, items, MANUFACTURER, self._moving(items))
+            self._report(member, shipping | RETURNED)
+            self._observe(member := MANUFACTURER, items, "receiving", **RETURNED)
+        self._observe(member, items, "destroying")
+        self._remove(items)
+
+    def _observe(self, member: str, items: list[str], step: str, **marks: str) -> None:
+        event = events.receiving(member, items, self._moving(items))
+        self._report(member, event | {"bizStep": step} | marks)
 
     def _compound(self) -> None:
         items, amounts = self._pick(HOSPITAL, containers=False, most=2)

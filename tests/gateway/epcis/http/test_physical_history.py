@@ -217,6 +217,25 @@ async def test_a_ward_can_share_compound_and_discard_its_packs(
 
 
 @with_grace_period
+@pytest.mark.parametrize("order", [lagging, shuffled])
+@pytest.mark.parametrize("number", range(campaign.rounds(2)))
+async def test_damaged_packs_are_released_or_destroyed(
+    market: Market, number: int, order: Order
+) -> None:
+    history = History(number, STEPS, has_damage=True)
+    for product in history.products:
+        await market.register(product)
+    for report in order(history.reports):
+        reply = await send(market, report)
+        # A dose that overtakes a release is refused, but leaves the stock.
+        assert reply.status < 300 or problem(reply)["code"] == "supply.quarantined", report
+        await market.retried()
+    await market.pass_grace_period()
+    assert await attempts(market) == set()
+    await check_reality(market, history)
+
+
+@with_grace_period
 # In history 13, the receipt of a copy disputes a pack that a late event took back.
 # In history 26, a fraud is accepted because the ledger still has its pack in a delivered case.
 @pytest.mark.parametrize("number", sorted({*range(campaign.rounds(2)), 13, 26}))

@@ -147,6 +147,7 @@ BULK = "M packing K 10, M attaching K, M shipping K H"
 PALLET = "M packing K a b, M packing L c, M packing P K L, M attaching P, M shipping P H"
 EMPTY = "M packing K c, M unpacking K c"
 WARM = "warm warm warm"
+CASE, DAMAGED, RELEASED = "M packing K a b", "M inspecting K damaged", "M inspecting K conformant"
 
 # Each row has the events that arrive in order, those that arrive in any order, and what is held.
 HISTORIES = [
@@ -194,6 +195,32 @@ HISTORIES = [
         "ab",
     ),
     (BULK, "M logging K warm warm, H receiving K, H unpacking K", "10"),
+    *(
+        (CASE, order.format(taking), held)
+        for taking in ("M unpacking K a", "M packing L a", "M shipping a returned H")
+        for order, held in (
+            (f"{{}}, {DAMAGED}", "b"),
+            (f"{DAMAGED}, {{}}, {RELEASED}", "a"),
+            (f"{DAMAGED}, {RELEASED}, {{}}", ""),
+        )
+    ),
+    (CASE, f"M shipping a H, {DAMAGED}", "b"),
+    (CASE, f"M unpacking K, {DAMAGED}", ""),
+    (CASE, f"{DAMAGED}, M unpacking K, {RELEASED}", "ab"),
+    (CASE, f"{DAMAGED}, M unpacking K a, {RELEASED}, M unpacking K", "a"),
+    (CASE, f"{DAMAGED}, M inspecting a damaged, {RELEASED}, M unpacking K", "a"),
+    (CASE, f"{DAMAGED}, {RELEASED}, M shipping K H, H receiving K", ""),
+    ("M packing K b", f"M packing K a, {DAMAGED}, M unpacking K a, {RELEASED}", "a"),
+    (
+        f"{CASE}, M packing P K",
+        "M inspecting P damaged, M packing L a, M inspecting P conformant",
+        "ab",
+    ),
+    (
+        "M packing K 10, M shipping K H, H receiving K",
+        "H inspecting K damaged, H unpacking K 4, H inspecting K conformant",
+        "",
+    ),
 ]
 
 
@@ -266,6 +293,10 @@ SPOILED = f"{STOCKED}, *H inspecting a damaged"
         (f"{FILLED}, M inspecting P damaged, {OPENED}, M inspecting a conformant", "b"),
         ("*M packing K a, M inspecting a conformant, M attaching K, M logging K warm", "a"),
         (f"{WAS_COLD}, M packing K x, M attaching P, *M packing P K, M logging P warm", ""),
+        (f"{CASE}, M measuring K warm, *{RELEASED}, {EMPTIED}", "ab"),
+        (f"{CASE}, {DAMAGED}, *{RELEASED}, {EMPTIED}, M inspecting a damaged", "a"),
+        (f"{CASE}, {DAMAGED}, *{RELEASED}, M shipping K returned H, H unpacking K", "ab"),
+        (f"{CASE}, *M unpacking K a, M shipping K H, H receiving K damaged", "ab"),
         (f"{SPOILED}, H dispensing a", "a"),
         (f"{SPOILED}, H shipping a outside", "a"),
         (f"{SPOILED}, H mixing a i", "a"),

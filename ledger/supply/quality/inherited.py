@@ -1,0 +1,195 @@
+"""Corrects the holds that goods have inherited from containers, if events arrived out of order.
+
+Goods inherit the holds that their container has when the ledger takes them out. If the unpacking or
+the container's release is late, those are not the holds that the container had at the time.
+
+A hold ends only for the member's own items, and only on the evidence of its own events. The member
+could release those items anyway, so nobody gains anything by backdating.
+"""
+
+from collections.abc import Iterable
+from functools import cache
+
+from chain.errors import Rejected
+from ledger.schema.goods import EVENT, HELD_BY_EVENT, NEVER, REMARK, EventEntry, RemarkEntry
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX
+from ledger.supply.custody import has_quarantined, item_of
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.picking import custody
+from ledger.supply.events.steps import rule_of
+from ledger.supply.histories import latest
+from ledger.supply.late.relocating import ITEM_COST, alert_about_lots
+from ledger.supply.quality.cold_chain import exceeds
+from ledger.supply.quality.conditions import is_release
+from ledger.supply.quality.holds import lift_hold
+from ledger.supply.quality.late_reports import hold_stay, is_unanswered
+from ledger.supply.quality.readings import limits_ever
+from ledger.supply.quality.roles import classes_in
+from ledger.supply.quality.spoiled import follow_products
+from ledger.supply.quality.stays import Stay, check_budget, has_changed, placements, stays_in
+from ledger.supply.quality.verdicts import answered_ms
+from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Timeline, is_effective, time_of
+
+
+def correct_holds(context: EventContext) -> None:
+    """Places and lifts inherited holds, once a late event or a release has been stored."""
+    at_ms, is_releasing = context.at_ms, context.verdict == "release"
+    if not ((context.unsettled or is_releasing) and _may_correct(context)):
+        return
+    review = _Review(context)
+    items = dict.fromkeys((*context.unsettled, *(context.named() if is_releasing else ())))
+    context.spoiled.clear()
+    for container in [it for it in items if has_changed(context, it, at_ms - 1)]:
+        is_held = bool(custody(context, container).holds & HELD_BY_EVENT)
+        was_held = review.was_held(container)
+        if not (is_held or was_held or (is_releasing and review.had_problem(container))):
+            continue
+        for stay in stays_in(context, Stay(container, at_ms - 1, NEVER), context.now_ms):
+            # A quantity must not get the hold twice.
+            if was_held and stay.until_ms == at_ms and not (is_held and stay.amount):
+                hold_stay(context, stay, at_ms)
+            elif not stay.amount:
+                items[stay.goods] = None
+    follow_products(context)
+    review.lift(items)
+
+
+def free_picked(context: EventContext) -> None:
+    """Keeps the later hold of a container from rejecting the event that picked items from it."""
+    takes_goods = context.rule.effect in {"ship", "finish", "use", "transform"}
+    if not (context.unsettled and takes_goods and _may_correct(context)):
+        return
+    if not (context.verdict == "hold" or context.action.despite_hold):
+        picked = (it for it in context.subjects if it in context.unsettled)
+        _Review(context).lift([it for it in picked if it not in context.skipped], are_picked=True)
+
+
+def _may_correct(context: EventContext) -> bool:
+    action = context.action
+    is_recent = context.now_ms <= context.at_ms + LATE_MS
+    return is_recent and action.binding and not (action.declares_error or action.vouched)
+
+
+class _Review:
+    """Goes through the reports and releases of items and their containers by event time."""
+
+    def __init__(self, context: EventContext) -> None:
+        self._context = context
+        self._timeline = Timeline(context.state)  # The event keeps its own reads.
+        self._events = cache(self._read_events)
+
+    def _read_events(self, item: str) -> dict[int, EventEntry]:
+        state = self._context.state
+        entry = item_of(state, item)
+        numbers = latest(state, item, entry.history, LOOK_BACK_MAX) if entry else ()
+        self._spend(len(numbers))
+        return {number: it for number in numbers if (it := EVENT.get(state, number))}
+
+    def _spend(self, reads: int) -> None:
+        assert self._context.state.history_meter is not None, "only events correct holds"
+        self._context.state.history_meter.spend(reads)
+
+    def _sources(self, item: str) -> list[str]:
+        """Returns an item and all the containers from which a hold can have reached it."""
+        around = (it.container for it in self._timeline.moves_since(item, -1) if it.container)
+        return list(dict.fromkeys((item, *around)))
+
+    def had_problem(self, item: str) -> bool:
+        """Returns True if a problem was reported for an item or any of its containers."""
+        events = (it for each in self._sources(item) for it in self._events(each).values())
+        return any(it.reports_problem for it in events)
+
+    def was_held(self, container: str) -> bool:
+        """Returns True if a container was on hold at the event's time, until a later release."""
+        context, events = self._context, self._events(container).values()
+        is_released = any(is_release(it) and time_of(it) > context.at_ms for it in events)
+        return is_released and is_unanswered(context, container)
+
+    def lift(self, items: Iterable[str], *, are_picked: bool = False) -> None:
+        """Lifts the holds that the member's `items` would not have if all events had been timely.
+        The member gets an alert, because a slow clock must not hide damage silently. If the items
+        `are_picked` by an event that is not stored yet, their histories lack that step."""
+        context, state = self._context, self._context.state
+        assert state.meter is not None, "only events correct holds"
+        try:
+            for item in items:
+                entry = item_of(state, item)
+                if entry is None or entry.status == "undone" or not entry.holds & HELD_BY_EVENT:
+                    continue
+                check_budget(context)
+                if not self._is_own_matter(item) or self._is_held(item, context.now_ms):
+                    continue
+                around = self._timeline.locate(item, context.at_ms)[1] if are_picked else []
+                if not any(self._is_held(it, context.at_ms) for it in around):
+                    state.meter.spend(ITEM_COST)
+                    lift_hold(state, item, HELD_BY_EVENT)
+                    alert_about_lots(context, context.organization, item)
+        except Rejected as rejection:
+            if rejection.code != "supply.overtaken":  # If the reads run out, the other holds stay.
+                raise
+
+    def _is_own_matter(self, item: str) -> bool:
+        """Returns True if the member has an item, and only its own reports can have held that."""
+        context, timeline, found = self._context, self._timeline, custody(self._context, item)
+        if found.custodian != context.organization or not self.had_problem(item):
+            return False
+        lots, limits = classes_in(context.state, item, found.entry), limits_ever(context, item)
+        if any(
+            has_quarantined(context.state, a, b) for a in timeline.holders(item, -1) for b in lots
+        ):
+            return False
+        sources = self._sources(item)
+        for event in (it for each in sources for it in self._events(each).values()):
+            # Readings show a problem that began before its report. A refusal places a hold too.
+            is_measured = exceeds(event, limits) or (
+                event.reports_problem and event.min_mc is not None
+            )
+            is_refusal = rule_of(event).effect == "void" and event.receiver == event.organization
+            is_foreign = event.reports_problem and event.organization != context.organization
+            if is_measured or is_refusal or is_foreign or not is_effective(event):
+                return False
+        return not any(map(timeline.is_cut, sources))
+
+    def _is_held(self, item: str, at_ms: int, levels: int = NESTED_LEVELS_MAX) -> bool:
+        """Returns True if an item had, or may have had, a hold of its own at `at_ms`."""
+        timeline, member = self._timeline, self._context.organization
+        events = {key: it for key, it in self._events(item).items() if time_of(it) <= at_ms}
+        self._spend(len(events))
+        since_ms = max(
+            (answered_ms(it) for key, it in events.items() if self._releases(item, key, it)),
+            default=0,
+        )
+        if not levels or any(
+            time_of(it) >= since_ms and self._holds(item, key, it) for key, it in events.items()
+        ):
+            return True
+        for container, stay in placements(timeline, Stay(item, -1, NEVER)):
+            if stay.until_ms > at_ms:
+                continue
+            leaving, _ = timeline.locate_with_openings(item, stay.until_ms)
+            movers = {it.member for it in timeline.openings(item, stay.until_ms - 1)[:1]}
+            if leaving is None or (movers or {leaving.member}) != {member}:
+                # Another member may have backdated this move to get around the member's report.
+                if self.had_problem(container):
+                    return True
+            elif stay.until_ms >= since_ms:
+                _, around = timeline.locate(container, stay.until_ms - 1)
+                if any(self._is_held(it, stay.until_ms, levels - 1) for it in (container, *around)):
+                    return True
+        return False
+
+    def _releases(self, item: str, number: int, event: EventEntry) -> bool:
+        """Returns True if `event` released an item while that was in the member's stock."""
+        state, member = self._context.state, self._context.organization
+        remark = REMARK.get(state, number, item)
+        if not is_release(event) or (remark and remark.kind not in {"passed", "repeated"}):
+            return False
+        last, _ = self._timeline.locate(item, time_of(event))
+        return bool(last and event.organization == member == last.holder and not last.is_underway)
+
+    def _holds(self, item: str, number: int, event: EventEntry) -> bool:
+        """Returns True if `event` put an item on hold, other than through one of its containers."""
+        if REMARK.get(self._context.state, number, item) != RemarkEntry("held"):
+            return event.reports_problem
+        is_product = any(it.kind == "transformation" for it in self._events(item).values())
+        return is_product or rule_of(event).effect == "finish"
