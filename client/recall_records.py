@@ -45,11 +45,11 @@ class AffectedPatient(Redacted, frozen=True):
 
 
 class RejectedMessage(Redacted, frozen=True):
-    """An HL7 v2 message or FHIR write that was not stored, and may name recalled goods.
+    """An HL7 v2 message, FHIR write or EPCIS job that was not stored, and may name recalled goods.
 
-    For HL7 v2, `sender` is the sender's name and `label` is the control ID (MSH-10). For FHIR, they
-    are the caller's principal ID and a resource type. Both are empty if the gateway has lost its
-    database since.
+    For HL7 v2, `sender` is the sender's name and `label` is the control ID (MSH-10). Otherwise,
+    they are the caller's principal ID, and a resource type or capture ID. Both are empty if the
+    gateway has lost its database since.
     """
 
     id: MessageId

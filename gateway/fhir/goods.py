@@ -35,8 +35,8 @@ _LONG_LOT: Final = rf"{_LEADING_GTIN.pattern}(?:1[1357][0-9]{{6}})*10([-0-9A-Za-
 _EXTRA_FIELD: Final = "(?<=.)(?=24[01]..|15[0-9]{6})"
 """The start of a catalog number or best-before date. Many lots, such as `A240315`, look as if they
 had one, so it makes a lot stand only for the text before it, not for every lot."""
-_NO_LOT: Final = frozenset({"na", "none", "notavailable", "notrecorded", "unk", "unknown"})
-"""What staff type into a required field if they do not have the lot."""
+PLACEHOLDERS: Final = frozenset({"na", "none", "notavailable", "notrecorded", "unk", "unknown"})
+"""What staff type into a required field if they do not have the lot or serial number."""
 _CODINGS: Final = tuple(
     f"{each}.coding"
     for each in ("code", "type", "vaccineCode", "medicationCodeableConcept", "usedCode")
@@ -156,7 +156,7 @@ def _combined(
     lots += [it for each in lots for it in re.split("[,;]", each)]
     columns = (map(_gtin, gtins), map(str.strip, lots), map(str.strip, serials))
     gtins, lots, serials = (sorted(set(each) - {""}) or [""] for each in columns)
-    lots += [""] if _NO_LOT.issuperset(map(bare, lots)) else ()
+    lots += [""] if PLACEHOLDERS.issuperset(map(bare, lots)) else ()
     yield from filter(any, product(gtins, lots, serials))
     if len(typed) > 1 and any(gtins):  # The GTIN may be that of only one of them.
         yield from (("", it, "") for it in sorted(typed))
@@ -175,6 +175,12 @@ def readings(lot: str) -> set[str]:
     if lot.endswith(_RUNS_ON):  # A field has at least three characters.
         trimmed += (lot[:end] for end in range(min(len(lot) - 3, SERIAL_CHARS_MAX + 1)))
     return set(map(bare, (lot, unicodedata.normalize("NFKC", lot), *trimmed, *words))) - {""}
+
+
+def serial_readings(serial: str) -> set[str]:
+    """Returns the serial numbers that typed text, such as `SN:a-1,B2`, may stand for."""
+    words = {serial, re.sub("(?i)^s/?n", "", serial), *re.split("[,;:/()]", serial)}
+    return (words | {bare(it).upper() for it in words}) - {""}
 
 
 def _stated(resource: Resource) -> Iterator[Goods]:

@@ -23,14 +23,13 @@ from client.recall_records import (
 )
 from client.redacted import Redacted
 from gateway.http.app_keys import CHAIN, FAILURES, RESOURCES, SUPPLY
+from gateway.http.fhir.context import treating_caller
 from gateway.http.records import NoteDocument
 from gateway.index.search.tables import CURSOR
-from gateway.records.permissions import Requester
-from gateway.repository.caller import Caller
 from gateway.repository.context import Context
 from gateway.repository.recalls.patients import affected_patients
 from ledger.ids import organization_owner
-from ledger.queries import predecessors
+from ledger.queries import predecessors, principal
 from ledger.supply.queries import quality
 from node.api.auth.access import Scope, fhir, scoped
 from node.api.routes.supply import (
@@ -44,7 +43,7 @@ from node.api.server.bodies import parse_json, read_bounded
 from node.api.server.calls import JSON, Call
 from node.api.server.paging import or_404, read_state, with_product_names
 from node.api.server.parameters import identifier, matching, named, number
-from node.api.server.problems import not_found
+from node.api.server.problems import Problem, not_found
 from node.api.server.routing import Media, Router, responds_with
 from storage.errors import AttachmentErased
 
@@ -82,6 +81,14 @@ class Dismissal(Redacted, frozen=True):
     dismissed: MessageId
 
 
+def _check_treats(call: Call) -> None:
+    """Raises `Problem` (403) for a service that has only other purposes, such as billing."""
+    entry = principal(call.request.app[CHAIN].state, call.authenticated.principal)
+    if entry is None or not entry.has_purpose("TREAT"):
+        cause = "only a service that is enrolled for TREAT may find a recall's patients"
+        raise Problem(403, "service.wrong_purpose", cause)
+
+
 # The response identifies patients, so the supply chain query scope is not enough.
 @RECALL_ROUTES.route(
     "POST /v1/recalls/{id}/patients",
@@ -103,6 +110,7 @@ async def find_recall_patients(call: Call) -> web.Response:
 
     The patient IDs in the request are not stored.
     """
+    _check_treats(call)
     body = await read_bounded(call.request, (JSON,), _BODY_BYTES_MAX)
     names = await call.backend.in_thread(
         lambda: from_document(Candidates, parse_json(body)).patients
@@ -143,13 +151,13 @@ async def find_recall_records(call: Call) -> AffectedPatients:
     last.
     """
     app, known, recall = call.request.app, call.authenticated, call.arguments["id"]
+    _check_treats(call)
     or_404(await read_state(call, lambda state: quality.recall(state, recall)), "recall", "path.id")
-    caller = Caller(Requester(known.principal, "TREAT"), known.kind == "service", known.scopes)
     _LOG.info("%s searched the records for recall %s", known.principal.hex(), recall.hex())
     await app[SUPPLY].load()
     gaps: list[RecordGap] = [*event_gaps(call, app[CHAIN].member)]
     page = await affected_patients(
-        Context(app[RESOURCES], caller),
+        Context(app[RESOURCES], treating_caller(call)),
         recall,
         app[SUPPLY].products.key,
         call.arguments["limit"],

@@ -64,6 +64,8 @@ from gateway.epcis.service.waiting import (
     declared_in,
     may_be_awaited,
 )
+from gateway.index.cleared_recalls import MATCH_ANY
+from gateway.index.rejected_messages import Note, RejectedMessages
 from ledger import queries
 from ledger.schema.goods import EVENT_COUNT
 from ledger.state import decoded
@@ -94,12 +96,19 @@ class Captures:
     """The gateway's EPCIS capture service. Runs in the event loop."""
 
     def __init__(
-        self, chain: Chain, ledger: LocalLedger, events: Events, storage: JobStore, grace_ms: int
+        self,
+        chain: Chain,
+        ledger: LocalLedger,
+        events: Events,
+        storage: JobStore,
+        rejected: RejectedMessages,
+        grace_ms: int,
     ) -> None:
         self._chain = chain
         self._ledger = ledger
         self._events = events
         self._storage = storage
+        self._rejected = rejected
         self._seeds = Seeds(chain.random)
         self._caller_locks: dict[bytes, asyncio.Lock] = {}
         self._queue: asyncio.Queue[Job] = asyncio.Queue()
@@ -388,6 +397,7 @@ class Captures:
                 return
             try:
                 if self._is_blocked(batch):
+                    await self._warn_recalls(batch)
                     error = _BLOCKED
                 elif batch.is_waiting and not await self._is_due(batch):
                     return
@@ -403,6 +413,14 @@ class Captures:
             if error is not None:
                 self.waiting.discard(batch)
                 progress.job = progress.job.with_error(error)
+
+    async def _warn_recalls(self, batch: Batch) -> None:
+        """Makes all recalls list the job of a blocked caller if `batch` has unrecorded doses.
+        Recording those instead would let the caller keep writing to the chain."""
+        job, has_doses = batch.progress.job, batch.doses or any(it.tags for it in batch.events)
+        if has_doses and not batch.is_waiting and await self._chain.in_thread(self._chain.may_send):
+            note = Note(job.caller.hex(), f"EPCIS job {job.id.hex()}", set(MATCH_ANY))
+            await self._rejected.add({self._rejected.hash_of(job.id): note})
 
     def _is_blocked(self, batch: Batch) -> bool:
         job = batch.progress.job

@@ -28,6 +28,7 @@ from gateway.epcis.service.product_keys import ProductKeys
 from gateway.epcis.service.queries import Queries
 from gateway.epcis.service.shipments import Shipments
 from gateway.epcis.service.subscriptions import Subscriptions
+from gateway.index.rejected_messages import RejectedMessages
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.records.writing import RecordWriter
@@ -71,6 +72,8 @@ class Supply:
         writer: RecordWriter,
         executor: FairExecutor,
         settings: EpcisSettings,
+        *,
+        rejected: RejectedMessages,
     ) -> None:
         self._chain = chain
         self.executor = executor
@@ -84,7 +87,7 @@ class Supply:
         self.indexer = EventIndexer(chain, documents, self.index, self._differs)
         ledger = LocalLedger(chain, keyring, writer, self.products, self.events, self.indexer)
         self.jobs = JobStore(database)
-        self.captures = Captures(chain, ledger, self.events, self.jobs, settings.grace_ms)
+        self.captures = Captures(chain, ledger, self.events, self.jobs, rejected, settings.grace_ms)
         self.shipments = Shipments(
             chain,
             self.events,

@@ -207,6 +207,12 @@ def check_purpose(call: Call, requester: Requester) -> None:
         raise from_denial(denial, "http.purpose-of-use")
 
 
+def treating_caller(call: Call) -> Caller:
+    """Describes the caller of a request for treatment, whatever its headers say."""
+    known = call.authenticated
+    return Caller(Requester(known.principal, "TREAT"), known.kind == "service", known.scopes)
+
+
 def _caller_of(call: Call, prefer: Prefer) -> Caller:
     """Describes the caller of an HTTP request. Raises `FhirProblem` (400) for an invalid header."""
     known, headers = call.authenticated, call.request.headers

@@ -10,33 +10,43 @@ from aiohttp import web
 from chain.errors import Kind, MedlockError
 from gateway.fhir.bundles import EntryResponse
 from gateway.fhir.names import Resource
-from gateway.http.fhir.context import BASE, RequestContext
+from gateway.http.app_keys import RESOURCES
+from gateway.http.fhir.context import BASE, RequestContext, as_handler, treating_caller
+from gateway.http.fhir.negotiation import prefer_of
 from gateway.index.rejected_messages import Note
 from gateway.repository.errors import to_problem
 from gateway.repository.recalls.rejected_writes import notes_of
+from gateway.repository.repository import Repository
+from node.api.server.calls import Call
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 _Work = Callable[[RequestContext], Awaitable[web.Response | Resource]]
 
 
-def noting_rejections(write: _Work) -> _Work:
+def as_write_handler(write: _Work) -> Callable[[Call], Awaitable[web.StreamResponse]]:
     """Wraps the handler `write`, so that recalls know the goods in whatever it rejects. A sender
     does not repeat a rejected write, so it gets 503 instead while those cannot be noted."""
 
     async def work(context: RequestContext) -> web.Response | Resource:
-        try:
-            result = await write(context)
-        except MedlockError as error:
-            if _is_final(error.status) and error.code != "http.body_too_large":
-                await _note(context, lambda _: True)
-            raise
+        result = await write(context)
         if isinstance(result, dict):
             await _follow_entries(context, result.get("entry", []))
         elif result.status < 300:
             await _forget(context, lambda _: True)
         return result
 
-    return work
+    async def respond(call: Call) -> web.StreamResponse:
+        try:
+            return await as_handler(work)(call)
+        except MedlockError as error:
+            if _is_final(error.status) and error.code != "http.body_too_large":
+                # The handler has no context if a header is invalid.
+                repository = Repository(call.request.app[RESOURCES], treating_caller(call))
+                context = RequestContext(call, repository, prefer_of(call.request))
+                await _note(context, lambda _: True)
+            raise
+
+    return respond
 
 
 async def _follow_entries(context: RequestContext, entries: Any) -> None:

@@ -12,7 +12,7 @@ from gateway.http.fhir import binaries, bundles, export, operations, reads, writ
 from gateway.http.fhir.context import BASE, RequestContext, as_handler
 from gateway.http.fhir.negotiation import JSON_TYPES, check_binary_format
 from gateway.http.fhir.read_interactions import READ_INTERACTIONS, ReadInteraction
-from gateway.http.fhir.rejections import noting_rejections
+from gateway.http.fhir.rejections import as_write_handler
 from node.api.auth.access import PUBLIC, Access, fhir
 from node.api.routes.operations import get_smart_configuration
 from node.api.server.bodies import FORM
@@ -192,7 +192,7 @@ FHIR_ROUTES: Final = (
         "",
         "postBundle",
         "Submit a batch, or a transaction that commits atomically",
-        as_handler(noting_rejections(bundles.bundle)),
+        as_write_handler(bundles.bundle),
         fhir("", apps=True),
         body=_JSON_BODY,
     ),
@@ -237,7 +237,7 @@ FHIR_ROUTES: Final = (
         "/{type}",
         "createResource",
         "Create a resource, conditionally with If-None-Exist",
-        as_handler(noting_rejections(writes.create)),
+        as_write_handler(writes.create),
         fhir("c"),
         (_CREATED, _EXISTING),
         _JSON_BODY,
@@ -248,7 +248,7 @@ FHIR_ROUTES: Final = (
             "/{type}/{id}",
             "updateResource",
             "Update or create a resource, or correct a Patient with Medlock-Correction",
-            as_handler(noting_rejections(writes.update)),
+            as_write_handler(writes.update),
             fhir("u"),
             (_EXISTING, _CREATED, _KEPT),
             _JSON_BODY,
@@ -260,7 +260,7 @@ FHIR_ROUTES: Final = (
             "/{type}/{id}",
             "patchResource",
             "Patch a resource, or correct a Patient with Medlock-Correction",
-            as_handler(noting_rejections(writes.patch)),
+            as_write_handler(writes.patch),
             fhir("ru"),
             (_EXISTING,),
             _PATCH_BODY,

@@ -11,7 +11,7 @@ from chain.errors import InvalidMessage
 from client.epcis.facts import hidden_name
 from client.epcis.keys import from_elements
 from client.recall_records import RecordCaution
-from gateway.fhir.goods import Goods, bare, readings
+from gateway.fhir.goods import PLACEHOLDERS, Goods, bare, readings, serial_readings
 from gateway.fhir.search.parameters import ANY_GTIN, ANY_SERIAL, LOT_READING, WITHOUT_LOT
 from gateway.fhir.search.text import fold_code
 from ledger.schema.goods import ITEM, PRODUCT
@@ -46,6 +46,7 @@ class _Part:
     lots: set[str] = field(default_factory=set)
     bare_lots: set[str] = field(default_factory=set)
     items: set[str] = field(default_factory=set)
+    bare_items: set[str] = field(default_factory=set)
     item_lots: set[str] = field(default_factory=set)
 
 
@@ -87,6 +88,7 @@ class RecalledGoods:
                 part.lots.add(_lot_number(name))
             else:
                 part.items.add(fold_code(name))
+                part.bare_items.add(bare(unquote(name)))
                 part.item_lots.add(bare(self._lot_of(name)))
         for part in self._parts.values():
             part.bare_lots.update(map(bare, part.lots))
@@ -156,8 +158,11 @@ class RecalledGoods:
             return ("lot_unknown",)
         is_in_lot = readings(lot) & part.item_lots
         may_be_in_lot = stated and (not lot or "" in part.item_lots)
-        if part.items and not item and (is_in_lot or may_be_in_lot):
-            return ("serial_unknown",)
+        if part.items and (is_in_lot or may_be_in_lot):
+            texts = serial_readings(serial) if item else ()
+            meant = {bare(unquote(self._item(gtin, it))) for it in texts}
+            if not item or bare(serial) in {"", *PLACEHOLDERS} or part.bare_items & meant:
+                return ("serial_unknown",)
         return None
 
     def _item(self, gtin: str, serial: str) -> str:

@@ -33,6 +33,7 @@ from gateway.index.search.index import Index
 from gateway.index.search.tables import CURSOR
 from gateway.repository.recalls.goods import RecalledGoods, Serials
 from gateway.repository.recalls.patients import recall_alerts
+from ledger.schema.identity import PrincipalBlock
 from ledger.schema.quality import RECALL, RecallAcknowledge
 from ledger.schema.record import RecordRetract
 from ledger.state import decoded
@@ -51,6 +52,7 @@ from tests.gateway.http.decision_table import Person
 from tests.gateway.http.harness import patient, transaction
 from tests.gateway.http.helpers import erase, save_wallets
 from tests.ledger.supply.harness import COLD, GTIN, SupplyHarness
+from tests.support.waiting import async_until
 
 LOT, SERIAL, OTHER = names.lot(PRODUCT, "L1"), PACK.rpartition("/")[2], names.gtin(20_999)
 CASE = f"1{PRODUCT[1:13]}{(int(PRODUCT[13]) - 3) % 10}"
@@ -202,6 +204,11 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Expiring": ([shot("L1-06/30/2031")], *(f"{NO_PRODUCT} {NO_LOT}",) * 2, NEITHER),
     "Suffixed": ([shot("L1-06")], None, None, None),
     "Batched": ([given({"display": "x"}, extension=[BATCH])], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Unnumbered": ([device(type=coded(PRODUCT), serialNumber="N/A")], NO_LOT, "", NO_SERIAL),
+    "Dashed": ([device(type=coded(PRODUCT), serialNumber="serial-00471")], NO_LOT, "", NO_SERIAL),
+    "Headed": ([device(type=coded(PRODUCT), serialNumber=f"SN{SERIAL}")], NO_LOT, "", NO_SERIAL),
+    "Pair": ([device(lotNumber="L1", serialNumber=f"7,{SERIAL}")], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Next": ([device(type=coded(PRODUCT), serialNumber=f"{SERIAL}-1")], NO_LOT, "", None),
     "Flood": ([shot(",".join(map(str, range(300))))], *("partly_indexed",) * 3),
 }
 
@@ -1239,6 +1246,29 @@ async def test_lists_writes_whatever_they_were_rejected_for(market: Market) -> N
         if [await dismiss(market, it) for it in found] != [200]:
             missed.append((line, body))
     assert missed == []
+
+
+async def test_lists_a_write_with_an_invalid_header(market: Market) -> None:
+    recall = await recalled_lot(market)
+    for count, name in enumerate(("Accept", "Purpose-Of-Use", "Medlock-Correction"), 1):
+        bundle = transaction(patient(name), shot("L1"))
+        assert (await market.harness.b.post("", bundle, headers={name: "?"})).status in {400, 406}
+        assert len(await rejected(market, recall)) == count
+
+
+async def test_lists_the_queued_doses_of_a_blocked_caller(market: Market) -> None:
+    harness, recall, jobs = market.harness, await recalled_lot(market), list[str]()
+    staff, named = harness.b.staff, {"Medlock-Patient": "Ann"}
+    harness.b.solo.is_ready = False
+    for step, headers in ((events.receiving, {}), (events.dispensing, named)) * 2:
+        sent = document(step(B, [PACK], AT_MS + len(jobs)))
+        reply = await market.b.post("/capture", sent, headers=headers, who="clinician")
+        jobs.append(f"EPCIS job {reply.document['captureID']}")
+    block = PrincipalBlock(staff["clinician"].principal, blocked=True)
+    await harness.submit(staff["administrator"], block)
+    harness.b.solo.is_ready = True
+    await async_until(lambda: not harness.b.gateway.supply.captures.untried)
+    assert set((await rejected(market, recall)).values()) == set(jobs[1::2])
 
 
 async def test_a_write_stays_listed_until_its_goods_are_stored(market: Market) -> None:
