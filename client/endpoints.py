@@ -108,6 +108,7 @@ PROPOSAL: Final = Endpoint("/v1/proposals/{id}", consortium.CountedProposal)
 # The supply chain
 VERDICT: Final = Endpoint("/v1/supply/verdict", supply.Verdict)
 ITEM: Final = Endpoint("/v1/items/{epc}", supply.ItemDetails)
+CONTAINERS: Final = Endpoint("/v1/supply/containers", supply.ItemContainers)
 TRACE: Final = Endpoint("/v1/items/{epc}/trace", supply.ItemTrace)
 EXPORTS: Final = Listing("/v1/items/{epc}/exports", supply.Export)
 HOLDERS: Final = Endpoint("/v1/lots/{class}/holders", supply.LotHolders)

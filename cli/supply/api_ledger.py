@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import suppress
 from itertools import product
+from textwrap import wrap
 from typing import TypeVar
 
 from chain.errors import InvalidMessage, Kind, Rejected
@@ -20,6 +21,7 @@ from client.event_capture import readers_category
 from client.writing import event_target
 from ledger.schema.goods import EVENT, EVENT_NUMBER
 from ledger.schema.supply_fields import Amount
+from node.api.server.limits import QUERY_TEXT_MAX
 from node.operator.errors import TransactionRejected
 
 T = TypeVar("T")
@@ -47,9 +49,11 @@ class ApiLedger:
     async def has_record(self, record: bytes) -> bool:
         return await self._get(endpoints.RECORD, record) is not None
 
-    async def container_of(self, item: str) -> str | None:
-        found = await self._get(endpoints.ITEM, item)
-        return found.containers[0] if found and found.containers else None
+    async def containers_of(self, names: Sequence[str]) -> list[str | None]:
+        found = list[str | None]()
+        for line in wrap(" ".join(names), QUERY_TEXT_MAX, break_on_hyphens=False):
+            found += (await self._api.get(endpoints.CONTAINERS, items=line)).containers
+        return found
 
     async def owners(self, events: Sequence[Event]) -> Owners:
         parties, manufacturers = {}, {}

@@ -24,7 +24,7 @@ from client.crypto.category import CategoryKey
 from client.crypto.product_key import not_shared
 from client.epcis.document import Document, parse_document
 from client.epcis.events import Event
-from client.epcis.facts import ledger_name, receiver_of
+from client.epcis.facts import ledger_name
 from client.epcis.faults import TOO_MANY_EVENTS, Fault, InvalidDocument
 from client.epcis.identity import event_identity, is_same
 from client.epcis.keys import Identifier
@@ -137,8 +137,8 @@ class Ledger(Protocol):
 
     async def has_record(self, record: bytes) -> bool: ...
 
-    async def container_of(self, item: str) -> str | None:
-        """Returns the container that an item is directly in, if any."""
+    async def containers_of(self, names: Sequence[str]) -> list[str | None]:
+        """Returns the container that each item is directly in, if any."""
 
     async def owners(self, events: Sequence[Event]) -> Owners:
         """Looks up the GLNs and GTINs in `events`."""
@@ -223,6 +223,7 @@ class _Pending:
     must_be_first: bool = False
     heavy: bool = False
     may_wait: bool = True
+    part_of: bytes | None = None
 
     @property
     def readers(self) -> Readers | None:
@@ -236,7 +237,8 @@ class _Pending:
                 raise CaptureFailed(not_shared(gtin), self.planned)
             hidden[gtin] = secret
         action = self.planned.action(self.event, named, content, self.parties, hidden)
-        return structs.replace(action, heavy=self.heavy, may_wait=action.may_wait and self.may_wait)
+        may_wait = action.may_wait and self.may_wait
+        return structs.replace(action, heavy=self.heavy, may_wait=may_wait, part_of=self.part_of)
 
 
 async def read_document(
@@ -283,7 +285,7 @@ async def _divisions(
 ) -> dict[int, Division]:
     """Returns how to divide those of a document's `events` that are too large, by position."""
     ordered = await ledger.in_thread(lambda: [(*it, is_divided(it[1])) for it in in_order(events)])
-    nesting, earlier = Nesting(ledger.container_of), list[Event]()
+    nesting, earlier = Nesting(ledger.containers_of), list[Event]()
     found, by_id = {}, dict[str, Division]()  # An error declaration needs the parts of its event.
     for index, event, is_large in ordered:
         if is_large:
@@ -301,11 +303,8 @@ async def _divisions(
 
 
 async def _division(ledger: Ledger, event: Event, event_id: str, waiting: Waiting) -> Division:
-    """Looks up the readers and the receiver of `event`, and the parts of its earlier attempts."""
-    owners, receiver = await ledger.owners([event]), None
-    with suppress(InvalidMessage):  # The error is reported when the event is written.
-        receiver = receiver_of(event, owners.parties)
-    readers = readers_of(event, ledger.wallet.organization or "", *owners)
+    """Looks up the readers of `event`, and the parts of its earlier attempts."""
+    readers = readers_of(event, ledger.wallet.organization or "", *await ledger.owners([event]))
     keys, captured, number = await ledger.keys(readers), dict[int, Event](), 0
     pending = dict[int, Event]()
     # Rejected parts leave gaps. Keeping containers whole can double the number of parts.
@@ -327,7 +326,7 @@ async def _division(ledger: Ledger, event: Event, event_id: str, waiting: Waitin
     listed = {it for part in known.values() for it in items_of(part)}
     if event.error_declaration or (not captured and listed == set(items_of(event))):
         captured = known
-    return Division({}, captured, readers, receiver is not None)
+    return Division({}, captured, readers)
 
 
 async def check_limits(ledger: Ledger, events: Sequence[PlannedEvent]) -> None:
@@ -771,6 +770,11 @@ async def _write(ledger: Ledger, pending: Sequence[_Pending]) -> None:
     private = [each for each in pending if each.readers is not None]
     if len(await _missing(ledger, private)) < len(private):
         raise CaptureFailed(Rejected(EVENT_EXISTS))
+
+    for each in (it for it in pending if it.planned.part_of):
+        # The oldest key gives the same result if the key is replaced between two parts.
+        past = await ledger.keys(each.readers) if each.readers else []
+        each.part_of = event_key(each.planned.part_of, [*past, keys[each.readers]][0])
 
     def compose() -> dict[int, Captured]:
         actions = {}

@@ -1,7 +1,7 @@
 """Finds out which containers the items of an event are in, so that it can be divided."""
 
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 
 from client.epcis.events import Event
 from client.epcis.facts import ledger_name
@@ -9,6 +9,7 @@ from client.epcis.keys import Identifier
 from client.epcis.parts import Around, items_of, outline_of
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.events.steps import keeps_packed, rule_of
+from ledger.supply.events.wellformed import ITEM_BYTES_MAX
 
 _Keys = Mapping[str, bytes | None]
 
@@ -17,8 +18,8 @@ class Nesting:
     """How goods are packed on the ledger, or will be after the events passed to `expect`. Its
     methods take the product `keys` that hide serial numbers."""
 
-    def __init__(self, container_of: Callable[[str], Awaitable[str | None]]) -> None:
-        self._container_of = container_of
+    def __init__(self, containers_of: Callable[[list[str]], Awaitable[list[str | None]]]) -> None:
+        self._containers_of = containers_of
         self._packed: dict[str, tuple[str, int] | None] = {}
         """Each item's container, and how many expected emptyings preceded the packing."""
         self._emptyings = Counter[str]()
@@ -28,8 +29,9 @@ class Nesting:
         if None in keys.values():
             return {}  # A lookup would reveal hidden serial numbers to the node.
         named = {ledger_name(it, keys.get): it for it in items}
+        await self._load(named)
         return {
-            item: [named[it] for it in reversed(await self._containers(name)) if it in named]
+            item: [named[it] for it in reversed(self._containers(name)) if it in named]
             for name, item in named.items()
         }
 
@@ -49,19 +51,25 @@ class Nesting:
         elif rule.effect != "unpack" and parent:
             names = {parent}
         may_stay = keeps_packed(rule.effect, rule.status)
-        for name, containers in [(it, await self._containers(it)) for it in names]:
-            is_repeat = place is not None and self._packed[name] == place
+        await self._load(names)
+        for name, containers in [(it, self._containers(it)) for it in names]:
+            is_repeat = place is not None and self._packed.get(name) == place
             if not (is_repeat or (may_stay and names.intersection(containers))):
                 self._packed |= {**dict.fromkeys(containers), name: place}
 
-    async def _containers(self, name: str) -> list[str]:
+    async def _load(self, names: Collection[str]) -> None:
+        """Looks up those of `names` and of the containers around them that are not known yet."""
+        for _ in range(NESTED_LEVELS_MAX):
+            if new := [it for it in names if it not in self._packed and len(it) <= ITEM_BYTES_MAX]:
+                found = zip(new, await self._containers_of(new), strict=False)
+                self._packed |= {name: (it, 0) if it else None for name, it in found}
+            names = {place[0] for it in names if (place := self._packed.get(it))}
+
+    def _containers(self, name: str) -> list[str]:
         """Returns the containers around an item, innermost first."""
         found = []
         for _ in range(NESTED_LEVELS_MAX):
-            if name not in self._packed:
-                container = await self._container_of(name)
-                self._packed[name] = (container, 0) if container else None
-            place = self._packed[name]
+            place = self._packed.get(name)
             if place is None or place[1] != self._emptyings[place[0]]:
                 break
             found.append(name := place[0])

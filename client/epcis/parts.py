@@ -1,6 +1,6 @@
 """Divides an EPCIS event that is too large for one ledger action into smaller events.
 
-The ledger leaves an item in its container only if one action lists both, so they share a part.
+The ledger leaves an item in its container only if the same or an earlier part lists that too.
 Goods can be repacked between two attempts, so the parts that are on the chain keep their items.
 """
 
@@ -18,7 +18,7 @@ from client.event_capture import NO_CONTENT, standalone
 from client.fhir_json import Value, canonical
 from ledger.schema.goods import SupplyCapture
 from ledger.schema.supply_fields import GROUPS_MAX, NAMES_MAX, QUANTITIES_MAX, READINGS_MAX
-from ledger.supply.events.steps import is_count, keeps_packed, rule_of
+from ledger.supply.events.steps import is_count, rule_of
 
 PART_SIZE: Final = 1_000
 """The size of a part, in which a pack counts as 1. It fits the lowest `transaction_weight_max`."""
@@ -46,7 +46,6 @@ class Division:
     around: Around = field(default_factory=dict)
     captured: Mapping[int, Event] = field(default_factory=dict)
     readers: tuple[str, ...] = ()
-    has_receiver: bool = False
 
 
 class _Line(NamedTuple):
@@ -155,11 +154,8 @@ def _units(
 ) -> Iterator[list[_Line]]:
     """Yields the groups of `lines` that have to share a part, in the order of capture."""
     rule, families = rule_of(outline_of(event)), dict[Identifier, list[_Line]]()
-    # These events can list the contents of a container that an earlier part has moved.
-    may_repeat = rule.is_write_off or rule.who in {"receiver", "sender"} or division.has_receiver
     for item, line in lines.items():
         families.setdefault(next(iter(division.around.get(item, ())), item), []).append(line)
-    overflow = list[_Line]()  # These go last, since they can fail once their container is gone.
     for outermost, family in families.items():
         family.sort(key=lambda it: len(division.around.get(it.named, ())))
         size, groups = sum(it.size for it in family), {it.group for it in family}
@@ -167,12 +163,8 @@ def _units(
             yield family
         elif rule.status == "decommissioned":  # A container has to be empty first.
             yield from ([it] for it in reversed(family))
-        elif may_repeat or not keeps_packed(rule.effect, rule.status):
+        else:
             yield from ([it] for it in family)
-        elif outermost in lines:  # Otherwise, an earlier attempt has moved them all.
-            yield family[:1]
-            overflow += family[1:]
-    yield from ([it] for it in overflow)
 
 
 def _filled(event: Event, units: Sequence[list[_Line]], parts_min: int = 0) -> list[list[_Line]]:

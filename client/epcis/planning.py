@@ -28,7 +28,7 @@ from client.epcis.identifiers import parse_identifier
 from client.epcis.identity import event_identity, is_same
 from client.epcis.keys import Identifier, Kind
 from client.epcis.parts import Division, derived_id, is_divided, parts_of
-from client.event_capture import NO_CONTENT, Visibility
+from client.event_capture import NO_CONTENT, Visibility, standalone
 from client.fhir_json import Number, Value, canonical
 from client.redacted import Redacted
 from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
@@ -112,6 +112,7 @@ class PlannedEvent(Redacted, frozen=True):
     an intake carries the supplier's original `file` and the ID of the `record` that will store it.
     An event `is_report` if it has temperatures, or says that its goods are unusable. A part
     has the `readers` of its whole event, so that it can be found without knowing its goods.
+    All parts of an event have the same `part_of`, in every attempt.
     """
 
     index: Unsigned
@@ -138,6 +139,7 @@ class PlannedEvent(Redacted, frozen=True):
     is_report: bool = False
     stands_for: Hash | None = None
     readers: Annotated[tuple[MemberId, ...], Meta(max_length=MEMBERS_MAX)] = ()
+    part_of: str = ""
 
     @property
     def label(self) -> str:
@@ -212,6 +214,7 @@ def plan(
         declaration = canonical(event.raw.get("errorDeclaration"))
         stepwise = is_divided(event)
         division = (divisions or {}).get(index, Division())
+        part_of = _whole_id(event, options.patient, wallet) if stepwise else ""
         for event_id, document in parts_of(event, division):
             size += len(document)
             if size > PLAN_BYTES_MAX:  # A large context is copied into every event.
@@ -235,6 +238,7 @@ def plan(
                 is_intake=options.intake,
                 is_report=_is_report(event),
                 readers=division.readers,
+                part_of=part_of,
             )
             if options.patient is not None:
                 each = replace(each, tags=tags_of(wallet, options.patient, event_id))
@@ -246,6 +250,15 @@ def plan(
                 cause = "another event in the document has the same ID"
                 raise InvalidDocument((Fault("epcis.repeated_event_id", pointer, cause),))
     return tuple(found.values())
+
+
+def _whole_id(event: Event, patient: str | None, wallet: Wallet) -> str:
+    """Identifies a divided event. If its ID is used for two recipients, recalls must list both."""
+    event_id, _ = standalone(event)
+    tag = b"" if patient is None else tags_of(wallet, patient, event_id)[-1]
+    return derived_id(
+        event_id, " ".join([tag.hex(), *sorted(it.id.text for it in event.destinations)])
+    )
 
 
 def recordings(

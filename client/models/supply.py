@@ -148,6 +148,12 @@ class ItemDetails(AboutGoods, frozen=True):
     vouched_by: MemberId | None
 
 
+class ItemContainers(Record, frozen=True):
+    """The container of each requested item, in order. It is null for a loose or unknown item."""
+
+    containers: tuple[Item | None, ...]
+
+
 class Finding(Record, frozen=True):
     """A reason not to dispense a pack, as a stable `code` and an English `message`.
 

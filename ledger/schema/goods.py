@@ -191,6 +191,8 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     has yet to export its goods. A recorded packing or transformation that `was_refused` stands in
     for a binding event, so other members' recalls follow it. An observation that holds the goods of
     a rejected report `stands_for` the key of that report (`ledger.supply.quality.stand_ins`).
+    The parts of a divided event have the same `part_of`. An item then stays in its container if an
+    earlier part has listed that container.
 
     Sender: an administrator, clinician, device or service of an organization that may perform the
     event's business step.
@@ -228,6 +230,7 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     awaits_sale: bool = False
     was_refused: bool = False
     stands_for: Hash | None = None
+    part_of: Hash | None = None
 
     @property
     def declares_error(self) -> bool:
@@ -715,6 +718,7 @@ class EventEntry(Record, frozen=True):
     terms or manual readings mark its goods as unusable.
     `late` is true if it was put before events that had arrived first, and `only_devices` if it
     lists measuring devices but no goods. It `stands_for` the rejected report with that key.
+    The parts of a divided event have the same `whole`.
     """
 
     transaction: Hash
@@ -748,6 +752,7 @@ class EventEntry(Record, frozen=True):
     only_devices: bool = False
     reports_problem: bool = False
     stands_for: Hash | None = None
+    whole: Hash | None = None
 
 
 class LinksEntry(Record, frozen=True):
@@ -935,6 +940,8 @@ INDEXED: Final = Table("indexed/", IndexedEntry, text("container"), LARGE_ENTRY_
 """Where `packed-in/` lists each container."""
 EVENT: Final = Table("event/", EventEntry, uint64("number"))
 """Captured EPCIS events."""
+PART: Final = Table("part/", NumberEntry, binary("whole") + uint64("event"))
+"""The accepted parts of each divided transformation, which traces follow together."""
 IMPLIED: Final = Table("implied/", ImpliedEntry, uint64("event") + text("item or class"))
 """What the ledger inferred from each event, such as an unreported unpacking, by item or lot. It is
 kept so that the event can be reversed."""

@@ -31,12 +31,14 @@ def add_dispensing(context: EventContext, given: Tally) -> None:
     shipped out of the consortium, so that a recall finds the recipient.
 
     If `given` is empty (a container with unknown contents), the event is listed under the wildcard
-    `ANY_GOODS`, which every recall searches.
+    `ANY_GOODS`, which every recall searches, unless another part has counted all of its items.
     """
     state, member = context.state, context.organization
     given = _with_passed(context, given)
+    kept = (context.timeline.seemed_inside(it, context.number) for it in context.named())
+    is_counted = context.whole and context.action.items and all(kept)
     for index in indexes_of(context.action):
-        for content in bounded(given) or (Content(ANY_GOODS, 1, None),):
+        for content in bounded(given) or (() if is_counted else (Content(ANY_GOODS, 1, None),)):
             entry = DispensingEntry(content.pieces, content.amount)
             index.put(state, content.item_class, member, context.number, entry=entry)
             add_sources(state, member, [content.item_class])

@@ -184,6 +184,7 @@ class Timeline:
         self._refills: dict[str, dict[Move, Move]] = {}
         self._guesses: dict[str, list[Move]] = {}
         self._carried: dict[str, list[Move]] = {}
+        self._wholes: dict[str, set[bytes]] = {}
         self._ward_doses: dict[str, list[int]] = {}
         """The times of the doses that `_without_paperwork` omits, which still count as uses."""
         self._places: dict[tuple[str, int], tuple[Move | None, list[str]]] = {}
@@ -222,6 +223,16 @@ class Timeline:
         container."""
         self._moves_of(item)
         return self._carried[item]
+
+    def whole_of(self, number: int) -> bytes | None:
+        event = self._events.get(number) or EVENT.get(self._state, number)
+        return event.whole if event else None
+
+    def wholes(self, item: str) -> set[bytes]:
+        """Returns the divided events in the history of `item`. Reversed parts count too, or
+        reversing only a pallet's part would turn the `listings` of its packs into moves."""
+        self._moves_of(item)
+        return self._wholes[item]
 
     def is_output(self, item: str, member: str) -> bool:
         """Returns True if a transformation by `member` has made `item`."""
@@ -583,6 +594,7 @@ class Timeline:
             if len(numbers) == self._look_back:
                 self._cut.add(item)
             moves = sorted(filter(None, [self._move_of(item, each) for each in numbers]))
+            self._wholes[item] = set(filter(None, map(self.whole_of, numbers)))
             self._guesses[item] = [each for each in moves if each.is_guess]
             own = self._own_moves(item, moves)
             self._moves[item] = kept = _without_paperwork(own)
@@ -615,7 +627,9 @@ class Timeline:
         outer = [it for each in around for it in self.after(each, move.at_ms - 1)]
         self._count_reads(len(outer) // _STEPS_PER_READ)
         is_named = any(it.number == move.number and not it.is_filling for it in outer)
-        return is_named or (any(map(self.is_cut, around)) and self.seemed_inside(item, move.number))
+        whole = self.whole_of(move.number)
+        may_be_named = (self.is_cut(it) or whole in self.wholes(it) for it in around)
+        return is_named or (any(may_be_named) and self.seemed_inside(item, move.number))
 
     def _move_of(self, item: str, number: int) -> Move | None:
         event = self._events.get(number) or EVENT.get(self._state, number)

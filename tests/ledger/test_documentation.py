@@ -147,7 +147,9 @@ def supply_scenario(chain: SupplyHarness) -> None:
     warm = reading("manufacturer-logger", start_ms, start_ms + 4_000_000, 12_000, 12_000)
     assert chain.observe("manufacturer", "sensor_reporting", CASE, readings=(warm,)).ok
     assert chain.unpack("manufacturer", CASE).ok
-    mixed = chain.event("transformation", None, "x", quantities=bulk, outputs=groups(["urn:bag"]))
+    mixed = chain.event(
+        "transformation", None, "x", quantities=bulk, outputs=groups(["urn:bag"]), part_of=bytes(32)
+    )
     assert chain.capture("manufacturer", mixed).ok
     assert chain.commission("manufacturer", quantities=bulk).ok
     assert chain.ship("manufacturer", "hospital", two, quantities=bulk).ok

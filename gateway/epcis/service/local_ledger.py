@@ -81,9 +81,11 @@ class LocalLedger:
     async def has_record(self, record: bytes) -> bool:
         return await self.value(RECORD.key(record), RECORD) is not None
 
-    async def container_of(self, item: str) -> str | None:
-        entry = await self.in_thread(lambda: item_of(decoded(self._chain.state), item))
-        return entry.packed.container if entry and entry.packed else None
+    async def containers_of(self, names: Sequence[str]) -> list[str | None]:
+        found = await self.in_thread(
+            lambda: [item_of(decoded(self._chain.state), it) for it in names]
+        )
+        return [it.packed.container if it and it.packed else None for it in found]
 
     async def owners(self, events: Sequence[Event]) -> Owners:
         def look() -> Owners:

@@ -337,6 +337,7 @@ def _record(context: EventContext, error: int | None) -> None:
         only_devices=action.only_devices,
         reports_problem=context.verdict == "hold",
         stands_for=action.stands_for,
+        whole=context.whole,
     )
     number = NumberEntry(context.number)
     EVENT.put(state, context.number, entry=entry)

@@ -58,6 +58,7 @@ from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.blocked import blocked_in
 from ledger.supply.custody import (
     ORDER,
+    Custody,
     Origin,
     holds_in,
     holds_of_class,
@@ -69,6 +70,7 @@ from ledger.supply.custody import (
     resolve_emptied,
 )
 from ledger.supply.debts import Debts
+from ledger.supply.events.facts import whole_of
 from ledger.supply.events.metering import reject_excess
 from ledger.supply.events.steps import (
     RETURNED,
@@ -161,6 +163,7 @@ class EventContext:
         "unsettled",
         "verdict",
         "watched",
+        "whole",
     )
 
     def __init__(  # noqa: PLR0915 - each attribute has a docstring
@@ -172,6 +175,7 @@ class EventContext:
         self.action = action
         self.rule = rule
         self.number = number
+        self.whole = whole_of(action, organization)
         self.now_ms = request.block.timestamp_ms
         self.at_ms = min(action.event_time_ms, self.now_ms)
         """When the event happened, which cannot be in the future."""
@@ -280,6 +284,20 @@ class EventContext:
         there are any, the item stays packed. `Timeline.listings` tells that for stored events."""
         may_stay = keeps_packed(self.rule.effect, self.rule.status)
         return [it for it in containers if may_stay and it in self.subjects]
+
+    def continues(self, move: Move | None) -> bool:
+        """Returns True if a container's `move` is an earlier part of this event, which thereby
+        acts on that container too."""
+        if not (self.whole and move and keeps_packed(move.effect, move.status)):
+            return False
+        return not move.is_filling and self.timeline_before.whole_of(move.number) == self.whole
+
+    def stays_packed(self, found: Custody) -> bool:
+        """Returns True if an item is in a container that the event acts on too, or that is still
+        where an earlier part of the event has left it."""
+        around = found.containers if self.whole and found.custodian == self.organization else ()
+        lasts = (it for each in around for it in self.timeline_before.after(each, -1)[-1:])
+        return bool(self.keepers(found.containers)) or any(map(self.continues, lasts))
 
     def is_named(self, item: str) -> bool:
         return item in self._named

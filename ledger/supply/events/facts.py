@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from chain.codec import Codec
 from chain.transaction import ACTION_BYTES_MAX
 from ledger.schema.goods import EventContent, SupplyCapture
+from ledger.supply.events.steps import rule_of
 
 _CAPTURE: Final = Codec[SupplyCapture](SupplyCapture, name="capture", bytes_max=ACTION_BYTES_MAX)
 _NO_KEY: Final = bytes(32)
@@ -25,4 +26,14 @@ def facts_of(action: SupplyCapture) -> bytes:
     )
     bare = replace(bare, binding=True, may_wait=False, awaits_sale=False, heavy=False)
     bare = replace(bare, despite_hold=False, disputes=False, was_refused=False, stands_for=None)
-    return sha256(_CAPTURE.encode(bare)).digest()
+    return sha256(_CAPTURE.encode(replace(bare, part_of=None))).digest()
+
+
+def whole_of(action: SupplyCapture, member: str) -> bytes | None:
+    """Returns the hash that the parts of a divided event share, or None for any other event. Parts
+    can differ only in their goods, so no one can join another member's event or another step."""
+    if action.part_of is None:
+        return None
+    bare = replace(action, items=(), quantities=(), outputs=(), output_quantities=(), devices=())
+    shared = facts_of(replace(bare, tag=None, shipper=None, lot=None))
+    return sha256(action.part_of + shared + f"{rule_of(action).effect} {member}".encode()).digest()

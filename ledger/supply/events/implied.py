@@ -200,7 +200,7 @@ class _Steps:
         for each in found:
             if each.item == parent:
                 continue  # The rule needs the parent, and rejects it if it is also a child.
-            is_inside = bool(context.keepers(each.containers))
+            is_inside = context.stays_packed(each)
             if is_inside or self._repeats(each):
                 context.skipped[each.item] = None
                 self._date_arrival(each)

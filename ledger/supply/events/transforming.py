@@ -21,6 +21,7 @@ from ledger.schema.goods import (
     IMPLIED,
     ITEM,
     LOT,
+    PART,
     RECORDED_LINKS,
     RECORDED_OUTPUT,
     REMARK,
@@ -76,6 +77,8 @@ def transform(context: EventContext) -> None:
     if context.onsets.recalled:
         _extend_recalls(context, list(context.onsets.recalled), made)
     _link_recordings(context, made)
+    if context.whole:
+        PART.put(context.state, context.whole, context.number, entry=NumberEntry(context.number))
     if action.items:  # Even a plain pack can turn out to have been a kit.
         if action.transformation is not None:
             made = [shared_lot(context.organization, action.transformation)]

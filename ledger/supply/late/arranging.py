@@ -9,7 +9,7 @@ traveled on inside a container was never seen there, so the event takes it back.
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cached_property
-from itertools import dropwhile
+from itertools import dropwhile, takewhile
 from typing import Final
 
 from msgspec.structs import replace
@@ -212,10 +212,11 @@ class Late:
     def _arrange_item(self, item: str) -> None:
         later, carried = self._later(item), self._timeline.carried(item, self._context.at_ms)
         _, around = self._timeline.locate(item, self._context.at_ms)
-        keepers = self._context.keepers(around)
+        moved = [it for it in around if self._is_moved_by_part(it)]
+        keepers = self._context.keepers(around) + moved
         has_left = not keepers and self._takes_out(item, around)
         later = sorted(later + carried) if has_left else later
-        if item == self._parent or not self._had(item):
+        if item == self._parent or not (moved or self._had(item)):
             self._check_order(item)
             self._note_receipt(item)
         elif keepers and self._is_listing_safe(item, keepers, later):
@@ -234,6 +235,15 @@ class Late:
             self._pass_over(item)  # The repeat must not imply the arrival of a later shipment.
         elif self._is_return:
             self._arrange_return(item)
+
+    def _is_moved_by_part(self, container: str) -> bool:
+        """Returns True if a recent part of the same divided event has listed `container`."""
+        context = self._context
+        moves = self._timeline.after(container, context.at_ms - 1) if context.whole else ()
+        own = takewhile(lambda it: it.at_ms == context.at_ms, moves)
+        return any(
+            context.continues(it) and context.now_ms <= it.recorded_ms + LATE_MS for it in own
+        )
 
     def _is_second_scan(self, item: str, later: list[Move]) -> bool:
         """Returns True if the member had already received `item` in its container. A return waits
@@ -748,7 +758,10 @@ class Late:
             return self._effect == "void" or self._may_come_back(item)
         is_dispensing = self._context.rule.status == "dispensed"
         is_back = first.is_return and (is_dispensing or is_export(action))
-        is_back = is_back and not self._timeline.is_unreturned(item, self._context.at_ms)
+        is_part = item not in self._context.subjects and self._is_moved_by_part(item)
+        is_back = is_back and (
+            is_part or not self._timeline.is_unreturned(item, self._context.at_ms)
+        )
         entry, status = self._context.known(item), self._context.rule.status
         return is_back or (status != "active" and applies_to(first.rule, entry, status))
 

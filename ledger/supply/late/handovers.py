@@ -68,10 +68,11 @@ def add_contents(
     assert context.state.meter is not None, "only events pack goods"
     for handover in timeline.handovers(container, at_ms, context.now_ms):
         context.state.meter.spend(len(names))
-        given = context.enclosed[handover]
+        given, whole = context.enclosed[handover], timeline.whole_of(handover.number)
         given.add(amounts.contents())
         for item in names:
-            if timeline.is_listing(item, handover.number):
+            is_in_part = whole and whole in timeline.wholes(item)
+            if is_in_part or timeline.is_listing(item, handover.number):
                 continue  # The handover has counted it already.
             if all(it > handover or it.stays_in(container) for it in timeline.after(item, at_ms)):
                 given.add(goods_at(context, item, handover.at_ms))

@@ -15,18 +15,23 @@ from chain.codec import Record
 from ledger.ids import organization_owner
 from ledger.schema.goods import (
     CLAIM,
+    CONTAINER,
     DISPENSING,
     EVENT_NUMBER,
     ITEM,
     LOT,
+    REMARK,
     Content,
     DispensingEntry,
     EventEntry,
+    RemarkEntry,
 )
 from ledger.schema.quality import RECALL, RECALL_COVERED, AcknowledgmentEntry, CoveredEntry
 from ledger.schema.supply_fields import NO_PATIENT, UNITS_MAX, Amount, Totals
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths, totals_of
+from ledger.supply.custody import claim_on, item_of
+from ledger.supply.events.event_context import EMPTY
 from ledger.supply.events.steps import RETURNED, is_packing, rule_of
 from ledger.supply.histories import latest
 from ledger.supply.naming import (
@@ -66,6 +71,7 @@ from ledger.supply.queries.inventory import (
 from ledger.supply.queries.items import event, is_replaced
 from ledger.supply.queries.quality import acknowledgments
 from ledger.supply.queries.trace import ActionAt
+from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LOOK_BACK_MAX, is_effective
 from ledger.supply.usage import PIECE
 
@@ -73,6 +79,8 @@ LOTS_READ_MAX: Final = 10_000
 """The most lots that one page of dispensings reads, and the most of a recall's own lots that its
 totals and alerts include."""
 CLAIMS_READ_MAX: Final = 1_000
+_SEARCHED_MAX: Final = 16
+"""How many of an item's events, and of its recordings, are searched for repeats."""
 TO_PATIENTS: Final = ("administered", "dispensed")
 UNCERTAIN: Final = (1 << 32) - 1
 """The position, after a recall's whole list, of the goods that it may or may not concern."""
@@ -300,10 +308,13 @@ def indexed(
     stored: Iterable[Row] = ()
     if is_pack(name):
         own_lot = lot_of_pack(state, name)
-        derived = {
-            number: DispensingEntry(1, None, added)
-            for number, added in handovers_of(state, index, name, member, own_lot)
-        }
+        found = dict(handovers_of(state, index, name, member, own_lot))
+        # Of a divided event, only the last part counts, and an accepted one if there is any.
+        ranked = sorted(
+            (it.binding, at, it.whole or at) for at in found if (it := event(state, at))
+        )
+        lasts = {whole: number for _, number, whole in ranked}
+        derived = {it: DispensingEntry(1, None, found[it]) for it in lasts.values()}
     else:
         stored = index_rows(state, index, name, member, after)
         derived = packings.rows(index, lot) if packings and lot == wider_class(lot) else {}
@@ -470,6 +481,52 @@ def dispensings(
             cursor = DispensingCursor(position, lot, number)
         cursor = DispensingCursor(position, lot, LAST)
     return DispensingsPage(tuple(found), None)
+
+
+def pieces_of(state: StateReader, index: Index, row: Dispensing, items: Sequence[str]) -> int:
+    """Returns the pieces of a `row` that lists `items`. A recording counts whatever it lists, so
+    this omits what its event also counts in a container, or in a part from a later attempt."""
+    view, member, whole = decoded(state), row.event.organization, row.event.whole
+    if row.event.binding or is_pack(row.lot) or row.lot == ANY_GOODS:
+        return row.pieces
+
+    @cache
+    def history(item: str) -> dict[int, EventEntry]:
+        entry = ITEM.get(view, item)
+        numbers = latest(view, item, entry.history, _SEARCHED_MAX) if entry else ()
+        own = (at for at in numbers if REMARK.get(view, at, item) != RemarkEntry("unnamed"))
+        recorded = dict(islice(index_rows(state, index, item, member), _SEARCHED_MAX))
+        return {at: it for at in (*own, *recorded) if (it := event(view, at))}
+
+    @cache
+    def counted_by(item: str) -> int:
+        """Returns the last part that has counted the contents of `item`, or 0."""
+        parts = (
+            LAST if it.binding else at
+            for at, it in history(item).items()
+            if (at == row.number or (whole and it.whole == whole)) and it.error is None
+            if index.get(view, row.lot, member, at)
+            and not _is_superseded(state, index, row.lot, it)
+        )
+        return max([counted_around(item), *(() if claim_on(view, member, item) else parts)])
+
+    def counted_around(item: str) -> int:
+        entry = item_of(view, item)
+        number = counted_by(entry.packed.container) if entry and entry.packed else 0
+        later = (it for at, it in history(item).items() if at > number)
+        return 0 if any(it.parent != item and is_packing(it) for it in later) else number
+
+    own, others = [*filter(None, [row.event.parent])], 0
+    for item in items:
+        later = (it.whole for at, it in history(item).items() if it.binding or at > row.number)
+        if (whole and whole in later) or (not is_product(row.lot) and counted_around(item)):
+            others += row.lot in {wider_class(item), lot_of_pack(state, item)}
+            others += Tally((CONTAINER.get(view, item) or EMPTY).contents).pieces.get(row.lot, 0)
+        else:
+            own.append(item)
+    if others and not any(CONTAINER.get(view, it) for it in own):
+        return min(row.pieces, len(own))
+    return max(row.pieces - others, min(row.pieces, 1))
 
 
 def _is_superseded(state: StateReader, index: Index, lot: str, captured: EventEntry) -> bool:

@@ -24,6 +24,7 @@ from ledger.schema.goods import (
     IMPLIED,
     ITEM,
     LOT,
+    PART,
     REMARK,
     EventEntry,
     EventNumber,
@@ -157,6 +158,7 @@ class _Tracer:
     _has_gap: bool = False
     """True if the current leg may lack events that arrived far out of order."""
     _next: int | None = None
+    _parts_left: int = STEPS_MAX
 
     def trace(self, subject: str, after: int) -> Trace:
         self._seen.add(subject)
@@ -362,17 +364,28 @@ class _Tracer:
             if event is not None:
                 yield number, event
 
+    def _parts(self, event: EventEntry) -> Iterator[EventEntry]:
+        """Yields a transformation, and its other parts if it was divided."""
+        yield event
+        for _, part in PART.scan(self.state, event.whole) if event.whole else ():
+            if not self._parts_left:
+                self._has_gap = True
+                return
+            self._parts_left -= 1
+            other = EVENT.get(decoded(self.state), part.number)
+            if other and is_effective(other) == is_effective(event):
+                yield other
+
     def _beyond(self, subject: str, step: Step, way: Way) -> Iterator[tuple[str, Way]]:
         """Yields (item or lot, direction) for the goods that the transformation event `step` links
         to `subject`: its inputs ("origin") if it made `subject`, or its outputs ("outcome") if it
         consumed `subject`. A trace never turns back from its direction so far, `way`."""
-        event = step.event
-        action = self.action_at(event.transaction, event.action_index)
-        if action is None:
-            return
-        made = (each.item_class for each in action.output_quantities)
-        used = (each.item_class for each in action.quantities)
-        outputs, inputs = [*names_in(action.outputs), *made], [*names_in(action.items), *used]
+        inputs, outputs = list[str](), list[str]()
+        for event in self._parts(step.event):
+            if action := self.action_at(event.transaction, event.action_index):
+                inputs += (*names_in(action.items), *(it.item_class for it in action.quantities))
+                outputs += names_in(action.outputs)
+                outputs += (it.item_class for it in action.output_quantities)
         if subject in outputs and way != "outcome":
             yield from ((each, "origin") for each in inputs)
         if subject in inputs and way != "origin":
@@ -417,10 +430,16 @@ def numbers_before(state: StateReader, subject: str, history: History, first: in
 
 
 def _once(steps: tuple[Step, ...]) -> Iterator[Step]:
-    """Yields `steps` without the stand-ins whose reports are among them."""
+    """Yields `steps` without the stand-ins whose reports are among them. Of a divided event, it
+    yields only the part that is closest to the goods."""
+    inward = sorted(steps, key=lambda it: -it.level)
+    parts = {
+        (it.event.whole or it.number, it.event.declares_error, not it.event.error): it
+        for it in inward
+    }
     originals = (it.event for it in steps if it.event.stands_for is None)
     reports = {key_of(it.event, it.facts): it for it in originals}
-    for each in steps:
+    for each in parts.values():
         report = reports.get(each.event.stands_for or b"")
         if not (report and replaces(report, each.event)):
             yield each

@@ -22,6 +22,7 @@ from client.models.supply import (
     Export,
     Holder,
     HoldReason,
+    ItemContainers,
     ItemDetails,
     ItemTrace,
     LocationOwner,
@@ -42,10 +43,9 @@ from client.scanned import Scanned, scan
 from ledger import queries
 from ledger.actions import decode_action, kind_of
 from ledger.ids import organization_owner
-from ledger.schema.goods import DISPENSING, EXPORT, ITEM, DispensingEntry, SupplyCapture
-from ledger.schema.table import Table
+from ledger.schema.goods import DISPENSING, EXPORT, ITEM, SupplyCapture
 from ledger.state import StateReader, decoded
-from ledger.supply.custody import custody_of, gtin_of, holds_of_class
+from ledger.supply.custody import custody_of, gtin_of, holds_of_class, item_of
 from ledger.supply.events.facts import facts_of
 from ledger.supply.naming import is_class, is_lot, is_pack, is_product, names_in, wider_class
 from ledger.supply.outcomes import all_outcomes
@@ -54,6 +54,7 @@ from ledger.supply.queries import items, quality, recalled, summaries
 from ledger.supply.queries.alerts import alerts as open_alerts
 from ledger.supply.queries.daily_use import Recent
 from ledger.supply.queries.evidence import EVIDENCE, UNANNOUNCED, attempts_of
+from ledger.supply.queries.given import Index
 from ledger.supply.queries.inventory import lots_of
 from ledger.supply.queries.stocks import Stock, has_held_goods, stocks
 from ledger.supply.queries.trace import ActionAt, is_unmeasured, trace
@@ -113,6 +114,11 @@ def _code(text: str) -> str:
 
 _FORMS: Final = "a path (01/…/21/…), EPC URN, Digital Link or barcode, percent-encoded"
 _ITEM: Final = named("epc", partial(_name, of_class=False), f"a single item: {_FORMS}", "path")
+_ITEMS: Final = named(
+    "items",
+    matching("((?=[!-~]*[:/])[!-~]{1,160}( |$))+"),
+    "paths (01/…/21/…) or URIs, separated by spaces",
+)
 _CLASS: Final = named("class", partial(_name, of_class=True), f"a lot or product: {_FORMS}", "path")
 _GOODS: Final = named("class", _name, f"any goods: {_FORMS}", "path")
 _GTIN: Final = named("gtin", matching("[0-9]{14}"), "a GTIN of 14 digits", "path")
@@ -222,6 +228,19 @@ async def get_item(call: Call) -> ItemDetails:
             state.header.height,
             state.header.timestamp_ms,
             None if custody.entry.vouch is None else custody.entry.vouch.member,
+        )
+
+    return await read_state(call, read)
+
+
+@ROUTES.get(endpoints.CONTAINERS, COMMON_DATA, _ITEMS)
+async def get_containers(call: Call) -> ItemContainers:
+    """Returns the container that each of several items is directly in."""
+
+    def read(state: StateSnapshot) -> ItemContainers:
+        found = map(partial(item_of, decoded(state)), call.arguments["items"].split())
+        return ItemContainers(
+            tuple(it.packed.container if it and it.packed else None for it in found)
         )
 
     return await read_state(call, read)
@@ -433,7 +452,7 @@ def event_gaps(call: Call, member: str) -> tuple[Literal["behind"], ...]:
 
 
 async def dispensings_of(
-    call: Call, member: str, index: Table[DispensingEntry, str, str, int] = DISPENSING
+    call: Call, member: str, index: Index = DISPENSING
 ) -> RecallPage[Dispensing]:
     """Returns a page of the events in which `member` gave out goods that the recall in the
     request's URL affects. `index` is the ledger table to read: that of goods given to patients, or
@@ -447,17 +466,24 @@ async def dispensings_of(
     def read(state: StateSnapshot) -> RecallPage[Dispensing]:
         or_404(quality.recall(state, recall), "recall", "path.id")
         found = recalled.dispensings(state, recall, member, limit, start, index)
-        items_of = partial(_dispensed_items, state, actions_of(call.backend.store))
-        rows = tuple(
-            Dispensing(it.lot, items_of(it), it.pieces, it.amount, it.number, it.event, it.cautions)
-            for it in found.dispensings
-        )
+        row_of = partial(_dispensing_row, state, actions_of(call.backend.store), index)
+        rows = tuple(filter(None, map(row_of, found.dispensings)))
         if (end := found.next) is None:
             return RecallPage(rows, None, gaps=gaps)
         # Fixed-width numbers, because clients compare cursors as text and stop unless they grow.
         return RecallPage(rows, f"{end.position:08x} {end.lot} {end.number:016x}", gaps=gaps)
 
     return await read_state(call, read)
+
+
+def _dispensing_row(
+    state: StateReader, action_at: ActionAt, index: Index, it: recalled.Dispensing
+) -> Dispensing | None:
+    """Describes a dispensing, or returns None if other parts of its event count all its goods."""
+    named = _dispensed_items(state, action_at, it)
+    pieces = recalled.pieces_of(state, index, it, named)
+    row = Dispensing(it.lot, named, pieces, it.amount, it.number, it.event, it.cautions)
+    return row if pieces or it.amount or not it.pieces else None
 
 
 def _dispensed_items(

@@ -284,6 +284,7 @@ def requests(chain: LargeChain) -> Iterator[tuple[endpoints.Endpoint[Any], str, 
     products = [f"01/{GTIN}", f"01/{COLD}"]
     for name in items:
         yield endpoints.ITEM, name, {}
+        yield endpoints.CONTAINERS, "", {"items": name}
     for name in (*dict.fromkeys(chain.subjects), *chain.lots):
         yield endpoints.TRACE, name, {}
         yield endpoints.VERDICT, "", {"code": name}

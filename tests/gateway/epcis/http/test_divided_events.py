@@ -1,18 +1,21 @@
 """An event that is divided into parts has the same result as one that is not."""
 
+from collections import Counter
 from dataclasses import dataclass
 from itertools import count, product
 from random import Random
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 
 from client.epcis.identifiers import parse_identifier
 from client.epcis.nesting import Nesting
 from gateway.epcis.service.supply import EpcisSettings
-from ledger.schema.goods import HOLDING
+from ledger.schema.goods import DISPENSING, EXPORT, HOLDING
 from ledger.state import decoded
 from ledger.supply.custody import custody_of
+from ledger.supply.naming import ANY_GOODS
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import EpcisClient
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, B, Market
@@ -109,6 +112,28 @@ class Goods:
         ]
         return [*places, *stocks]
 
+    async def traces(self) -> list[Any]:
+        """Returns the steps of some items at each level, and the ways in which they lead on."""
+        found, client = [], self.market.a
+        for item in (self.packs[0], self.packs[30], self.sleeves[99], self.sleeves[-9], self.mix):
+            url = f"{client.hospital.runner.url}/v1/items/{quote(item, safe='')}/trace"
+            if self.market.item(item):
+                legs = (await client.get(url)).document["trace"]["legs"]
+                steps = [(it["event"]["step"], it["level"]) for it in legs[0]["steps"]]
+                found.append((steps, Counter(it["way"] for it in legs)))
+        return found
+
+    async def recalled(self) -> list[int]:
+        """Returns how many packs two recalls list as sold or given: of one pack, and of its lot."""
+        counts = []
+        for scope in (self.packs[9], self.lots[1]):
+            recall, rows = await self.market.recall(scope), []
+            for client, to in ((self.market.a, "outside"), (self.market.b, "patients")):
+                url = f"{client.hospital.runner.url}/v1/recalls/{recall}/dispensings"
+                rows += (await client.get(url, params={"to": to})).document["items"]
+            counts.append(sum(it["pieces"] for it in rows if self.product in it["lot"]))
+        return counts
+
 
 def links(*items: str) -> list[str]:
     return [it if it.startswith("urn:") else names.link(it) for it in items]
@@ -134,7 +159,7 @@ STORIES = (
 @pytest.mark.parametrize(
     ("story", "pallets"),  # A single pallet is too large for one part.
     [
-        *product(STORIES, [6]),
+        *product(STORIES, [6, 1]),
         ("ship undo ship void count damage destroying", 1),
         ("destroying undo decommissioning", 1),
         ("ship receiving undo stocking resell", 1),
@@ -152,7 +177,7 @@ async def test_has_the_result_of_the_whole_event(market: Market, story: str, pal
             assert not await errors(client, *earlier, event), (step, goods.is_divided)
             earlier = []
             sent.append((client, event))
-            results.append(goods.result())
+            results.append([*goods.result(), *await goods.traces()])
         tip = market.harness.solo.store.tip()
         client, event = sent[0]
         assert not await errors(client, event)
@@ -165,8 +190,54 @@ async def test_has_the_result_of_the_whole_event(market: Market, story: str, pal
 
 
 @pytest.mark.parametrize(
+    "arrivals",  # Each step has its place in time. One that ends in "!" is rejected.
+    [
+        "0pack 1export",
+        "0pack 1ship 2dispensing",
+        "0pack 2dispensing!",
+        "0pack 2dispensing! 1ship 2dispensing",
+        "2dispensing! 0pack 2dispensing!",
+        "2dispensing! 0pack 1ship 2dispensing",
+        "0pack 3dispensing! 1empty 3dispensing!",
+        "0pack 3dispensing! 1empty 2ship 3dispensing",
+        "1export 0pack",
+        "0pack 2look 1export",
+        "0pack 2look 1packing 3load",
+    ],
+)
+async def test_a_recall_counts_each_pack_once(market: Market, arrivals: str) -> None:
+    goods = Goods(market, 1, is_divided=True)
+    # The packs lie deepest, so they do not share a part with their pallet.
+    pallet, case = goods.packs[33], goods.packs[30]
+    packs = [it for it in goods.packs if it not in {pallet, case}]
+    goods.contents = {case: packs, pallet: [case, *goods.sleeves]}
+    history = await goods.history()
+    await market.a.captured(*history[:3])
+    for word in arrivals.split():
+        step, at_ms = word[1:].rstrip("!"), AT_MS + 1_000 * int(word[0])
+        seen = events.receiving(MAKER, [pallet], at_ms) | {"bizStep": "inspecting"}
+        listed = {
+            "pack": history[3:],
+            "empty": [events.unpacking(MAKER, pallet, at_ms)],
+            "look": [seen],
+            "load": [events.shipping(MAKER, [goods.truck], OUTSIDER, at_ms)],
+        }.get(step) or [goods.event(step) | {"eventTime": seen["eventTime"]}]
+        client = market.b if step in AT_HOSPITAL else market.a
+        assert bool(await errors(client, *listed)) == word.endswith("!"), word
+    assert await goods.recalled() == [1, len(goods.packs)]
+    if arrivals.startswith("0pack") and "!" not in arrivals:
+        for index in (DISPENSING, EXPORT):  # Every recall would list such a part.
+            assert not any(market.harness.solo.store.state.scan(index.prefix_for(ANY_GOODS)))
+
+
+@pytest.mark.parametrize(
     ("step", "pallets", "behaviour"),
-    [("export", 6, "rollback"), ("ship", 6, "proceed"), ("decommissioning", 6, "rollback")],
+    [
+        ("export", 6, "rollback"),
+        ("export", 1, "proceed"),
+        ("ship", 6, "proceed"),
+        ("decommissioning", 6, "rollback"),
+    ],
 )
 async def test_sending_it_again_completes_it(
     market: Market, step: str, pallets: int, behaviour: str
@@ -242,8 +313,21 @@ async def test_can_be_reversed_if_a_rejected_attempt_had_more_parts(market: Mark
     assert market.item(rest[0]).status == "active"
 
 
-async def test_asks_no_node_about_a_serial_number_that_it_cannot_hide() -> None:
-    async def container_of(item: str) -> None:
-        pytest.fail(item)
+async def test_a_recall_lists_both_patients_of_one_event_id(market: Market) -> None:
+    goods = Goods(market, 1, is_divided=True)
+    await market.a.captured(*await goods.history(), goods.event("ship"))
+    sold = goods.event("dispensing")
+    for patient in ("ann", "bob"):
+        await market.b.capture(sold, **{"Medlock-Patient": patient})
+    counts = Counter[str]()
+    for row in await market.patients(await market.recall(goods.lots[1]), ["ann", "bob"]):
+        given = row["dispensing"]
+        counts[row["patient"]] += given["pieces"] if given["lot"] == goods.lots[1] else 0
+    assert counts == {"ann": 36, "bob": 36}
 
-    assert not await Nesting(container_of).around([parse_identifier(PACK)], {PRODUCT: None})
+
+async def test_asks_no_node_about_a_serial_number_that_it_cannot_hide() -> None:
+    async def containers_of(items: list[str]) -> list[str | None]:
+        pytest.fail(str(items))
+
+    assert not await Nesting(containers_of).around([parse_identifier(PACK)], {PRODUCT: None})

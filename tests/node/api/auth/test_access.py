@@ -90,6 +90,7 @@ ALLOWED = {
     "listStaffAccesses": {"auditor"},
     "getVerdict": STAFF,
     "getItem": STAFF,
+    "getContainers": STAFF,
     "traceItem": STAFF,
     "listExports": STAFF,
     "listHolders": STAFF,
