@@ -34,6 +34,8 @@ def whole_of(action: SupplyCapture, member: str) -> bytes | None:
     can differ only in their goods, so no one can join another member's event or another step."""
     if action.part_of is None:
         return None
+    if action.kind == "transformation" and action.transformation is None:
+        return None  # Only that ID leads a recall from one part's inputs to another's outputs.
     bare = replace(action, items=(), quantities=(), outputs=(), output_quantities=(), devices=())
     shared = facts_of(replace(bare, tag=None, shipper=None, lot=None))
     return sha256(action.part_of + shared + f"{rule_of(action).effect} {member}".encode()).digest()

@@ -514,8 +514,12 @@ def handovers_of(
 ) -> Iterator[tuple[int, int]]:
     """Yields the number of each indexed event of a member that names an item or a container around
     it, with that of the latest packing that came late for it, or 0. If `lot` is given, a binding
-    event must be indexed under it."""
-    view = decoded(state)
+    event must be indexed under it.
+
+    Of a divided event, it yields the parts that gave out the item when they were accepted. If there
+    are none, it yields the last part, and prefers an accepted one.
+    """
+    view, parts = decoded(state), defaultdict[bytes, list[tuple[bool, int, int, bool]]](list)
     around, packings = _containers_of(state, item)
     stays = dict(_last_stays(state, item, around, packings))
     times = {it: _time_at(state, it) for it in packings}
@@ -525,7 +529,15 @@ def handovers_of(
             at_ms = _time_at(state, number)
             late = [it for it in packings if it > number and times[it] <= at_ms]
             if number in stays.get(name, ()) or _was_in(state, item, name, number, late):
-                yield number, 0 if name == item else max(late, default=0)
+                found, added = _event_at(view, number), 0 if name == item else max(late, default=0)
+                if found.whole is None:
+                    yield number, added
+                else:
+                    is_own = not (added or Timeline(view).seemed_inside(name, number))
+                    parts[found.whole].append((found.binding, number, added, is_own))
+    for each in parts.values():
+        given = [(number, added) for binding, number, added, is_own in each if binding and is_own]
+        yield from given or [max(each)[1:3]]
 
 
 def _event_at(state: StateReader, number: int) -> EventEntry:

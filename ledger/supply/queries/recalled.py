@@ -308,13 +308,10 @@ def indexed(
     stored: Iterable[Row] = ()
     if is_pack(name):
         own_lot = lot_of_pack(state, name)
-        found = dict(handovers_of(state, index, name, member, own_lot))
-        # Of a divided event, only the last part counts, and an accepted one if there is any.
-        ranked = sorted(
-            (it.binding, at, it.whole or at) for at in found if (it := event(state, at))
-        )
-        lasts = {whole: number for _, number, whole in ranked}
-        derived = {it: DispensingEntry(1, None, found[it]) for it in lasts.values()}
+        derived = {
+            number: DispensingEntry(1, None, added)
+            for number, added in handovers_of(state, index, name, member, own_lot)
+        }
     else:
         stored = index_rows(state, index, name, member, after)
         derived = packings.rows(index, lot) if packings and lot == wider_class(lot) else {}
@@ -491,12 +488,22 @@ def pieces_of(state: StateReader, index: Index, row: Dispensing, items: Sequence
         return row.pieces
 
     @cache
+    def relevant(number: int) -> EventEntry | None:
+        it = event(view, number)
+        is_own = it and (number == row.number or (whole and it.whole == whole))
+        return it if it and (is_own or is_packing(it)) else None
+
+    @cache
     def history(item: str) -> dict[int, EventEntry]:
+        """Returns the item's recent packings, and the parts of the row's event that list it."""
         entry = ITEM.get(view, item)
         numbers = latest(view, item, entry.history, _SEARCHED_MAX) if entry else ()
-        own = (at for at in numbers if REMARK.get(view, at, item) != RemarkEntry("unnamed"))
         recorded = dict(islice(index_rows(state, index, item, member), _SEARCHED_MAX))
-        return {at: it for at in (*own, *recorded) if (it := event(view, at))}
+        return {
+            at: it
+            for at in (*numbers, *recorded)
+            if (it := relevant(at)) and REMARK.get(view, at, item) != RemarkEntry("unnamed")
+        }
 
     @cache
     def counted_by(item: str) -> int:
@@ -513,14 +520,15 @@ def pieces_of(state: StateReader, index: Index, row: Dispensing, items: Sequence
     def counted_around(item: str) -> int:
         entry = item_of(view, item)
         number = counted_by(entry.packed.container) if entry and entry.packed else 0
-        later = (it for at, it in history(item).items() if at > number)
+        later = (it for at, it in history(item).items() if at > number) if number else ()
         return 0 if any(it.parent != item and is_packing(it) for it in later) else number
 
     own, others = [*filter(None, [row.event.parent])], 0
     for item in items:
-        later = (it.whole for at, it in history(item).items() if it.binding or at > row.number)
-        if (whole and whole in later) or (not is_product(row.lot) and counted_around(item)):
-            others += row.lot in {wider_class(item), lot_of_pack(state, item)}
+        parts = history(item) if whole else {}
+        later = (it.whole for at, it in parts.items() if it.binding or at > row.number)
+        if whole in later or (not is_product(row.lot) and counted_around(item)):
+            others += row.lot in {wider_class(item), lot_of_pack(view, item)}
             others += Tally((CONTAINER.get(view, item) or EMPTY).contents).pieces.get(row.lot, 0)
         else:
             own.append(item)

@@ -9,7 +9,7 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
-from itertools import chain, islice, pairwise
+from itertools import chain, groupby, islice, pairwise
 from typing import Annotated, Final, Literal, NamedTuple
 
 from msgspec import Meta
@@ -147,6 +147,9 @@ class _Branch:
     depth: int
 
 
+_Names = dict[str, None]
+
+
 @dataclass(slots=True)
 class _Tracer:
     state: StateReader
@@ -159,6 +162,8 @@ class _Tracer:
     """True if the current leg may lack events that arrived far out of order."""
     _next: int | None = None
     _parts_left: int = STEPS_MAX
+    _goods: dict[tuple[bytes | int, bool], tuple[_Names, _Names]] = field(default_factory=dict)
+    """The inputs and outputs of each transformation that has been read."""
 
     def trace(self, subject: str, after: int) -> Trace:
         self._seen.add(subject)
@@ -191,7 +196,7 @@ class _Tracer:
             self._next = kept[-1].number
         cut = cut or self._has_gap  # The next page would not fill a gap.
         self.cut = self.cut or cut
-        kept = tuple(sorted(_once(kept), key=lambda each: _moment(each.number, each.event)))
+        kept = tuple(sorted(_once(self.state, kept), key=lambda it: _moment(it.number, it.event)))
         self.legs.append(Leg(branch.subject, branch.way, branch.of, kept, cut))
         return found
 
@@ -380,16 +385,20 @@ class _Tracer:
         """Yields (item or lot, direction) for the goods that the transformation event `step` links
         to `subject`: its inputs ("origin") if it made `subject`, or its outputs ("outcome") if it
         consumed `subject`. A trace never turns back from its direction so far, `way`."""
-        inputs, outputs = list[str](), list[str]()
-        for event in self._parts(step.event):
+        key = step.event.whole or step.number, is_effective(step.event)
+        is_new = key not in self._goods
+        inputs, outputs = self._goods.setdefault(key, ({}, {}))
+        for event in self._parts(step.event) if is_new else ():
             if action := self.action_at(event.transaction, event.action_index):
-                inputs += (*names_in(action.items), *(it.item_class for it in action.quantities))
-                outputs += names_in(action.outputs)
-                outputs += (it.item_class for it in action.output_quantities)
+                used = (each.item_class for each in action.quantities)
+                made = (each.item_class for each in action.output_quantities)
+                inputs |= dict.fromkeys([*names_in(action.items), *used])
+                outputs |= dict.fromkeys([*names_in(action.outputs), *made])
+        # One name more than a trace can have is enough to mark it as cut.
         if subject in outputs and way != "outcome":
-            yield from ((each, "origin") for each in inputs)
+            yield from ((each, "origin") for each in islice(inputs, LEGS_MAX + 1))
         if subject in inputs and way != "origin":
-            yield from ((each, "outcome") for each in outputs)
+            yield from ((each, "outcome") for each in islice(outputs, LEGS_MAX + 1))
 
 
 def trace(state: StateReader, subject: str, action_at: ActionAt, after: int = 0) -> Trace | None:
@@ -429,17 +438,23 @@ def numbers_before(state: StateReader, subject: str, history: History, first: in
         yield from reversed(numbers[: bisect_left(numbers, first)])
 
 
-def _once(steps: tuple[Step, ...]) -> Iterator[Step]:
-    """Yields `steps` without the stand-ins whose reports are among them. Of a divided event, it
-    yields only the part that is closest to the goods."""
-    inward = sorted(steps, key=lambda it: -it.level)
-    parts = {
-        (it.event.whole or it.number, it.event.declares_error, not it.event.error): it
-        for it in inward
-    }
+def _once(state: StateReader, steps: tuple[Step, ...]) -> Iterator[Step]:
+    """Yields `steps` without the stand-ins whose reports are among them. Of consecutive parts of a
+    divided event, it yields only those closest to the goods, so a second use still shows."""
+    runs = groupby(
+        steps, lambda it: (it.event.whole or it.number, it.event.declares_error, not it.event.error)
+    )
+    closest = list[Step]()
+    for parts in (list(it) for _, it in runs):
+        last = min(reversed(parts), key=lambda it: it.level)
+        moves = (
+            it for it in parts if it.level == last.level and rule_of(it.event).effect != "observe"
+        )
+        named = [it for it in moves if _remark(state, it.subject, it.number) != "unnamed"]
+        closest += named or [last]
     originals = (it.event for it in steps if it.event.stands_for is None)
     reports = {key_of(it.event, it.facts): it for it in originals}
-    for each in parts.values():
+    for each in closest:
         report = reports.get(each.event.stands_for or b"")
         if not (report and replaces(report, each.event)):
             yield each

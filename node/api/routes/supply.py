@@ -116,8 +116,8 @@ _FORMS: Final = "a path (01/…/21/…), EPC URN, Digital Link or barcode, perce
 _ITEM: Final = named("epc", partial(_name, of_class=False), f"a single item: {_FORMS}", "path")
 _ITEMS: Final = named(
     "items",
-    matching("((?=[!-~]*[:/])[!-~]{1,160}( |$))+"),
-    "paths (01/…/21/…) or URIs, separated by spaces",
+    lambda text: " ".join(map(_ITEM.parse, text.split(" "))),
+    f"single items, separated by spaces, each {_FORMS}",
 )
 _CLASS: Final = named("class", partial(_name, of_class=True), f"a lot or product: {_FORMS}", "path")
 _GOODS: Final = named("class", _name, f"any goods: {_FORMS}", "path")

@@ -331,3 +331,15 @@ async def test_asks_no_node_about_a_serial_number_that_it_cannot_hide() -> None:
         pytest.fail(str(items))
 
     assert not await Nesting(containers_of).around([parse_identifier(PACK)], {PRODUCT: None})
+
+
+async def test_finds_containers_by_any_form_of_name(market: Market) -> None:
+    await market.register(PRODUCT)
+    made = events.commissioning(MAKER, [item := names.pack(PRODUCT, "7")], "P", "2031-06-30", AT_MS)
+    await market.a.captured(made, events.packing(MAKER, case := names.sscc(7), [item], AT_MS + 1))
+    url = f"{market.a.hospital.runner.url}/v1/supply/containers"
+    asked = f"{item} {names.link(item)} {case} {names.pack(PRODUCT, '8')}"
+    reply = await market.a.get(url, params={"items": asked})
+    assert reply.document["containers"] == [case, case, None, None]
+    for wrong in ("", "a/b", "urn:\0", "urn:" + "x" * 1_000, names.lot(PRODUCT, "P")):
+        assert (await market.a.get(url, params={"items": wrong})).status == 400, wrong

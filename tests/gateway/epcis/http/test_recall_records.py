@@ -1253,6 +1253,8 @@ async def test_lists_a_write_with_an_invalid_header(market: Market) -> None:
     for count, name in enumerate(("Accept", "Purpose-Of-Use", "Medlock-Correction"), 1):
         bundle = transaction(patient(name), shot("L1"))
         assert (await market.harness.b.post("", bundle, headers={name: "?"})).status in {400, 406}
+        other = transaction(patient("Unwritable"), shot("L1"))
+        await market.harness.b.post("", other, headers={name: "?"}, who="auditor")
         assert len(await rejected(market, recall)) == count
 
 

@@ -8,6 +8,8 @@ from msgspec.structs import replace
 
 from ledger.schema.goods import DISPENSING, EXPORT, HOLDING, SupplyCapture
 from ledger.state import decoded
+from ledger.supply.queries.recalled import indexed
+from ledger.supply.queries.trace import Trace, trace
 from ledger.supply.timeline import Timeline
 from tests.ledger.supply.harness import TAG, SupplyHarness, groups, lot, pack
 
@@ -117,3 +119,53 @@ def test_no_other_event_can_join(chain: SupplyHarness, who: str, change: dict[st
     assert chain.declare("hospital", first).ok
     last, around = Timeline(decoded(chain.state)).locate(CASE, at_ms)
     assert (last and last.status, around) == ("active", [PALLET])
+
+
+def traced(chain: SupplyHarness, item: str) -> Trace:
+    found = trace(chain.state, item, lambda *at: chain.captures[at])
+    assert found is not None
+    return found
+
+
+@pytest.mark.parametrize(
+    ("story", "shown", "listed"),
+    [
+        ("pallet case pack", 1, 1),
+        ("pallet pack pack", 2, 1),
+        ("dose dose", 2, 2),
+        ("pack return pack", 2, 2),
+        ("pallet return pack", 2, 2),
+    ],
+)
+def test_hide_no_second_use(chain: SupplyHarness, story: str, shown: int, listed: int) -> None:
+    at_ms, item = stock(chain), ""
+    for word in story.split():
+        item = {"pallet": PALLET, "case": CASE, "return": item}.get(word, PACKS[0])
+        part = build(chain, word if word == "return" else "dispense", at_ms, item)
+        part = replace(part, disposition="partially_dispensed") if word == "dose" else part
+        assert chain.capture("hospital", replace(part, part_of=WHOLE, may_wait=False)).ok
+    steps = [it.event.step for it in traced(chain, PACKS[0]).legs[0].steps]
+    rows = list(indexed(chain.state, DISPENSING, PACKS[0], "hospital"))
+    assert (steps.count("dispensing"), len(rows)) == (shown, listed)
+
+
+@pytest.mark.parametrize("shared", [None, WHOLE])
+def test_make_nothing_that_escapes_a_recall(chain: SupplyHarness, shared: bytes | None) -> None:
+    same: Any = {"event_time_ms": stock(chain), "part_of": WHOLE, "transformation": shared}
+    for item, made in ((PALLET, "urn:first"), (PACKS[0], "urn:second")):
+        part = chain.event("transformation", None, "x", [item], outputs=groups([made]), **same)
+        chain.capture("hospital", part)
+    chain.recall(lot())
+    code = "supply.recalled" if shared else "supply.unknown_item"
+    assert chain.dispense("hospital", "urn:second").code == code
+
+
+def test_are_traced_in_full(chain: SupplyHarness) -> None:
+    packs = [pack(str(it)) for it in range(24)]
+    assert chain.commission("manufacturer", *packs).ok
+    same: Any = {"event_time_ms": chain.timestamp_ms, "part_of": WHOLE, "transformation": WHOLE}
+    for goods in (*({"items": [it]} for it in packs), {"outputs": groups([CASE])}):
+        part = chain.event("transformation", None, "x", **same | goods)
+        assert chain.capture("manufacturer", part).ok
+    found = traced(chain, CASE)
+    assert (len(found.legs), found.cut) == (25, False)
