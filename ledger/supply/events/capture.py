@@ -122,7 +122,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     settling.settle(context)
     refills.recount_uses(context)
     write_offs.restore()
-    inherited.correct_holds(context)
+    inherited.correct_holds(context, before)
     if context.is_late and not was_late:
         _record(context, reversed_event)
     reviewing.review(context, before)
@@ -266,6 +266,8 @@ def _perform_unless_repeated(context: EventContext, late: Late) -> None:
     elif context.rule.effect == "ship":
         # A late trip moves nothing, but its receiver had the goods.
         shipping.note_departures(context, (), ())
+    elif context.verdict == "hold" and context.action.parent is not None:
+        inherited.note_report(context, context.action.parent)
 
 
 def _perform(context: EventContext) -> None:  # noqa: C901, PLR0912 - one visible match

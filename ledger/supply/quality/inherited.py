@@ -7,13 +7,18 @@ A hold ends only for the member's own items, and only on the evidence of its own
 could release those items anyway, so nobody gains anything by backdating.
 """
 
-from collections.abc import Iterable
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from functools import cache
+from itertools import pairwise
 
 from chain.errors import Rejected
 from ledger.schema.goods import EVENT, HELD_BY_EVENT, NEVER, REMARK, EventEntry, RemarkEntry
+from ledger.schema.stock import FILLINGS
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
-from ledger.supply.custody import has_quarantined, item_of
+from ledger.state import EntryReader
+from ledger.supply.custody import custody_of, has_quarantined, item_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
 from ledger.supply.events.steps import rule_of
@@ -22,18 +27,21 @@ from ledger.supply.late.relocating import ITEM_COST, alert_about_lots
 from ledger.supply.quality.cold_chain import exceeds
 from ledger.supply.quality.conditions import is_release
 from ledger.supply.quality.holds import lift_hold
-from ledger.supply.quality.late_reports import hold_stay, is_unanswered
+from ledger.supply.quality.late_reports import hold_stay, is_unanswered, mark_held
 from ledger.supply.quality.readings import limits_ever
-from ledger.supply.quality.roles import classes_in
+from ledger.supply.quality.roles import classes_in, may_hold
 from ledger.supply.quality.spoiled import follow_products
 from ledger.supply.quality.stays import Stay, check_budget, has_changed, placements, stays_in
 from ledger.supply.quality.verdicts import answered_ms
 from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Timeline, is_effective, time_of
 
 
-def correct_holds(context: EventContext) -> None:
-    """Places and lifts inherited holds, once a late event or a release has been stored."""
+def correct_holds(context: EventContext, before: EntryReader) -> None:
+    """Places and lifts inherited holds, once a late event, a release or a reversal has been stored.
+    `before` is the state that the event arrived to."""
     at_ms, is_releasing = context.at_ms, context.verdict == "release"
+    if context.action.declares_error and context.action.binding:
+        _Review(context).restore()
     if not ((context.unsettled or is_releasing) and _may_correct(context)):
         return
     review = _Review(context)
@@ -44,12 +52,22 @@ def correct_holds(context: EventContext) -> None:
         was_held = review.was_held(container)
         if not (is_held or was_held or (is_releasing and review.had_problem(container))):
             continue
+        amounts = Counter[tuple[str, str]]()
         for stay in stays_in(context, Stay(container, at_ms - 1, NEVER), context.now_ms):
-            # A quantity must not get the hold twice.
-            if was_held and stay.until_ms == at_ms and not (is_held and stay.amount):
-                hold_stay(context, stay, at_ms)
-            elif not stay.amount:
+            inherits = was_held and stay.until_ms == at_ms
+            if stay.amount:
+                amounts[stay.goods, stay.member] += stay.amount if inherits and not is_held else 0
+            elif inherits:
+                is_released = is_releasing and context.is_named(stay.goods)
+                hold_stay(context, stay, at_ms - is_released)
+            else:
                 items[stay.goods] = None
+        for (lot, member), amount in amounts.items():
+            # What other events unpacked at the same time must not get the hold twice.
+            lines = known.lines if (known := FILLINGS.get(before, container, lot)) else ()
+            count = amount + sum([min(it.change, 0) for it in lines if it.at_ms == at_ms])
+            if count > 0:
+                hold_stay(context, Stay(lot, at_ms, at_ms, count, member), at_ms)
     follow_products(context)
     review.lift(items)
 
@@ -64,10 +82,30 @@ def free_picked(context: EventContext) -> None:
         _Review(context).lift([it for it in picked if it not in context.skipped], are_picked=True)
 
 
+def note_report(context: EventContext, container: str) -> None:
+    """Adds a repeated unpacking to the history of the container that it puts on hold."""
+    found = custody_of(context.state, container)
+    if found is None or context.number in found.entry.history.events:
+        return
+    if may_hold(context.state, found.outer, context.organization):
+        context.write(container, found.entry)
+        REMARK.put(context.state, context.number, container, entry=RemarkEntry("held"))
+
+
 def _may_correct(context: EventContext) -> bool:
     action = context.action
     is_recent = context.now_ms <= context.at_ms + LATE_MS
     return is_recent and action.binding and not (action.declares_error or action.vouched)
+
+
+@contextmanager
+def _while_reads_last() -> Iterator[None]:
+    """Leaves the remaining holds as they are if the reads run out, and keeps the event."""
+    try:
+        yield
+    except Rejected as rejection:
+        if rejection.code != "supply.overtaken":
+            raise
 
 
 class _Review:
@@ -92,18 +130,23 @@ class _Review:
     def _sources(self, item: str) -> list[str]:
         """Returns an item and all the containers from which a hold can have reached it."""
         around = (it.container for it in self._timeline.moves_since(item, -1) if it.container)
-        return list(dict.fromkeys((item, *around)))
+        sources = list(dict.fromkeys((item, *around)))
+        self._spend(sum([len(self._events(it)) for it in sources]) // LOOK_BACK_MAX)
+        return sources
 
-    def had_problem(self, item: str) -> bool:
+    def had_problem(self, item: str, since_ms: int = -1) -> bool:
         """Returns True if a problem was reported for an item or any of its containers."""
         events = (it for each in self._sources(item) for it in self._events(each).values())
-        return any(it.reports_problem for it in events)
+        return any(it.reports_problem and time_of(it) > since_ms for it in events)
 
     def was_held(self, container: str) -> bool:
-        """Returns True if a container was on hold at the event's time, until a later release."""
+        """Returns True if the member had a container on hold at the event's time, until a later
+        release."""
         context, events = self._context, self._events(container).values()
         is_released = any(is_release(it) and time_of(it) > context.at_ms for it in events)
-        return is_released and is_unanswered(context, container)
+        last = self._timeline.locate(container, context.at_ms)[0] if is_released else None
+        is_own = last is not None and last.holder == context.organization
+        return is_own and is_unanswered(context, container)
 
     def lift(self, items: Iterable[str], *, are_picked: bool = False) -> None:
         """Lifts the holds that the member's `items` would not have if all events had been timely.
@@ -111,7 +154,7 @@ class _Review:
         `are_picked` by an event that is not stored yet, their histories lack that step."""
         context, state = self._context, self._context.state
         assert state.meter is not None, "only events correct holds"
-        try:
+        with _while_reads_last():
             for item in items:
                 entry = item_of(state, item)
                 if entry is None or entry.status == "undone" or not entry.holds & HELD_BY_EVENT:
@@ -119,14 +162,40 @@ class _Review:
                 check_budget(context)
                 if not self._is_own_matter(item) or self._is_held(item, context.now_ms):
                     continue
+                if not (are_picked or all(map(self._is_traced, self._sources(item)))):
+                    continue
                 around = self._timeline.locate(item, context.at_ms)[1] if are_picked else []
                 if not any(self._is_held(it, context.at_ms) for it in around):
                     state.meter.spend(ITEM_COST)
                     lift_hold(state, item, HELD_BY_EVENT)
                     alert_about_lots(context, context.organization, item)
-        except Rejected as rejection:
-            if rejection.code != "supply.overtaken":  # If the reads run out, the other holds stay.
-                raise
+
+    def restore(self) -> None:
+        """Holds the member's items that only the reversed event had taken out of a container before
+        its problem. The reversal cannot put them back if that has been emptied since."""
+        context, timeline, items = self._context, self._timeline, dict[str, str]()
+        with _while_reads_last():
+            for item in context.named() if context.rule.effect != "observe" else ():
+                check_budget(context)
+                around = timeline.locate(item, context.at_ms)[1]
+                items |= reversed([*pairwise((item, *around))])
+            for item in (it for it in items if not custody(context, it).holds & HELD_BY_EVENT):
+                check_budget(context)
+                is_own = custody(context, item).custodian == context.organization
+                if is_own and self.had_problem(items[item], context.at_ms):
+                    around = timeline.locate(item, context.now_ms)[1]
+                    if any(self._is_held(it, context.now_ms) for it in (item, *around)):
+                        mark_held(context, item)
+
+    def _is_traced(self, item: str) -> bool:
+        """Returns True if an item's history shows when it left each of its former containers."""
+        stays = dict(placements(self._timeline, Stay(item, -1, NEVER)))
+        around = custody(self._context, item).containers
+        packings = [it for it in self._timeline.after(item, -1) if it.container]
+        self._spend(len(packings))
+        return all(stay.until_ms < NEVER or it in around for it, stay in stays.items()) and all(
+            it.container in self._timeline.locate(item, it.at_ms)[1] for it in packings
+        )
 
     def _is_own_matter(self, item: str) -> bool:
         """Returns True if the member has an item, and only its own reports can have held that."""
@@ -155,10 +224,8 @@ class _Review:
         timeline, member = self._timeline, self._context.organization
         events = {key: it for key, it in self._events(item).items() if time_of(it) <= at_ms}
         self._spend(len(events))
-        since_ms = max(
-            (answered_ms(it) for key, it in events.items() if self._releases(item, key, it)),
-            default=0,
-        )
+        releases = (it for key, it in events.items() if self._releases(item, key, it))
+        since_ms = max((answered_ms(it) for it in releases if time_of(it) < at_ms), default=0)
         if not levels or any(
             time_of(it) >= since_ms and self._holds(item, key, it) for key, it in events.items()
         ):
@@ -189,7 +256,9 @@ class _Review:
 
     def _holds(self, item: str, number: int, event: EventEntry) -> bool:
         """Returns True if `event` put an item on hold, other than through one of its containers."""
-        if REMARK.get(self._context.state, number, item) != RemarkEntry("held"):
-            return event.reports_problem
+        remark = REMARK.get(self._context.state, number, item)
+        if remark != RemarkEntry("held") or event.parent == item:
+            is_spared = remark == RemarkEntry("unnamed") or not is_effective(event)
+            return event.reports_problem and not (is_spared and rule_of(event).effect == "finish")
         is_product = any(it.kind == "transformation" for it in self._events(item).values())
         return is_product or rule_of(event).effect == "finish"

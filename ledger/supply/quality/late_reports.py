@@ -218,6 +218,10 @@ def follow_packing(context: EventContext) -> None:
     # The release of a container does not free the goods that had left it.
     ends = dict.fromkeys(it.until_ms for it in stays if is_reported)
     lasting_ms = problem_until(NEVER)
+    known = {  # Mere readings do not concern the goods that left before that.
+        name: (entry, [it for it in events if it.reports_problem or is_release(it)])
+        for name, (entry, events) in known.items()
+    }
     problems = {it: problem_until(it) for it in ends if it <= lasting_ms}
     for stay in stays:
         problem_ms = problems.get(stay.until_ms, lasting_ms)

@@ -639,7 +639,11 @@ def _was_shipped_since(context: EventContext, found: Custody) -> bool:
     """Returns True if the event saw an item before its member sent that on its present way."""
     shipping = None if found.shipment is None else EVENT.get(context.state, found.shipment)
     is_own = found.custodian == context.organization and context.rule.effect in _SIGHTINGS
-    return is_own and shipping is not None and context.at_ms < time_of(shipping)
+    if not (is_own and shipping and context.at_ms < time_of(shipping)):
+        return False
+    # If a clock is wrong, an earlier holder could date a release after this report.
+    last, _ = context.timeline.locate(found.item, context.at_ms)
+    return last is not None and last.holder == context.organization
 
 
 def _yield_to_release(context: EventContext, item: str) -> bool:

@@ -4,7 +4,8 @@ A history lists events such as "M shipping K H", which are 25 minutes apart. Goo
 an hour. `logging` reports the manufacturer's logger, and `measuring` a thermometer. Both cover the
 last 25 minutes for each `warm` or `cool`, and `pause` skips that much time. `mixing` makes its last
 item of the other goods, and `declaring 2` withdraws the event two before. The name of `z` is too
-long for links. A number is a quantity of bags, and `_BY_CLASS` has the other quantities.
+long for links. A number is a quantity of bags, and `_BY_CLASS` has the other quantities. An
+event that ends with `meanwhile` has the time of the one before it.
 """
 
 from collections.abc import Iterable
@@ -86,7 +87,7 @@ class Trip(SupplyHarness):
             return replace(self.actions[-int(words[0])], declaration=digest(f"{len(self.actions)}"))
         temperatures = [_CELSIUS[it] for it in words if it in _CELSIUS]
         start_ms, device = self._at_ms, LOGGER if step == "logging" else None
-        self._at_ms += STEP_MS * max(len(temperatures), 1)
+        self._at_ms += STEP_MS * max(len(temperatures), "meanwhile" not in words)
         times = range(self._at_ms, start_ms, -STEP_MS)
         fields: dict[str, Any] = {
             "event_time_ms": self._at_ms,
@@ -242,6 +243,7 @@ FILLED, EMPTIED = "M packing K a, M packing P b, *M packing P K", "M unpacking K
 OPENED, WAS_COLD = f"M unpacking P, {EMPTIED}", f"M packing K a, {EMPTIED}"
 STOCKED = "M shipping a b H, H receiving a b"
 SPOILED = f"{STOCKED}, *H inspecting a damaged"
+BAGGED = "M shipping a 10 H, H receiving a 10, H packing K a 5, H inspecting K damaged"
 
 
 # The events that begin with "*" arrive last.
@@ -297,6 +299,36 @@ SPOILED = f"{STOCKED}, *H inspecting a damaged"
         (f"{CASE}, {DAMAGED}, *{RELEASED}, {EMPTIED}, M inspecting a damaged", "a"),
         (f"{CASE}, {DAMAGED}, *{RELEASED}, M shipping K returned H, H unpacking K", "ab"),
         (f"{CASE}, *M unpacking K a, M shipping K H, H receiving K damaged", "ab"),
+        (f"{CASE}, {DAMAGED}, M unpacking K a, {RELEASED} meanwhile", "a"),
+        (f"{CASE}, *M unpacking K a, {DAMAGED}, {EMPTIED}, *M declaring 3", "ab"),
+        (
+            (
+                f"{CASE}, M packing P K, *M shipping a outside, M inspecting P damaged, "
+                "M unpacking P, *M declaring 3"
+            ),
+            "ab",
+        ),
+        (
+            f"{CASE}, {DAMAGED}, *{RELEASED}, M unpacking K b, M unpacking K b damaged, {EMPTIED}",
+            "ab",
+        ),
+        (f"{BAGGED}, *H unpacking K 2, *H unpacking K 1 meanwhile, H storing K conformant", "5"),
+        (f"{BAGGED}, H unpacking K 2, *H unpacking K a meanwhile, H storing K conformant", "a5"),
+        (f"{CASE}, *M destroying a, {DAMAGED}, {RELEASED}, *M declaring 3", ""),
+        (f"{CASE}, {DAMAGED}, *M packing L a conformant, {RELEASED}", ""),
+        (f"{CASE}, *{EMPTIED}, {DAMAGED}, M packing K a, {EMPTIED} meanwhile", "a"),
+        (
+            (
+                f"{CASE}, M packing P K c, M inspecting P damaged, *M packing K a, "
+                "M shipping P returned W, W receiving P"
+            ),
+            "abc",
+        ),
+        (
+            "*W inspecting a damaged, *M inspecting a conformant, M shipping a W, W shipping a H",
+            "a",
+        ),
+        (f"{CASE}, M packing P K, *M shipping a outside, M destroying b, *M declaring 2", ""),
         (f"{SPOILED}, H dispensing a", "a"),
         (f"{SPOILED}, H shipping a outside", "a"),
         (f"{SPOILED}, H mixing a i", "a"),
@@ -308,6 +340,27 @@ def test_a_late_report_concerns_the_goods_of_its_time(history: str, held: str | 
     trip, lines = Trip(history.replace("*", "")), history.split(", ")
     order = sorted(range(len(lines)), key=lambda it: "*" in lines[it])
     assert (bool(trip.play(order)), trip.held()) == (held is None, held or "")
+
+
+def test_a_carrier_cannot_bring_back_an_inherited_hold() -> None:
+    trip = Trip(
+        f"{CASE}, {DAMAGED}, {EMPTIED}, M transporting K conformant meanwhile, "
+        "M inspecting K a conformant"
+    )
+    assert trip.play([0, 1, 2, 4]) == []
+    assert (trip.capture("carrier", trip.actions[3]).ok, trip.held()) == (True, "b")
+
+
+def test_a_late_packing_does_not_read_a_busy_logger_for_each_pack() -> None:
+    noise = ", M storing K meanwhile" * 200
+    trip = Trip(f"{CASE}, M packing K c, {DAMAGED}, M inspecting K conformant{noise}")
+    packs = [pack(f"{it}", VACCINE) for it in range(40)]
+    assert trip.commission("manufacturer", *packs, event_time_ms=0).ok
+    assert trip.play([0, *range(2, len(trip.lines))]) == []
+    for each in packs:
+        trip.pass_time(MINUTE_MS)
+        assert trip.observe("manufacturer", "shipping", each, receiver="hospital").ok
+    assert trip.capture("manufacturer", replace(trip.actions[1], items=groups(packs))).ok
 
 
 def test_an_earlier_holder_cannot_lift_a_late_hold() -> None:
