@@ -20,6 +20,7 @@ from ledger.schema.goods import Amendment, LotEntry
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.custody import ORDER, lot_for, origin_at, origin_of
+from ledger.supply.events.steps import is_ending
 from ledger.supply.holdings import free_at
 from ledger.supply.naming import is_lot
 from ledger.supply.queries import items
@@ -309,7 +310,9 @@ class Examiner:
     def _ended(self, status: FindingCode, found: ItemSummary) -> Finding:
         """Returns a finding that says when and by whom the pack `found` was taken out of
         circulation. `status` says how, for example by dispensing."""
-        valid = [event for _, event in found.events if event.error is None]
+        # The event that arrived last may be an earlier holder's.
+        own = (it for _, it in found.events if it.organization == found.custody.custodian)
+        valid = [it for it in own if it.error is None and is_ending(it)]
         if found.custody.containers or not valid:
             # It was used up together with its container, whose events are not listed here.
             return Finding(status, f"the pack was {status}", found.custody.custodian)

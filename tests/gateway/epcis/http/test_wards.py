@@ -195,6 +195,18 @@ async def test_a_pack_is_what_its_remaining_events_say(
     assert await send(market, event("sell", PACKS[0], 9)) == sale
 
 
+@pytest.mark.parametrize("step", ["destroy", "dispense", "compound"])
+async def test_the_scanner_names_the_member_that_used_a_pack(market: Market, step: str) -> None:
+    await deliver(market)
+    returned = events.shipping(B, [PACKS[0]], THIRD, START_MS + 1)
+    await market.b.captured(returned)
+    await market.third.captured(events.shipping(THIRD, [PACKS[0]], B, START_MS + 3))
+    assert await send(market, event(step, PACKS[0], 1)) == ""
+    await market.third.captured(events.receiving(THIRD, [PACKS[0]], START_MS + 2))
+    verdict = await read(market, f"supply/verdict?code={names.link(PACKS[0])}")
+    assert verdict["findings"][0]["message"].endswith("by your own site")
+
+
 async def test_a_late_compounding_on_a_ward_counts_once(market: Market) -> None:
     await deliver(market)
     for step, second in (("dispense", 1), ("destroy", 3), ("compound", 2)):
