@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from functools import cache
-from itertools import pairwise
+from itertools import pairwise, product
 
 from chain.errors import Rejected
 from ledger.schema.goods import EVENT, HELD_BY_EVENT, NEVER, REMARK, EventEntry, RemarkEntry
@@ -27,7 +27,7 @@ from ledger.supply.late.relocating import ITEM_COST, alert_about_lots
 from ledger.supply.quality.cold_chain import exceeds
 from ledger.supply.quality.conditions import is_release
 from ledger.supply.quality.holds import lift_hold
-from ledger.supply.quality.late_reports import hold_stay, is_unanswered, mark_held
+from ledger.supply.quality.late_reports import enclosing, hold_stay, is_unanswered, mark_held
 from ledger.supply.quality.readings import limits_ever
 from ledger.supply.quality.roles import classes_in, may_hold
 from ledger.supply.quality.spoiled import follow_products
@@ -68,6 +68,7 @@ def correct_holds(context: EventContext, before: EntryReader) -> None:
             count = amount + sum([min(it.change, 0) for it in lines if it.at_ms == at_ms])
             if count > 0:
                 hold_stay(context, Stay(lot, at_ms, at_ms, count, member), at_ms)
+    review.place(items, before)
     follow_products(context)
     review.lift(items)
 
@@ -148,6 +149,57 @@ class _Review:
         is_own = last is not None and last.holder == context.organization
         return is_own and is_unanswered(context, container)
 
+    def place(self, items: Iterable[str], before: EntryReader) -> None:
+        """Holds the `items` that turn out to have left a held container after the event."""
+        context, timeline = self._context, self._context.timeline
+        reads, timeline.reads = (
+            timeline.reads,
+            0,
+        )  # This timeline has most of the histories already.
+        with _while_reads_last():
+            for item in items:
+                check_budget(context)
+                old, new = custody_of(before, item), custody_of(context.state, item)
+                if old is None or new is None or new.holds & HELD_BY_EVENT:
+                    continue
+                # If the ledger knew that the item was inside, a person may have lifted its hold.
+                if any(
+                    old.holds & HELD_BY_EVENT
+                    or container not in context.timeline_before.locate(item, at_ms)[1]
+                    for container, at_ms in self._inherited(item)
+                ):
+                    hold_stay(context, Stay(item, context.at_ms, NEVER), NEVER)
+        timeline.reads = reads
+
+    def _inherited(self, item: str) -> Iterator[tuple[str, int]]:
+        """Yields the container and time of each later report whose hold an item has taken along."""
+        context = self._context
+        stays = list(enclosing(context, Stay(item, context.at_ms, NEVER)))
+        for left in (it for it in stays if it.until_ms < NEVER):
+            events = self._events(left.goods).values()
+            for report in (it for it in events if it.reports_problem and is_effective(it)):
+                self._spend(len(stays))
+                at_ms, left_ms = time_of(report), left.until_ms
+                last, _ = context.timeline.locate(left.goods, at_ms)
+                if not (
+                    left.since_ms < at_ms < left_ms and last and last.holder == report.organization
+                ):
+                    continue
+                # The item may have left inside a case, which then has the hold.
+                heirs = (
+                    it._replace(since_ms=left_ms)
+                    for it in stays
+                    if it.since_ms < left_ms < it.until_ms
+                )
+                if not any(map(self._is_released, (left._replace(since_ms=at_ms), *heirs))):
+                    yield left.goods, at_ms
+
+    def _is_released(self, stay: Stay) -> bool:
+        releases = (it for it in self._events(stay.goods).values() if is_release(it))
+        return any(
+            is_effective(it) and stay.since_ms <= time_of(it) <= stay.until_ms for it in releases
+        )
+
     def lift(self, items: Iterable[str], *, are_picked: bool = False) -> None:
         """Lifts the holds that the member's `items` would not have if all events had been timely.
         The member gets an alert, because a slow clock must not hide damage silently. If the items
@@ -203,9 +255,8 @@ class _Review:
         if found.custodian != context.organization or not self.had_problem(item):
             return False
         lots, limits = classes_in(context.state, item, found.entry), limits_ever(context, item)
-        if any(
-            has_quarantined(context.state, a, b) for a in timeline.holders(item, -1) for b in lots
-        ):
+        stocks = product(timeline.holders(item, -1), lots)
+        if any(has_quarantined(context.state, holder, lot) for holder, lot in stocks):
             return False
         sources = self._sources(item)
         for event in (it for each in sources for it in self._events(each).values()):

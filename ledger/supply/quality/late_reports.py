@@ -47,7 +47,7 @@ from ledger.supply.quality.stays import (
     placements,
     stays_in,
 )
-from ledger.supply.quality.verdicts import first_release_ms, has_later_problem
+from ledger.supply.quality.verdicts import answered_ms, first_release_ms, has_later_problem
 from ledger.supply.timeline import (
     HANDED_OVER,
     LATE_MS,
@@ -143,7 +143,7 @@ def is_unanswered(context: EventContext, item: str) -> bool:
     a container that it had left."""
     released_ms, is_held = _last_verdict(context, item, context.at_ms)
     around = custody(context, item).containers
-    stays = _enclosing(context, Stay(item, released_ms, context.at_ms))
+    stays = enclosing(context, Stay(item, released_ms, context.at_ms))
     left = (it for it in stays if it.goods not in {item, *around})
     return is_held or any(_last_verdict(context, it.goods, it.until_ms)[1] for it in left)
 
@@ -187,7 +187,7 @@ def follow_packing(context: EventContext) -> None:
     limits = strictest(
         [limits_of_classes(context.state, lots), *(limits_ever(context, it) for it in items)]
     )
-    containers = list(_enclosing(context, Stay(parent, at_ms, NEVER)))
+    containers = list(enclosing(context, Stay(parent, at_ms, NEVER)))
     names = dict.fromkeys(it.goods for it in containers)
     known = {it: (context.container(it), list(_events_since(context, it))) for it in names}
     for each in containers:
@@ -265,13 +265,11 @@ def _is_new(context: EventContext, item: str) -> bool:
     return remark is None or remark.kind != "repeated"
 
 
-def _enclosing(
-    context: EventContext, stay: Stay, levels: int = NESTED_LEVELS_MAX
-) -> Iterator[Stay]:
+def enclosing(context: EventContext, stay: Stay, levels: int = NESTED_LEVELS_MAX) -> Iterator[Stay]:
     """Yields the `stay` of an item, and the containers that it was in with their parts of that."""
     yield stay
     for container, part in placements(context.timeline, stay) if levels else ():
-        yield from _enclosing(context, part._replace(goods=container), levels - 1)
+        yield from enclosing(context, part._replace(goods=container), levels - 1)
 
 
 def _events_since(context: EventContext, item: str) -> Iterator[EventEntry]:
@@ -358,14 +356,33 @@ def mark_held(context: EventContext, item: str) -> None:
 
 
 def _release(context: EventContext, item: str, answered: list[EventEntry]) -> None:
-    """Lifts an item's late hold, if its history has no problem but those of `answered` events. The
+    """Lifts an item's late hold, if its history has no open report but the `answered` events. The
     member's own used pack also loses a hold that was placed before its use was known."""
     bit = HELD_BY_EVENT if context.has_ended(item) else HELD_BY_LATE_REPORT
     if not context.known(item).holds & bit:
         return
     own = events_of(context.state, item)
-    if own is None or any(it.reports_problem and it not in answered for it in own):
+    itself, *around = enclosing(context, Stay(item, context.at_ms, NEVER))
+    if own is None or any(it not in answered for it in _open_reports(context, itself, own)):
         return
-    around = _enclosing(context, Stay(item, context.at_ms, NEVER))
-    if not any(has_later_problem(context, it.goods) for it in around):
-        lift_hold(context.state, item, bit)
+    for stay in (it for it in (itself, *around) if has_later_problem(context, it.goods)):
+        events = events_of(context.state, stay.goods)
+        reports = _open_reports(context, stay, events or [])
+        if events is None or any(time_of(it) > context.at_ms for it in reports):
+            return
+    lift_hold(context.state, item, bit)
+
+
+def _open_reports(
+    context: EventContext, stay: Stay, events: list[EventEntry]
+) -> Iterator[EventEntry]:
+    """Yields the reports among an item's `events` that may concern the goods of its `stay`. Only
+    the reporter can show otherwise, by releasing the item or by having taken those goods out."""
+    releases = (it for it in events if is_release(it) and time_of(it) < stay.until_ms)
+    released = {it.organization: answered_ms(it) for it in sorted(releases, key=answered_ms)}
+    last, _ = context.timeline.locate(stay.goods, stay.until_ms)
+    for each in (it for it in events if it.reports_problem):
+        had_left = last and last.holder == each.organization and stay.until_ms < time_of(each)
+        is_released = time_of(each) < released.get(each.organization, 0)
+        if each.min_mc is not None or not (had_left or is_released):
+            yield each

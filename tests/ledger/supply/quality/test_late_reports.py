@@ -329,6 +329,26 @@ BAGGED = "M shipping a 10 H, H receiving a 10, H packing K a 5, H inspecting K d
             "a",
         ),
         (f"{CASE}, M packing P K, *M shipping a outside, M destroying b, *M declaring 2", ""),
+        (f"{CASE}, *{RELEASED}, M packing P K, M inspecting P damaged, M unpacking P", "ab"),
+        (f"M packing K a, *M packing K b, M packing P K b, {DAMAGED}, M packing L b", "ab"),
+        (
+            f"{CASE}, M shipping K H, *H receiving K, H receiving a, "
+            "H storing K damaged, H packing L a",
+            "ab",
+        ),
+        *(
+            (
+                f"{CASE}, *M inspecting a damaged, *M inspecting a conformant, "
+                f"M shipping K H, H receiving K, {then}",
+                held,
+            )
+            for then, held in (
+                ("H inspecting a damaged, H inspecting a conformant", ""),
+                ("H inspecting K damaged, H inspecting K conformant", ""),
+                ("H unpacking K a, H inspecting K damaged", "b"),
+                ("H inspecting K damaged, H unpacking K a, H inspecting K conformant", "a"),
+            )
+        ),
         (f"{SPOILED}, H dispensing a", "a"),
         (f"{SPOILED}, H shipping a outside", "a"),
         (f"{SPOILED}, H mixing a i", "a"),
