@@ -152,15 +152,15 @@ class _Review:
     def place(self, items: Iterable[str], before: EntryReader) -> None:
         """Holds the `items` that turn out to have left a held container after the event."""
         context, timeline = self._context, self._context.timeline
-        reads, timeline.reads = (
-            timeline.reads,
-            0,
-        )  # This timeline has most of the histories already.
+        # This timeline has most of the histories already.
+        reads, timeline.reads = timeline.reads, 0
         with _while_reads_last():
             for item in items:
                 check_budget(context)
                 old, new = custody_of(before, item), custody_of(context.state, item)
                 if old is None or new is None or new.holds & HELD_BY_EVENT:
+                    continue
+                if not (context.unsettled or old.holds & HELD_BY_EVENT):
                     continue
                 # If the ledger knew that the item was inside, a person may have lifted its hold.
                 if any(
@@ -176,9 +176,13 @@ class _Review:
         context = self._context
         stays = list(enclosing(context, Stay(item, context.at_ms, NEVER)))
         for left in (it for it in stays if it.until_ms < NEVER):
-            events = self._events(left.goods).values()
-            for report in (it for it in events if it.reports_problem and is_effective(it)):
+            self._spend(1)
+            for number, report in self._events(left.goods).items():
+                if not (report.reports_problem and is_effective(report)):
+                    continue
                 self._spend(len(stays))
+                if REMARK.get(context.state, number, left.goods) == RemarkEntry("unnamed"):
+                    continue  # The report is about other goods, which it took from the container.
                 at_ms, left_ms = time_of(report), left.until_ms
                 last, _ = context.timeline.locate(left.goods, at_ms)
                 if not (

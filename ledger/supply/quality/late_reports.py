@@ -378,11 +378,15 @@ def _open_reports(
 ) -> Iterator[EventEntry]:
     """Yields the reports among an item's `events` that may concern the goods of its `stay`. Only
     the reporter can show otherwise, by releasing the item or by having taken those goods out."""
-    releases = (it for it in events if is_release(it) and time_of(it) < stay.until_ms)
+    # An event that only implies the opening of a container releases other goods.
+    opened = {it.at_ms for it in context.timeline.openings(stay.goods, -1)}
+    direct = (it for it in events if time_of(it) not in opened)
+    releases = (it for it in direct if is_release(it) and time_of(it) < stay.until_ms)
     released = {it.organization: answered_ms(it) for it in sorted(releases, key=answered_ms)}
     last, _ = context.timeline.locate(stay.goods, stay.until_ms)
+    holder = last.holder if last and not last.is_underway else None
     for each in (it for it in events if it.reports_problem):
-        had_left = last and last.holder == each.organization and stay.until_ms < time_of(each)
+        had_left = holder == each.organization and stay.until_ms < time_of(each)
         is_released = time_of(each) < released.get(each.organization, 0)
         if each.min_mc is not None or not (had_left or is_released):
             yield each

@@ -246,7 +246,7 @@ SPOILED = f"{STOCKED}, *H inspecting a damaged"
 BAGGED = "M shipping a 10 H, H receiving a 10, H packing K a 5, H inspecting K damaged"
 
 
-# The events that begin with "*" arrive last.
+# The more "*" an event begins with, the later it arrives.
 @pytest.mark.parametrize(
     ("history", "held"),
     [
@@ -332,14 +332,18 @@ BAGGED = "M shipping a 10 H, H receiving a 10, H packing K a 5, H inspecting K d
         (f"{CASE}, *{RELEASED}, M packing P K, M inspecting P damaged, M unpacking P", "ab"),
         (f"M packing K a, *M packing K b, M packing P K b, {DAMAGED}, M packing L b", "ab"),
         (
-            f"{CASE}, M shipping K H, *H receiving K, H receiving a, "
-            "H storing K damaged, H packing L a",
+            (
+                f"{CASE}, M shipping K H, *H receiving K, H receiving a, "
+                "H storing K damaged, H packing L a"
+            ),
             "ab",
         ),
         *(
             (
-                f"{CASE}, *M inspecting a damaged, *M inspecting a conformant, "
-                f"M shipping K H, H receiving K, {then}",
+                (
+                    f"{CASE}, *M inspecting a damaged, *M inspecting a conformant, "
+                    f"M shipping K H, H receiving K, {then}"
+                ),
                 held,
             )
             for then, held in (
@@ -348,6 +352,28 @@ BAGGED = "M shipping a 10 H, H receiving a 10, H packing K a 5, H inspecting K d
                 ("H unpacking K a, H inspecting K damaged", "b"),
                 ("H inspecting K damaged, H unpacking K a, H inspecting K conformant", "a"),
             )
+        ),
+        (
+            (
+                f"{CASE}, M shipping K H, *H receiving K, H receiving a, "
+                "H packing P b damaged, H packing L a"
+            ),
+            "b",
+        ),
+        (
+            (
+                f"{CASE}, **{RELEASED}, M packing P K, M shipping P W, W receiving P, "
+                "*W inspecting K damaged, *W packing L b conformant, W shipping K H, H receiving K"
+            ),
+            "a",
+        ),
+        (
+            (
+                f"{CASE}, ***M inspecting a conformant, M shipping K W, **M void_shipping a, "
+                "W receiving K, *W inspecting K damaged, W shipping K H, H receiving K, "
+                "*H packing L a"
+            ),
+            "ab",
         ),
         (f"{SPOILED}, H dispensing a", "a"),
         (f"{SPOILED}, H shipping a outside", "a"),
@@ -358,7 +384,7 @@ BAGGED = "M shipping a 10 H, H receiving a 10, H packing K a 5, H inspecting K d
 )
 def test_a_late_report_concerns_the_goods_of_its_time(history: str, held: str | None) -> None:
     trip, lines = Trip(history.replace("*", "")), history.split(", ")
-    order = sorted(range(len(lines)), key=lambda it: "*" in lines[it])
+    order = sorted(range(len(lines)), key=lambda it: lines[it].count("*"))
     assert (bool(trip.play(order)), trip.held()) == (held is None, held or "")
 
 
@@ -390,6 +416,22 @@ def test_an_earlier_holder_cannot_lift_a_late_hold() -> None:
     )
     assert (trip.play([0, 3, 4, 6, 7, 5, 8, 1, 2]), trip.held()) == ([], "ab")
     assert "shipment.corrected" in trip.alerted("hospital")
+
+
+@pytest.mark.parametrize(("is_held", "code"), [(True, "supply.heavy_event"), (False, "ok")])
+def test_a_late_release_pays_for_following_held_packs(is_held: bool, code: str) -> None:
+    trip = Trip(f"{CASE}, {DAMAGED}, M inspecting K conformant")
+    packs = [pack(f"{it}", VACCINE) for it in range(60)]
+    assert trip.commission("manufacturer", *packs, event_time_ms=0).ok
+    packing, report, release = (replace(it, items=groups(packs)) for it in trip.actions)
+    for each in (packing, report) if is_held else (packing,):
+        assert trip.capture("manufacturer", each).ok
+    for tote in (f"urn:{it}" for it in range(14)):
+        for parent, child in ((tote, "urn:K"), *((f"{tote}-{it}", tote) for it in range(14))):
+            trip.pass_time(MINUTE_MS)
+            assert trip.pack("manufacturer", parent, child).ok
+    assert trip.capture("manufacturer", release).code == code
+    assert not is_held or trip.capture("manufacturer", replace(release, heavy=True)).ok
 
 
 @pytest.mark.parametrize(
