@@ -123,11 +123,18 @@ def is_effective(event: EventEntry) -> bool:
     return event.binding and event.error is None and not event.declares_error
 
 
+def is_about(state: EntryReader, number: int, item: str) -> bool:
+    """Returns False if an event in an item's history only implied a step for it, such as opening
+    it. That event's report or release concerns other goods."""
+    remark = REMARK.get(state, number, item)
+    return remark is None or remark.kind not in {"unnamed", "retracted"}
+
+
 def events_of(state: EntryReader, item: str) -> list[EventEntry] | None:
-    """Returns the effective events in an item's history, or None if it has too many to read."""
+    """Returns the effective events about an item, or None if it has too many to read."""
     entry = ITEM.get(state, item)
     numbers = latest(state, item, entry.history, LOOK_BACK_MAX) if entry else ()
-    events = filter(None, (EVENT.get(state, it) for it in numbers))
+    events = filter(None, (EVENT.get(state, it) for it in numbers if is_about(state, it, item)))
     return list(filter(is_effective, events)) if len(numbers) < LOOK_BACK_MAX else None
 
 

@@ -21,7 +21,7 @@ from ledger.state import EntryReader
 from ledger.supply.custody import custody_of, has_quarantined, item_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
-from ledger.supply.events.steps import rule_of
+from ledger.supply.events.steps import is_ending, rule_of
 from ledger.supply.histories import latest
 from ledger.supply.late.relocating import ITEM_COST, alert_about_lots
 from ledger.supply.quality.cold_chain import exceeds
@@ -33,7 +33,7 @@ from ledger.supply.quality.roles import classes_in, may_hold
 from ledger.supply.quality.spoiled import follow_products
 from ledger.supply.quality.stays import Stay, check_budget, has_changed, placements, stays_in
 from ledger.supply.quality.verdicts import answered_ms
-from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Timeline, is_effective, time_of
+from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Timeline, is_about, is_effective, time_of
 
 
 def correct_holds(context: EventContext, before: EntryReader) -> None:
@@ -122,7 +122,8 @@ class _Review:
         entry = item_of(state, item)
         numbers = latest(state, item, entry.history, LOOK_BACK_MAX) if entry else ()
         self._spend(len(numbers))
-        return {number: it for number in numbers if (it := EVENT.get(state, number))}
+        about = (it for it in numbers if is_about(state, it, item))
+        return {number: it for number in about if (it := EVENT.get(state, number))}
 
     def _spend(self, reads: int) -> None:
         assert self._context.state.history_meter is not None, "only events correct holds"
@@ -177,12 +178,10 @@ class _Review:
         stays = list(enclosing(context, Stay(item, context.at_ms, NEVER)))
         for left in (it for it in stays if it.until_ms < NEVER):
             self._spend(1)
-            for number, report in self._events(left.goods).items():
-                if not (report.reports_problem and is_effective(report)):
+            for report in self._events(left.goods).values():
+                if is_ending(report) or not (report.reports_problem and is_effective(report)):
                     continue
                 self._spend(len(stays))
-                if REMARK.get(context.state, number, left.goods) == RemarkEntry("unnamed"):
-                    continue  # The report is about other goods, which it took from the container.
                 at_ms, left_ms = time_of(report), left.until_ms
                 last, _ = context.timeline.locate(left.goods, at_ms)
                 if not (
@@ -313,7 +312,7 @@ class _Review:
         """Returns True if `event` put an item on hold, other than through one of its containers."""
         remark = REMARK.get(self._context.state, number, item)
         if remark != RemarkEntry("held") or event.parent == item:
-            is_spared = remark == RemarkEntry("unnamed") or not is_effective(event)
-            return event.reports_problem and not (is_spared and rule_of(event).effect == "finish")
+            is_withdrawn = rule_of(event).effect == "finish" and not is_effective(event)
+            return event.reports_problem and not is_withdrawn
         is_product = any(it.kind == "transformation" for it in self._events(item).values())
         return is_product or rule_of(event).effect == "finish"

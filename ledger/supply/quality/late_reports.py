@@ -5,6 +5,7 @@ what the goods' later holders have reported.
 """
 
 from collections.abc import Iterator
+from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -54,6 +55,7 @@ from ledger.supply.timeline import (
     READS_MAX,
     Timeline,
     events_of,
+    is_about,
     is_effective,
     time_of,
 )
@@ -162,7 +164,7 @@ def _last_verdict(context: EventContext, item: str, until_ms: int) -> tuple[int,
             break
         if rule_of(event).effect == "finish" and REMARK.get(state, number, item) != _HELD:
             continue  # The event has used the item up instead of holding it.
-        if event.reports_problem or _answers(context, event):
+        if (event.reports_problem or _answers(context, event)) and is_about(state, number, item):
             last = max(last, (time_of(event), number, event.reports_problem))
     return last[0], last[2]
 
@@ -280,7 +282,8 @@ def _events_since(context: EventContext, item: str) -> Iterator[EventEntry]:
         state.history_meter.spend(1)
         if (event := EVENT.get(state, number)) and event.recorded_ms <= context.at_ms:
             break
-        if event and is_effective(event) and time_of(event) > context.at_ms:
+        is_later = event and is_effective(event) and time_of(event) > context.at_ms
+        if event and is_later and is_about(state, number, item):
             yield event
 
 
@@ -365,6 +368,13 @@ def _release(context: EventContext, item: str, answered: list[EventEntry]) -> No
     itself, *around = enclosing(context, Stay(item, context.at_ms, NEVER))
     if own is None or any(it not in answered for it in _open_reports(context, itself, own)):
         return
+    # A late packing holds goods for readings that were no problem for the known contents.
+    limits = limits_ever(context, item)
+    is_warm = partial(exceeds, limits=limits)
+    if limits and any(
+        context.timeline.has_later(it.goods, context.at_ms, is_warm) for it in around
+    ):
+        return
     for stay in (it for it in (itself, *around) if has_later_problem(context, it.goods)):
         events = events_of(context.state, stay.goods)
         reports = _open_reports(context, stay, events or [])
@@ -378,14 +388,14 @@ def _open_reports(
 ) -> Iterator[EventEntry]:
     """Yields the reports among an item's `events` that may concern the goods of its `stay`. Only
     the reporter can show otherwise, by releasing the item or by having taken those goods out."""
-    # An event that only implies the opening of a container releases other goods.
-    opened = {it.at_ms for it in context.timeline.openings(stay.goods, -1)}
-    direct = (it for it in events if time_of(it) not in opened)
-    releases = (it for it in direct if is_release(it) and time_of(it) < stay.until_ms)
+    releases = (it for it in events if is_release(it) and time_of(it) < stay.until_ms)
     released = {it.organization: answered_ms(it) for it in sorted(releases, key=answered_ms)}
     last, _ = context.timeline.locate(stay.goods, stay.until_ms)
     holder = last.holder if last and not last.is_underway else None
-    for each in (it for it in events if it.reports_problem):
+    # A dispensing that uses its goods up places no hold, whatever its disposition.
+    for each in (
+        it for it in events if it.reports_problem and rule_of(it).status not in HANDED_OVER
+    ):
         had_left = holder == each.organization and stay.until_ms < time_of(each)
         is_released = time_of(each) < released.get(each.organization, 0)
         if each.min_mc is not None or not (had_left or is_released):

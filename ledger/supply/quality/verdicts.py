@@ -685,9 +685,11 @@ def has_later_problem(context: EventContext, item: str) -> bool:
     """Returns True if a problem with `item` was, or may have been, found after the event."""
     # The write-off of a vial's remainder says nothing about its earlier uses.
     ending = "finish" if context.has_ended(item) else None
-    return context.timeline.has_later(
-        item, context.at_ms, lambda it: it.reports_problem and rule_of(it).effect != ending
-    )
+    if not context.timeline.has_later(item, context.at_ms, lambda it: it.reports_problem):
+        return False
+    events = events_of(context.state, item)
+    later = (it for it in events or () if it.reports_problem and time_of(it) > context.at_ms)
+    return events is None or any(rule_of(it).effect != ending for it in later)
 
 
 def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:

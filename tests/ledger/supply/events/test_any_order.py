@@ -16,7 +16,7 @@ from ledger.supply.timeline import Timeline
 from tests.ledger.supply.events.stories import Ledger, parse
 from tests.ledger.supply.events.totes import INFUSION, ITEMS, MEMBERS, PACKS, Gateways, World
 from tests.ledger.supply.harness import SupplyHarness, lot, pack, quantities
-from tests.support.campaign import budget
+from tests.support.campaign import budget, examples
 
 
 def check(lines: list[str], order: list[int], given: dict[str, set[int]] | None = None) -> None:
@@ -491,6 +491,14 @@ def test_generated_histories_with_quirks(quirk: str, seed: int, listing: float) 
     random = Random(seed)
     world = World(random, 12, listing, (quirk, "slow"))
     check(world.lines, random.sample(range(len(world.lines)), len(world.lines)), world.given)
+
+
+@pytest.mark.parametrize("seed", range(examples(12)))
+def test_generated_histories_with_damage(seed: int) -> None:
+    """With more examples, some fail. That measures the limits in docs/late-event-limits.md."""
+    random = Random(seed)
+    lines = World(random, 12, quirks=["damaged"]).lines
+    check(lines, random.sample(range(len(lines)), len(lines)))
 
 
 HISTORIES = {

@@ -61,7 +61,7 @@ _BY_CLASS = {
     "product": (f"01/{VACCINE}", 1, 0, ""),
     "kilogram": (BAGS, 1, 0, "KGM"),
 }
-_DISPOSITIONS = ("damaged", "conformant", "returned", "partially_dispensed")
+_DISPOSITIONS = ("damaged", "conformant", "returned", "dispensed", "partially_dispensed")
 
 
 class Trip(SupplyHarness):
@@ -241,6 +241,7 @@ LOADED, ARRIVED = "M packing K a b, M shipping K W", f"W receiving K, {PASSED_ON
 REUSED = "M packing K b, M logging K warm"
 FILLED, EMPTIED = "M packing K a, M packing P b, *M packing P K", "M unpacking K"
 OPENED, WAS_COLD = f"M unpacking P, {EMPTIED}", f"M packing K a, {EMPTIED}"
+STACKED = f"{CASE}, M packing P K"
 STOCKED = "M shipping a b H, H receiving a b"
 SPOILED = f"{STOCKED}, *H inspecting a damaged"
 BAGGED = "M shipping a 10 H, H receiving a 10, H packing K a 5, H inspecting K damaged"
@@ -374,6 +375,16 @@ BAGGED = "M shipping a 10 H, H receiving a 10, H packing K a 5, H inspecting K d
                 "*H packing L a"
             ),
             "ab",
+        ),
+        (f"{STACKED}, *{DAMAGED}, M packing L b conformant", "a"),
+        (f"{STACKED}, {DAMAGED}, *{RELEASED}, M packing L b damaged", "b"),
+        (f"{STACKED}, *{DAMAGED}, *{RELEASED}, M shipping P H, H dispensing a dispensed", ""),
+        (
+            (
+                "M packing K x, *M packing K a, **M inspecting a conformant, M shipping K H, "
+                "H receiving K, H measuring K warm, H unpacking K"
+            ),
+            "a",
         ),
         (f"{SPOILED}, H dispensing a", "a"),
         (f"{SPOILED}, H shipping a outside", "a"),
