@@ -148,7 +148,13 @@ def supply_scenario(chain: SupplyHarness) -> None:
     assert chain.observe("manufacturer", "sensor_reporting", CASE, readings=(warm,)).ok
     assert chain.unpack("manufacturer", CASE).ok
     mixed = chain.event(
-        "transformation", None, "x", quantities=bulk, outputs=groups(["urn:bag"]), part_of=bytes(32)
+        "transformation",
+        None,
+        "x",
+        quantities=bulk,
+        outputs=groups(["urn:bag"]),
+        part_of=bytes(32),
+        transformation=bytes(32),
     )
     assert chain.capture("manufacturer", mixed).ok
     assert chain.commission("manufacturer", quantities=bulk).ok

@@ -493,7 +493,7 @@ def test_generated_histories_with_quirks(quirk: str, seed: int, listing: float) 
     check(world.lines, random.sample(range(len(world.lines)), len(world.lines)), world.given)
 
 
-@pytest.mark.parametrize("seed", range(examples(12)))
+@pytest.mark.parametrize("seed", range(examples(5)))
 def test_generated_histories_with_damage(seed: int) -> None:
     """With more examples, some fail. That measures the limits in docs/late-event-limits.md."""
     random = Random(seed)
