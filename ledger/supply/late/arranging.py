@@ -857,16 +857,20 @@ class Late:
         return bool(later or (outer and not self._blocks_sender(item, last)))
 
     def _blocks_sender(self, item: str, last: Move | None) -> bool:
-        """Returns True if the member has observed a packed item that the move `last` left with
-        another. That member's late shipping waits for this event, which must not wait in turn."""
-        found = custody(self._context, item)
-        if self._effect == "observe" or not (last and found.containers and self._has(item)):
+        """Returns True if a packed item, or one inside it, has been observed since the move `last`
+        left it with another member. Its late shipping then waits for this event, which must not
+        wait in turn."""
+        found, inside = custody(self._context, item), self._context.container(item)
+        if self._effect == "observe" or last is None or last.holder == self._member:
             return False
-        return last.holder != self._member and any(
-            (it.organization, rule_of(it).effect) == (self._member, "observe")
-            and time_of(it) > last.at_ms
-            for it in events_of(self._context.state, item) or ()
+        if not (found.containers and self._has(item)):
+            return False
+        events = events_of(self._context.state, item) or ()
+        own = (it for it in events if it.organization == self._member and time_of(it) > last.at_ms)
+        is_seen_inside = inside.scanned_ms > max(
+            [last.at_ms, *(it.at_ms for it in inside.receipts)]
         )
+        return is_seen_inside or any(rule_of(it).effect == "observe" for it in own)
 
     def _pass_over(self, item: str) -> None:
         context = self._context

@@ -78,7 +78,8 @@ def free_picked(context: EventContext) -> None:
     takes_goods = context.rule.effect in {"ship", "finish", "use", "transform"}
     if not (context.unsettled and takes_goods and _may_correct(context)):
         return
-    if not (context.verdict == "hold" or context.action.despite_hold):
+    # The disposition `dispensed` counts as a hold, but reports no problem.
+    if (context.verdict != "hold" or context.hands_over) and not context.action.despite_hold:
         picked = (it for it in context.subjects if it in context.unsettled)
         _Review(context).lift([it for it in picked if it not in context.skipped], are_picked=True)
 

@@ -53,6 +53,7 @@ from ledger.supply.quality.cold_chain import exceeds, limits_of
 from ledger.supply.quality.conditions import adverse_term, verdict_of
 from ledger.supply.quality.quarantines import BITS
 from ledger.supply.quality.suspects import is_open
+from ledger.supply.timeline import is_about
 
 EVENTS_SHOWN: Final = 16
 
@@ -219,7 +220,12 @@ def _event_reason(state: DecodedState, item: str) -> Reason | None:
     reading: Reason | None = None
     for number in latest(state, item, entry.history, EVENTS_SHOWN):
         event = EVENT.get(state, number)
-        if event is None or not event.binding or event.despite_hold:
+        if (
+            event is None
+            or not event.binding
+            or event.despite_hold
+            or not is_about(state, number, item)
+        ):
             continue
         reason = Reason("quarantined", item, event.organization, event.recorded_ms)
         if term := adverse_term(event):

@@ -83,6 +83,13 @@ def test_observing_a_pack_does_not_block_its_delivery(shuffled: str, arrival: li
         check(lines, [0, *range(len(own), len(lines)), *order])
 
 
+def test_observing_a_pack_does_not_block_the_delivery_of_its_case() -> None:
+    story = "M packing L a, M packing K L b, M shipping L H, H receiving L, H inspecting a"
+    lines = f"{story}, M shipping K W, W shipping K H, H receiving K".split(", ")
+    for order in permutations((2, 3, 4)):
+        check(lines, [0, 1, 5, 6, 7, *order])
+
+
 def test_a_late_scan_that_is_marked_as_a_return_does_not_void_a_later_trip() -> None:
     lines = ["M packing K a b", "M shipping K H", "H receiving K", "H receiving a returned"]
     gateways = Gateways([*lines, "H shipping K W", "W receiving K"])

@@ -29,6 +29,7 @@ from ledger.supply.queries.alerts import SupplyAlert, alerts
 from ledger.supply.queries.dry_run import dispensing_rejections
 from ledger.supply.queries.items import holders
 from ledger.supply.queries.recalled import dispensings
+from ledger.supply.queries.summaries import item_summary
 from ledger.supply.timeline import LOOK_BACK_MAX
 from ledger.supply.usage import PIECE
 from tests.ledger.harness import DictState, digest, person
@@ -386,6 +387,7 @@ BAGGED = "M shipping a 10 H, H receiving a 10, H packing K a 5, H inspecting K d
             ),
             "a",
         ),
+        (f"{CASE}, M shipping K H, H receiving K, *H dispensing a dispensed, H holding K", "b"),
         (f"{SPOILED}, H dispensing a", "a"),
         (f"{SPOILED}, H shipping a outside", "a"),
         (f"{SPOILED}, H mixing a i", "a"),
@@ -418,6 +420,14 @@ def test_a_late_packing_does_not_read_a_busy_logger_for_each_pack() -> None:
         trip.pass_time(MINUTE_MS)
         assert trip.observe("manufacturer", "shipping", each, receiver="hospital").ok
     assert trip.capture("manufacturer", replace(trip.actions[1], items=groups(packs))).ok
+
+
+def test_the_reason_for_a_hold_is_not_that_of_a_picked_pack() -> None:
+    trip = Trip(f"{STACKED}, {DAMAGED}, M destroying a")
+    assert trip.play(range(4)) == []
+    summary = item_summary(trip.state, ITEMS["K"], trip.timestamp_ms)
+    assert summary is not None
+    assert [it.reason for it in summary.reasons] == ["damaged"]
 
 
 def test_an_earlier_holder_cannot_lift_a_late_hold() -> None:
