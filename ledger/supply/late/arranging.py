@@ -857,9 +857,9 @@ class Late:
         return bool(later or (outer and not self._blocks_sender(item, last)))
 
     def _blocks_sender(self, item: str, last: Move | None) -> bool:
-        """Returns True if a packed item, or one inside it, has been observed since the move `last`
-        left it with another member. Its late shipping then waits for this event, which must not
-        wait in turn."""
+        """Returns True if an observation of a packed item or its contents blocks the item's late
+        shipping by the member that had it after the move `last`. That shipping waits for this
+        event, so this event must not wait for the shipping."""
         found, inside = custody(self._context, item), self._context.container(item)
         if self._effect == "observe" or last is None or last.holder == self._member:
             return False
