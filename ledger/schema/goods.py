@@ -275,9 +275,7 @@ HELD_BY_MANUFACTURER: Final = 8
 HELD_BY_REGULATOR: Final = 16
 HELD_BY_WRITE_OFF: Final = 128
 """The part of `HELD_BY_EVENT` that is set if the only problem is a reported destruction."""
-HELD_BY_LATE_REPORT: Final = 256
-"""The part of `HELD_BY_EVENT` that is set if the only report came after the item had moved on."""
-HELD_BY_EVENT: Final = 32 | HELD_BY_WRITE_OFF | HELD_BY_LATE_REPORT
+HELD_BY_EVENT: Final = 32 | HELD_BY_WRITE_OFF
 HELD_RECALLED: Final = 64
 HELD_QUARANTINED: Final = (
     HELD_BY_CUSTODIAN | HELD_BY_MANUFACTURER | HELD_BY_REGULATOR | HELD_BY_EVENT

@@ -251,6 +251,22 @@ class QuarantineEntry(Record, frozen=True):
     note: Hash | None
 
 
+LIFTS_MAX: Final = 16
+
+
+class Lift(Record, frozen=True):
+    """A person ended the hold that events before the number `next_event` had placed on an item."""
+
+    at_ms: Milliseconds
+    next_event: Unsigned
+
+
+class LiftsEntry(Record, frozen=True):
+    """An item's latest lifts, oldest first."""
+
+    lifts: Annotated[tuple[Lift, ...], Meta(max_length=LIFTS_MAX)]
+
+
 class ExcursionEntry(Record, frozen=True):
     """A temperature excursion or a measurement gap (`unmeasured`), and the manufacturer's decision.
     `device` is None if the item inherited the quality hold from a container."""
@@ -341,6 +357,8 @@ QUARANTINE: Final = Table(
     "quarantine/", QuarantineEntry, terminated("item or class") + binary("organization")
 )
 """Active quarantines."""
+LIFTS: Final = Table("lifts/", LiftsEntry, text("item"))
+"""When people lifted the holds of events, which an item's history does not show."""
 EXCURSION: Final = Table("excursion/", ExcursionEntry, text("item"))
 """The latest temperature excursion of each item."""
 SUSPECT: Final = Table("suspect/", SuspectEntry, binary("report"))

@@ -6,7 +6,6 @@ member claims another's goods. The alert `shipment.unbacked` therefore lasts unt
 """
 
 from collections.abc import Iterator
-from typing import Final
 
 from chain.errors import Rejected
 from ledger.schema.goods import ContradictionEntry, EventEntry
@@ -15,14 +14,7 @@ from ledger.state import EntryReader
 from ledger.supply.custody import Custody
 from ledger.supply.events.event_context import FUTURE_MS
 from ledger.supply.naming import ANY_GOODS
-from ledger.supply.timeline import USED_UP, Move, Timeline, time_of
-
-_LOOK_BACK: Final = 4_096
-
-
-def long_timeline(state: EntryReader, before: int | None = None) -> Timeline:
-    """Returns a timeline for queries, which reads far enough to see past a busy logger."""
-    return Timeline(state, before, look_back=_LOOK_BACK)
+from ledger.supply.timeline import USED_UP, Move, Timeline, long_timeline, time_of
 
 
 def members_at_odds(

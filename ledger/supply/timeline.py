@@ -38,6 +38,7 @@ LATE_MS: Final = 3 * DAY_MS
 """For how long after an event was recorded an earlier one can still be put before it."""
 LOOK_BACK_MAX: Final = 64
 """How many of an item's latest events are put in order."""
+_LONG_LOOK_BACK: Final = 4_096
 READS_MAX: Final = 32_768
 """How many history entries one event may read to be judged, and again to settle its items."""
 HANDED_OVER: Final[tuple[Status, ...]] = ("exported", "dispensed", "administered", "consumed")
@@ -186,6 +187,7 @@ class Timeline:
         self._events: dict[int, EventEntry] = {}
         self._shared: dict[tuple[int, str | None, bool], Move | None] = {}
         """The result of `_move` for its arguments. Most of an event's items have the same move."""
+        self._histories: dict[str, Sequence[int]] = {}
         self._moves: dict[str, list[Move]] = {}
         self._emptyings: dict[str, list[Move]] = {}
         self._refills: dict[str, dict[Move, Move]] = {}
@@ -219,6 +221,11 @@ class Timeline:
         """Returns the moves after `at_ms` that name `item` itself, oldest first."""
         moves = self._moves_of(item)
         return moves[bisect_left(moves, (at_ms + 1,)) :]
+
+    def events(self, item: str) -> dict[int, EventEntry]:
+        """Returns the latest events of `item` by number, including those that did not move it."""
+        self._moves_of(item)
+        return {it: self._events[it] for it in self._histories[item] if it in self._events}
 
     def carried(self, item: str, at_ms: int) -> list[Move]:
         """Returns the moves after `at_ms` that `after` omits, because their events also name a
@@ -597,6 +604,7 @@ class Timeline:
         if item not in self._moves:
             entry = ITEM.get(self._state, item)
             numbers = self._numbers(item, entry.history if entry else NO_HISTORY)
+            self._histories[item] = numbers
             self._count_reads(len(numbers))
             if len(numbers) == self._look_back:
                 self._cut.add(item)
@@ -695,3 +703,8 @@ class Timeline:
             is_sent_back=effect == "ship" and is_unsellable(event),
             rule=rule,
         )
+
+
+def long_timeline(state: EntryReader, before: int | None = None) -> Timeline:
+    """Returns a timeline that reads far enough to see past a busy logger."""
+    return Timeline(state, before, look_back=_LONG_LOOK_BACK)

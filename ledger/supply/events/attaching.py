@@ -12,7 +12,6 @@ from chain.types import PrincipalId
 from ledger.schema.goods import CONTAINER, Attachment
 from ledger.schema.identity import PRINCIPAL
 from ledger.schema.supply_fields import DEVICES_MAX
-from ledger.supply.contradictions import long_timeline
 from ledger.supply.devices import (
     attachments_of,
     device_to_attach,
@@ -24,6 +23,7 @@ from ledger.supply.events.packing import parent_of, take_out
 from ledger.supply.events.picking import custody
 from ledger.supply.late.relocating import overtaken
 from ledger.supply.quality.cold_chain import check_reporting_gap
+from ledger.supply.timeline import long_timeline
 
 
 def update_devices(context: EventContext) -> None:

@@ -52,7 +52,12 @@ from ledger.supply.late.arranging import Late
 from ledger.supply.late.relocating import note_corrections
 from ledger.supply.naming import subjects_at
 from ledger.supply.quality import inherited, stand_ins
-from ledger.supply.quality.late_reports import follow_packing, follow_verdict, restore_holds
+from ledger.supply.quality.late_reports import (
+    follow_packing,
+    follow_report,
+    note_unpacking,
+    restore_holds,
+)
 from ledger.supply.quality.readings import measure
 from ledger.supply.quality.spoiled import follow_products
 from ledger.supply.quality.verdicts import (
@@ -250,8 +255,9 @@ def apply_event(context: EventContext) -> int | None:
             measure(context)
         if effect not in _REMOVING:
             apply_verdict(context)
-        follow_verdict(context)
+        follow_report(context)
         follow_packing(context)
+        note_unpacking(context)
         follow_products(context)
     elif context.rule.effect == "transform":
         transforming.record(context)

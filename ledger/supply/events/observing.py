@@ -7,10 +7,8 @@ item can observe it anywhere.
 """
 
 from hashlib import sha256
-from typing import Final
 
 from chain.errors import Rejected
-from chain.types import Role
 from ledger.authority import organization_of
 from ledger.schema.goods import HOLDING, SHIPMENT, ItemEntry
 from ledger.schema.stock import UNMATCHED, HoldLine
@@ -22,12 +20,10 @@ from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import has_goods, loose_at, routes_from
 from ledger.supply.quality.cold_chain import is_outside, measured
 from ledger.supply.quality.losses import Losses
-from ledger.supply.quality.roles import may_hold
+from ledger.supply.quality.roles import OBSERVER_ROLES, may_hold
 from ledger.supply.quality.suspects import mark_suspect
 from ledger.supply.quality.verdicts import can_hold, may_be_gone
 from ledger.supply.tallies import Tally
-
-OBSERVER_ROLES: Final[tuple[Role, ...]] = ("carrier", "regulator")
 
 
 def observe(context: EventContext) -> None:

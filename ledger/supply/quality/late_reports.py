@@ -1,22 +1,18 @@
 """Lets the report of a problem follow goods that have left its member or their container.
 
-The hold has a flag of its own. The member's late release can then lift it again, without lifting
-what the goods' later holders have reported.
+`ledger.supply.quality.inherited` lifts such a hold again if a late release answers the report.
 """
 
 from collections.abc import Iterator
-from functools import partial
 from typing import Final
 
 from msgspec.structs import replace
 
-from ledger.authority import organization_of
 from ledger.schema.goods import (
     CONTAINER,
     EVENT,
     EVENT_NUMBER,
     HELD_BY_EVENT,
-    HELD_BY_LATE_REPORT,
     HELD_RECALLED,
     NEVER,
     REMARK,
@@ -25,38 +21,33 @@ from ledger.schema.goods import (
     RemarkEntry,
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Reading
-from ledger.supply.contradictions import long_timeline
 from ledger.supply.events.event_context import FUTURE_MS, EventContext
-from ledger.supply.events.observing import OBSERVER_ROLES
 from ledger.supply.events.picking import custody
-from ledger.supply.events.steps import rule_of
-from ledger.supply.histories import latest, newest_first, numbers_between
+from ledger.supply.histories import latest, numbers_between
 from ledger.supply.late.fillings import held_emptyings
 from ledger.supply.late.relocating import alert_about_lots, holder_of
 from ledger.supply.naming import names_in
 from ledger.supply.quality.cold_chain import Limits, exceeds, limits_of_classes, strictest
 from ledger.supply.quality.conditions import is_release
-from ledger.supply.quality.holds import lift_hold, place_hold
+from ledger.supply.quality.holds import place_hold
 from ledger.supply.quality.readings import expose, limits_ever, limits_of_stays
+from ledger.supply.quality.reports import Reports, Stay, left_ms, placements
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.quality.stays import (
-    Stay,
     alert_holder,
     has_changed,
     hold_portion,
-    left_ms,
-    placements,
     stays_in,
 )
-from ledger.supply.quality.verdicts import answered_ms, first_release_ms, has_later_problem
+from ledger.supply.quality.verdicts import first_release_ms
 from ledger.supply.timeline import (
     HANDED_OVER,
     LATE_MS,
     READS_MAX,
     Timeline,
-    events_of,
     is_about,
     is_effective,
+    long_timeline,
     time_of,
 )
 
@@ -66,25 +57,24 @@ _RELEASING: Final = (*_REPORTING, "void")
 _HELD: Final = RemarkEntry("held")
 
 
-def follow_verdict(context: EventContext) -> None:
-    """Places or lifts the hold that an event implies on the goods that its member had at the time,
-    if they have since gone to another member or come out of the event's containers."""
-    for item in context.labels if context.verdict == "hold" else ():
+def follow_report(context: EventContext) -> None:
+    """Holds the goods that a report's member had at the time, if they have since gone to another
+    member or come out of the event's containers."""
+    if context.verdict != "hold":
+        return
+    for item in context.labels:
         hold_stay(context, Stay(item, context.at_ms, NEVER), context.at_ms)
-    if context.verdict is None or context.rule.effect not in _REPORTING or context.action.vouched:
+    if context.rule.effect not in _REPORTING or context.action.vouched:
         return
     passed, timeline = set(context.passed), long_timeline(context.state)
     is_recent = context.now_ms <= context.at_ms + LATE_MS
     for item in dict.fromkeys(context.named()):
         if item in passed or (is_recent and has_changed(context, item, context.found_ms)):
             stays = stays_in(context, Stay(item, context.found_ms, NEVER), context.at_ms)
-            events = events_of(context.state, item) or []
             released_ms = first_release_ms(context, item, context.at_ms)
             for stay in (it for it in stays if _concerns(context, timeline, item, it)):
-                if context.verdict == "hold" and stay.until_ms <= released_ms:
+                if stay.until_ms <= released_ms:
                     hold_stay(context, stay, context.at_ms)
-                elif context.verdict == "release" and not stay.amount:
-                    _release(context, stay.goods, events)
 
 
 def restore_holds(context: EventContext) -> None:
@@ -95,9 +85,9 @@ def restore_holds(context: EventContext) -> None:
     event = EVENT.get(context.state, found.number) if found and action.binding else None
     if found is None or event is None or not is_release(event):
         return
-    before = long_timeline(context.state, found.number)
+    before, reports = long_timeline(context.state, found.number), Reports(context.state)
     for item in dict.fromkeys(context.named()) if context.rule.effect in _RELEASING else ():
-        if not is_unanswered(context, item) or _only_saw(context, before, found.number, item):
+        if not reports.open(item, at_ms) or _only_saw(context, before, found.number, item):
             continue
         context.touch_containers(custody(context, item).containers)
         for stay in stays_in(context, Stay(item, at_ms, NEVER), at_ms):
@@ -140,42 +130,6 @@ def _only_saw(context: EventContext, before: Timeline, number: int, item: str) -
     return last is None or last.holder != member
 
 
-def is_unanswered(context: EventContext, item: str) -> bool:
-    """Returns True if, at the event's time, no release had followed a problem with `item`, or with
-    a container that it had left."""
-    released_ms, is_held = _last_verdict(context, item, context.at_ms)
-    around = custody(context, item).containers
-    stays = enclosing(context, Stay(item, released_ms, context.at_ms))
-    left = (it for it in stays if it.goods not in {item, *around})
-    return is_held or any(_last_verdict(context, it.goods, it.until_ms)[1] for it in left)
-
-
-def _last_verdict(context: EventContext, item: str, until_ms: int) -> tuple[int, bool]:
-    """Returns the time of an item's last report or release up to `until_ms`, and True for a report.
-    A report that was declared an error counts, because its hold stays."""
-    state, last = context.state, (0, 0, False)
-    assert state.history_meter is not None, "only events restore holds"
-    for number in newest_first(state, item, context.known(item).history):
-        state.history_meter.spend(1)
-        event = EVENT.get(state, number)
-        if event is None or event.declares_error or time_of(event) > until_ms:
-            continue
-        if event.recorded_ms < last[0]:
-            break
-        if rule_of(event).effect == "finish" and REMARK.get(state, number, item) != _HELD:
-            continue  # The event has used the item up instead of holding it.
-        if (event.reports_problem or _answers(context, event)) and is_about(state, number, item):
-            last = max(last, (time_of(event), number, event.reports_problem))
-    return last[0], last[2]
-
-
-def _answers(context: EventContext, event: EventEntry) -> bool:
-    """Returns True if `event` is a release that stands, and is not merely an observer's opinion."""
-    if not (is_effective(event) and is_release(event)):
-        return False
-    return organization_of(context.state, event.organization).role not in OBSERVER_ROLES
-
-
 def follow_packing(context: EventContext) -> None:
     """Applies to the goods of a late packing what has been reported of their containers since."""
     action, at_ms = context.action, context.at_ms
@@ -189,16 +143,12 @@ def follow_packing(context: EventContext) -> None:
     limits = strictest(
         [limits_of_classes(context.state, lots), *(limits_ever(context, it) for it in items)]
     )
-    containers = list(enclosing(context, Stay(parent, at_ms, NEVER)))
+    containers = list(_enclosing(context, Stay(parent, at_ms, NEVER)))
     names = dict.fromkeys(it.goods for it in containers)
     known = {it: (context.container(it), list(_events_since(context, it))) for it in names}
     for each in containers:
         _note_goods(context, each, limits)
-
-    def problem_until(until_ms: int) -> int:
-        parts = (it._replace(until_ms=min(it.until_ms, until_ms)) for it in containers)
-        return min(_problem_ms(context, it, *known[it.goods], limits) for it in parts)
-
+    warm_ms = min(_warm_ms(context, it, *known[it.goods], limits) for it in containers)
     outside = [
         Reading(None, max(span.from_ms, it.since_ms), min(span.to_ms, it.until_ms), 0, 0)
         for it in (containers if limits else ())
@@ -206,7 +156,7 @@ def follow_packing(context: EventContext) -> None:
         if span.from_ms < it.until_ms and span.to_ms > it.since_ms
     ]
     is_reported = any(it.reports_problem for _, events in known.values() for it in events)
-    if not (is_reported or outside) and problem_until(NEVER) == NEVER:
+    if not (is_reported or outside) and warm_ms == NEVER:
         return
     wholes = (Stay(it, at_ms, left_ms(context.timeline, it, parent, at_ms)) for it in items)
     stays = [it for whole in wholes for it in stays_in(context, whole, whole.until_ms)]
@@ -217,19 +167,14 @@ def follow_packing(context: EventContext) -> None:
         inherited = set(held_emptyings(context, parent, at_ms))  # These have held their amounts.
         found = [it for it in found if not (it.amount and it.until_ms in inherited)]
         stays += [it._replace(since_ms=at_ms) for it in found if it.goods in {parent, *lots}]
-    # The release of a container does not free the goods that had left it.
-    ends = dict.fromkeys(it.until_ms for it in stays if is_reported)
-    lasting_ms = problem_until(NEVER)
-    known = {  # Mere readings do not concern the goods that left before that.
-        name: (entry, [it for it in events if it.reports_problem or is_release(it)])
-        for name, (entry, events) in known.items()
-    }
-    problems = {it: problem_until(it) for it in ends if it <= lasting_ms}
+    warm_ms = min(_warm_ms(context, it, *known[it.goods], limits) for it in containers)
+    reports = Reports(context.state)
     for stay in stays:
-        problem_ms = problems.get(stay.until_ms, lasting_ms)
-        if problem_ms < stay.until_ms and (
-            stay.amount or not custody(context, stay.goods).holds & HELD_BY_EVENT
-        ):
+        if not stay.amount and custody(context, stay.goods).holds & HELD_BY_EVENT:
+            continue
+        problems = reports.blocking(parent, stay.until_ms - 1) if is_reported else []
+        problem_ms = min([warm_ms, *(it.since_ms for it in problems if it.is_certain)])
+        if problem_ms < stay.until_ms:
             # Goods that were released inside their container would still have inherited its hold.
             hold_stay(context, stay, problem_ms if stay.goods == parent else stay.until_ms)
     if outside and (limits := limits_of_stays(context, stays)):
@@ -237,6 +182,12 @@ def follow_packing(context: EventContext) -> None:
         around = custody(context, parent)
         gained = {parent: around.exposure_ms - around.entry.exposure_ms}
         expose(context, [it for it in stays if it.goods != parent], limits, outside, gained)
+
+
+def note_unpacking(context: EventContext) -> None:
+    """Lets later reports find the items of a late unpacking, even if those are back inside."""
+    if context.rule.effect == "unpack" and context.passed and (parent := context.action.parent):
+        _note_goods(context, Stay(parent, context.at_ms, context.at_ms), None)
 
 
 def _alert_held(context: EventContext, container: str, items: list[str]) -> None:
@@ -248,7 +199,7 @@ def _alert_held(context: EventContext, container: str, items: list[str]) -> None
 
 
 def _note_goods(context: EventContext, stay: Stay, limits: Limits | None) -> None:
-    """Lets later reports find goods that had left a container before the ledger had them in it."""
+    """Lets later reports find goods that left a container without the ledger taking them out."""
     container = stay.goods
     noted = known = context.container(container)
     emptyings = (it.at_ms for it in context.timeline.emptyings(container))
@@ -267,11 +218,13 @@ def _is_new(context: EventContext, item: str) -> bool:
     return remark is None or remark.kind != "repeated"
 
 
-def enclosing(context: EventContext, stay: Stay, levels: int = NESTED_LEVELS_MAX) -> Iterator[Stay]:
+def _enclosing(
+    context: EventContext, stay: Stay, levels: int = NESTED_LEVELS_MAX
+) -> Iterator[Stay]:
     """Yields the `stay` of an item, and the containers that it was in with their parts of that."""
     yield stay
     for container, part in placements(context.timeline, stay) if levels else ():
-        yield from enclosing(context, part._replace(goods=container), levels - 1)
+        yield from _enclosing(context, part._replace(goods=container), levels - 1)
 
 
 def _events_since(context: EventContext, item: str) -> Iterator[EventEntry]:
@@ -287,15 +240,16 @@ def _events_since(context: EventContext, item: str) -> Iterator[EventEntry]:
             yield event
 
 
-def _problem_ms(
+def _warm_ms(
     context: EventContext,
     stay: Stay,
     container: ContainerEntry,
     events: list[EventEntry],
     limits: Limits | None,
 ) -> int:
-    """Returns when goods became unusable in a `container` that had `events`, or `NEVER`. A reading
-    outside `limits` suffices if it has not counted, because nothing known inside had that range."""
+    """Returns since when a `container` may have been outside `limits`, or `NEVER`. This covers
+    readings in `events` that have not counted, because nothing known inside had that range.
+    """
     assert context.state.history_meter is not None, "only events pack goods"
     context.state.history_meter.spend(len(events))
     warm = [time_of(it) for it in events if exceeds(it, limits)]
@@ -304,10 +258,7 @@ def _problem_ms(
         counted_ms = min(counted, default=NEVER)
         if from_ms < stay.until_ms and any(from_ms < it <= counted_ms for it in warm):
             return from_ms
-    during = [it for it in events if stay.since_ms <= time_of(it) <= stay.until_ms]
-    released_ms = max(map(time_of, filter(is_release, during)), default=0)
-    reports = (it for it in during if it.reports_problem and rule_of(it).effect in _REPORTING)
-    return min((it for it in map(time_of, reports) if it >= released_ms), default=NEVER)
+    return NEVER
 
 
 def _concerns(context: EventContext, timeline: Timeline, named: str, stay: Stay) -> bool:
@@ -320,9 +271,8 @@ def _concerns(context: EventContext, timeline: Timeline, named: str, stay: Stay)
         return False
     for at_ms in (min(stay.until_ms, context.at_ms), min(stay.until_ms, context.now_ms)):
         last, _ = timeline.locate(named, at_ms)
-        # A sender must not lift what its receiver has reported.
         is_sender = last is not None and last.is_underway and last.member == member
-        if (last and last.holder == member) or (is_sender and context.verdict == "hold"):
+        if (last and last.holder == member) or is_sender:
             return True
     return False
 
@@ -351,52 +301,8 @@ def mark_held(context: EventContext, item: str) -> None:
     """Puts an item on hold if it can be used again, as a return can, or a vial in a late event."""
     found = custody(context, item)
     if found.entry.lot or found.status in {"active", "exported", "dispensed", "consumed"}:
-        place_hold(context.state, item, HELD_BY_LATE_REPORT)
+        place_hold(context.state, item, HELD_BY_EVENT)
     # Its history has to show why it is on hold, but must keep any move that the event implied.
     if not (context.is_named(item) or REMARK.get(context.state, context.number, item)):
         context.write(item, context.known(item))
         REMARK.put(context.state, context.number, item, entry=_HELD)
-
-
-def _release(context: EventContext, item: str, answered: list[EventEntry]) -> None:
-    """Lifts an item's late hold, if its history has no open report but the `answered` events. The
-    member's own used pack also loses a hold that was placed before its use was known."""
-    bit = HELD_BY_EVENT if context.has_ended(item) else HELD_BY_LATE_REPORT
-    if not context.known(item).holds & bit:
-        return
-    own = events_of(context.state, item)
-    itself, *around = enclosing(context, Stay(item, context.at_ms, NEVER))
-    if own is None or any(it not in answered for it in _open_reports(context, itself, own)):
-        return
-    # A late packing holds goods for readings that were no problem for the known contents.
-    limits = limits_ever(context, item)
-    is_warm = partial(exceeds, limits=limits)
-    if limits and any(
-        context.timeline.has_later(it.goods, context.at_ms, is_warm) for it in around
-    ):
-        return
-    for stay in (it for it in (itself, *around) if has_later_problem(context, it.goods)):
-        events = events_of(context.state, stay.goods)
-        reports = _open_reports(context, stay, events or [])
-        if events is None or any(time_of(it) > context.at_ms for it in reports):
-            return
-    lift_hold(context.state, item, bit)
-
-
-def _open_reports(
-    context: EventContext, stay: Stay, events: list[EventEntry]
-) -> Iterator[EventEntry]:
-    """Yields the reports among an item's `events` that may concern the goods of its `stay`. Only
-    the reporter can show otherwise, by releasing the item or by having taken those goods out."""
-    releases = (it for it in events if is_release(it) and time_of(it) < stay.until_ms)
-    released = {it.organization: answered_ms(it) for it in sorted(releases, key=answered_ms)}
-    last, _ = context.timeline.locate(stay.goods, stay.until_ms)
-    holder = last.holder if last and not last.is_underway else None
-    # A dispensing that uses its goods up places no hold, whatever its disposition.
-    for each in (
-        it for it in events if it.reports_problem and rule_of(it).status not in HANDED_OVER
-    ):
-        had_left = holder == each.organization and stay.until_ms < time_of(each)
-        is_released = time_of(each) < released.get(each.organization, 0)
-        if each.min_mc is not None or not (had_left or is_released):
-            yield each

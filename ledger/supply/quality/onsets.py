@@ -24,15 +24,13 @@ from ledger.supply.events.steps import rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.naming import is_class, wider_class
 from ledger.supply.quality.classes import recalls_on
-from ledger.supply.quality.conditions import is_release
-from ledger.supply.timeline import LATE_MS, Timeline, events_of, time_of
+from ledger.supply.quality.reports import CLOCK_ERROR_MS, Reports
+from ledger.supply.timeline import LATE_MS, time_of
 
 _QUARANTINED_MAX: Final = 4
 """How many quarantined items and lots one event can pass. Each of them costs a scan."""
 _DEPARTURE_MS: Final = 10 * MINUTE_MS
 """After this time, the rejection of a shipping can no longer stop the goods."""
-CLOCK_ERROR_MS: Final = 10 * MINUTE_MS
-"""By how much the clocks of a member's systems are expected to differ."""
 
 
 def held_since(state: Overlay, member: str, name: str, hold: Hold) -> Iterator[int]:
@@ -74,9 +72,9 @@ class Onsets:
 
     def __init__(self, request: Request, action: SupplyCapture, effect: str) -> None:
         self._request = request
-        self._at_ms = action.event_time_ms
+        self._at_ms, self._now_ms = action.event_time_ms, request.block.timestamp_ms
         self._transforms = effect == "transform"
-        age_ms = request.block.timestamp_ms - self._at_ms
+        age_ms = self._now_ms - self._at_ms
         self._may_pass = effect in {"ship", "transform"} and age_ms <= LATE_MS
         self._may_leave_rest = effect in {"use", "transform"} and age_ms <= LATE_MS
         self._keeps_holds = self._may_pass and not self._transforms and action.receiver is not None
@@ -131,23 +129,19 @@ class Onsets:
 
     def _is_remainder_held(self, name: str) -> bool:
         """Returns True if an item is held only because the member later reported a problem with
-        what was left of it. A problem with one of its containers may have been inherited."""
+        what was left of it."""
         state, member = self._request.state, self._request.member
-        entry, events = item_of(state, name), events_of(state, name)
-        if entry is None or not entry.lot or entry.holds & ~HELD_BY_EVENT or events is None:
+        entry, reports = item_of(state, name), Reports(state)
+        if entry is None or not entry.lot or entry.holds & ~HELD_BY_EVENT:
             return False
-        for container in dict.fromkeys(it.container for it in Timeline(state).moves_since(name, 0)):
-            around = events_of(state, container) if container else []
-            if around is None or any(it.reports_problem for it in around):
-                return False
-        reports = [it for it in events if it.reports_problem and not self._is_later_ending(it)]
-        releases = (time_of(it) for it in events if it.organization == member and is_release(it))
-        released_ms = max((it for it in releases if it <= self._at_ms), default=0)
-        times = [time_of(it) for it in reports if time_of(it) >= released_ms]
-        return min(times, default=0) > self._at_ms + CLOCK_ERROR_MS and all(
+        found = reports.blocking(name, self._at_ms) + reports.blocking(name, self._now_ms)
+        events = [it.event for it in found if not self._is_later_ending(it.event)]
+        if any(map(reports.timeline.is_cut, reports.sources(name))):
+            return False
+        return min(map(time_of, events), default=0) > self._at_ms + CLOCK_ERROR_MS and all(
             # Readings show a problem that began before its report.
             (it.organization, rule_of(it).effect, it.min_mc) == (member, "observe", None)
-            for it in reports
+            for it in events
         )
 
     def _is_later_ending(self, event: EventEntry) -> bool:
@@ -170,7 +164,9 @@ class Onsets:
             and (entry := item_of(state, name))
             and entry.holds & HELD_BY_EVENT
         ):
-            starts += [time_of(it) for it in events_of(state, name) or () if it.reports_problem]
+            reports = Reports(state)
+            found = reports.blocking(name, self._at_ms) + reports.blocking(name, self._now_ms)
+            starts += [time_of(it.event) for it in found]
         return starts
 
     def _recalls_follow(self, name: str) -> bool:

@@ -22,11 +22,21 @@ from ledger.schema.goods import (
     HELD_BY_MANUFACTURER,
     HELD_BY_REGULATOR,
 )
-from ledger.schema.quality import QUARANTINE, QuarantineEntry, QuarantineLift, QuarantinePlace
+from ledger.schema.quality import (
+    LIFTS,
+    LIFTS_MAX,
+    QUARANTINE,
+    Lift,
+    LiftsEntry,
+    QuarantineEntry,
+    QuarantineLift,
+    QuarantinePlace,
+)
 from ledger.schema.stock import UNMATCHED
 from ledger.schema.supply_fields import Right
 from ledger.supply.custody import custody_of, item_of, product_of
 from ledger.supply.debts import pledge
+from ledger.supply.histories import next_event
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import has_goods, hold_amount
 from ledger.supply.inquiries import close_inquiries, open_inquiry
@@ -116,7 +126,15 @@ def lift(request: Request, action: QuarantineLift) -> None:
         if right not in placed:
             _lift(request, action.subject, BITS[right])
     if by_event:
-        lift_hold(request.state, action.subject, HELD_BY_EVENT)
+        _lift_event_hold(request, action.subject)
+
+
+def _lift_event_hold(request: Request, item: str) -> None:
+    state = request.state
+    lift_hold(state, item, HELD_BY_EVENT)
+    earlier = known.lifts if (known := LIFTS.get(state, item)) else ()
+    lifts = (*earlier, Lift(request.block.timestamp_ms, next_event(state)))
+    LIFTS.put(state, item, entry=LiftsEntry(lifts[-LIFTS_MAX:]))
 
 
 def _remove(request: Request, subject: str, organization: str) -> None:

@@ -34,7 +34,8 @@ from ledger.supply.quality.cold_chain import (
     merge_period,
     strictest,
 )
-from ledger.supply.quality.stays import Stay, alert_holder, hold_portion, stays_in
+from ledger.supply.quality.reports import Stay
+from ledger.supply.quality.stays import alert_holder, hold_portion, stays_in
 
 _INTERVAL_MS: Final = 30 * MINUTE_MS
 """The longest time that a logger is assumed to wait between two readings."""

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from chain.errors import Rejected
-from chain.types import PrincipalKind
+from chain.types import PrincipalKind, Role
 from ledger.authority import is_regulator
 from ledger.request import Request
 from ledger.schema.goods import CONTAINER, PRODUCT, SHIPMENT, ItemEntry
@@ -19,6 +19,8 @@ from ledger.supply.naming import gtin_of, is_class, is_product
 
 QUALITY_KINDS: Final[tuple[PrincipalKind, ...]] = ("administrator", "auditor")
 """The kinds of principal in a quality unit (21 CFR 211.22), who issue recalls and release goods."""
+
+OBSERVER_ROLES: Final[tuple[Role, ...]] = ("carrier", "regulator")
 
 
 def decides_for(request: Request, member: str) -> bool:

@@ -11,7 +11,7 @@ from typing import Final, TypeVar
 from chain.errors import Rejected
 from ledger.schema.goods import (
     EVENT,
-    HELD_BY_LATE_REPORT,
+    HELD_BY_EVENT,
     HOLDING,
     RECORDED_LINKS,
     REMARK,
@@ -19,7 +19,6 @@ from ledger.schema.goods import (
     History,
     RemarkEntry,
 )
-from ledger.supply.contradictions import long_timeline
 from ledger.supply.custody import item_of, lot_of
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
@@ -30,7 +29,7 @@ from ledger.supply.late.relocating import ITEM_COST
 from ledger.supply.outcomes import next_outcome
 from ledger.supply.quality.late_reports import mark_held
 from ledger.supply.quality.roles import may_hold
-from ledger.supply.timeline import LATE_MS, is_effective, time_of
+from ledger.supply.timeline import LATE_MS, is_effective, long_timeline, time_of
 
 T = TypeVar("T")
 
@@ -157,5 +156,5 @@ def _is_repeat(context: EventContext, item: str) -> bool:
     entry = context.known(item)
     number = entry.history.events[-1]
     last, remark = EVENT.get(context.state, number), REMARK.get(context.state, number, item)
-    is_held = bool(entry.holds & HELD_BY_LATE_REPORT) and remark == RemarkEntry("held")
+    is_held = bool(entry.holds & HELD_BY_EVENT) and remark == RemarkEntry("held")
     return is_held and last is not None and last.organization == context.organization

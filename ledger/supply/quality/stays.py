@@ -4,35 +4,21 @@ A logger's file or a damage report often arrives after the container has been un
 the container alone would then leave its former contents usable (ADR 0076).
 """
 
-from bisect import bisect_left
 from collections.abc import Iterator
-from itertools import islice
-from typing import NamedTuple
 
 from chain.errors import Rejected
 from ledger.schema.goods import ITEM, NEVER, PACKED_ITEMS, ItemEntry
 from ledger.schema.stock import Filling
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
-from ledger.supply.contradictions import long_timeline
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
 from ledger.supply.holdings import free_at
 from ledger.supply.late.fillings import fillings_of, lots_at
 from ledger.supply.late.relocating import ITEM_COST, alert_about_lots, holder_of, overtaken
+from ledger.supply.quality.reports import Stay, placements
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import LATE_MS, READS_MAX, Timeline
-
-
-class Stay(NamedTuple):
-    """The item `goods` was in a container from `since_ms`, or earlier, until `until_ms`. If `goods`
-    is a lot, `member` unpacked an `amount` of it, in millionths, at that time."""
-
-    goods: str
-    since_ms: int
-    until_ms: int
-    amount: int = 0
-    member: str = ""
+from ledger.supply.timeline import LATE_MS, READS_MAX, long_timeline
 
 
 def has_changed(context: EventContext, container: str, since_ms: int) -> bool:
@@ -41,17 +27,19 @@ def has_changed(context: EventContext, container: str, since_ms: int) -> bool:
     return max(inside.changed_ms, inside.ahead_ms) > max(since_ms, context.now_ms - LATE_MS)
 
 
-def stays_in(context: EventContext, whole: Stay, to_ms: int) -> list[Stay]:
+def stays_in(
+    context: EventContext, whole: Stay, to_ms: int, *, with_returned: bool = False
+) -> list[Stay]:
     """Returns the stay of a container, and those of the goods that have left it in the last three
     days, as far as they were inside between its start and `to_ms`. A container that has none of
     them now is omitted, because it may have been refilled. If they are too many to find, their
-    holders get `shipment.corrected`."""
+    holders get `shipment.corrected`. `with_returned` adds the items that have gone back in."""
     if not has_changed(context, whole.goods, whole.since_ms):
         return [whole]
     found = list[Stay]()
     try:
         check_budget(context)
-        for stay in _Search(context, to_ms).visit(whole):
+        for stay in _Search(context, to_ms, with_returned=with_returned).visit(whole):
             if stay.until_ms > context.now_ms - LATE_MS:
                 found.append(stay)
             check_budget(context)
@@ -62,26 +50,6 @@ def stays_in(context: EventContext, whole: Stay, to_ms: int) -> list[Stay]:
             alert_corrected(context, member, whole.goods, is_loss=False)
         found = [whole, *(it for it in found if it.goods != whole.goods)]
     return found
-
-
-def placements(timeline: Timeline, stay: Stay) -> Iterator[tuple[str, Stay]]:
-    """Yields the containers that an item was directly in during a `stay`, each with its part."""
-    item, end_ms = stay.goods, -1
-    packings = (it.at_ms for it in timeline.after(item, stay.since_ms) if it.container)
-    for at_ms in (stay.since_ms, *packings):
-        for container in timeline.locate(item, at_ms)[1][:1] if end_ms <= at_ms else ():
-            if at_ms <= stay.until_ms:
-                end_ms = left_ms(timeline, item, container, at_ms)
-                yield container, Stay(item, at_ms, min(end_ms, stay.until_ms))
-
-
-def left_ms(timeline: Timeline, item: str, container: str, since_ms: int) -> int:
-    """Returns when `item` first left `container` after `since_ms`, or `NEVER`."""
-    emptyings = timeline.emptyings(container)
-    first = bisect_left(emptyings, (since_ms + 1,))
-    moves = (it for it in timeline.after(item, since_ms) if not it.stays_in(container))
-    exits = (*islice(moves, 1), *timeline.openings(item, since_ms), *emptyings[first : first + 1])
-    return min((it.at_ms for it in exits), default=NEVER)
 
 
 def check_budget(context: EventContext) -> None:
@@ -95,7 +63,8 @@ def check_budget(context: EventContext) -> None:
 class _Search:
     """Follows goods out of the containers that they had entered by `to_ms`."""
 
-    def __init__(self, context: EventContext, to_ms: int) -> None:
+    def __init__(self, context: EventContext, to_ms: int, *, with_returned: bool) -> None:
+        self._with_returned = with_returned
         self._context = context
         self._to_ms = to_ms
         self._timeline = long_timeline(context.state)  # A logger's events can fill a history.
@@ -123,7 +92,8 @@ class _Search:
                 context.state.meter.spend(ITEM_COST)
                 yield each
         for each in inner:
-            if each.goods not in kept or has_changed(context, each.goods, each.since_ms):
+            has_left = each.goods not in kept or (self._with_returned and each.until_ms < NEVER)
+            if has_left or has_changed(context, each.goods, each.since_ms):
                 context.state.meter.spend(ITEM_COST)
                 until_ms = min(stay.until_ms, each.until_ms)
                 yield from self.visit(each._replace(until_ms=until_ms), levels - 1)

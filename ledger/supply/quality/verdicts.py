@@ -22,13 +22,11 @@ from ledger.schema.goods import (
     EVENT,
     HELD_BY_CUSTODIAN,
     HELD_BY_EVENT,
-    HELD_BY_LATE_REPORT,
     HELD_BY_WRITE_OFF,
     HOLDING,
     LOT,
     NEVER,
     Content,
-    EventEntry,
 )
 from ledger.schema.quality import QUARANTINE
 from ledger.schema.stock import (
@@ -45,8 +43,7 @@ from ledger.schema.stock import (
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.cards import balance_at, credit, held_surplus, past_stock
-from ledger.supply.contradictions import long_timeline
-from ledger.supply.custody import Custody, custody_of, has_quarantined, item_of, lot_of
+from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
 from ledger.supply.debts import pledge
 from ledger.supply.departures import forget_report, report_key
 from ledger.supply.events.delivering import (
@@ -56,7 +53,7 @@ from ledger.supply.events.delivering import (
     receivers_since,
 )
 from ledger.supply.events.event_context import EventContext, alert_corrected
-from ledger.supply.events.steps import IN_STOCK, is_export, rule_of
+from ledger.supply.events.steps import is_export, rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import (
     ended,
@@ -76,11 +73,12 @@ from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.quality.cold_chain import is_outside_for_lots
 from ledger.supply.quality.conditions import adverse_term, is_release
 from ledger.supply.quality.holds import lift_hold, place_hold
-from ledger.supply.quality.onsets import CLOCK_ERROR_MS, precedes_quarantine
+from ledger.supply.quality.onsets import precedes_quarantine
 from ledger.supply.quality.quarantines import impose, withdraw
+from ledger.supply.quality.reports import answered_ms
 from ledger.supply.quality.roles import classes_in, may_hold
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import HANDED_OVER, LATE_MS, Timeline, events_of, time_of
+from ledger.supply.timeline import HANDED_OVER, LATE_MS, Timeline, events_of, long_timeline, time_of
 
 _SIGHTINGS: Final = ("observe", "receive", "accept")
 Leaving = dict[str, tuple[int, int | None]]
@@ -616,7 +614,8 @@ def _apply(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:
         found = custody_of(context.state, item)
         if found is None or found.status != status:
             continue
-        if item in passed:
+        around = context.timeline.locate(item, context.at_ms)[1] if passed else ()
+        if any(it in passed for it in (item, *around)):
             continue  # The item has come back since this event.
         is_held = found.entry.holds & bit == bit if holds else bool(found.entry.holds & bit)
         if is_held == holds or not may_hold(context.state, found.outer, context.organization):
@@ -631,19 +630,7 @@ def _apply(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:
         if is_held:
             lift_hold(context.state, item, bit)
         elif lots or not _yield_to_release(context, item):
-            is_late = not lots and _was_shipped_since(context, found)
-            place_hold(context.state, item, HELD_BY_LATE_REPORT if is_late else bit)
-
-
-def _was_shipped_since(context: EventContext, found: Custody) -> bool:
-    """Returns True if the event saw an item before its member sent that on its present way."""
-    shipping = None if found.shipment is None else EVENT.get(context.state, found.shipment)
-    is_own = found.custodian == context.organization and context.rule.effect in _SIGHTINGS
-    if not (is_own and shipping and context.at_ms < time_of(shipping)):
-        return False
-    # If a clock is wrong, an earlier holder could date a release after this report.
-    last, _ = context.timeline.locate(found.item, context.at_ms)
-    return last is not None and last.holder == context.organization
+            place_hold(context.state, item, bit)
 
 
 def _yield_to_release(context: EventContext, item: str) -> bool:
@@ -672,13 +659,6 @@ def first_release_ms(context: EventContext, item: str, since_ms: int) -> int:
     return min(
         (time_of(it) for it in own if is_release(it) and dated(it) > since_ms), default=NEVER
     )
-
-
-def answered_ms(release: EventEntry) -> int:
-    """Returns the time before which a problem must have been found for `release` to answer it."""
-    # Routine scans mark goods as sellable too, and may follow a report only because clocks differ.
-    is_routine = rule_of(release).effect != "observe" or release.step in IN_STOCK
-    return time_of(release) - (CLOCK_ERROR_MS if is_routine else 0)
 
 
 def has_later_problem(context: EventContext, item: str) -> bool:

@@ -67,7 +67,7 @@ from ledger.supply.cards import (
     doubted_ms,
     last_surplus,
 )
-from ledger.supply.contradictions import long_timeline, members_at_odds
+from ledger.supply.contradictions import members_at_odds
 from ledger.supply.custody import custody_of, lot_for
 from ledger.supply.departures import Reach, Search
 from ledger.supply.events.receiving import shipping_of
@@ -105,7 +105,7 @@ from ledger.supply.queries.recalled import (
     indexed,
     listed,
 )
-from ledger.supply.timeline import Timeline
+from ledger.supply.timeline import Timeline, long_timeline
 from ledger.supply.usage import measures
 
 ENTRIES_READ_MAX: Final = 16_000

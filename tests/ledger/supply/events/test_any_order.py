@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from chain.types import HOUR_MS
 from ledger.state import decoded
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.timeline import Timeline
@@ -500,12 +501,23 @@ def test_generated_histories_with_quirks(quirk: str, seed: int, listing: float) 
     check(world.lines, random.sample(range(len(world.lines)), len(world.lines)), world.given)
 
 
-@pytest.mark.parametrize("seed", range(examples(5)))
+@pytest.mark.parametrize("seed", sorted({*range(examples(10)), 160, 810}))
 def test_generated_histories_with_damage(seed: int) -> None:
     """With more examples, some fail. That measures the limits in docs/late-event-limits.md."""
     random = Random(seed)
     lines = World(random, 12, quirks=["damaged"]).lines
     check(lines, random.sample(range(len(lines)), len(lines)))
+
+
+@pytest.mark.parametrize("seed", range(examples(25)))
+def test_holds_match_reality_while_damaged_goods_move(seed: int) -> None:
+    random = Random(seed)
+    world = World(random, 14, quirks=["held"])
+    gateways = Gateways(world.lines, age_ms=HOUR_MS)
+    gateways.deliver(random.sample(range(len(world.lines)), len(world.lines)))
+    for name in PACKS:
+        (_, _, status, _, is_held, _), _ = gateways.result(name)
+        assert is_held == (status == "active" and world.is_held(name)), (name, world.lines)
 
 
 HISTORIES = {

@@ -2,7 +2,7 @@
 events concern the same goods. An event is a line such as "M shipping K H"."""
 
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from random import Random
 from typing import Any
 
@@ -31,6 +31,7 @@ class World:
     - `split`: a pack comes back without the tote in which it was sold or dispensed
     - `slow`: a delivery is still on its way while other goods move
     - `damaged`: a member reports damage, and then releases, destroys or returns the goods
+    - `held`: damaged goods are unpacked, repacked and returned until their reporter releases them
     """
 
     def __init__(
@@ -48,15 +49,23 @@ class World:
         self._retired: set[str] = set()
         self._on_ward: set[str] = set()
         self._used: set[str] = set()
+        self._reporters: dict[str, set[str]] = {it: set() for it in ITEMS}
         self.given: dict[str, set[int]] = {it: set() for it in ITEMS}
         """The lines in which each item went to a patient or an outside customer."""
         self.shipped: dict[int, dict[str, str]] = {}
         """The items that each line shipped or dispensed, with the tote around each, or ""."""
         for item, tote in [("a", "K"), ("b", "K"), ("K", "P")][: random.randint(1, 3)]:
             self._pack(item, tote)
-        steps = [self._ship, self._pack, self._empty, self._dispense, self._sell, self._destroy]
-        steps += [self._void, self._observe, self._damage]
-        weights = (8, 4, 2, 5, 2, 0.3, 2, 2, 8 * ("damaged" in quirks))
+        steps: list[Callable[..., None]] = [
+            self._ship,
+            self._pack,
+            self._empty,
+            self._dispense,
+            self._sell,
+            self._destroy,
+        ]
+        steps += [self._void, self._observe, self._damage, self._judge]
+        weights = (8, 4, 2, 5, 2, 0.3, 2, 2, 8 * ("damaged" in quirks), 14 * ("held" in quirks))
         for _ in range(4 * length):
             item = random.choice("aabcKKLP")
             if len(self.lines) >= length:
@@ -68,11 +77,15 @@ class World:
             elif item in self._seller:
                 self._come_back(item)
             elif self._holder.get(item) and not set(PACKS).isdisjoint(self._within(item)):
-                (step,) = random.choices(steps, weights)
-                if item in self._used:  # Used goods cannot be shipped or packed.
-                    step = random.choice([self._dispense, self._empty])
-                if item not in self._retired:
-                    step(item)
+                self._try(random.choices(steps, weights)[0], item)
+
+    def _try(self, step: Callable[[str], None], item: str) -> None:
+        if item in self._used:  # Used goods cannot be shipped or packed.
+            step = self._random.choice([self._dispense, self._empty])
+        if step in (self._dispense, self._sell, self._void) and self._is_blocked(item):
+            step = self._judge
+        if item not in self._retired:
+            step(item)
 
     def _has(self, quirk: str) -> bool:
         return quirk in self._quirks and self._random.random() < 0.5
@@ -83,6 +96,18 @@ class World:
     def _within(self, item: str) -> list[str]:
         return [item, *(it for child in self._children(item) for it in self._within(child))]
 
+    def is_held(self, item: str) -> bool:
+        return bool(self._reporters[item]) or (
+            item in self._tote and self.is_held(self._tote[item])
+        )
+
+    def _is_blocked(self, item: str) -> bool:
+        return any(map(self.is_held, self._within(item)))
+
+    def _spill(self, tote: str) -> None:
+        for item in self._children(tote):
+            self._reporters[item] |= self._reporters[self._tote.pop(item)]
+
     def _listed(self, item: str) -> str:
         """Returns the words with which an event names `item`."""
         inside = self._within(item)[1:] if self._listing else []
@@ -91,7 +116,8 @@ class World:
     def _report(self, item: str, step: str, rest: str = "") -> None:
         """Reports a step of `item`, after unpacking it from the outermost tote inward."""
         if item in self._tote:
-            self._report(self._tote.pop(item), "unpacking", item)
+            self._report(tote := self._tote.pop(item), "unpacking", item)
+            self._reporters[item] |= self._reporters[tote]
         if step:
             named = item if step.endswith("packing") else self._listed(item)
             self.lines.append(f"{self._holder[item]} {step} {named} {rest}".strip())
@@ -103,7 +129,7 @@ class World:
 
     def _ship(self, item: str) -> None:
         receiver = self._random.choice([it for it in MEMBERS if it != self._holder[item]])
-        mark = " returned" if self._random.random() < 0.2 else ""
+        mark = " returned" if self._random.random() < 0.2 or self._is_blocked(item) else ""
         self._report(item, "shipping", f"{mark} {receiver}".strip())
         if self._has("slow"):
             self._holder.update(dict.fromkeys(self._within(item), ""))
@@ -121,7 +147,7 @@ class World:
         self.lines.append(f"{receiver} receiving {named}{mark}")
         if scanned:  # The receiver scans only the contents, and throws the tote away.
             self._retired.add(item)
-            self._tote = {it: tote for it, tote in self._tote.items() if tote != item}
+            self._spill(item)
         elif self._children(item) and self._random.random() < 0.2:  # It scans both.
             self.lines.append(f"{receiver} receiving {self._children(item)[0]}{mark}")
 
@@ -150,6 +176,16 @@ class World:
         else:
             self.lines.append(f"{self._holder[item]} inspecting {item} conformant")
 
+    def _judge(self, item: str) -> None:
+        member = self._holder[item]
+        held = [it for it in ITEMS if self._reporters[it] == {member} == {self._holder.get(it)}]
+        if (held := [it for it in held if it not in self._retired]) and self._random.random() < 0.7:
+            self._reporters[item := self._random.choice(held)].clear()
+            self.lines.append(f"{member} inspecting {item} conformant")
+        else:
+            self._reporters[item].add(member)
+            self.lines.append(f"{member} inspecting {item} damaged")
+
     def _pack(self, item: str, tote: str = "") -> None:
         tote, member = tote or self._random.choice(TOTES), self._holder[item]
         if self._listing and self._filler.setdefault(tote, member) != member:
@@ -171,7 +207,7 @@ class World:
     def _empty(self, item: str) -> None:
         if item in TOTES:
             self._report(item, "unpacking")
-            self._tote = {it: tote for it, tote in self._tote.items() if tote != item}
+            self._spill(item)
             if self._random.random() < 0.3:
                 self._destroy(item, "decommissioning")
 
@@ -231,11 +267,11 @@ def event_of(chain: SupplyHarness, line: str, at_ms: int) -> SupplyCapture:
 class Gateways:
     """Captures the events of a history on a new ledger, and retries those that have to wait."""
 
-    def __init__(self, lines: list[str]) -> None:
+    def __init__(self, lines: list[str], age_ms: int = 0) -> None:
         self._chain = SupplyHarness()
         assert self._chain.commission("manufacturer", *map(pack, PACKS), event_time_ms=0).ok
         self._lines = lines
-        self._start_ms = self._chain.timestamp_ms - len(lines)
+        self._start_ms = self._chain.timestamp_ms - len(lines) - age_ms
         self._events = [
             event_of(self._chain, it, at) for at, it in enumerate(lines, self._start_ms)
         ]

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from chain.types import DAY_MS, MINUTE_MS
 from ledger.schema.goods import RECENT_EVENTS_MAX, ProductRegister, SupplyCapture
+from ledger.schema.quality import QuarantineLift
 from ledger.schema.stock import DEPARTURE, DepartureEntry
 from ledger.schema.supply_fields import LotFacts, Reading
 from ledger.state import decoded
@@ -207,6 +208,11 @@ HISTORIES = [
         )
     ),
     (CASE, f"M shipping a H, {DAMAGED}", "b"),
+    (CASE, "M inspecting a damaged, M inspecting a conformant, M shipping K H, H receiving K", ""),
+    (CASE, f"{DAMAGED}, {RELEASED}, M shipping K returned H, H unpacking K", ""),
+    (CASE, f"{DAMAGED}, M packing K c, M unpacking K c, {RELEASED}", "c"),
+    (CASE, f"{DAMAGED}, M unpacking K, M inspecting b conformant", "a"),
+    (CASE, f"{DAMAGED}, M unpacking K a, M packing K a, {RELEASED}", "a"),
     (CASE, f"M unpacking K, {DAMAGED}", ""),
     (CASE, f"{DAMAGED}, M unpacking K, {RELEASED}", "ab"),
     (CASE, f"{DAMAGED}, M unpacking K a, {RELEASED}, M unpacking K", "a"),
@@ -297,10 +303,11 @@ BAGGED = "M shipping a 10 H, H receiving a 10, H packing K a 5, H inspecting K d
         (f"{FILLED}, M inspecting P damaged, {OPENED}, M inspecting a conformant", "b"),
         ("*M packing K a, M inspecting a conformant, M attaching K, M logging K warm", "a"),
         (f"{WAS_COLD}, M packing K x, M attaching P, *M packing P K, M logging P warm", ""),
-        (f"{CASE}, M measuring K warm, *{RELEASED}, {EMPTIED}", "ab"),
+        (f"{CASE}, M measuring K warm, *{RELEASED}, {EMPTIED}", ""),
         (f"{CASE}, {DAMAGED}, *{RELEASED}, {EMPTIED}, M inspecting a damaged", "a"),
-        (f"{CASE}, {DAMAGED}, *{RELEASED}, M shipping K returned H, H unpacking K", "ab"),
-        (f"{CASE}, *M unpacking K a, M shipping K H, H receiving K damaged", "ab"),
+        (f"{CASE}, {DAMAGED}, *{RELEASED}, M shipping K returned H, H unpacking K", ""),
+        (f"{CASE}, *M unpacking K a, M shipping K H, H receiving K damaged", "b"),
+        (f"{CASE}, *M unpacking K a, M shipping K H, H receiving K damaged, H packing L a", "ab"),
         (f"{CASE}, {DAMAGED}, M unpacking K a, {RELEASED} meanwhile", "a"),
         (f"{CASE}, *M unpacking K a, {DAMAGED}, {EMPTIED}, *M declaring 3", "ab"),
         (
@@ -378,6 +385,17 @@ BAGGED = "M shipping a 10 H, H receiving a 10, H packing K a 5, H inspecting K d
             "ab",
         ),
         (f"{STACKED}, *{DAMAGED}, M packing L b conformant", "a"),
+        (
+            f"{CASE}, *{DAMAGED}, M shipping K c H, H receiving K c, H unpacking K, H packing K c",
+            "ab",
+        ),
+        (
+            (
+                f"{STACKED}, M shipping P H, H receiving P, *H dispensing P K a dispensed, "
+                "H receiving P returned"
+            ),
+            "",
+        ),
         (f"{STACKED}, {DAMAGED}, *{RELEASED}, M packing L b damaged", "b"),
         (f"{STACKED}, *{DAMAGED}, *{RELEASED}, M shipping P H, H dispensing a dispensed", ""),
         (
@@ -399,6 +417,23 @@ def test_a_late_report_concerns_the_goods_of_its_time(history: str, held: str | 
     trip, lines = Trip(history.replace("*", "")), history.split(", ")
     order = sorted(range(len(lines)), key=lambda it: lines[it].count("*"))
     assert (bool(trip.play(order)), trip.held()) == (held is None, held or "")
+
+
+@pytest.mark.parametrize(
+    ("history", "lifted", "held"),
+    [
+        (f"{CASE}, {DAMAGED}, *M unpacking K a", "K", "a"),
+        (f"{CASE}, *M unpacking K a, {DAMAGED}", "K", ""),
+        (f"{CASE}, {DAMAGED}, *M storing K, {EMPTIED}", "a", "b"),
+        (f"{CASE}, {DAMAGED}, *M inspecting K damaged, {EMPTIED}", "a", "ab"),
+    ],
+)
+def test_a_person_lifts_the_known_holds_from_then_on(history: str, lifted: str, held: str) -> None:
+    trip = Trip(history.replace("*", ""))
+    late = history[: history.index("*")].count(",")
+    assert trip.play(it for it in range(len(trip.lines)) if it != late) == []
+    assert trip.submit("manufacturer-admin", QuarantineLift(ITEMS[lifted], "manufacturer")).ok
+    assert (trip.play([late]), trip.held()) == ([], held)
 
 
 def test_a_carrier_cannot_bring_back_an_inherited_hold() -> None:
@@ -439,8 +474,8 @@ def test_an_earlier_holder_cannot_lift_a_late_hold() -> None:
     assert "shipment.corrected" in trip.alerted("hospital")
 
 
-@pytest.mark.parametrize(("is_held", "code"), [(True, "supply.heavy_event"), (False, "ok")])
-def test_a_late_release_pays_for_following_held_packs(is_held: bool, code: str) -> None:
+@pytest.mark.parametrize("is_held", [True, False])
+def test_a_late_release_does_not_follow_a_case_once_for_each_pack(is_held: bool) -> None:
     trip = Trip(f"{CASE}, {DAMAGED}, M inspecting K conformant")
     packs = [pack(f"{it}", VACCINE) for it in range(60)]
     assert trip.commission("manufacturer", *packs, event_time_ms=0).ok
@@ -451,8 +486,8 @@ def test_a_late_release_pays_for_following_held_packs(is_held: bool, code: str) 
         for parent, child in ((tote, "urn:K"), *((f"{tote}-{it}", tote) for it in range(14))):
             trip.pass_time(MINUTE_MS)
             assert trip.pack("manufacturer", parent, child).ok
-    assert trip.capture("manufacturer", release).code == code
-    assert not is_held or trip.capture("manufacturer", replace(release, heavy=True)).ok
+    assert trip.capture("manufacturer", release).ok
+    assert not any(trip.custody(it).holds for it in packs)
 
 
 @pytest.mark.parametrize(
@@ -1155,11 +1190,14 @@ def test_a_late_report_holds_what_its_tote_contained(is_logged: bool, seed: int)
     )
     order = sorted(range(len(trip.lines)), key=lambda it: it == position + 1)
     assert trip.play(order) == [], trip.lines
+    # As in time order, the hold also reaches what the reporter goes on to put into those totes.
+    totes = {it[-1] for each in found if each.outermost == tote.outermost for it in each.containers}
+    is_refilled = any(f"{member} packing {it}" in line for it in totes for line in lines[position:])
     for each in found:
         now = trip.custody(each.item)
         if each.outermost == tote.outermost and now.status == "active":
             assert now.holds, (each.item, trip.lines)
-        elif now.status == "active" and not now.containers:
+        elif now.status == "active" and not now.containers and (is_logged or not is_refilled):
             assert not now.holds, (each.item, trip.lines)
 
 

@@ -11,7 +11,6 @@ from ledger.schema.goods import CONTRADICTION, ProductRegister, SupplyCapture
 from ledger.schema.quality import INQUIRY, INQUIRY_MEMBERS_MAX, RECALL
 from ledger.schema.supply_fields import LOT_NUMBER_CHARACTERS_MAX, LotFacts
 from ledger.state import decoded
-from ledger.supply.contradictions import long_timeline
 from ledger.supply.custody import custody_of
 from ledger.supply.events.wellformed import ITEM_BYTES_MAX
 from ledger.supply.naming import gtin_of, packaging_levels
@@ -26,6 +25,7 @@ from ledger.supply.queries.alerts import (
 )
 from ledger.supply.queries.given import RecordedPackings
 from ledger.supply.queries.recalled import checked_lots
+from ledger.supply.timeline import long_timeline
 from node.api.server.limits import STATE_KEY_BYTES_MAX
 from tests.ledger.harness import digest
 from tests.ledger.supply.events.stories import Ledger, parse
