@@ -483,6 +483,7 @@ class Client:
             page,
             alerts=tuple(dict.fromkeys(it for each in pages for it in each.alerts)),
             attempts=tuple(it for each in pages if not each.next_alerts for it in each.attempts),
+            current=all(each.current for each in pages),
             from_height=from_height,
             product_names=dict(it for each in pages for it in each.product_names.items()),
         )

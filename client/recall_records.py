@@ -8,7 +8,9 @@ from chain.types import HEX, Milliseconds, PrincipalId, Unsigned
 from client.endpoints import Endpoint
 from client.redacted import Redacted
 
-RecordCaution = Literal["product_unknown", "lot_unknown", "serial_unknown", "partly_indexed"]
+RecordCaution = Literal[
+    "product_unknown", "lot_unknown", "serial_unknown", "partly_indexed", "former_number"
+]
 RecordGap = Literal["behind", "predecessor", "rejected", "undecrypted", "unindexed"]
 REJECTED_MAX: Final = 1_000
 MESSAGE_ID_BYTES: Final = 8
@@ -20,7 +22,8 @@ MessageId = Annotated[
 class AffectedRecord(Redacted, frozen=True):
     """A FHIR resource that names recalled goods, itself or through a reference. `gtin`, `lot` and
     `serial` are empty if they are not stated. With `cautions`, the patient is only possibly
-    affected. `is_new` means that it was written after the organization's latest acknowledgment."""
+    affected. `is_new` means that it was written after the organization's latest acknowledgment.
+    With `former_number`, it is a Patient whose old number a dispensing of `written_ms` names."""
 
     reference: str
     gtin: str

@@ -24,7 +24,7 @@ from gateway.hl7v2.remapping import remap
 from gateway.http import app_keys
 from gateway.http.routes import ERROR_FORMATS, GATEWAY_ROUTES
 from gateway.records.sources import Remapped
-from gateway.repository.recalls.patients import recall_alerts
+from gateway.repository.recalls.patients import recall_alerts, sales_gaps
 from gateway.signin.oidc.provider import OidcSettings
 from node.api.server.dispatch import API
 from node.api.server.listener import open_port
@@ -152,6 +152,7 @@ def extension_of(gateway: Gateway) -> Extension:
             rejected=gateway.rejected_messages,
         )
         app[API].waiting_goods = gateway.supply.waiting_goods
+        app[API].sales_gaps[gateway.chain.member] = partial(sales_gaps, gateway.resources)
         app[API].is_capturing = gateway.supply.is_capturing
 
     async def reindex() -> Mapping[str, int]:

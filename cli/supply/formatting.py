@@ -26,6 +26,7 @@ _AMOUNT: Final = re.compile(
     r"(?P<whole>[0-9]{1,12})(\.(?P<part>[0-9]{1,6}))?( (?P<unit>[A-Z0-9]{1,3}))?"
 )
 _GTIN: Final = re.compile(r"(?<![0-9A-Za-z])[0-9]{14}(?![0-9A-Za-z])")
+NOT_CURRENT: Final = "this node is disconnected or catching up, so it may miss a recent recall"
 _CONCERNED: Final = ("regulator", "manufacturer", "wholesaler")
 
 
@@ -107,6 +108,8 @@ def print_named(document: dict[str, Any], text: str, names: dict[str, str]) -> N
     the names of the products in the result from `names`, which maps GTINs to names."""
     shown = [each for each in dict.fromkeys(_GTIN.findall(text)) if each in names]
     lines = [text, *(f"product {each}: {one_line(names[each])}" for each in shown)]
+    if not document.get("current", True):
+        lines.insert(1, NOT_CURRENT)
     print_document(document | {"product_names": names}, "\n".join(lines))
 
 

@@ -48,6 +48,7 @@ _CAUTIONS: Final = {
     "product_unknown": "possibly affected (no GTIN)",
     "serial_unknown": "possibly affected (serial number unknown)",
     "partly_indexed": "possibly affected (too many goods to index)",
+    "former_number": "possibly affected (dispensed under a former number)",
     "no_patient": "ask the ward",
 }
 _STEPS: Final = {

@@ -312,7 +312,9 @@ async def show(session: Session, recall: bytes) -> None:
 @member_command
 async def list_command(session: Session) -> None:
     """List all recalls."""
-    found = [to_document(each) async for each in session.api.items(endpoints.RECALLS)]
+    pages = [to_document(it) async for it in session.api.pages(endpoints.RECALLS, "after")]
+    found = [each for page in pages for each in page["items"]]
+    gaps = sorted({GAPS[each] for page in pages for each in page["gaps"]})
     text = column_table(
         [each | each["recall"] for each in found],
         "no recalls",
@@ -323,7 +325,7 @@ async def list_command(session: Session) -> None:
         state=_state,
         scope=lambda it: ", ".join(it["scope"]) + " and more" * (it["named"] > len(it["scope"])),
     )
-    await print_goods(session, {"recalls": found}, text)
+    await print_goods(session, {"recalls": found, "gaps": gaps}, text + format_gaps(gaps))
 
 
 def _state(entry: dict[str, Any]) -> str:

@@ -155,8 +155,6 @@ async def verify(session: Session, item: Scanned) -> int:
         lines.append("  the goods have a temperature range, but no temperature reading is recorded")
     if result["partly_held"]:
         lines.append("  some of this lot is on hold here; check that these goods are not among it")
-    if not result["current"]:
-        lines.append("  this node is disconnected or catching up, so it may miss a recent recall")
     await print_goods(session, result, "\n".join(lines))
     return Exit.OK if result["dispensable"] else Exit.CHECK_FAILED
 

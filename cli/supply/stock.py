@@ -12,10 +12,18 @@ import msgspec
 
 from chain.document import to_document
 from chain.types import DAY_MS
-from cli.output import column_table, format_time, one_line, print_document, table
+from cli.output import (
+    column_table,
+    format_time,
+    one_line,
+    print_document,
+    print_progress,
+    table,
+    wants_json,
+)
 from cli.session import Session, member_command
 from cli.supply.capture import capture_file, default_options
-from cli.supply.formatting import as_class, as_totals, print_goods, print_named
+from cli.supply.formatting import NOT_CURRENT, as_class, as_totals, print_goods, print_named
 from client import endpoints
 from client.models.stock import GroupStock, Notice, StockRow
 from client.models.supply import LotHolders
@@ -84,6 +92,8 @@ async def stock(session: Session, *, expiring: int | None, as_csv: bool) -> None
         ]
     text = _csv([titles, *rows]) if as_csv else table(titles, rows, empty="no such stock")
     print_document(to_document(found), text)
+    if not (found.current or wants_json()):
+        print_progress(NOT_CURRENT)  # Standard output may be CSV.
 
 
 def group_text(found: GroupStock) -> str:

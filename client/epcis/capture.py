@@ -356,10 +356,24 @@ async def capture_events(ledger: Ledger, events: Sequence[PlannedEvent]) -> Outc
             else:  # The error declaration can be recorded only once, so it waits for its event.
                 rejected = [each for each in rejected if each.id != failure.event.id]
         failure.recorded |= await _substitute(ledger, rejected, failure.code)
-        outcome.failure = failure
+        outcome.failure = await _explained(ledger, failure)
     if first.record is not None and await ledger.has_record(first.record):
         outcome.record = first.record
     return await _complete_reports(ledger, outcome)
+
+
+async def _explained(ledger: Ledger, failure: CaptureFailed) -> CaptureFailed:
+    """Returns `failure`, or the reason why its error declaration could not reverse a recording."""
+    if failure.code == _UNKNOWN_EVENT and failure.event:
+        recording = await withdrawal_of(ledger, failure.event)
+        was_tried = bool(await _recordings(ledger, failure.event, failure.code))
+        try:
+            if was_tried and not await _reverses_nothing(ledger, recording):
+                await _commit(ledger, [recording])  # If it has succeeded, this sends nothing.
+        except CaptureFailed as reason:
+            reason.event, reason.recorded = failure.event, failure.recorded
+            return reason
+    return failure
 
 
 async def capture_each(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[Outcome]:
@@ -531,14 +545,13 @@ async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str)
         await _record_packings(ledger, events, code)
     recorded = False
     for event in events:
-        parties, _ = await ledger.owners([await ledger.in_thread(event.parsed)])
-        options = await ledger.in_thread(partial(recordings, event, code, parties, ledger.now_ms()))
+        options = await _recordings(ledger, event, code)
         claims = await ledger.in_thread(partial(disputes, event, code))
         if (options or claims) and event.binding and await is_captured(ledger, [event]):
             continue
         for substitute in (*claims, *options):
-            if code == DIFFERS and await _reverses_nothing(ledger, substitute):
-                continue  # It may just be a bad copy of the binding event.
+            if code in {DIFFERS, _UNKNOWN_EVENT} and await _reverses_nothing(ledger, substitute):
+                continue  # It may just be a bad copy of its event.
             is_stand_in = substitute.binding and substitute.id != event.id
             key = await _report_key(ledger, event) if is_stand_in else None
             if await _commit_parts(ledger, structs.replace(substitute, stands_for=key)):
@@ -546,6 +559,20 @@ async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str)
                 if substitute.id == event.id:
                     break  # The remaining options stand for the same event.
     return recorded
+
+
+async def _recordings(ledger: Ledger, event: PlannedEvent, code: str) -> Sequence[PlannedEvent]:
+    parties, _ = await ledger.owners([await ledger.in_thread(event.parsed)])
+    return await ledger.in_thread(partial(recordings, event, code, parties, ledger.now_ms()))
+
+
+async def withdrawal_of(ledger: Ledger, declaration: PlannedEvent) -> PlannedEvent:
+    """Returns the recording that withdraws the recorded event of an error `declaration`. If another
+    event had taken its ID, that event was recorded under a derived one."""
+    for derived in (await _recordings(ledger, declaration, DIFFERS))[1:]:
+        if not await _reverses_nothing(ledger, derived):
+            return derived
+    return structs.replace(declaration, binding=False)
 
 
 async def _reverses_nothing(ledger: Ledger, recording: PlannedEvent) -> bool:

@@ -11,7 +11,7 @@ from ledger.schema.supply_fields import Gtin, ProductName
 
 T = TypeVar("T")
 HexBytes = Annotated[bytes, Meta(extra=HEX)]
-EventGaps = tuple[Literal["behind", "inherited"], ...]
+EventGaps = tuple[Literal["behind", "inherited", "rejected"], ...]
 
 
 class Page(Record, Generic[T], frozen=True):
@@ -28,9 +28,10 @@ class GoodsPage(Page[T], Generic[T], frozen=True):
 
 
 class RecallPage(GoodsPage[T], Generic[T], frozen=True):
-    """One page of a recall's patients or customers. `gaps` has `behind` if some may be missing,
+    """One page of recalls, patients or customers. `gaps` has `behind` if some may be missing,
     because this node may lack blocks or still has queued capture jobs of the organization. It has
-    `inherited` if a former member that the organization took over may have dispensed the goods."""
+    `inherited` if a former member that the organization took over may have dispensed the goods.
+    A list of customers has `rejected` if the gateway has dropped a blocked caller's events."""
 
     gaps: EventGaps = ()
 
@@ -40,6 +41,13 @@ class AboutGoods(Record, frozen=True, kw_only=True):
     GTIN in the response, except for products that have no name."""
 
     product_names: dict[Gtin, ProductName] = field(default_factory=dict)
+
+
+class GoodsReport(AboutGoods, frozen=True, kw_only=True):
+    """A response about the present state of goods. The node sets `current` to false while it is
+    disconnected or catching up, and so could miss a recall."""
+
+    current: bool = True
 
 
 class Listed(Record, Generic[T], frozen=True):

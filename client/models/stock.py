@@ -4,6 +4,7 @@ from typing import Final
 
 from chain.codec import Record
 from chain.types import Height, MemberId, Milliseconds, Unsigned
+from client.models.paging import GoodsReport
 from ledger.schema.stock import NoticeKind
 from ledger.schema.supply_fields import Gtin, Hold, ItemClass, Unit
 
@@ -82,7 +83,7 @@ class Notice(Record, frozen=True):
     text: str
 
 
-class StockList(Record, frozen=True):
+class StockList(GoodsReport, frozen=True):
     """An organization's stock at `at_ms`, by product and by group of interchangeable products."""
 
     organization: MemberId
@@ -91,7 +92,7 @@ class StockList(Record, frozen=True):
     height: Height
 
 
-class GroupStock(Record, frozen=True):
+class GroupStock(GoodsReport, frozen=True):
     """All members' stock of the interchangeable `products` at the time `at_ms`, with its lots and a
     forecast of how long it lasts, and the notices about those products."""
 

@@ -6,7 +6,7 @@ from msgspec import Meta
 
 from chain.codec import Record
 from chain.types import Hash, Height, MemberId, Milliseconds, PrincipalId, TransactionId, Unsigned
-from client.models.paging import AboutGoods, EventGaps
+from client.models.paging import AboutGoods, EventGaps, GoodsReport
 from ledger.schema.goods import (
     Amendment,
     Content,
@@ -117,7 +117,7 @@ class HoldReason(Record, frozen=True):
     source: ItemClass | None
 
 
-class ItemDetails(AboutGoods, frozen=True):
+class ItemDetails(GoodsReport, frozen=True):
     """The status and custody of an item after block `height`.
 
     `uses` counts the times that part of its contents, such as one dose, was given to a patient.
@@ -176,7 +176,7 @@ class NextStep(Record, frozen=True):
     message: str
 
 
-class Verdict(AboutGoods, frozen=True):
+class Verdict(GoodsReport, frozen=True):
     """Whether the caller's organization may dispense `item`, as of block `height`.
 
     The item is `dispensable` if there are no `findings`. `reasons` explains any holds on its use,
@@ -202,14 +202,13 @@ class Verdict(AboutGoods, frozen=True):
     lot: str | None
     expires_ms: Milliseconds | None
     height: Height
-    current: bool
     unmeasured: bool
     partly_held: bool
     amendment: Amendment | None
     vouched_by: tuple[MemberId, ...]
 
 
-class ItemTrace(AboutGoods, frozen=True):
+class ItemTrace(GoodsReport, frozen=True):
     """The history of an item or lot. Each step in `trace` names a transaction, whose receipt is at
     /v1/receipts/{id}.
 
@@ -246,7 +245,7 @@ class Holder(Record, frozen=True):
     unverified: Amount | None
 
 
-class LotHolders(AboutGoods, frozen=True):
+class LotHolders(GoodsReport, frozen=True):
     """The organizations that have goods of the lot or product `id`, with quantities by expiry.
 
     `lot` is the ledger entry for `id`. It is null for a product whose goods all have lot numbers.
@@ -316,7 +315,7 @@ class DerivedLot(Record, frozen=True):
     quantity: Totals
 
 
-class DerivedLots(AboutGoods, frozen=True):
+class DerivedLots(GoodsReport, frozen=True):
     """The lots (`outcomes`) that were made from the lot or product `id`, or that were packed inside
     it. `cut` is true if the list is truncated. `quantity` is how much of `id` itself was registered
     on the ledger, not counting lots of cases that only package other products."""
@@ -425,7 +424,7 @@ class WaitingEvent(Record, frozen=True):
     until_ms: Milliseconds | None
 
 
-class SupplyAlerts(AboutGoods, frozen=True):
+class SupplyAlerts(GoodsReport, frozen=True):
     """An organization's open `alerts`, and all members' rejected supply chain transactions
     (`attempts`) since block `from_height`, oldest first. `next` is the `from_height` of the next
     page, or null on the last one.

@@ -1,6 +1,7 @@
 """Recall routes that need the organization's private keys, which only the gateway has."""
 
 import logging
+from functools import partial
 from typing import Annotated, Final
 
 from aiohttp import web
@@ -89,6 +90,17 @@ def _check_treats(call: Call) -> None:
         raise Problem(403, "service.wrong_purpose", cause)
 
 
+async def _tags(call: Call, numbers: list[int]) -> dict[int, tuple[bytes, str]]:
+    """Returns the patient tag and ID of each readable event among `numbers`."""
+    events = call.request.app[SUPPLY].events
+    return {
+        it.number: (it.entry.tag, str(it.event.get("eventID")))
+        for start in range(0, len(numbers), DISPENSINGS_MAX)
+        for it in await events.open(numbers[start : start + DISPENSINGS_MAX])
+        if it.entry.tag
+    }
+
+
 # The response identifies patients, so the supply chain query scope is not enough.
 @RECALL_ROUTES.route(
     "POST /v1/recalls/{id}/patients",
@@ -117,11 +129,8 @@ async def find_recall_patients(call: Call) -> web.Response:
     )
     page = await dispensings_of(call, member := call.request.app[CHAIN].member)
     gaps = await read_state(call, lambda state: inherited_gaps(state, call.arguments["id"], member))
-    opened = await call.request.app[SUPPLY].events.open([each.number for each in page.items])
     keys = tag_keys(call.request.app[CHAIN].wallet)
-    tags = {
-        it.number: (it.entry.tag, str(it.event.get("eventID"))) for it in opened if it.entry.tag
-    }
+    tags = await _tags(call, [each.number for each in page.items])
     found = await call.backend.in_thread(lambda: patients_of(keys, tags, names))
     _LOG.info(
         "%s checked %d patient IDs against recall %s",
@@ -160,6 +169,7 @@ async def find_recall_records(call: Call) -> AffectedPatients:
         Context(app[RESOURCES], treating_caller(call)),
         recall,
         app[SUPPLY].products.key,
+        partial(_tags, call),
         call.arguments["limit"],
         call.arguments["after"] or "",
     )

@@ -34,6 +34,8 @@ _HALF: Final = VALUE_BYTES // 2
 """A mark has the start of a term's hash, followed by the start of its message's hash."""
 _DISMISSED: Final = bytes(_HALF)
 """Replaces the term in a mark that takes its message off the list."""
+DROPPED_JOB: Final = ("epcis", "dropped")
+"""The term of the EPCIS jobs of blocked callers, which may also have had sales."""
 Terms = Collection[tuple[str, str]]
 
 

@@ -14,7 +14,7 @@ from ledger.ids import derived_categories, organization_owner
 from ledger.request import Request
 from ledger.schema.identity import PRINCIPAL, PrincipalEntry
 from ledger.schema.person import LINKS_MAX, PATIENT_LINKS, LinkKind, PatientLink, PatientLinksEntry
-from ledger.state import EntryReader
+from ledger.state import EntryReader, StateReader
 
 _UNLINKED: Final = PatientLinksEntry((), 0)
 _MERGES: Final[tuple[LinkKind, ...]] = ("replaced-by", "replaces")
@@ -166,6 +166,13 @@ def person_of(state: EntryReader, patient: bytes) -> Person:
     join = person.join(patient)
     cards = person.merged(patient if join is None else join.other)
     return replace(person, ids=tuple(dict.fromkeys((*cards, *sorted(found)))))
+
+
+def replaced_ids(state: StateReader) -> Iterator[bytes]:
+    """Yields the ids that merges have retired. It reads all links, so no rule may call it."""
+    for patient, entry in PATIENT_LINKS.scan(state):
+        if any(each.kind == "replaced-by" for each in entry.links):
+            yield patient
 
 
 def add_link(request: Request, patient: bytes, link: PatientLink) -> None:

@@ -127,7 +127,8 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "supply.declaration_differs": Explanation(
             "The error declaration does not match the event that it reverses.",
-            "Send a copy of the event with only the `errorDeclaration` field added.",
+            "Send a copy of the event with only the `errorDeclaration` field added. If it named a "
+            "patient, name the same patient, even if that was the error.",
         ),
         "supply.declared_already": Explanation(
             "The event has already been reversed, or is itself an error declaration.",
@@ -316,6 +317,11 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 "its type cannot be reversed."
             ),
             "Reverse the later events first, or capture a new event that corrects it.",
+        ),
+        "supply.only_a_part": Explanation(
+            "The event is one part of a large event, and the other parts may depend on it.",
+            "Declare the whole event an error, as you sent it. If only some of its parts were "
+            "captured, send the declaration to your gateway with `proceed`.",
         ),
         "supply.overtaken": Explanation(
             (

@@ -27,6 +27,7 @@ from client.epcis.capture import (
     postpone,
     read_document,
     withdraw_packings,
+    withdrawal_of,
 )
 from client.epcis.document import EVENTS_MAX
 from client.epcis.faults import Fault, InvalidDocument
@@ -65,7 +66,7 @@ from gateway.epcis.service.waiting import (
     may_be_awaited,
 )
 from gateway.index.cleared_recalls import MATCH_ANY
-from gateway.index.rejected_messages import Note, RejectedMessages
+from gateway.index.rejected_messages import DROPPED_JOB, Note, RejectedMessages
 from ledger import queries
 from ledger.schema.goods import EVENT_COUNT
 from ledger.state import decoded
@@ -396,8 +397,12 @@ class Captures:
             if progress.is_tried and not batch.is_waiting:
                 return
             try:
+                is_unrecorded = batch.concerns_recalls and not batch.is_waiting
+                if is_unrecorded:
+                    await self._check_may_send()
                 if self._is_blocked(batch):
-                    await self._warn_recalls(batch)
+                    if is_unrecorded:
+                        await self._warn_recalls(progress.job)
                     error = _BLOCKED
                 elif batch.is_waiting and not await self._is_due(batch):
                     return
@@ -414,13 +419,16 @@ class Captures:
                 self.waiting.discard(batch)
                 progress.job = progress.job.with_error(error)
 
-    async def _warn_recalls(self, batch: Batch) -> None:
-        """Makes all recalls list the job of a blocked caller if `batch` has unrecorded doses.
-        Recording those instead would let the caller keep writing to the chain."""
-        job, has_doses = batch.progress.job, batch.doses or any(it.tags for it in batch.events)
-        if has_doses and not batch.is_waiting and await self._chain.in_thread(self._chain.may_send):
-            note = Note(job.caller.hex(), f"EPCIS job {job.id.hex()}", set(MATCH_ANY))
-            await self._rejected.add({self._rejected.hash_of(job.id): note})
+    async def _check_may_send(self) -> None:
+        """Keeps a job queued while the ledger would accept neither its events nor a warning."""
+        if not await self._chain.in_thread(self._chain.may_send):
+            raise Busy("capture.queued", "the ledger does not accept this gateway's transactions")
+
+    async def _warn_recalls(self, job: Job) -> None:
+        """Makes all recalls list the `job` of a blocked caller. Recording its events instead would
+        let the caller keep writing to the chain."""
+        note = Note(job.caller.hex(), f"EPCIS job {job.id.hex()}", {*MATCH_ANY, DROPPED_JOB})
+        await self._rejected.add({self._rejected.hash_of(job.id): note})
 
     def _is_blocked(self, batch: Batch) -> bool:
         job = batch.progress.job
@@ -603,16 +611,16 @@ class Captures:
         """Ends the wait of the events that `batch` declares to be errors. They never took effect,
         so their declarations become recordings, which reverse any recordings of the events."""
         for declaration in batch.declarations:
-            recording = replace(declaration, binding=False)
             for other in self.waiting.with_id(declaration.id):
                 event = await self._chain.in_thread(partial(declared_in, other, declaration))
                 if event is None or event in batch.events:
                     continue
                 if await is_captured(self._ledger, [event]):
                     continue
+                recording = await withdrawal_of(self._ledger, declaration)
                 batch.events = [recording if it == declaration else it for it in batch.events]
                 if (await self._attempt(batch.progress.job, [recording])).failure is None:
-                    await withdraw_packings(self._ledger, [recording])
+                    await withdraw_packings(self._ledger, [declaration])
                     await self._drop(other.progress, event)
 
     async def _drop(self, progress: Progress, event: PlannedEvent) -> None:

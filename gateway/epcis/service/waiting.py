@@ -51,6 +51,7 @@ _ITEM_BYTES: Final = 400
 _WATCH_BYTES: Final = 1_000
 _ARRIVALS: Final = ("receiving", "accepting", "unpacking", "void_shipping")
 _SENDINGS: Final = ("shipping", "void_shipping")
+_COMBINING: Final = ("pack", "transform")
 _PLACE: Final = itemgetter(0, 1)
 _Place = tuple[float, tuple[int, int], "Batch"]
 _Index = Mapping[tuple[str, str], list["Batch"]]
@@ -110,6 +111,8 @@ class Batch:
     """Whether the batch was looked at after half the grace period."""
     is_divided = False
     """Whether the events before the waiting one take effect without it."""
+    concerns_recalls = False
+    """Whether an event says that goods went to a patient or customer, or into other goods."""
     not_before_s = 0.0
     recheck_s = 0.0
 
@@ -178,6 +181,8 @@ class Batch:
             return
         if is_dose := is_given(outline) and not planned.is_intake:
             self.doses.add(planned.index)
+        if is_dose or planned.tags or planned.is_export or rule_of(outline).effect in _COMBINING:
+            self.concerns_recalls = True
         if outline.step in _ARRIVALS and is_adverse(event):
             self.damaged.update(_lots_of(event))
         identity = planned.id, planned.tags[-1:]

@@ -37,6 +37,7 @@ from gateway.fhir.search.entry import (
 from gateway.fhir.search.parameters import (
     ANY_GTIN,
     ANY_SERIAL,
+    FORMER_NUMBER,
     GOODS,
     HAS_GOODS,
     LOT_READING,
@@ -218,7 +219,12 @@ class _Extraction:
             self._take_stated({"contained": resource["contained"]})
 
     def take_special(self, resource_type: str, resource: dict[str, Value]) -> None:
-        """Collects a Binary's security context, and the values of composite parameters."""
+        """Collects a Binary's security context, a Patient's old numbers, and composite values."""
+        if resource_type == "Patient":
+            old = (it for _, it in objects_at(resource, ("identifier",)) if it.get("use") == "old")
+            numbers = {(_text(it.get("value"))[:CODE_CHARACTERS_MAX], "true") for it in old}
+            if kept := tuple(sorted(numbers)[: self.values_max]):
+                self.tokens[FORMER_NUMBER] = kept
         if resource_type == "Binary":
             self._take(
                 Parameter(SECURITY_CONTEXT, "reference", (Path((SECURITY_CONTEXT,)),)), resource

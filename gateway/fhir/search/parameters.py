@@ -34,6 +34,8 @@ WITHOUT_LOT: Final = f"{RECALLED}gtin-without-lot"
 """The name under which a GTIN is also indexed if the resource does not state the lot."""
 WITHOUT_GTIN: Final = f"{RECALLED}serial-without-gtin"
 """The name under which the code `true` is indexed for a serial number of an unknown product."""
+FORMER_NUMBER: Final = f"{RECALLED}former-number"
+"""The name under which a Patient's old numbers are indexed, each as a system of the code `true`."""
 USED_IDENTIFIER: Final = "goods$identifier"
 """The name under which the identifiers in references to drugs and devices are indexed."""
 _DEVICE_PATHS: Final = (Path(("focalDevice", "manipulated")), Path(("usedReference",)))

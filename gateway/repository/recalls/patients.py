@@ -12,6 +12,7 @@ from functools import cache, partial
 from typing import Final, NamedTuple
 
 from client.bundle import objects_at
+from client.models.paging import EventGaps
 from client.recall_records import REJECTED_MAX, AffectedPatient, AffectedPatients, AffectedRecord
 from gateway.core.index_status import IndexStatus
 from gateway.database import DatabaseProblem
@@ -23,20 +24,31 @@ from gateway.fhir.search.parameters import WITHOUT_GTIN
 from gateway.fhir.supported import DRUG_TYPES, USING_TYPES
 from gateway.index.cleared_recalls import MATCH_ANY, ClearedRecalls, Input
 from gateway.index.record_index import RecordIndex
-from gateway.index.rejected_messages import RejectedMessages, Terms, identifier_term, record_term
+from gateway.index.rejected_messages import (
+    DROPPED_JOB,
+    RejectedMessages,
+    Terms,
+    identifier_term,
+    record_term,
+)
 from gateway.records.reading import Opened
 from gateway.repository.context import Context
+from gateway.repository.recalls.former_numbers import TagsOf, former_doses
 from gateway.repository.recalls.goods import Cautions, RecalledGoods, Serials
 from gateway.repository.resources import resource_of
 from gateway.repository.search_results import open_and_index
+from gateway.repository.store import ResourceStore
 from ledger import queries
 from ledger.identity.links import person_of
 from ledger.ids import owner_of
 from ledger.schema.goods import NEVER, PRODUCT_SHARE
 from ledger.schema.quality import ACKNOWLEDGMENT
 from ledger.state import NotingState, StateReader, decoded
+from ledger.supply.naming import gtin_of
 from ledger.supply.queries.alerts import Recorded, SupplyAlertKind
 from ledger.supply.queries.given import Kits, RecordedPackings
+from ledger.supply.queries.recalled import Dispensing
+from node.backend import Busy
 
 _NOT_GIVEN: Final = frozenset({"cancelled", "declined", "entered-in-error", "not-done"})
 
@@ -70,20 +82,22 @@ async def affected_patients(
     context: Context,
     recall: bytes,
     key_of: Callable[[str], bytes | None],
+    tags_of: TagsOf,
     limit: int,
     after: str,
 ) -> AffectedPatients:
     """Returns up to `limit` patients after the page token `after`. `key_of` returns the key that
     hides a GTIN's serial numbers. Raises `Busy` while the index is incomplete."""
     await context.store.index_status.wait_until_current()
+    doses = await former_doses(context, recall, tags_of)
     people, terms = await context.in_search_thread(
-        partial(_people, context, recall, key_of, limit + 1, after)
+        partial(_people, context, recall, key_of, doses, limit + 1, after)
     )
     page, records = people[:limit], list[bytes]()
     for person in page:
         allowed = [each.record for each in person.matches if context.caller.may("rs", each.type)]
         records += [*allowed, *person.patients] if allowed else ()
-    opened = await open_and_index(context, records)
+    opened = await open_and_index(context, list(dict.fromkeys(records)))
 
     def build() -> AffectedPatients:
         with context.store.chain.snapshot() as state:
@@ -167,13 +181,28 @@ def recall_alerts(  # noqa: PLR0913 - the gateway binds all but two
     return Recorded(alert, start.recalls if start else None)
 
 
+async def sales_gaps(store: ResourceStore) -> EventGaps:
+    """Warns a recall's list of outside customers about capture jobs that were dropped."""
+    try:
+        await store.index_status.wait_until_current()
+        dropped = await store.chain.in_thread(partial(store.rejected.newest, [DROPPED_JOB], 1))
+    except Busy:  # The ledger's own sales must still be listed.
+        return ("behind",)
+    return ("rejected",) if dropped else ()
+
+
 def _rejected_ms(rejected: RejectedMessages | None, terms: Terms) -> list[int]:
     """Returns the time of the newest rejected message that has one of `terms`, if any."""
     return [it.time_ms for it in rejected.newest(terms, 1)] if rejected else []
 
 
 def _people(
-    context: Context, recall: bytes, key_of: Callable[[str], bytes | None], limit: int, after: str
+    context: Context,
+    recall: bytes,
+    key_of: Callable[[str], bytes | None],
+    doses: Mapping[bytes, Dispensing],
+    limit: int,
+    after: str,
 ) -> tuple[list[_Person], Terms]:
     store = context.store
     by_ids: defaultdict[tuple[bytes, ...], list[_Match]] = defaultdict(list)
@@ -187,6 +216,10 @@ def _people(
         for match in found:
             if queries.organization_of_owner(state, owner := owner_of(match.record)) is None:
                 by_ids[person_of(state, owner).merged(owner)].append(match)
+        for record, it in doses.items():
+            ids = person_of(state, owner := owner_of(record)).merged(owner)
+            goods, at_ms = (gtin_of(it.lot) or "", "", ""), it.event.recorded_ms
+            by_ids.setdefault(ids, [_Match(record, "Patient", goods, ("former_number",), at_ms)])
     # A page token must not reveal a patient whose records the caller may not read.
     key = store.vault.derive(b"recall pages")
     places = {hmac.digest(key, recall + ids[0], "sha256").hex(): ids for ids in by_ids}
@@ -266,6 +299,8 @@ def _row(
     records = []
     for match in (each for each in person.matches if each.record in opened):
         written_ms = opened[match.record].entry.timestamp_ms
+        if "former_number" in match.cautions:
+            written_ms = match.changed_ms
         is_new = max(written_ms, match.changed_ms) >= since_ms
         reference = f"{match.type}/{match.record.hex()}"
         records.append(AffectedRecord(reference, *match.goods, match.cautions, written_ms, is_new))

@@ -156,6 +156,9 @@ def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
 def _check(context: EventContext, entry: EventEntry) -> None:
     if entry.error is not None or entry.declares_error:
         raise Rejected("supply.declared_already", "event")
+    if entry.whole and not context.whole and entry.binding and context.rule.effect != "observe":
+        # A container's part also stands for the contents that the other parts list.
+        raise Rejected("supply.only_a_part", "event")
     if entry.tag is not None and context.action.tag is None:
         raise Rejected("supply.no_tag", "tag")
     if entry.facts != facts_of(context.action):

@@ -29,7 +29,7 @@ from ledger.schema.goods import (
 from ledger.schema.quality import RECALL, RECALL_COVERED, AcknowledgmentEntry, CoveredEntry
 from ledger.schema.supply_fields import NO_PATIENT, UNITS_MAX, Amount, Totals
 from ledger.state import StateReader, decoded
-from ledger.supply.amounts import millionths, totals_of
+from ledger.supply.amounts import amount_of, millionths, totals_of
 from ledger.supply.custody import claim_on, item_of
 from ledger.supply.events.event_context import EMPTY
 from ledger.supply.events.steps import RETURNED, is_packing, rule_of
@@ -384,8 +384,8 @@ def progress_of(state: StateReader, recall: bytes, viewer: str = "") -> Overview
         packers = [viewer] if viewer and not is_lot(lot) else []
         for member in dict.fromkeys([*_dispensers(state, lot), *packers]):
             rows = indexed(state, DISPENSING, lot, member, packings=packings.get(member))
-            if count := sum(1 for _ in listed(state, recall, DISPENSING, lot, member, rows)):
-                found.setdefault(member, _Figures()).dispensings += count
+            for number, _, it in listed(state, recall, DISPENSING, lot, member, rows):
+                found.setdefault(member, _Figures()).dispensings.add(it.whole or number)
     result = []
     for name, acknowledgment in answers.items():
         goods, has_more = claimed(state, recall, name)
@@ -397,7 +397,7 @@ def progress_of(state: StateReader, recall: bytes, viewer: str = "") -> Overview
             held, dispensed = totals_of(figures.held), totals_of(figures.dispensed)
             cut = cut or max(len(held), len(dispensed)) > UNITS_MAX
             held, dispensed = held[:UNITS_MAX], dispensed[:UNITS_MAX]
-            result.append(Progress(name, held, dispensed, figures.dispensings, acknowledgment))
+            result.append(Progress(name, held, dispensed, len(figures.dispensings), acknowledgment))
     shares = tuple(Share(place, amount) for place in sums for amount in totals_of(sums[place]))
     return Overview(tuple(result), cut, shares)
 
@@ -435,7 +435,7 @@ class _Figures:
         self.held: dict[str, int] = {}
         """The recalled goods that a member has or is to receive, in millionths of each unit."""
         self.dispensed: dict[str, int] = {}
-        self.dispensings = 0
+        self.dispensings: set[bytes | int] = set()
 
 
 def _add(sums: dict[str, int], pieces: int, amount: Amount | None) -> None:
@@ -480,12 +480,14 @@ def dispensings(
     return DispensingsPage(tuple(found), None)
 
 
-def pieces_of(state: StateReader, index: Index, row: Dispensing, items: Sequence[str]) -> int:
-    """Returns the pieces of a `row` that lists `items`. A recording counts whatever it lists, so
+def without_repeats(
+    state: StateReader, index: Index, row: Dispensing, items: Sequence[str]
+) -> Dispensing:
+    """Corrects the quantities of a `row` that lists `items`. A recording counts all it lists, so
     this omits what its event also counts in a container, or in a part from a later attempt."""
     view, member, whole = decoded(state), row.event.organization, row.event.whole
     if row.event.binding or is_pack(row.lot) or row.lot == ANY_GOODS:
-        return row.pieces
+        return row
 
     @cache
     def relevant(number: int) -> EventEntry | None:
@@ -524,17 +526,24 @@ def pieces_of(state: StateReader, index: Index, row: Dispensing, items: Sequence
         return 0 if any(it.parent != item and is_packing(it) for it in later) else number
 
     own, others = [*filter(None, [row.event.parent])], 0
+    rest = millionths(row.amount) if row.amount else 0
     for item in items:
         parts = history(item) if whole else {}
         later = (it.whole for at, it in parts.items() if it.binding or at > row.number)
         if whole in later or (not is_product(row.lot) and counted_around(item)):
             others += row.lot in {wider_class(item), lot_of_pack(view, item)}
-            others += Tally((CONTAINER.get(view, item) or EMPTY).contents).pieces.get(row.lot, 0)
+            inside = Tally((CONTAINER.get(view, item) or EMPTY).contents)
+            others += inside.pieces.get(row.lot, 0)
+            changes = (at > row.number and it.parent == item for at, it in history(item).items())
+            rest -= 0 if any(changes) else inside.amounts.get(row.lot, 0)
         else:
             own.append(item)
-    if others and not any(CONTAINER.get(view, it) for it in own):
-        return min(row.pieces, len(own))
-    return max(row.pieces - others, min(row.pieces, 1))
+    has_container = any(CONTAINER.get(view, it) for it in own)
+    if row.amount and (rest > 0 or (rest == 0 and not has_container)):
+        row = row._replace(amount=amount_of(rest, row.amount.unit))
+    if others and not has_container:
+        return row._replace(pieces=min(row.pieces, len(own)))
+    return row._replace(pieces=max(row.pieces - others, min(row.pieces, 1)))
 
 
 def _is_superseded(state: StateReader, index: Index, lot: str, captured: EventEntry) -> bool:

@@ -158,7 +158,6 @@ async def get_verdict(call: Call) -> Verdict:
     label = Scanned(
         code.identifier, code.lot or given["lot"] or None, code.expires_ms or given["expires_ms"]
     )
-    is_current = call.backend.can_commit()
     member, waiting = call.authenticated.member, call.api.waiting_goods
     # Read before the state, so that a dispensing which stops waiting is in one of the two.
     unusable = await waiting(member) if waiting else []
@@ -189,7 +188,6 @@ async def get_verdict(call: Call) -> Verdict:
             found.lot,
             found.expires_ms,
             state.header.height,
-            is_current,
             unmeasured=unmeasured,
             partly_held=is_approved_lot and has_held_goods(state, member, label.name),
             amendment=found.amendment,
@@ -396,7 +394,9 @@ async def list_shipments(call: Call) -> Page[Shipment]:
 @ROUTES.get(endpoints.RECALLS, COMMON_DATA, *paginated(16))
 async def list_recalls(call: Call) -> Page[Any]:
     """Lists all recalls by ID, including closed ones."""
-    return await read_page(call, quality.recalls, endpoints.RECALLS.item)
+    gaps = event_gaps(call, "")  # No capture job can open a recall.
+    page = await read_page(call, quality.recalls, endpoints.RECALLS.item)
+    return RecallPage(page.items, page.next, gaps=gaps)
 
 
 @ROUTES.get(endpoints.RECALL, COMMON_DATA, RECALL_ID)
@@ -461,7 +461,9 @@ async def dispensings_of(
     if after := call.arguments["after"]:
         position, lot, event = after.split(" ")
         start = recalled.DispensingCursor(int(position, 16), lot, int(event, 16))
-    gaps = event_gaps(call, member)
+    gaps: EventGaps = event_gaps(call, member)
+    if index is EXPORT and not gaps and member in call.api.sales_gaps:
+        gaps = await call.api.sales_gaps[member]()
 
     def read(state: StateSnapshot) -> RecallPage[Dispensing]:
         or_404(quality.recall(state, recall), "recall", "path.id")
@@ -481,9 +483,9 @@ def _dispensing_row(
 ) -> Dispensing | None:
     """Describes a dispensing, or returns None if other parts of its event count all its goods."""
     named = _dispensed_items(state, action_at, it)
-    pieces = recalled.pieces_of(state, index, it, named)
-    row = Dispensing(it.lot, named, pieces, it.amount, it.number, it.event, it.cautions)
-    return row if pieces or it.amount or not it.pieces else None
+    own, shown = recalled.without_repeats(state, index, it, named), named if it.pieces else ()
+    row = Dispensing(it.lot, shown, own.pieces, own.amount, it.number, it.event, it.cautions)
+    return row if own.pieces or own.amount or own == it else None
 
 
 def _dispensed_items(
@@ -494,7 +496,7 @@ def _dispensed_items(
     action that captured the event."""
     if is_pack(dispensing.lot):
         return (dispensing.lot,)
-    if not dispensing.pieces:
+    if dispensing.event.binding and not dispensing.pieces:
         return ()
     action = action_at(dispensing.event.transaction, dispensing.event.action_index)
     assert action is not None, "the action that captured an event is missing"

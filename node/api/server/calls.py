@@ -15,6 +15,7 @@ from aiohttp import web
 from chain.block import Header
 from chain.codec import Record
 from chain.document import to_document
+from client.models.paging import EventGaps
 from client.wallets.cosigning import Cosigning
 from client.wire import CONTENT_TYPE, TOKEN_PATH
 from ledger.state import StateReader
@@ -157,6 +158,8 @@ class ApiState:
     """Returns a member's goods whose dispensing or damaged arrival waits in the gateway, if any."""
     is_capturing: Callable[[str], bool] = lambda _: False
     """Returns whether the gateway may have events of a member that it has not tried to commit."""
+    sales_gaps: dict[str, Callable[[], Awaitable[EventGaps]]] = field(default_factory=dict)
+    """Tells whether sales may have been dropped, for the member whose gateway this node runs."""
     recorded_goods: dict[str, Callable[[StateReader, int], Recorded | None]] = field(
         default_factory=dict
     )

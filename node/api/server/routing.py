@@ -7,8 +7,10 @@ from functools import wraps
 from typing import Any, Final, Literal, TypeVar
 
 from aiohttp import web
+from msgspec import structs
 
 from client.endpoints import Endpoint
+from client.models.paging import GoodsReport
 from node.api.auth.access import Access
 from node.api.server.calls import JSON, MSGPACK, Call
 from node.api.server.paging import with_product_names
@@ -107,7 +109,11 @@ class Router(list[Route]):
 
             @wraps(handler)
             async def respond(call: Call) -> web.StreamResponse:
+                # Ask first, because the node may catch up after the handler has read the state.
+                is_stale = is_about_goods and not call.backend.can_commit()
                 found = await handler(call)
+                if is_stale and isinstance(found, GoodsReport):
+                    found = structs.replace(found, current=False)
                 return call.reply(
                     await with_product_names(call, found) if is_about_goods else found
                 )

@@ -26,3 +26,21 @@ def test_every_alert_is_listed_once(tmp_path: Path, capsys: pytest.CaptureFixtur
         first, *others = cli.ok("supply", "alerts", "--as", "manufacturer")["alerts"]
     assert first["kind"] == "suspect"
     assert [each["subject"] for each in others] == lots
+
+
+def test_reports_warn_while_the_node_is_cut_off(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with serve_supply_node(tmp_path) as (command_node, address), settings(tmp_path, address):
+        cli = SupplyCommands(terminal := Terminal(capsys), tmp_path, command_node)
+        cli.register()
+        (pack,), lot = cli.commission(), names.lot(PRODUCT, "L1")
+        lines = ["alerts", "stock", "stock --csv", "recall list", f"locate --group {lot}"]
+        lines += [f"{it} {goods}" for it in ("verify", "locate", "trace") for goods in (pack, lot)]
+        for command_node.is_ready in (True, False):
+            found = {
+                it: terminal.run("supply", *it.split(), "--as", "manufacturer") for it in lines
+            }
+            warned = [line for line, it in found.items() if "catching up" in it.out + it.err]
+            assert warned == ([] if command_node.is_ready else lines)
+            assert "catching up" not in found["stock --csv"].out

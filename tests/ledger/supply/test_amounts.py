@@ -18,7 +18,6 @@ COUNTS = st.integers(1, 10**15)
 ROOT: Final = Path(__file__).parents[3]
 PIECES_ALONE: Final = {
     ("ledger/supply/events/gaps.py", "_withdraw_packing"),  # It counts events, not goods.
-    ("ledger/supply/queries/recalled.py", "pieces_of"),  # Its caller lists every amount in full.
     ("ledger/supply/tallies.py", "count"),
     ("node/api/routes/supply.py", "_dispensed_items"),
     ("ledger/supply/holdings.py", "_count_unnamed"),

@@ -290,7 +290,7 @@ def test_finds_patients_of_non_binding_dispensings(
         (lot(), 1, ("refused",)),
         (PRODUCT, 1, ("refused", "lot_unknown")),
     ]
-    assert reported(chain, "hospital") == Progress("hospital", (), (), 2, None)
+    assert reported(chain, "hospital") == Progress("hospital", (), (), 1, None)
     assert chain.declare("hospital", event) == OK
     assert found(chain, "hospital") == []
 

@@ -250,17 +250,17 @@ class Recalls(RuleBasedStateMachine):
         expected, state = brute_force.answer(sheet, lots), self.chain.state
         progress, cut, _ = progress_of(state, person(name))
         assert not cut
-        patients = {
+        rows = [
             (member, each.event.tag)
             for member in SITES
             for each in dispensings(state, person(name), member, 999).dispensings
-        }
-        assert patients == expected.patients
+        ]
+        assert set(rows) == expected.patients
+        assert Counter(member for member, _ in rows) == expected.times
         assert sums(progress, "held") == expected.held
         assert sums(progress, "dispensed") == expected.dispensed
-        assert (
-            +Counter({each.organization: each.dispensings for each in progress}) == expected.times
-        )
+        events = Counter(member for member, _ in expected.patients)  # Each event has its own tag.
+        assert +Counter({each.organization: each.dispensings for each in progress}) == events
 
     @invariant()
     def open_recalls_find_all_patients(self) -> None:

@@ -11,13 +11,14 @@ import pytest
 
 from client.epcis.identifiers import parse_identifier
 from client.epcis.nesting import Nesting
+from client.epcis.parts import part_id
 from gateway.epcis.service.supply import EpcisSettings
 from ledger.schema.goods import DISPENSING, EXPORT, HOLDING
 from ledger.state import decoded
 from ledger.supply.custody import custody_of
 from ledger.supply.naming import ANY_GOODS
 from testnet.goods import events, names
-from tests.gateway.epcis.epcis_client import EpcisClient
+from tests.gateway.epcis.epcis_client import EpcisClient, encoded
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, B, Market
 
 pytestmark = pytest.mark.long
@@ -225,6 +226,9 @@ async def test_a_recall_counts_each_pack_once(market: Market, arrivals: str) -> 
         client = market.b if step in AT_HOSPITAL else market.a
         assert bool(await errors(client, *listed)) == word.endswith("!"), word
     assert await goods.recalled() == [1, len(goods.packs)]
+    url = f"{market.b.hospital.runner.url}/v1/recalls/{await market.recall(*goods.lots[:2])}"
+    progress = (await market.b.get(url)).document["progress"]
+    assert sum(it["dispensings"] for it in progress) == ("dispensing" in arrivals)
     if arrivals.startswith("0pack") and "!" not in arrivals:
         for index in (DISPENSING, EXPORT):  # Every recall would list such a part.
             assert not any(market.harness.solo.store.state.scan(index.prefix_for(ANY_GOODS)))
@@ -311,6 +315,37 @@ async def test_can_be_reversed_if_a_rejected_attempt_had_more_parts(market: Mark
     for event in (sold, sold | DECLARATION):
         assert not await errors(market.b, event)
     assert market.item(rest[0]).status == "active"
+
+
+@pytest.mark.parametrize("is_divided", [False, True])
+async def test_a_recall_counts_a_rejected_amount_once(market: Market, is_divided: bool) -> None:
+    goods = Goods(market, 1, is_divided)
+    history = await goods.history()
+    for packing in history[3:]:  # Six cases and their pallet.
+        packing["childQuantityList"] = [{"epcClass": names.link(goods.lots[0]), "quantity": 1}]
+    await market.a.captured(*history)
+    assert await errors(market.b, goods.event("dispensing"))
+    rows = await market.patients(await market.recall(goods.lots[0]), ["ann"])
+    amounts = filter(None, (it["dispensing"]["amount"] for it in rows))
+    assert sum(it["mantissa"] for it in amounts) == 7 + 2
+
+
+@pytest.mark.parametrize("is_complete", [True, False])
+async def test_can_be_reversed_only_as_a_whole(market: Market, is_complete: bool) -> None:
+    goods = Goods(market, 1, is_divided=True)
+    await market.a.captured(*await goods.history())
+    before, sold = goods.result(), goods.event("export")
+    sold["eventID"] = "urn:x:sold"
+    sold["epcList"] += [] if is_complete else ["urn:x:missing"]
+    assert bool(await errors(market.a, sold)) != is_complete
+    after = goods.result()
+    reply = await market.a.get(f"/events/{encoded(part_id(sold['eventID'], 2))}")
+    (part,) = reply.document["epcisBody"]["queryResults"]["resultsBody"]["eventList"]
+    assert names.link(goods.packs[33]) in part["epcList"]
+    assert await errors(market.a, part | DECLARATION) == ["supply.only_a_part"]
+    assert goods.result() == after != before
+    await errors(market.a, sold | DECLARATION, behaviour="proceed")
+    assert goods.result() == before
 
 
 async def test_a_recall_lists_both_patients_of_one_event_id(market: Market) -> None:

@@ -33,6 +33,7 @@ from gateway.index.search.index import Index
 from gateway.index.search.tables import CURSOR
 from gateway.repository.recalls.goods import RecalledGoods, Serials
 from gateway.repository.recalls.patients import recall_alerts
+from ledger.schema.consortium import OrganizationReinstate, OrganizationSuspend
 from ledger.schema.identity import PrincipalBlock
 from ledger.schema.quality import RECALL, RecallAcknowledge
 from ledger.schema.record import RecordRetract
@@ -50,7 +51,7 @@ from tests.gateway.following import paused
 from tests.gateway.hl7v2.feeds import ADT, MRN, merge, message, pid
 from tests.gateway.http.decision_table import Person
 from tests.gateway.http.harness import patient, transaction
-from tests.gateway.http.helpers import erase, save_wallets
+from tests.gateway.http.helpers import erase, save_wallets, vote
 from tests.ledger.supply.harness import COLD, GTIN, SupplyHarness
 from tests.support.waiting import async_until
 
@@ -457,12 +458,15 @@ async def test_finds_the_lots_in_hl7_messages_and_follows_merges(market: Market)
     assert set(merged["aliases"]) == {"1", "2", *ids}
 
 
+@pytest.mark.parametrize("lot", ["L1", "L2"], ids=["also in a record", "only in an event"])
+@pytest.mark.parametrize("known", ["1", "12"], ids=["renumbered", "merged"])
 async def test_the_command_matches_dispensings_under_former_numbers(
-    market: Market, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    market: Market, tmp_path: Path, capsys: pytest.CaptureFixture[str], lot: str, known: str
 ) -> None:
     harness, recall = market.harness, await recalled_lot(market)
-    dose = f"RXA|0|1|20230201||03^^CVX{'|' * 10}L1"
-    for data in (message("VXU^V04", 1, pid("1"), dose), merge(2, pid("2"), "1")):
+    dose = f"RXA|0|1|20230201||03^^CVX{'|' * 10}{lot}"
+    doses = (message("VXU^V04", 1, pid(it), dose) for it in known)
+    for data in (*doses, merge(2, pid("2"), "1"), merge(2, pid("5", "Bell^Bo"), "4")):
         await harness.b.gateway.intake.accept(ADT, data, parse(data))
     for at_ms, name in enumerate("13", AT_MS):
         body = document(events.dispensing(B, [PACK], at_ms))
@@ -475,6 +479,8 @@ async def test_the_command_matches_dispensings_under_former_numbers(
         result = await asyncio.to_thread(Terminal(capsys).run, *line)
     assert "1 resolved; the patients of 1 events are unknown" in result.out
     assert "before a merge" in result.out
+    assert "Anna Ames" in result.out
+    assert ("former number" in result.out) == (lot == "L2")
 
 
 async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) -> None:
@@ -1258,19 +1264,44 @@ async def test_lists_a_write_with_an_invalid_header(market: Market) -> None:
         assert len(await rejected(market, recall)) == count
 
 
-async def test_lists_the_queued_doses_of_a_blocked_caller(market: Market) -> None:
+@pytest.mark.parametrize("is_suspended", [False, True])
+async def test_lists_the_queued_events_of_a_blocked_caller(
+    market: Market, is_suspended: bool
+) -> None:
     harness, recall, jobs = market.harness, await recalled_lot(market), list[str]()
-    staff, named = harness.b.staff, {"Medlock-Patient": "Ann"}
+    staff, captures = harness.b.staff, harness.b.gateway.supply.captures
+    mixing = events.receiving(B, [PACK], AT_MS) | {"type": "TransformationEvent"}
+    mixing |= {"inputEPCList": mixing.pop("epcList"), "outputEPCList": ["urn:x:mix"]}
+    del mixing["action"], mixing["bizStep"]
     harness.b.solo.is_ready = False
-    for step, headers in ((events.receiving, {}), (events.dispensing, named)) * 2:
-        sent = document(step(B, [PACK], AT_MS + len(jobs)))
-        reply = await market.b.post("/capture", sent, headers=headers, who="clinician")
+    for event in (
+        events.receiving(B, [PACK], AT_MS),
+        events.shipping(B, [PACK], "wholesaler", AT_MS),
+        dose := events.dispensing(B, [PACK], AT_MS),
+        events.shipping(B, [PACK], "pharmacy", AT_MS),
+        events.packing(B, names.sscc(1, B), [PACK], AT_MS),
+        mixing,
+    ):
+        headers = {"Medlock-Patient": "Ann"} if event is dose else {}
+        reply = await market.b.post("/capture", document(event), headers=headers, who="clinician")
         jobs.append(f"EPCIS job {reply.document['captureID']}")
     block = PrincipalBlock(staff["clinician"].principal, blocked=True)
     await harness.submit(staff["administrator"], block)
+    if is_suspended:
+        await vote(harness, OrganizationSuspend(B))
     harness.b.solo.is_ready = True
-    await async_until(lambda: not harness.b.gateway.supply.captures.untried)
-    assert set((await rejected(market, recall)).values()) == set(jobs[1::2])
+    if is_suspended:
+        await async_until(lambda: len(captures.untried) <= len(jobs[2:]))
+        await vote(harness, OrganizationReinstate(B))
+    await async_until(lambda: not captures.untried)
+    found = await rejected(market, recall)
+    assert set(found.values()) == set(jobs[2:])
+    sales = f"{harness.b.runner.url}/v1/recalls/{recall}/dispensings?to=outside"
+    for each in found:
+        assert (await market.b.get(sales)).document["gaps"] == ["rejected"]
+        assert await dismiss(market, each) == 200
+    assert not await rejected(market, recall)
+    assert (await market.b.get(sales)).document["gaps"] == []
 
 
 async def test_a_write_stays_listed_until_its_goods_are_stored(market: Market) -> None:

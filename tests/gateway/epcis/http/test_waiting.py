@@ -414,6 +414,33 @@ async def test_recording_can_be_withdrawn_if_another_event_has_its_id(
     assert await market.patients(recall, ["Ann"]) == []
 
 
+@pytest.mark.parametrize("patients", [["Ann"], ["Ann", "Bob"], ["Bob", "Ann"]], ids=" ".join)
+async def test_a_declaration_withdraws_only_its_patients_dose(
+    market: Market, patients: list[str]
+) -> None:
+    await make(market)
+    dose = given(ONE) | {"eventID": "urn:example:dose"}
+    jobs = {it: await give(market, it, dose) for it in sorted(patients)}
+    recall = await market.recall(LOT)
+    for patient, event in (("Eve", dose), ("Ann", dose | given(TWO))):
+        found = problem(await give(market, patient, event | DECLARED))
+        assert (found["code"], found.get("recorded")) == ("supply.declaration_differs", None)
+        assert "same patient" in found["fix"]
+    for patient in patients:
+        assert {it["patient"] for it in await market.patients(recall, patients)} == set(jobs)
+        reply = await give(market, patient, dose | DECLARED)
+        assert reply.status == 201, reply.body
+        assert await errors(market, jobs.pop(patient)) == ["epcis.withdrawn"]
+    assert await market.patients(recall, patients) == []
+
+
+async def test_a_recorded_correction_does_not_hide_a_failed_withdrawal(market: Market) -> None:
+    await give(market, "Ann", given(ONE))
+    sent = given(ONE) | DECLARED, given(TWO)
+    (error,) = (await market.b.capture(*sent, **{"Medlock-Patient": "Bob"}))["errors"]
+    assert (error["code"], error["recorded"]) == ("supply.declaration_differs", True)
+
+
 async def test_reused_id_does_not_let_another_patient_overtake(market: Market) -> None:
     await make(market)
     await ship(market, ONE)

@@ -116,6 +116,7 @@ def test_no_other_event_can_join(chain: SupplyHarness, who: str, change: dict[st
     assert chain.capture("hospital", first).ok
     assert not chain.capture(who, replace(rest, **change)).ok
     assert chain.capture("hospital", rest).ok
+    assert chain.declare("hospital", replace(first, part_of=None)).code == "supply.only_a_part"
     assert chain.declare("hospital", first).ok
     last, around = Timeline(decoded(chain.state)).locate(CASE, at_ms)
     assert (last and last.status, around) == ("active", [PALLET])

@@ -1,0 +1,51 @@
+"""Finds the patients to whom recalled goods were dispensed under a number that they no longer use.
+
+Staff match patient tags against a list of current patients, which lacks those numbers.
+"""
+
+import sys
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Mapping
+
+from client.dispensing import patients_of, tag_keys
+from gateway.fhir.search.parameters import FORMER_NUMBER
+from gateway.index.record_index import RecordIndex
+from gateway.repository.context import Context
+from ledger.identity.links import replaced_ids
+from ledger.ids import owner_of
+from ledger.state import StateReader
+from ledger.supply.queries.recalled import BEGINNING, Dispensing, DispensingCursor, dispensings
+
+TagsOf = Callable[[list[int]], Awaitable[Mapping[int, tuple[bytes, str]]]]
+"""Returns the patient tag and the ID of each readable event, by its number."""
+
+
+async def former_doses(context: Context, recall: bytes, tags_of: TagsOf) -> dict[bytes, Dispensing]:
+    """Maps Patient records to their latest such dispensing. Does not check permissions."""
+    chain, given = context.store.chain, dict[int, Dispensing]()
+
+    def read() -> Mapping[str, set[bytes]]:
+        cursor: DispensingCursor | None = BEGINNING
+        with chain.snapshot() as state:
+            while cursor:
+                rows, cursor = dispensings(state, recall, chain.member, sys.maxsize, cursor)
+                given.update((it.number, it) for it in rows if it.number not in given)
+            return _holders(context.store.record_index, state) if given else {}
+
+    if not (holders := await context.in_search_thread(read)):
+        return {}
+    keys, tags = tag_keys(chain.wallet), await tags_of(list(given))
+    found = await context.in_thread(lambda: patients_of(keys, tags, list(holders)))
+    return {record: given[it] for it in sorted(found) for record in holders[found[it]]}
+
+
+def _holders(index: RecordIndex, state: StateReader) -> Mapping[str, set[bytes]]:
+    """Returns the Patient records that have each former number or ID."""
+    found = defaultdict[str, set[bytes]](set)
+    for record, entry in index.with_goods([(FORMER_NUMBER, "true")]):
+        for number, _ in entry.tokens.get(FORMER_NUMBER, ()):
+            found[number.strip()].add(record)
+    for record, entry in index.entries(index.own_of_type(replaced_ids(state), "Patient")).items():
+        for _, number in (*entry.tokens.get("identifier", ()), ("", owner_of(record).hex())):
+            found[number.strip()].add(record)
+    return found
