@@ -441,8 +441,8 @@ def suspect() -> None:
 async def report(session: Session, item: Scanned, reason: SuspectReason, note: str | None) -> None:
     """Report a suspect pack, whether or not it is on the ledger.
 
-    The pack is blocked if you are its custodian, receiver or manufacturer, or a regulator. Identify
-    goods without serial numbers by their lot.
+    The pack is blocked at once if you are its manufacturer or a regulator, and otherwise once it is
+    yours or on its way to you. Identify goods without serial numbers by their lot.
     """
     builder = session.api.builder()
     reported = builder.new_id()

@@ -32,6 +32,8 @@ dispute is a suspect report about an item that a late event took. A contradictio
 so it has the number of the period in which it was found."""
 INQUIRY_MEMBERS_MAX: Final = 12
 """Closing an inquiry must take few writes, so its goods stay filed under any further members."""
+WATCHED_MAX: Final = 16
+"""How many of a member's reported items an event looks for without naming them."""
 
 
 class RecallOpen(Record, frozen=True, tag="recall.open"):
@@ -121,8 +123,9 @@ class ExcursionDispose(Record, frozen=True, tag="excursion.dispose"):
 class SuspectReport(Record, frozen=True, tag="suspect.report"):
     """Reports an item, even an unknown one, as counterfeit, stolen or otherwise suspect.
 
-    A report by the custodian, the manufacturer or a regulator puts the item on quality hold. Goods
-    without serial numbers are identified by their lot.
+    A report by the custodian, the manufacturer or a regulator puts the item on quality hold. Any
+    other report does so once the item reaches its member. Goods without serial numbers are
+    identified by their lot.
 
     Sender: any staff except devices.
     """
@@ -306,6 +309,13 @@ class SuspicionEntry(Record, frozen=True):
     cleared_ms: Milliseconds
 
 
+class WatchedEntry(Record, frozen=True):
+    """The last `items` that a member reported as suspect without having them, and when it did."""
+
+    items: Annotated[tuple[Item, ...], Meta(max_length=WATCHED_MAX)]
+    latest_ms: Milliseconds
+
+
 class FilingEntry(Record, frozen=True):
     """The `kinds` of open inquiries about some goods, and the names under which they are filed."""
 
@@ -371,6 +381,10 @@ SUSPECT_REPORT: Final = Table(
 """The reports of each item. They stay when they are closed, so that one write closes them all."""
 SUSPECT_HOLD: Final = Table("suspect-hold/", SuspectEntry, text("item or class"))
 """The latest report that put a quality hold on an item, lot or product."""
+SUSPECT_EARLY: Final = Table("suspect-early/", SuspectEntry, terminated("member") + text("item"))
+"""The reports that place their hold once the item reaches the member."""
+SUSPECT_WATCHED: Final = Table("suspect-watched/", WatchedEntry, text("member"))
+"""The latest items of each member in `suspect-early/`."""
 SUSPICION: Final = Table("suspicion/", SuspicionEntry, text("item"))
 """The number of times each item was found to be genuine."""
 VERIFICATION: Final = Table("verification/", VerificationEntry, binary("verification"))

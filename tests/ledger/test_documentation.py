@@ -221,6 +221,7 @@ def supply_scenario(chain: SupplyHarness) -> None:
         LotAmend(lot(gtin=COLD), expires_ms + 1, "Shortage"),
         quarantine(one),
         suspect_report(one),
+        suspect_report(pack("never-made"), "early"),
         verification_request(one),
         verification_response("genuine"),
         NoticePost("shortage", f"01/{COLD}", None, expires_ms, ""),

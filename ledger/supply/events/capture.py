@@ -51,7 +51,7 @@ from ledger.supply.late import draws, handovers, refills, returns, reviewing, se
 from ledger.supply.late.arranging import Late
 from ledger.supply.late.relocating import note_corrections
 from ledger.supply.naming import subjects_at
-from ledger.supply.quality import inherited, stand_ins
+from ledger.supply.quality import inherited, stand_ins, suspects
 from ledger.supply.quality.late_reports import (
     follow_packing,
     follow_report,
@@ -135,6 +135,8 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     handovers.update_indexes(context)
     note_corrections(context)
     settling.note_contradictions(context)
+    if action.binding:
+        suspects.hold_arrivals(context)
 
 
 def _explained(context: EventContext, rejection: Rejected) -> Rejected:
@@ -223,6 +225,7 @@ def apply_event(context: EventContext) -> int | None:
         counting.count(context)
     elif context.action.binding:
         effect = context.rule.effect
+        suspects.hold_named(context)
         observing.skip_strays(context)
         noting.note_used(context)
         if effect not in _ADDING:

@@ -5,12 +5,17 @@ custodian, the named receiver, the manufacturer or a regulator places a quality 
 can block others' goods. A member from which a late event took the item counts as its custodian. The
 manufacturer closes reports (`ledger.supply.quality.verifications`).
 
+A report can overtake the events of a delivery, so any other report counts as *early*: it places its
+hold once the item reaches the reporter.
+
 Unserialized goods are reported by lot. A report by the manufacturer or a regulator puts the whole
-lot on hold. Any other report affects only the reporter's own unpacked stock.
+lot on hold. Any other report quarantines what the reporter has or receives of it.
 """
 
 from hashlib import sha256
-from typing import Final
+from typing import Final, TypeGuard
+
+from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.authority import is_regulator
@@ -18,32 +23,40 @@ from ledger.request import Request
 from ledger.schema.goods import HELD_SUSPECT, NumberEntry
 from ledger.schema.quality import (
     SUSPECT,
+    SUSPECT_EARLY,
     SUSPECT_HOLD,
     SUSPECT_REPORT,
+    SUSPECT_WATCHED,
     SUSPICION,
+    WATCHED_MAX,
     SuspectEntry,
     SuspectReport,
     SuspicionEntry,
+    WatchedEntry,
 )
 from ledger.schema.supply_fields import SuspectReason
-from ledger.state import EntryReader
+from ledger.state import EntryReader, Overlay
 from ledger.succession import acting_for
-from ledger.supply.custody import custody_of, item_of, product_of
-from ledger.supply.holdings import hold_amount
+from ledger.supply.custody import Custody, custody_of, item_of, lot_of, product_of
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.inquiries import close_inquiries, open_inquiry
 from ledger.supply.naming import is_class
 from ledger.supply.quality.classes import change_holds, own_holds
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.losses import Losses
+from ledger.supply.quality.quarantines import quarantine_stock
 from ledger.supply.quality.roles import (
     check_serial,
-    manufacturer_of_class,
     manufacturer_of_item,
     may_hold,
 )
+from ledger.supply.timeline import LATE_MS
 
 _VERDICT: Final = b"verdict on a suspect item"
 _ID_BYTES: Final = 16
+_CHECK_COST: Final = 16
+"""The work of finding and holding one item (`ledger.supply.events.metering`)."""
 
 
 def report(request: Request, action: SuspectReport) -> None:
@@ -57,20 +70,65 @@ def report(request: Request, action: SuspectReport) -> None:
     entry = _keep(
         request, action.report, organization, action.item, action.reason, action.note, taker=taker
     )
-    if is_class(action.item):
-        manufacturer = manufacturer_of_class(request.state, action.item)
-        is_known = product_of(request.state, action.item) is not None
-        if is_known and (organization == manufacturer or is_regulator(request)):
+    manufacturer = manufacturer_of_item(request.state, action.item, found.entry if found else None)
+    has_authority = organization == manufacturer or is_regulator(request)
+    if not is_class(action.item):
+        if taker or (has_authority and _exists(found)) or _has(request.state, organization, found):
             _hold(request, entry)
         else:
-            hold_amount(request, action.item, organization, held=True)
-    elif taker is not None:
+            _watch(request.state, entry)
+    elif has_authority and product_of(request.state, action.item):
         _hold(request, entry)
-    elif found is not None and found.status == "active":
-        manufacturer = manufacturer_of_item(request.state, action.item, found.entry)
-        is_ours = may_hold(request.state, found.outer, organization)
-        if is_ours or organization == manufacturer or is_regulator(request):
-            _hold(request, entry)
+    elif lot_of(request.state, action.item):  # A quarantine would make a false lot look known.
+        quarantine_stock(request, action.item, action.reason)
+
+
+def _exists(found: Custody | None) -> TypeGuard[Custody]:
+    """Returns True for a commissioned item. Even a dispensed or sold one can come back."""
+    return found is not None and found.status != "undone"
+
+
+def _has(state: EntryReader, member: str, found: Custody | None) -> bool:
+    return _exists(found) and may_hold(state, found.outer, member)
+
+
+def _watch(state: Overlay, report: SuspectEntry) -> None:
+    member = report.organization
+    known = SUSPECT_WATCHED.get(state, member) or WatchedEntry((), 0)
+    items = tuple(dict.fromkeys((report.item, *known.items)))[:WATCHED_MAX]
+    SUSPECT_WATCHED.put(state, member, entry=WatchedEntry(items, report.reported_ms))
+    SUSPECT_EARLY.put(state, member, report.item, entry=report)
+
+
+def hold_named(context: EventContext) -> None:
+    """Applies the member's early reports to the items that an event names and their containers."""
+    if SUSPECT_WATCHED.get(context.state, context.organization):
+        for found in filter(None, (custody_of(context.state, it) for it in context.named())):
+            for item in (found.item, *found.containers):
+                _hold_if_arrived(context, context.organization, item)
+
+
+def hold_arrivals(context: EventContext) -> None:
+    """Applies the recent early reports of each member to which an event may have brought goods."""
+    state, members = context.state, (context.organization, context.action.receiver)
+    for member in dict.fromkeys(filter(None, (*members, *context.corrected))):
+        watched = SUSPECT_WATCHED.get(state, member)
+        if watched is None or context.now_ms > watched.latest_ms + LATE_MS:
+            continue
+        for item in watched.items:
+            if not is_nearly_spent(state, context.action):
+                _hold_if_arrived(context, member, item)
+
+
+def _hold_if_arrived(context: EventContext, member: str, item: str) -> None:
+    state = context.state
+    assert state.meter is not None, "only events bring goods"
+    if (early := SUSPECT_EARLY.get(state, member, item)) and is_open(state, early):
+        state.meter.spend(_CHECK_COST)
+        if _has(state, member, custody_of(state, item)):
+            SUSPECT_EARLY.put(state, member, item, entry=None)
+            # The earlier holders must not be blamed for a hold that they could not see.
+            _hold(context.request, replace(early, reported_ms=context.now_ms))
 
 
 def _hold(request: Request, report: SuspectEntry) -> None:
@@ -92,15 +150,14 @@ def mark_suspect(
     reason: SuspectReason,
     taker: str | None = None,
 ) -> None:
-    """Reports `item` as suspect, and puts it on quality hold if it is a lot or is still in
-    circulation. `reporter` is the member that responded negatively to a
-    verification request, or the one whose event revealed a counterfeit. The report's id is derived
-    from `verification`, which is the id of that request or a hash that identifies that event.
-    An item that `taker` took from the reporter is held in any status, because it can come back."""
+    """Reports `item` as suspect, and puts it on quality hold if it is a lot or a known item.
+    `reporter` is the member that responded negatively to a verification request, or the one whose
+    event revealed a counterfeit. The report's id is derived from `verification`, which is the id of
+    that request or a hash that identifies that event. `taker` took the item from the reporter."""
     report = sha256(_VERDICT + verification).digest()[:_ID_BYTES]
     entry = _keep(request, report, reporter, item, reason, None, taker=taker)
     found = custody_of(request.state, item)
-    if taker or is_class(item) or (found is not None and found.status == "active"):
+    if taker or is_class(item) or _exists(found):
         _hold(request, entry)
 
 

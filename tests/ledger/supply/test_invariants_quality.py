@@ -68,6 +68,8 @@ class ModelItem:
     placed: dict[str, str] = field(default_factory=dict)
     """The item's own quarantines, as the role of each organization that placed one."""
     condemned: bool = False
+    reporters: set[str] = field(default_factory=set)
+    """The members whose suspect reports hold the item once it is shipped to them."""
 
 
 RIGHTS = ("custodian", "manufacturer", "regulator")
@@ -238,6 +240,9 @@ class Quality(RuleBasedStateMachine):
         assert result.ok != stopped
         if result.ok:
             model.receiver = receiver
+            for each in (self.items[it] for it in (name, *self.inside(name))):
+                if receiver in each.reporters:
+                    each.bits.add("suspect")
 
     @rule(data=st.data(), who=st.sampled_from(HOLDERS))
     def receive(self, data: st.DataObject, who: str) -> None:
@@ -368,6 +373,8 @@ class Quality(RuleBasedStateMachine):
         assert self.chain.submit(f"{who}-nurse", suspect_report(name, self.name())).ok
         if self.rights(who, name):
             self.items[name].bits.add("suspect")
+        else:
+            self.items[name].reporters.add(who)
 
     @precondition(lambda self: self.active())
     @rule(data=st.data(), verdict=st.sampled_from(("genuine", "unknown", "counterfeit")))
@@ -385,6 +392,7 @@ class Quality(RuleBasedStateMachine):
             assert self.chain.submit("manufacturer-admin", verification_response(verdict, asked)).ok
             if verdict == "genuine":
                 model.bits.discard("suspect")
+                model.reporters.clear()
             elif verdict == "counterfeit":
                 model.bits.add("suspect")
 

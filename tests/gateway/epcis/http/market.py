@@ -8,7 +8,7 @@ from chain.ownership import owned
 from client.writing import organization_recipient
 from ledger import queries
 from ledger.schema.goods import EVENT, ITEM, ProductRegister
-from ledger.schema.quality import RecallOpen
+from ledger.schema.quality import RecallClose, RecallOpen, SuspectReport
 from ledger.state import decoded
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import (
@@ -97,6 +97,15 @@ class Market:
         )
         await self.harness.submit(sender, action)
         return action.recall.hex()
+
+    async def lift(self, recall: str) -> None:
+        action = RecallClose(bytes.fromhex(recall), lift=True)
+        await self.harness.submit(self.harness.a.staff["administrator"], action)
+
+    async def suspect(self, member: EpcisClient, item: str) -> None:
+        sender = member.hospital.staff["service"]
+        action = SuspectReport(owned(random_bytes(16), sender.principal), item, "tampered", None)
+        await self.harness.submit(sender, action)
 
     async def patients(self, recall: str, candidates: Iterable[str], limit: int = 50) -> list[Any]:
         """Returns B's dispensings of recalled goods, matched against `candidates`."""

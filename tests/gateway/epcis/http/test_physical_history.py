@@ -33,8 +33,12 @@ Order = Callable[[list[Report]], list[Report]]
 with_grace_period = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=[""])
 
 
-async def begin(market: Market, number: int, *, is_ambiguous: bool = False) -> History:
-    history = History(number, STEPS, is_ambiguous=is_ambiguous)
+async def begin(
+    market: Market, number: int, suits: Callable[[History], object] = bool, **kinds: bool
+) -> History:
+    """Generates histories until one `suits` the test, and registers its products."""
+    while not suits(history := History(number, STEPS, **kinds)):
+        pass
     for product in history.products:
         await market.register(product)
     return history
@@ -145,11 +149,11 @@ async def test_an_honest_history_by_lot_is_never_called_counterfeit(
         assert history.reached[lot] <= listed, lot
 
 
-async def arrive(market: Market, reports: list[Report]) -> None:
+async def arrive(market: Market, reports: list[Report], *refusals: str) -> None:
     for report in reports:
         reply = await send(market, report)
-        assert reply.status in {201, 202}, (report, reply.body)
-        if reply.status == 201:
+        assert reply.status in {201, 202} or problem(reply)["code"] in refusals, report
+        if reply.status != 202:
             await market.retried()
 
 
@@ -183,6 +187,12 @@ async def check_reality(market: Market, history: History, suspects: Collection[s
         assert sure <= history.reached[lot] <= listed, lot
 
 
+async def check_honest(market: Market, history: History, suspects: Collection[str] = ()) -> None:
+    await market.pass_grace_period()
+    assert await attempts(market) == set()
+    await check_reality(market, history, suspects)
+
+
 @with_grace_period
 @pytest.mark.parametrize("order", [lagging, shuffled])
 # In history 6, a member's return arrives after the pack's sale to an outside customer.
@@ -192,9 +202,7 @@ async def test_the_order_of_arrival_does_not_matter(
 ) -> None:
     history = await begin(market, number)
     await arrive(market, order(history.reports))
-    await market.pass_grace_period()
-    assert await attempts(market) == set()
-    await check_reality(market, history)
+    await check_honest(market, history)
 
 
 @with_grace_period
@@ -203,17 +211,13 @@ async def test_the_order_of_arrival_does_not_matter(
 async def test_a_ward_can_share_compound_and_discard_its_packs(
     market: Market, number: int, order: Order
 ) -> None:
-    while True:  # In many histories, no scanned pack reaches the ward.
-        history = History(number, STEPS, has_busy_ward=True)
+    def is_busy(history: History) -> bool:  # In many histories, no scanned pack reaches the ward.
         terms = {it.event.get(key) for it in history.reports for key in ("bizStep", "disposition")}
-        if terms >= {"destroying", "partially_dispensed"}:
-            break
-    for product in history.products:
-        await market.register(product)
+        return terms >= {"destroying", "partially_dispensed"}
+
+    history = await begin(market, number, is_busy, has_busy_ward=True)
     await arrive(market, order(history.reports))
-    await market.pass_grace_period()
-    assert await attempts(market) == set()
-    await check_reality(market, history)
+    await check_honest(market, history)
 
 
 @with_grace_period
@@ -222,17 +226,30 @@ async def test_a_ward_can_share_compound_and_discard_its_packs(
 async def test_damaged_packs_are_released_or_destroyed(
     market: Market, number: int, order: Order
 ) -> None:
-    history = History(number, STEPS, has_damage=True)
-    for product in history.products:
-        await market.register(product)
-    for report in order(history.reports):
-        reply = await send(market, report)
-        # A dose that overtakes a release is refused, but leaves the stock.
-        assert reply.status < 300 or problem(reply)["code"] == "supply.quarantined", report
-        await market.retried()
-    await market.pass_grace_period()
-    assert await attempts(market) == set()
-    await check_reality(market, history)
+    history = await begin(market, number, has_damage=True)
+    # A dose that overtakes a release is refused, but leaves the stock.
+    await arrive(market, order(history.reports), "supply.quarantined")
+    await check_honest(market, history)
+
+
+@with_grace_period
+@pytest.mark.parametrize("number", range(campaign.rounds(2)))
+async def test_suspect_reports_and_a_mistaken_recall_overtake_repeated_events(
+    market: Market, number: int
+) -> None:
+    history = await begin(market, number, lambda it: HOSPITAL in map(it.place.get, it.lot_of))
+    reports = shuffled(history.reports + rng.sample(history.reports, 10))
+    start, end = sorted(rng.sample(range(len(reports) // 2), 2))
+    await arrive(market, reports[:start])
+    suspects = [it for it in history.lot_of if it in history.place]
+    for pack in suspects:
+        await market.suspect(client_of(market, history.place[pack]), pack)
+    recall = await market.recall(rng.choice(history.lots))
+    await arrive(market, reports[start:end], "supply.recalled", "supply.suspect")
+    await market.lift(recall)
+    await arrive(market, reports[end:], "supply.suspect")
+    assert not [it for it in suspects if await is_approved(market, it)]
+    await check_honest(market, history, suspects)
 
 
 @with_grace_period
@@ -268,10 +285,7 @@ async def test_a_dishonest_member_is_caught(market: Market, number: int) -> None
 async def test_a_former_holder_cannot_backdate_a_sale_unnoticed(
     market: Market, number: int
 ) -> None:
-    while not (history := History(number, STEPS)).second_sales():
-        pass
-    for product in history.products:
-        await market.register(product)
+    history = await begin(market, number, History.second_sales)
     await arrive(market, history.reports)
     for pack, sale in history.second_sales().items():
         reply = await send(market, sale)

@@ -55,11 +55,66 @@ def test_unknown_item_can_be_reported(chain: SupplyHarness) -> None:
     assert chain.ship("manufacturer", "pharmacy", FALSE) == OK
 
 
-def test_finalized_item_can_be_reported_without_a_hold(chain: SupplyHarness) -> None:
+def test_finalized_item_can_be_reported(chain: SupplyHarness) -> None:
     in_pharmacy(chain)
     chain.dispense("pharmacy", ONE)
     assert chain.submit("pharmacy-nurse", suspect_report(ONE)) == OK
     assert chain.custody(ONE).status == "dispensed"
+
+
+@pytest.mark.parametrize("sender", ["pharmacy-nurse", "manufacturer-service", "rival-admin"])
+@pytest.mark.parametrize("position", range(6))
+def test_a_report_holds_a_pack_whichever_events_it_overtakes(
+    chain: SupplyHarness, sender: str, position: int
+) -> None:
+    steps = [
+        lambda: chain.commission("manufacturer", ONE, TWO),
+        lambda: chain.pack("manufacturer", CASE, ONE, TWO),
+        lambda: chain.ship("manufacturer", "pharmacy", CASE, disposition="returned"),
+        lambda: chain.receive("pharmacy", CASE),
+        lambda: chain.ship("pharmacy", None, CASE, disposition="returned"),
+        lambda: chain.receive("pharmacy", CASE, disposition="returned"),
+    ]
+    steps.insert(position, lambda: chain.submit(sender, suspect_report(ONE)))
+    assert all(step().ok for step in steps)
+    code = chain.dispense("pharmacy", CASE).code
+    assert code == ("ok" if sender == "rival-admin" else "supply.held_inside")
+
+
+@pytest.mark.parametrize("subject", [ONE, CASE])
+@pytest.mark.parametrize("is_cleared", [False, True])
+def test_further_reports_do_not_displace_an_early_one(
+    chain: SupplyHarness, subject: str, is_cleared: bool
+) -> None:
+    chain.commission("manufacturer", ONE)
+    chain.pack("manufacturer", CASE, ONE)
+    chain.pack("manufacturer", "urn:pallet", CASE)
+    for item in (subject, *(pack(f"copy{it}") for it in range(20))):
+        assert chain.submit("pharmacy-nurse", suspect_report(item, item)) == OK
+    if is_cleared:
+        verdict = verification_request(subject), verification_response("genuine")
+        assert chain.submit("manufacturer-admin", *verdict) == OK
+    sold_to(chain, "pharmacy", "urn:pallet")
+    assert chain.dispense("pharmacy", ONE).code == ("ok" if is_cleared else "supply.suspect")
+
+
+@pytest.mark.parametrize("position", range(1, 5))
+def test_a_report_of_a_lot_covers_cases_and_late_deliveries(
+    chain: SupplyHarness, position: int
+) -> None:
+    five = quantities((lot(), 5, 0, ""))
+    steps = [
+        lambda: chain.commission("manufacturer", quantities=five),
+        lambda: chain.pack("manufacturer", CASE, quantities=five),
+        lambda: chain.ship("manufacturer", "pharmacy", CASE),
+        lambda: chain.receive("pharmacy", CASE),
+    ]
+    steps.insert(position, lambda: chain.submit("pharmacy-nurse", suspect_report(lot())))
+    assert all(step().ok for step in steps)
+    assert chain.dispense("pharmacy", quantities=five).code == "supply.quarantined"
+    assert chain.ship("pharmacy", "hospital", quantities=five, disposition="returned") == OK
+    assert chain.receive("hospital", quantities=five) == OK
+    assert chain.dispense("hospital", quantities=five).code == "supply.quarantined"
 
 
 def test_devices_cannot_report_and_ids_are_unique(chain: SupplyHarness) -> None:

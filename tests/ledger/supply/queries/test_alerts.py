@@ -161,8 +161,9 @@ def test_report_on_a_lot_alerts_every_custodian(chain: SupplyHarness) -> None:
     chain.ship("manufacturer", "hospital", quantities=ten)
     chain.receive("hospital", quantities=ten)
     chain.submit("rival-admin", suspect_report(lot()))
-    for member in ("manufacturer", "hospital", "rival"):
+    for member in ("manufacturer", "hospital"):
         assert kinds(chain, member) == ["suspect"]
+    assert kinds(chain, "rival") == ["suspect", "quarantine"]
     assert kinds(chain, "pharmacy") == []
 
 
