@@ -180,16 +180,18 @@ def save_held(state: Overlay, lot: str, location: str, log: HoldLog) -> None:
         put_holding(state, lot, location, replace(entry, held=held))
 
 
-def release_amount(request: Request, item_class: str, location: str) -> bool:
-    """Lifts the hold on the unpacked amount of a lot at `location`. Returns True if it had one."""
+def hold_amount(request: Request, item_class: str, location: str, *, held: bool) -> bool:
+    """Sets or lifts a quality hold on the unpacked amount of a lot at `location`. Returns True if
+    the amount on hold changed."""
     state = request.state
     entry = HOLDING.get(state, item_class, location)
     if entry is None or entry.amount is None:
         return False
-    log = HoldLog(state, item_class, location)
-    log.append(HoldLine(request.block.timestamp_ms, -log.held()))
-    put_holding(state, item_class, location, replace(entry, held=None))
-    return entry.held is not None
+    count, log = loose_at(state, item_class, location), HoldLog(state, item_class, location)
+    now_ms, loose = request.block.timestamp_ms, amount_of(count if held else 0, entry.amount.unit)
+    log.append(HoldLine(now_ms, count, count) if held else HoldLine(now_ms, -log.held()))
+    put_holding(state, item_class, location, replace(entry, held=loose))
+    return entry.held != loose
 
 
 def hold_written_off(

@@ -8,6 +8,8 @@ a quantity or an open vial, which it could release anyway
 """
 
 from collections.abc import Iterable, Iterator
+from functools import cached_property
+from itertools import islice
 from typing import Final
 
 from chain.types import MINUTE_MS
@@ -16,7 +18,7 @@ from ledger.request import Request
 from ledger.schema.goods import EVENT, HELD_BY_EVENT, EventEntry, SupplyCapture
 from ledger.schema.quality import EXCURSION, QUARANTINE, RECALL, SUSPECT_HOLD, SUSPICION
 from ledger.schema.stock import UNMATCHED
-from ledger.schema.supply_fields import Hold
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Hold
 from ledger.state import Overlay
 from ledger.supply.cards import balance_at, card_of
 from ledger.supply.custody import active_recalls, class_holds, item_of, origin_at
@@ -98,7 +100,7 @@ class Onsets:
             return self._is_remainder_held(name)
         if not self._may_pass or not self._follows(name, hold):
             return False
-        starts = self._starts(name, hold)
+        starts = self._starts(name, hold) or self._inherited_starts(name, hold)
         if not starts or min(starts) <= self._at_ms:
             return False
         if hold == "recalled":
@@ -168,6 +170,20 @@ class Onsets:
             found = reports.blocking(name, self._at_ms) + reports.blocking(name, self._now_ms)
             starts += [time_of(it.event) for it in found]
         return starts
+
+    def _inherited_starts(self, name: str, hold: Hold) -> list[int]:
+        """Returns when a person put the former containers of the item `name` on `hold`."""
+        state, member = self._request.state, self._request.member
+        if is_class(name) or hold not in {"suspect", "quarantined"}:
+            return []
+        around = dict.fromkeys(it.container for it in self._timeline.moves_since(name, 0))
+        held = (it for it in around if it and (entry := item_of(state, it)) and entry.holds)
+        first = islice(held, NESTED_LEVELS_MAX)  # Each quarantine costs a scan.
+        return [at_ms for it in first for at_ms in held_since(state, member, it, hold)]
+
+    @cached_property
+    def _timeline(self) -> Timeline:
+        return Timeline(self._request.state)
 
     def _recalls_follow(self, name: str) -> bool:
         state = self._request.state

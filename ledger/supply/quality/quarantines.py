@@ -38,7 +38,7 @@ from ledger.supply.custody import custody_of, item_of, product_of
 from ledger.supply.debts import pledge
 from ledger.supply.histories import next_event
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import has_goods, release_amount
+from ledger.supply.holdings import has_goods, hold_amount
 from ledger.supply.inquiries import close_inquiries, open_inquiry
 from ledger.supply.naming import is_class
 from ledger.supply.quality.classes import change_holds
@@ -90,6 +90,7 @@ def impose(request: Request, subject: str, right: Right, reason: str, note: byte
 
 def quarantine_stock(request: Request, lot: str, reason: str) -> None:
     """Quarantines all that the member has or receives of a lot, until a person lifts it."""
+    hold_amount(request, lot, request.member, held=True)
     HoldLog(request.state, lot, request.member).drop_reports()
     if QUARANTINE.get(request.state, lot, request.author) is None:
         impose(request, lot, "custodian", reason, None)
@@ -116,8 +117,8 @@ def lift(request: Request, action: QuarantineLift) -> None:
         raise Rejected("quarantine.not_permitted", "subject")
     entry = QUARANTINE.get(request.state, action.subject, organization_owner(action.organization))
     by_event = _is_held_by_event(request, action.subject, organization)
-    amount_lifted = is_class(action.subject) and release_amount(
-        request, action.subject, action.organization
+    amount_lifted = is_class(action.subject) and hold_amount(
+        request, action.subject, action.organization, held=False
     )
     lifted: tuple[Right, ...] = ()
     if entry is not None:

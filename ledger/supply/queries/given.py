@@ -158,7 +158,7 @@ class RecordedPackings:
         self._holders = cache(self._find_holders)
         self._given = cache(self._find_given)
         self._is_given = cache(self._find_is_given)
-        self._recordings = cache(partial(_recordings_of, self._state))
+        self._recordings = cache(partial(recordings_of, self._state))
         self._unexplained = cache(self._find_unexplained)
         self._is_settled = cache(self._find_is_settled)
         self._rows = cache(self._find_rows)
@@ -439,7 +439,7 @@ def _filled_by(state: StateReader, number: int) -> Iterable[str]:
     return dict.fromkeys([*names, *map(wider_class, filter(is_lot, names))])
 
 
-def _recordings_of(state: StateReader, pack: str) -> dict[int, EventEntry]:
+def recordings_of(state: StateReader, pack: str) -> dict[int, EventEntry]:
     """Returns the recordings that took `pack` for a plain pack, oldest first."""
     numbers = [0]
     while found := RECORDED_PACK.get(decoded(state), pack, numbers[-1]):

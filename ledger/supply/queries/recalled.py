@@ -59,6 +59,7 @@ from ledger.supply.queries.given import (
     lot_of_pack,
     possible_outcomes,
     reachable,
+    recordings_of,
 )
 from ledger.supply.queries.inventory import (
     IN_HAND,
@@ -561,20 +562,21 @@ def _is_superseded(state: StateReader, index: Index, lot: str, captured: EventEn
     return is_listed and captured.tag in {accepted.tag, NO_PATIENT}
 
 
-def unapplied_dispensing(
+def unapplied_use(
     state: StateReader, member: str, names: Sequence[str], action_at: ActionAt
 ) -> EventEntry | None:
-    """Returns the recording of a dispensing that `member` still has to send again, if there is one.
+    """Returns the recording of a dispensing or transformation that `member` has yet to complete.
 
     `names` are an item and its containers. A later return or packing of any of them shows that the
     goods came back. Partial dispensings and those of final requests do not count.
     """
     for name in names:
-        for number, _ in index_rows(state, DISPENSING, name, member):
-            found = event(state, number)
+        given = (event(state, it) for it, _ in index_rows(state, DISPENSING, name, member))
+        own = (it for it in recordings_of(state, name).values() if it.organization == member)
+        for found in (*given, *(it for it in own if it.kind == "transformation")):
             assert found is not None, "an indexed event is missing from the state"
             is_open = found.error is None and not is_replaced(state, found)
-            if is_open and rule_of(found).status in TO_PATIENTS:
+            if is_open and rule_of(found).status in {*TO_PATIENTS, "consumed"}:
                 action = action_at(found.transaction, found.action_index)
                 if action and action.may_wait and not _came_back(state, names, found):
                     return found

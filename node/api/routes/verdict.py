@@ -26,7 +26,7 @@ from ledger.supply.naming import is_lot
 from ledger.supply.queries import items
 from ledger.supply.queries.dry_run import dispensing_rejections
 from ledger.supply.queries.inventory import inventory_of
-from ledger.supply.queries.recalled import unapplied_dispensing
+from ledger.supply.queries.recalled import unapplied_use
 from ledger.supply.queries.summaries import ItemSummary, Reason, class_reasons, item_summary
 from ledger.supply.queries.trace import ActionAt
 
@@ -172,16 +172,20 @@ class Examiner:
         return _STEP_AFTER.get(finding.code, "check_records" if is_ours else "report")
 
     def _given_out(self, found: ItemSummary) -> Iterator[Finding]:
-        """Describes the organization's own dispensing of a pack, if it has not taken effect."""
+        """Describes the organization's own use of a pack, if it has not taken effect."""
         member, names = self.organization, (found.custody.item, *found.custody.containers)
-        message = "your site has already dispensed the pack"
         if any(name in each for each in self.waiting for name in names):
-            yield Finding("waiting", f"{message}, and that event is still waiting", member)
+            message = "your site has already dispensed the pack, and that event is still waiting"
+            yield Finding("waiting", message, member)
         elif found.custody.status == "active" and (
-            given := unapplied_dispensing(self.state, member, names, self.action_at)
+            given := unapplied_use(self.state, member, names, self.action_at)
         ):
-            message += ", but that event was only recorded: send it again, or declare it an error"
-            yield Finding("dispensed", message, member, given.recorded_ms)
+            code: FindingCode = "consumed" if given.kind == "transformation" else "dispensed"
+            message = (
+                f"your site has already {code} the pack, but that event was only recorded: "
+                "send it again, or declare it an error"
+            )
+            yield Finding(code, message, member, given.recorded_ms)
 
     def _ledger_name(self, label: Scanned) -> str | None:
         """Returns the ledger's identifier for the pack with the scanned `label`, or None if the

@@ -253,6 +253,26 @@ async def test_suspect_reports_and_a_mistaken_recall_overtake_repeated_events(
 
 
 @with_grace_period
+async def test_the_scanner_rejects_a_vial_whose_compounding_waits(market: Market) -> None:
+    def mixes_a_vial(report: Report) -> bool:
+        return bool(report.event.get("inputEPCList"))
+
+    history = await begin(market, 0, lambda it: any(map(mixes_a_vial, it.reports)))
+    mixing = next(filter(mixes_a_vial, history.reports))
+    (vial,) = (it for it in history.lot_of if names.link(it) in mixing.event["inputEPCList"])
+    await arrive(market, history.reports[: history.reports.index(mixing)])
+    missing = names.pack(history.products[0], "missing")
+    event = mixing.event | {"inputEPCList": [names.link(vial), names.link(missing)]}
+    await arrive(market, [Report(WHOLESALER, event)])
+    assert await is_approved(market, vial)
+    await arrive(market, [Report(HOSPITAL, event)])
+    assert not await is_approved(market, vial)
+    error = {"errorDeclaration": {"declarationTime": event["eventTime"]}}
+    await arrive(market, [Report(HOSPITAL, event | error)])
+    assert await is_approved(market, vial)
+
+
+@with_grace_period
 # In history 13, the receipt of a copy disputes a pack that a late event took back.
 # In history 26, a fraud is accepted because the ledger still has its pack in a delivered case.
 @pytest.mark.parametrize("number", sorted({*range(campaign.rounds(2)), 13, 26}))

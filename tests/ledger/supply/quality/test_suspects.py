@@ -1,5 +1,7 @@
 """Suspect reports, and the verifications that clear or confirm them."""
 
+from collections.abc import Callable
+
 import pytest
 
 from chain.block import OK, Result
@@ -11,6 +13,7 @@ from tests.ledger.supply.quality_harness import (
     CASE,
     PRODUCT,
     pending_verifications,
+    quarantine,
     quarantine_lift,
     sold_to,
     suspect_report,
@@ -67,7 +70,7 @@ def test_finalized_item_can_be_reported(chain: SupplyHarness) -> None:
 def test_a_report_holds_a_pack_whichever_events_it_overtakes(
     chain: SupplyHarness, sender: str, position: int
 ) -> None:
-    steps = [
+    steps: list[Callable[[], Result]] = [
         lambda: chain.commission("manufacturer", ONE, TWO),
         lambda: chain.pack("manufacturer", CASE, ONE, TWO),
         lambda: chain.ship("manufacturer", "pharmacy", CASE, disposition="returned"),
@@ -103,7 +106,7 @@ def test_a_report_of_a_lot_covers_cases_and_late_deliveries(
     chain: SupplyHarness, position: int
 ) -> None:
     five = quantities((lot(), 5, 0, ""))
-    steps = [
+    steps: list[Callable[[], Result]] = [
         lambda: chain.commission("manufacturer", quantities=five),
         lambda: chain.pack("manufacturer", CASE, quantities=five),
         lambda: chain.ship("manufacturer", "pharmacy", CASE),
@@ -115,6 +118,23 @@ def test_a_report_of_a_lot_covers_cases_and_late_deliveries(
     assert chain.ship("pharmacy", "hospital", quantities=five, disposition="returned") == OK
     assert chain.receive("hospital", quantities=five) == OK
     assert chain.dispense("hospital", quantities=five).code == "supply.quarantined"
+
+
+@pytest.mark.parametrize("code", ["supply.suspect", "supply.quarantined"])
+@pytest.mark.parametrize("subject", [CASE, "urn:pallet"])
+def test_only_an_earlier_shipping_passes_an_inherited_hold(
+    chain: SupplyHarness, code: str, subject: str
+) -> None:
+    chain.commission("manufacturer", ONE, TWO)
+    chain.pack("manufacturer", CASE, ONE, TWO)
+    chain.pack("manufacturer", "urn:pallet", CASE)
+    at_ms = chain.timestamp_ms + 1
+    hold = suspect_report(subject) if code == "supply.suspect" else quarantine(subject)
+    assert chain.submit("manufacturer-admin", hold) == OK
+    assert chain.ship("manufacturer", None, ONE, event_time_ms=at_ms).code == code
+    assert chain.ship("manufacturer", "pharmacy", ONE, event_time_ms=at_ms) == OK
+    assert chain.dispense("pharmacy", ONE).code == code
+    assert chain.ship("manufacturer", "pharmacy", TWO).code == code
 
 
 def test_devices_cannot_report_and_ids_are_unique(chain: SupplyHarness) -> None:
