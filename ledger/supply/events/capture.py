@@ -224,48 +224,52 @@ def apply_event(context: EventContext) -> int | None:
     if context.action.binding and is_count(context.action):
         counting.count(context)
     elif context.action.binding:
-        effect = context.rule.effect
-        suspects.hold_named(context)
-        observing.skip_strays(context)
-        noting.note_used(context)
-        if effect not in _ADDING:
-            measure(context)
-        stand_ins.take_over(context)
-        stand_ins.remember(context)
-        hold_unmatched(context)
-        vouching.take_container(context)
-        draws.yield_to_unpacking(context)
-        draws.yield_to_voiding(context)
-        receiving.reopen_substitutes(context)
-        wards.supply_return(context)
-        delivering.expect_export(context)
-        defer_holds(context)
-        late = Late(context)
-        late.arrange()
-        implied.imply(context)
-        inherited.free_picked(context)
-        late.add_absent()
-        if effect in _REMOVING:
-            apply_verdict(context)
-        _perform_unless_repeated(context, late)
-        attaching.update_devices(context)
-        context.skipped.clear()
-        leaving = leaving_quarantine(context)
-        context.settle()
-        hold_lots(context, leaving)
-        delivering.pass_on_holds(context)
-        if effect in _ADDING:
-            measure(context)
-        if effect not in _REMOVING:
-            apply_verdict(context)
-        follow_report(context)
-        follow_packing(context)
-        note_unpacking(context)
-        follow_products(context)
+        _apply_binding(context)
     elif context.rule.effect == "transform":
         transforming.record(context)
     finishing.index_stated(context)
     return None
+
+
+def _apply_binding(context: EventContext) -> None:
+    effect = context.rule.effect
+    suspects.hold_named(context)
+    observing.skip_strays(context)
+    noting.note_used(context)
+    if effect not in _ADDING:
+        measure(context)
+    stand_ins.take_over(context)
+    stand_ins.remember(context)
+    hold_unmatched(context)
+    vouching.take_container(context)
+    draws.yield_to_unpacking(context)
+    draws.yield_to_voiding(context)
+    receiving.reopen_substitutes(context)
+    wards.supply_return(context)
+    delivering.expect_export(context)
+    defer_holds(context)
+    late = Late(context)
+    late.arrange()
+    implied.imply(context)
+    inherited.free_picked(context)
+    late.add_absent()
+    if effect in _REMOVING:
+        apply_verdict(context)
+    _perform_unless_repeated(context, late)
+    attaching.update_devices(context)
+    context.skipped.clear()
+    leaving = leaving_quarantine(context)
+    context.settle()
+    hold_lots(context, leaving)
+    delivering.pass_on_holds(context)
+    if effect in _ADDING:
+        measure(context)
+    if effect not in _REMOVING:
+        apply_verdict(context)
+    follow_report(context)
+    follow_packing(context)
+    note_unpacking(context)
+    follow_products(context)
 
 
 def _perform_unless_repeated(context: EventContext, late: Late) -> None:
