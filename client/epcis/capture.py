@@ -245,7 +245,7 @@ async def read_document(
     ledger: Ledger, raw: bytes, options: CaptureOptions, waiting: Waiting = lambda _: ()
 ) -> tuple[PlannedEvent, ...]:
     """Returns the events of the EPCIS document `raw`, in the order of capture. Raises
-    `InvalidDocument` or `CaptureTooLarge`."""
+    `InvalidDocument`, `CaptureTooLarge` or `CaptureFailed`."""
 
     def parsed() -> tuple[Document, bool]:
         document = parse_document(raw)
@@ -306,7 +306,7 @@ async def _division(ledger: Ledger, event: Event, event_id: str, waiting: Waitin
     """Looks up the readers of `event`, and the parts of its earlier attempts."""
     readers = readers_of(event, ledger.wallet.organization or "", *await ledger.owners([event]))
     keys, captured, number = await ledger.keys(readers), dict[int, Event](), 0
-    pending = dict[int, Event]()
+    pending, applied = dict[int, Event](), list[set[Identifier]]()
     # Rejected parts leave gaps. Keeping containers whole can double the number of parts.
     gap_max = 2 * await ledger.in_thread(lambda: len(list(parts_of(event))))
     while (number := number + 1) <= max(captured, default=0) + gap_max:
@@ -317,14 +317,19 @@ async def _division(ledger: Ledger, event: Event, event_id: str, waiting: Waitin
             part = await ledger.in_thread(partial(only_event, document)) if document else None
             if part and (entry.binding or event.error_declaration):
                 captured[number] = part
+            if part and entry.binding and not entry.declares_error and items_of(part):
+                applied.append(set(items_of(part)))
         if not any(it.entry.binding for it in found):
             for each in waiting(named.event_id)[:1]:
                 pending[number] = await ledger.in_thread(each.parsed)
+    items = set(items_of(event))
+    if event.error_declaration and len({it <= items for it in applied}) > 1:
+        raise CaptureFailed(Rejected("supply.only_a_part", "eventID"))
     # Only an identical part repeats or withdraws a waiting one. The rest of an event is
     # divided anew if it was corrected, or is stuck halfway.
     known = dict(sorted((captured | pending).items()))
     listed = {it for part in known.values() for it in items_of(part)}
-    if event.error_declaration or (not captured and listed == set(items_of(event))):
+    if event.error_declaration or (not captured and listed == items):
         captured = known
     return Division({}, captured, readers)
 
@@ -467,6 +472,26 @@ async def withdraw_packings(ledger: Ledger, events: Sequence[PlannedEvent]) -> b
                 declaration = structs.replace(declaration, vouched=entry.vouched)
                 withdrawn |= await _commit_parts(ledger, declaration)
     return withdrawn
+
+
+async def withdraw_rejected_parts(
+    ledger: Ledger, events: Sequence[PlannedEvent]
+) -> tuple[PlannedEvent, ...]:
+    """Lets the error declarations among `events` reverse divided events that failed halfway.
+    Withdraws the recordings of the parts that never took effect, and returns the other events."""
+    begun, rejected = set[int](), list[PlannedEvent]()
+    for each in (it for it in events if it.part_of and it.binding):
+        if (await ledger.in_thread(each.parsed)).error_declaration is not None:
+            if any(it.binding for it in await _namesakes(ledger, each)):
+                begun.add(each.index)
+            elif sum(it.id == each.id for it in events) == 1:  # Or the file has the part itself.
+                rejected.append(each)
+    rejected = [it for it in rejected if it.index in begun]
+    for each in rejected:
+        if not await _reverses_nothing(ledger, recording := await withdrawal_of(ledger, each)):
+            await _commit(ledger, [recording])
+    await withdraw_packings(ledger, rejected)
+    return tuple(it for it in events if it not in rejected)
 
 
 async def is_captured(ledger: Ledger, events: Sequence[PlannedEvent]) -> bool:

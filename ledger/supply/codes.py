@@ -321,7 +321,7 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "supply.only_a_part": Explanation(
             "The event is one part of a large event, and the other parts may depend on it.",
             "Declare the whole event an error, as you sent it. If only some of its parts were "
-            "captured, send the declaration to your gateway with `proceed`.",
+            "captured, use `medlock supply capture`, or `proceed` at your gateway.",
         ),
         "supply.overtaken": Explanation(
             (

@@ -1,8 +1,11 @@
 """An event that is divided into parts has the same result as one that is not."""
 
+import asyncio
+import json
 from collections import Counter
 from dataclasses import dataclass
 from itertools import count, product
+from pathlib import Path
 from random import Random
 from typing import Any
 from urllib.parse import quote
@@ -18,8 +21,12 @@ from ledger.state import decoded
 from ledger.supply.custody import custody_of
 from ledger.supply.naming import ANY_GOODS
 from testnet.goods import events, names
+from tests.cli.member_commands import settings
+from tests.cli.terminal import Terminal
 from tests.gateway.epcis.epcis_client import EpcisClient, encoded
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, B, Market
+from tests.gateway.http.decision_table import Person
+from tests.gateway.http.helpers import save_wallets
 
 pytestmark = pytest.mark.long
 MAKER, OUTSIDER = "manufacturer", "pharmacy"
@@ -346,6 +353,43 @@ async def test_can_be_reversed_only_as_a_whole(market: Market, is_complete: bool
     assert goods.result() == after != before
     await errors(market.a, sold | DECLARATION, behaviour="proceed")
     assert goods.result() == before
+
+
+@pytest.mark.parametrize("step", ["export", "ship", "packing", "destroying", "repackaging"])
+async def test_the_command_reverses_an_event_that_failed_halfway(
+    market: Market, step: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    goods, harness = Goods(market, 0, is_divided=True), market.harness
+    await market.a.captured(*await goods.history())
+    before, event = goods.result(with_holds=False), goods.event(step)
+    event[next(it for it in event if "epc" in it.lower() and "output" not in it)] += ["urn:x:no"]
+    harness.clock.follow_real_time()
+    (folder := tmp_path / "commands").mkdir()
+    save_wallets(folder, harness, [Person("own", harness.a, harness.a.gateway.chain.wallet)])
+    for sent in (event, event | DECLARATION, event | DECLARATION):
+        (file := tmp_path / "event.json").write_text(json.dumps(events.document([sent], AT_MS)))
+        with settings(folder, harness.b.runner.url):
+            line = ("supply", "capture", str(file), "--as", "own")
+            result = await asyncio.to_thread(Terminal(capsys).run, *line)
+        assert bool(result.code) == (sent is event), result.err
+        after = goods.result(with_holds=False)
+        del after[len(goods.packs + goods.sleeves) : -len(goods.lots)]  # An empty truck stays.
+        assert (after != before) == (sent is event)
+    assert not any(harness.solo.store.state.scan(EXPORT.prefix))
+
+
+async def test_a_declaration_cannot_omit_a_part(market: Market) -> None:
+    goods = Goods(market, 1, is_divided=True)
+    goods.sleeves += [f"{it}x" for it in goods.sleeves]
+    sold = (*await goods.history(), goods.event("export") | {"eventID": "urn:x:sold"})
+    await market.a.captured(*sold)
+    before = goods.result()
+    reply = await market.a.get(f"/events/{encoded(part_id('urn:x:sold', 3))}")
+    (part,) = reply.document["epcisBody"]["queryResults"]["resultsBody"]["eventList"]
+    rest = {"epcList": [it for it in sold[-1]["epcList"] if it not in part["epcList"]]}
+    reply = await market.a.post("/events", events.document([sold[-1] | rest | DECLARATION], AT_MS))
+    assert goods.result() == before
+    assert reply.document["code"] == "supply.only_a_part"
 
 
 async def test_a_recall_lists_both_patients_of_one_event_id(market: Market) -> None:
