@@ -27,7 +27,7 @@ from ledger.access.decision import (
 )
 from ledger.access.task_queries import identity_changes
 from ledger.identity.links import counterparts, person_of
-from ledger.ids import organization_owner, owner_of, restricted_category
+from ledger.ids import emergency_summary, organization_owner, owner_of, restricted_category
 from ledger.records.moves import is_unfinished_copy
 from ledger.records.scopes import is_record_erased
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
@@ -172,6 +172,13 @@ class Permissions:
             for category in {_ANY, *named} - {restricted_category(patient)}
         )
         return all(each.permit or each.why == "scope.erased" for each in decisions)
+
+    def covers_usual_categories(self, patient: bytes) -> bool:
+        """Returns whether the requester may read whatever their own organization writes in the
+        general category and the emergency summary of `patient`."""
+        entry, author = queries.principal(self._state, patient), organization_owner(self._member)
+        usual = (entry.general if entry else None) or _ANY, emergency_summary(patient)
+        return all(self._decide(Target(patient, it, author, None, None)).permit for it in usual)
 
     def withholds_linked(self, patient: bytes) -> bool:
         """Returns whether `patient` is one of several linked IDs, and has records that no consent

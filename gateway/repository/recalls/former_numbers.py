@@ -5,7 +5,7 @@ Staff match patient tags against a list of current patients, which lacks those n
 
 import sys
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from client.dispensing import patients_of, tag_keys
 from gateway.fhir.search.parameters import FORMER_NUMBER
@@ -21,7 +21,8 @@ TagsOf = Callable[[list[int]], Awaitable[Mapping[int, tuple[bytes, str]]]]
 
 
 async def former_doses(context: Context, recall: bytes, tags_of: TagsOf) -> dict[bytes, Dispensing]:
-    """Maps Patient records to their latest such dispensing. Does not check permissions."""
+    """Maps Patient records to their latest such dispensing. Does not check permissions. It reads
+    all of the recall's doses and all merges."""
     chain, given = context.store.chain, dict[int, Dispensing]()
 
     def read() -> Mapping[str, set[bytes]]:
@@ -37,6 +38,17 @@ async def former_doses(context: Context, recall: bytes, tags_of: TagsOf) -> dict
     keys, tags = tag_keys(chain.wallet), await tags_of(list(given))
     found = await context.in_thread(lambda: patients_of(keys, tags, list(holders)))
     return {record: given[it] for it in sorted(found) for record in holders[found[it]]}
+
+
+def may_see_doses(context: Context, ids: Sequence[bytes], patients: Sequence[bytes]) -> bool:
+    """Returns whether the caller may learn of the dispensings to the person with the merged `ids`
+    and the Patient records `patients`. That takes access to their medication records. Blocking."""
+    with context.store.reader.permissions_for(context.requester) as permissions:
+        return (
+            context.caller.may("rs", "MedicationDispense")
+            and all(map(permissions.covers_usual_categories, ids))
+            and all(map(context.may_read, patients))
+        )
 
 
 def _holders(index: RecordIndex, state: StateReader) -> Mapping[str, set[bytes]]:

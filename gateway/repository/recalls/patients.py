@@ -33,7 +33,7 @@ from gateway.index.rejected_messages import (
 )
 from gateway.records.reading import Opened
 from gateway.repository.context import Context
-from gateway.repository.recalls.former_numbers import TagsOf, former_doses
+from gateway.repository.recalls.former_numbers import TagsOf, former_doses, may_see_doses
 from gateway.repository.recalls.goods import Cautions, RecalledGoods, Serials
 from gateway.repository.resources import resource_of
 from gateway.repository.search_results import open_and_index
@@ -76,6 +76,7 @@ class _Person(NamedTuple):
     ids: tuple[bytes, ...]
     patients: list[bytes]
     matches: list[_Match]
+    is_withheld: bool
 
 
 async def affected_patients(
@@ -89,14 +90,15 @@ async def affected_patients(
     """Returns up to `limit` patients after the page token `after`. `key_of` returns the key that
     hides a GTIN's serial numbers. Raises `Busy` while the index is incomplete."""
     await context.store.index_status.wait_until_current()
-    doses = await former_doses(context, recall, tags_of)
-    people, terms = await context.in_search_thread(
-        partial(_people, context, recall, key_of, doses, limit + 1, after)
-    )
+    search = partial(_people, context, recall, key_of, limit + 1, after)
+    people, terms = await context.in_search_thread(partial(search, {}))
+    # Former numbers are costly to find, so they come last, and earlier pages do without them.
+    if len(people) <= limit and (doses := await former_doses(context, recall, tags_of)):
+        people, terms = await context.in_search_thread(partial(search, doses))
     page, records = people[:limit], list[bytes]()
     for person in page:
         allowed = [each.record for each in person.matches if context.caller.may("rs", each.type)]
-        records += [*allowed, *person.patients] if allowed else ()
+        records += [*allowed, *person.patients] if allowed and not person.is_withheld else ()
     opened = await open_and_index(context, list(dict.fromkeys(records)))
 
     def build() -> AffectedPatients:
@@ -200,9 +202,9 @@ def _people(
     context: Context,
     recall: bytes,
     key_of: Callable[[str], bytes | None],
-    doses: Mapping[bytes, Dispensing],
     limit: int,
     after: str,
+    doses: Mapping[bytes, Dispensing],
 ) -> tuple[list[_Person], Terms]:
     store = context.store
     by_ids: defaultdict[tuple[bytes, ...], list[_Match]] = defaultdict(list)
@@ -216,18 +218,23 @@ def _people(
         for match in found:
             if queries.organization_of_owner(state, owner := owner_of(match.record)) is None:
                 by_ids[person_of(state, owner).merged(owner)].append(match)
-        for record, it in doses.items():
+        recorded = set(by_ids)
+        for record, it in sorted(doses.items(), key=lambda each: -each[1].number):
             ids = person_of(state, owner := owner_of(record)).merged(owner)
             goods, at_ms = (gtin_of(it.lot) or "", "", ""), it.event.recorded_ms
             by_ids.setdefault(ids, [_Match(record, "Patient", goods, ("former_number",), at_ms)])
     # A page token must not reveal a patient whose records the caller may not read.
     key = store.vault.derive(b"recall pages")
-    places = {hmac.digest(key, recall + ids[0], "sha256").hex(): ids for ids in by_ids}
+    places = {
+        f"{ids not in recorded:d}{hmac.digest(key, recall + ids[0], 'sha256').hex()[1:]}": ids
+        for ids in by_ids
+    }
     people = []
     for place in sorted(each for each in places if each > after)[:limit]:
         ids = places[place]
         patients = store.record_index.own_of_type(ids, "Patient")
-        people.append(_Person(place, ids, patients, by_ids[ids]))
+        is_withheld = ids not in recorded and not may_see_doses(context, ids, patients)
+        people.append(_Person(place, ids, patients, by_ids[ids], is_withheld))
     # A caller could otherwise learn what any record is, by sending an invalid reference to it.
     readable = filter(context.may_read, references) if not after and store.rejected.exist() else ()
     return people, terms.union(MATCH_ANY, *(references[it] for it in readable))
@@ -310,7 +317,8 @@ def _row(
     # A tag has no identifier system, so a number that is not unique may mean someone else.
     holders = {it: index.own_with_token("Patient", "identifier", it, (b"",)) for it in numbers}
     unique = (it for it in numbers if holders[it] <= set(person.patients))
-    aliases = (*(each.hex() for each in person.ids), *unique)
+    spellings = dict.fromkeys(each for it in unique for each in (it, it.strip()))
+    aliases = (*(each.hex() for each in person.ids), *spellings)
     name = _name(patients[0]) if patients else ""
     return AffectedPatient(person.ids[0], name, numbers, tuple(records), aliases)
 

@@ -33,8 +33,10 @@ from gateway.index.search.index import Index
 from gateway.index.search.tables import CURSOR
 from gateway.repository.recalls.goods import RecalledGoods, Serials
 from gateway.repository.recalls.patients import recall_alerts
+from ledger.ids import emergency_summary, restricted_category
 from ledger.schema.consortium import OrganizationReinstate, OrganizationSuspend
 from ledger.schema.identity import PrincipalBlock
+from ledger.schema.person import PatientMerge
 from ledger.schema.quality import RECALL, RecallAcknowledge
 from ledger.schema.record import RecordRetract
 from ledger.state import decoded
@@ -481,6 +483,73 @@ async def test_the_command_matches_dispensings_under_former_numbers(
     assert "before a merge" in result.out
     assert "Anna Ames" in result.out
     assert ("former number" in result.out) == (lot == "L2")
+
+
+async def dispense(market: Market, *numbers: str) -> None:
+    for each in numbers:
+        body = document(events.dispensing(B, [PACK], AT_MS) | {"eventID": f"urn:x:{each}"})
+        await market.b.post("/events", body, headers={"Medlock-Patient": each})
+
+
+@pytest.mark.parametrize("case", ["scope", "medication", "restricted", "erased"])
+async def test_a_former_number_does_not_bypass_access_rules(market: Market, case: str) -> None:
+    harness, hospital, recall = market.harness, market.harness.b, await recalled_lot(market)
+    ames = await write(
+        market,
+        "Ames",
+        use("MedicationStatement", status="active", medicationCodeableConcept=coded("")),
+    )
+    (record,) = hospital.gateway.resources.record_index.own_of_type([ames], "Patient")
+    old, builder = await write(market, "Old"), hospital.gateway.chain.builder()
+    change = builder.new_case(old)
+    builder.add(PatientMerge(change, hospital.staff["clinician"].principal, ames))
+    builder.approve_change(change, hospital.staff["auditor"])
+    for each in (old, ames):
+        builder.approve_by(each, harness.wallet(each).signing_key)
+    await hospital.gateway.chain.commit(builder)
+    await dispense(market, old.hex())
+    url, scope = f"{hospital.runner.url}/v1/recalls/{recall}/records", None
+    assert len((await hospital.get(url)).document["items"]) == 1
+    if case == "scope":
+        scope = "system/Patient.rs"
+    elif case == "erased":  # The part for the other ID has yet to be approved.
+        await erase(replace(harness, a=hospital, b=harness.a), ames)
+    else:
+        if case == "restricted":
+            body = patient("Ames", id=record.hex(), meta={"security": [RESTRICTED]})
+            assert (await hospital.put(f"/Patient/{record.hex()}", body)).status == 200
+        category = restricted_category(ames) if case == "restricted" else emergency_summary(ames)
+        builder, denial = harness.builder(harness.wallet(ames)), Provision("deny", (), (category,))
+        builder.grant_consent(ames, hospital.staff["clinician"].principal, denial)
+        await harness.finish(builder)
+    page = (await hospital.get(url, scope=scope)).document
+    assert (page["items"], page["unread"]) == ([], 1)
+
+
+async def test_lists_former_numbers_once_and_last(market: Market) -> None:
+    recall = await recalled_lot(market)
+    for each in range(16):
+        number = {"system": "urn:x", "value": f"{each} ", "use": "old"}
+        bundle = transaction(patient(f"F{each}", identifier=[number]), shot(f"L{each % 2}"))
+        assert (await market.harness.b.post("", bundle)).status == 200
+    await dispense(market, *map(str, range(16)))
+    page = await market.b.get(f"{market.harness.b.runner.url}/v1/recalls/{recall}/records")
+    assert all(it["numbers"][0].strip() in it["aliases"] for it in page.document["items"])
+    found, _ = await listed(market, recall)
+    assert [it["cautions"] for (it,) in found.values()] == [[NO_PRODUCT]] * 8 + [
+        ["former_number"]
+    ] * 8
+
+
+async def test_a_former_number_shows_the_latest_dose(market: Market) -> None:
+    recall, times = await recalled_lot(market), set()
+    admissions = (message("ADT^A28", 1, pid(it)) for it in "123")
+    for data in (*admissions, merge(2, pid("3"), "1"), merge(3, pid("3"), "2")):
+        await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
+    for number in "12":
+        await dispense(market, number)
+        times.add((await listed(market, recall))[0]["Ames"][0]["written_ms"])
+    assert len(times) == 2
 
 
 async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) -> None:
