@@ -8,6 +8,7 @@ status, but cannot be sold.
 """
 
 from collections import Counter
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -31,6 +32,8 @@ from ledger.supply.quality.conditions import terms_of
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.tallies import Tally
 from ledger.supply.usage import PIECE
+
+_HELD: Final = RemarkEntry("held")
 
 
 def finish(context: EventContext) -> None:
@@ -208,8 +211,8 @@ def finish_all(context: EventContext, status: Status) -> Tally:
             context.check_free(item, entry)
         if (status == "decommissioned" and _is_full(context, item)) or waits:
             # With no single prior status, the event is irreversible. Its holds can be lifted.
-            found[None] = None
-            REMARK.put(context.state, context.number, item, entry=RemarkEntry("held"))
+            found[None if waits else entry.status] = None
+            REMARK.put(context.state, context.number, item, entry=_HELD)
             context.write(item, entry)
             # The late return or voiding of its containers has to find the item.
             place = custody_of(context.state, item)
@@ -291,19 +294,23 @@ def _has_to_wait(context: EventContext, item: str, entry: ItemEntry) -> bool:
 def reverse_finish(context: EventContext, number: int, before: Status) -> None:
     """Reverses event `number`, which gave its goods a final status such as `dispensed` or
     `destroyed`. The goods get back the status `before`."""
-    restored = restore_all(context, context.rule.status, before)
+    restored = restore_all(context, number, context.rule.status, before)
     if context.rule.who == "dispenser":
         remove_dispensing(context, number, _sum(restored, by_lot(context)))
         use_by_lot(context, -1)
 
 
-def restore_all(context: EventContext, status: Status, before: Status) -> Tally:
-    """Changes the status of the event's goods from `status` back to the earlier one, `before`, and
-    returns their quantities."""
+def restore_all(context: EventContext, number: int, status: Status, before: Status) -> Tally:
+    """Changes the status of the goods of event `number` from `status` back to the earlier one,
+    `before`, and returns their quantities."""
     tally = Tally()
 
     def restore(item: str) -> None:
         entry = context.known(item)
+        is_kept = status == "decommissioned" and entry.status != status
+        if is_kept and REMARK.get(context.state, number, item) == _HELD:
+            context.write(item, entry)  # A full container has only gone on hold.
+            return
         if entry.status != status or entry.custodian != context.organization:
             raise Rejected("supply.not_undoable")
         context.tally(item, entry, tally)

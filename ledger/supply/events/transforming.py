@@ -196,7 +196,7 @@ def reverse_transformation(context: EventContext, number: int, before: Status) -
             context, action.outputs, action.output_quantities, "outputs", "output_quantities"
         )
     context.settle()
-    used = restore_all(context, "consumed", before).classes()
+    used = restore_all(context, number, "consumed", before).classes()
     _link(context, used + _use_skipped(context, -1), made + _recorded_lots(context), -1)
 
 

@@ -268,7 +268,7 @@ def _reverse(context: EventContext, number: int, entry: EventEntry) -> None:  # 
             pack(context)
             attach(context)
         case "ship" if action.receiver is None:
-            remove_dispensing(context, number, restore_all(context, "exported", "active"))
+            remove_dispensing(context, number, restore_all(context, number, "exported", "active"))
         case "ship":
             reverse_shipment(context, number)
         case "receive" | "accept" | "void" if entry.shipment is not None:

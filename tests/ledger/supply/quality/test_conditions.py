@@ -14,6 +14,7 @@ from ledger.supply.queries.stocks import stocks
 from ledger.supply.queries.summaries import item_summary
 from tests.ledger.supply.harness import TAG, SupplyHarness, groups, lot, pack, quantities
 from tests.ledger.supply.quality_harness import quarantine
+from tests.ledger.supply.stock_reference import check_blocked
 
 ONE, TWO = pack("1"), pack("2")
 CASE = "00/095211410000000010"
@@ -153,6 +154,25 @@ def test_goods_that_cannot_be_finalized_yet_are_held(
         "supply.quarantined", "actions[0].items[0].names[0]"
     )
     assert made.observe(who, "destroying", ONE) == OK
+
+
+@pytest.mark.parametrize("others", [(), (ONE,), (pack("loose"),), ("urn:pallet",)])
+def test_decommissioning_a_full_case_can_be_reversed(
+    made: SupplyHarness, others: tuple[str, ...]
+) -> None:
+    assert made.commission("manufacturer", pack("loose")) == OK
+    assert made.pack("manufacturer", CASE, ONE, TWO) == OK
+    assert made.pack("manufacturer", "urn:pallet", CASE) == OK
+    lost = made.event("object", "DELETE", "decommissioning", [CASE, *others], disposition="stolen")
+    assert made.capture("manufacturer", lost) == OK
+    assert made.declare("manufacturer", lost) == OK
+    assert {made.custody(it).status for it in (CASE, *others)} == {"active"}
+    assert made.custody(ONE).containers == (CASE, "urn:pallet")
+    assert is_held(made, TWO)
+    check_blocked(made)
+    for item in {CASE, *others}:
+        assert made.observe("manufacturer", "inspecting", item, disposition="conformant") == OK
+    assert made.ship("manufacturer", "pharmacy", TWO) == OK
 
 
 @pytest.mark.parametrize("items", [(ONE, CASE), (CASE, ONE)])
