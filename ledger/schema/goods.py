@@ -883,9 +883,11 @@ by product: recorded packings and transformations, and accepted packings of a `R
 reader is the member whose recalls follow the event, or empty for all members. Each event also has
 an entry with an empty class, so that one read finds it. A member's own such entry for a packing has
 the first event with these facts, and counts in `pieces` those that it has not withdrawn."""
-RECORDED_PACK: Final = Table("recorded-pack/", NumberEntry, terminated("item") + uint64("event"))
+RECORDED_PACK: Final = Table(
+    "recorded-pack/", NumberEntry, terminated("item") + terminated("member") + uint64("event")
+)
 """The recordings that gave out, consumed or packed an unknown or empty pack, which may turn out to
-be a kit. The latest is stored under event 0, and each of the others under the next one."""
+be a kit. Each such pack also has an entry with no member and event 0, which one read finds."""
 DISPENSING: Final = Table(
     "dispensing/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )

@@ -310,10 +310,9 @@ class SuspicionEntry(Record, frozen=True):
 
 
 class WatchedEntry(Record, frozen=True):
-    """The last `items` that a member reported as suspect without having them, and when it did."""
+    """The last `items` that a member reported as suspect and has yet to get."""
 
     items: Annotated[tuple[Item, ...], Meta(max_length=WATCHED_MAX)]
-    latest_ms: Milliseconds
 
 
 class FilingEntry(Record, frozen=True):

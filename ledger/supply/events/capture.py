@@ -136,7 +136,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     note_corrections(context)
     settling.note_contradictions(context)
     if action.binding:
-        suspects.hold_arrivals(context)
+        suspects.hold_arrivals(context, before)
 
 
 def _explained(context: EventContext, rejection: Rejected) -> Rejected:

@@ -85,9 +85,8 @@ def _tally_key(context: EventContext) -> tuple[str, str, str, bytes]:
 def _note_pack(context: EventContext, pack: str) -> None:
     state = context.state
     if (entry := item_of(state, pack)) is None or not entry.contains:
-        if previous := RECORDED_PACK.get(state, pack, 0):
-            RECORDED_PACK.put(state, pack, context.number, entry=previous)
-        RECORDED_PACK.put(state, pack, 0, entry=NumberEntry(context.number))
+        for member, number in (("", 0), (context.organization, context.number)):
+            RECORDED_PACK.put(state, pack, member, number, entry=NumberEntry(number))
 
 
 def _unlinked_outputs(context: EventContext) -> tuple[str, ...]:
@@ -145,7 +144,7 @@ def _packed(context: EventContext) -> tuple[Content, ...]:
 def _is_missed_kit(context: EventContext, container: str) -> bool:
     """Returns True if a recording took `container` for a plain pack, and a recall of its contents
     would not cover it as another packaging level."""
-    if not gtin_of(container) or RECORDED_PACK.get(context.state, container, 0) is None:
+    if not gtin_of(container) or RECORDED_PACK.get(context.state, container, "", 0) is None:
         return False
     levels = packaging_levels(context.known(container).lot)
     return any(it.item_class not in levels for it in context.container(container).contents)

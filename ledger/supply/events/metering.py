@@ -38,7 +38,8 @@ def variable_weight(action: SupplyCapture) -> int:
     containers (`metered`), links from input lots to output lots (`LINKS_MAX`) and containers
     whose quality holds change (`EVENT_CONTAINERS_MAX`). The occasional write that archives an
     item's or lot's older event numbers is not counted. Nor are remarks (`RemarkEntry`), the
-    indexes for alerts, or the links to a kit from each lot that is packed into it.
+    indexes for alerts, or the links to a kit from each lot that is packed into it. The holds of
+    early suspect reports are metered, and count toward the weight of those reports.
     """
     least = _HEAVY_WEIGHT if action.heavy else 0
     is_indexed = action.tag is not None or action.kind == "transformation"

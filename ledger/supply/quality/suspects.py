@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.authority import is_regulator
 from ledger.request import Request
-from ledger.schema.goods import HELD_SUSPECT, NumberEntry
+from ledger.schema.goods import CONTAINER, HELD_SUSPECT, ITEM, NumberEntry
 from ledger.schema.quality import (
     SUSPECT,
     SUSPECT_EARLY,
@@ -34,7 +34,7 @@ from ledger.schema.quality import (
     SuspicionEntry,
     WatchedEntry,
 )
-from ledger.schema.supply_fields import SuspectReason
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX, SuspectReason
 from ledger.state import EntryReader, Overlay
 from ledger.succession import acting_for
 from ledger.supply.custody import Custody, custody_of, item_of, lot_of, product_of
@@ -51,7 +51,6 @@ from ledger.supply.quality.roles import (
     manufacturer_of_item,
     may_hold,
 )
-from ledger.supply.timeline import LATE_MS
 
 _VERDICT: Final = b"verdict on a suspect item"
 _ID_BYTES: Final = 16
@@ -93,11 +92,24 @@ def _has(state: EntryReader, member: str, found: Custody | None) -> bool:
 
 
 def _watch(state: Overlay, report: SuspectEntry) -> None:
-    member = report.organization
-    known = SUSPECT_WATCHED.get(state, member) or WatchedEntry((), 0)
-    items = tuple(dict.fromkeys((report.item, *known.items)))[:WATCHED_MAX]
-    SUSPECT_WATCHED.put(state, member, entry=WatchedEntry(items, report.reported_ms))
-    SUSPECT_EARLY.put(state, member, report.item, entry=report)
+    SUSPECT_EARLY.put(state, report.organization, report.item, entry=report)
+    _update_watched(state, report.organization, report.item)
+
+
+def _update_watched(state: Overlay, member: str, *added: str) -> None:
+    """Keeps the member's latest items whose reports have yet to place a hold."""
+    items = dict.fromkeys((*added, *_watched(state, member)))
+    pending = [it for it in items if _early_report(state, member, it)]
+    SUSPECT_WATCHED.put(state, member, entry=WatchedEntry(tuple(pending[:WATCHED_MAX])))
+
+
+def _watched(state: Overlay, member: str) -> tuple[str, ...]:
+    return known.items if (known := SUSPECT_WATCHED.get(state, member)) else ()
+
+
+def _early_report(state: Overlay, member: str, item: str) -> SuspectEntry | None:
+    found = SUSPECT_EARLY.get(state, member, item)
+    return found if found and is_open(state, found) else None
 
 
 def hold_named(context: EventContext) -> None:
@@ -108,25 +120,39 @@ def hold_named(context: EventContext) -> None:
                 _hold_if_arrived(context, context.organization, item)
 
 
-def hold_arrivals(context: EventContext) -> None:
-    """Applies the recent early reports of each member to which an event may have brought goods."""
+def hold_arrivals(context: EventContext, before: Overlay) -> None:
+    """Applies the latest early reports of each member to which an event may have brought goods."""
     state, members = context.state, (context.organization, context.action.receiver)
     for member in dict.fromkeys(filter(None, (*members, *context.corrected))):
-        watched = SUSPECT_WATCHED.get(state, member)
-        if watched is None or context.now_ms > watched.latest_ms + LATE_MS:
-            continue
-        for item in watched.items:
-            if not is_nearly_spent(state, context.action):
+        for item in _watched(state, member):
+            if not is_nearly_spent(state, context.action) and _may_have_moved(state, before, item):
                 _hold_if_arrived(context, member, item)
+
+
+def _may_have_moved(state: Overlay, before: Overlay, item: str) -> bool:
+    """Returns True if the running event has touched an item or a container around it. This reads
+    no contents, or a member could burden others' events by reporting packs on large pallets."""
+    assert state.meter is not None, "only events bring goods"
+    for _ in range(NESTED_LEVELS_MAX + 1):
+        state.meter.spend(1)
+        if (entry := ITEM.get(state, item)) is None:
+            break
+        if entry != ITEM.get(before, item) or CONTAINER.key(item) in state.meter.keys:
+            return True
+        if entry.packed is None:
+            break
+        item = entry.packed.container
+    return False
 
 
 def _hold_if_arrived(context: EventContext, member: str, item: str) -> None:
     state = context.state
     assert state.meter is not None, "only events bring goods"
-    if (early := SUSPECT_EARLY.get(state, member, item)) and is_open(state, early):
+    if early := _early_report(state, member, item):
         state.meter.spend(_CHECK_COST)
         if _has(state, member, custody_of(state, item)):
             SUSPECT_EARLY.put(state, member, item, entry=None)
+            _update_watched(state, member)
             # The earlier holders must not be blamed for a hold that they could not see.
             _hold(context.request, replace(early, reported_ms=context.now_ms))
 

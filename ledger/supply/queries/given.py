@@ -439,12 +439,13 @@ def _filled_by(state: StateReader, number: int) -> Iterable[str]:
     return dict.fromkeys([*names, *map(wider_class, filter(is_lot, names))])
 
 
-def recordings_of(state: StateReader, pack: str) -> dict[int, EventEntry]:
-    """Returns the recordings that took `pack` for a plain pack, oldest first."""
-    numbers = [0]
-    while found := RECORDED_PACK.get(decoded(state), pack, numbers[-1]):
-        numbers.append(found.number)
-    return {it: _event_at(state, it) for it in reversed(numbers[1:])}
+def recordings_of(state: StateReader, pack: str, member: str = "") -> dict[int, EventEntry]:
+    """Returns all recordings, or a member's, that took `pack` for a plain pack, oldest first."""
+    if RECORDED_PACK.get(decoded(state), pack, "", 0) is None:
+        return {}
+    prefix = RECORDED_PACK.prefix_for(pack, member) if member else RECORDED_PACK.prefix_for(pack)
+    numbers = sorted(RECORDED_PACK.decode(raw).number for _, raw in state.scan(prefix))
+    return {it: _event_at(state, it) for it in numbers if it}
 
 
 def _history_of(state: StateReader, item: str) -> _History:

@@ -572,7 +572,7 @@ def unapplied_use(
     """
     for name in names:
         given = (event(state, it) for it, _ in index_rows(state, DISPENSING, name, member))
-        own = (it for it in recordings_of(state, name).values() if it.organization == member)
+        own = recordings_of(state, name, member).values()
         for found in (*given, *(it for it in own if it.kind == "transformation")):
             assert found is not None, "an indexed event is missing from the state"
             is_open = found.error is None and not is_replaced(state, found)

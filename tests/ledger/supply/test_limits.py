@@ -13,10 +13,11 @@ from ledger.rules import weight_of
 from ledger.schema.goods import SupplyCapture
 from ledger.schema.stock import CARD, CARD_LINES_MAX, CardLine
 from ledger.state import Overlay
+from ledger.supply.queries.recalled import unapplied_use
 from tests.ledger.harness import DictState
-from tests.ledger.supply.harness import GTIN, SupplyHarness, lot, pack, quantities
+from tests.ledger.supply.harness import GTIN, SupplyHarness, groups, lot, pack, quantities
 from tests.ledger.supply.large_goods import loading, long_lots
-from tests.ledger.supply.quality_harness import quarantine
+from tests.ledger.supply.quality_harness import quarantine, suspect_report
 from tests.support.calls import count_calls
 
 ONE = quantities((lot(), 1, 0, ""))
@@ -65,6 +66,33 @@ def test_a_product_with_many_lots_can_be_quarantined_on_its_way(chain: SupplyHar
     assert chain.commission("manufacturer", quantities=ONE) == OK
     assert chain.ship("manufacturer", "hospital", quantities=ONE) == OK
     assert chain.submit("hospital-admin", quarantine(f"01/{GTIN}")) == OK
+
+
+def test_suspect_reports_of_other_goods_do_not_make_a_shipping_heavy(chain: SupplyHarness) -> None:
+    assert chain.commission("manufacturer", pack("1"), pack("2")) == OK
+    contents = [pack("1"), *totes_of(chain, 19)]
+    for level in range(7):
+        assert chain.pack("manufacturer", f"urn:level:{level}", *contents, heavy=True) == OK
+        contents = [f"urn:level:{level}"]
+    assert chain.submit("hospital-nurse", suspect_report(pack("1"))) == OK
+    assert chain.ship("manufacturer", "hospital", pack("2")) == OK
+    assert chain.ship("manufacturer", "hospital", *contents, heavy=True) == OK
+    assert chain.custody(pack("1")).holds
+
+
+def test_recordings_of_other_members_do_not_slow_the_scanner(chain: SupplyHarness) -> None:
+    vials, fields = [pack("1")], {"binding": False, "may_wait": True, "outputs": groups(["urn:b"])}
+    mixing = partial(chain.event, "transformation", None, "commissioning", vials, **fields)
+    assert chain.capture("hospital", mixing()) == OK
+
+    def scan() -> object:
+        return unapplied_use(chain.state, "hospital", vials, lambda *at: chain.captures[at])
+
+    use, calls = count_calls(scan)
+    capture_all(chain, [mixing() for _ in range(20)])
+    assert use is not None
+    assert scan() == use
+    assert count_calls(scan)[1] < 1.2 * calls
 
 
 def test_the_fullest_pallet_moves_only_in_heavy_events(chain: SupplyHarness) -> None:

@@ -5,6 +5,8 @@ from collections.abc import Callable
 import pytest
 
 from chain.block import OK, Result
+from chain.types import DAY_MS
+from ledger.schema.quality import WATCHED_MAX
 from ledger.schema.supply_fields import ClassQuantities, LotFacts, Verdict
 from ledger.supply.queries import quality as queries
 from tests.ledger.harness import person
@@ -99,6 +101,26 @@ def test_further_reports_do_not_displace_an_early_one(
         assert chain.submit("manufacturer-admin", *verdict) == OK
     sold_to(chain, "pharmacy", "urn:pallet")
     assert chain.dispense("pharmacy", ONE).code == ("ok" if is_cleared else "supply.suspect")
+
+
+@pytest.mark.parametrize("others", ["late", "delivered", "genuine"])
+def test_an_early_report_outlasts_time_and_settled_reports(
+    chain: SupplyHarness, others: str
+) -> None:
+    packs = [pack(f"other{it}") for it in range(WATCHED_MAX) if others != "late"]
+    chain.commission("manufacturer", ONE, *packs)
+    chain.pack("manufacturer", CASE, ONE)
+    assert chain.submit("pharmacy-nurse", suspect_report(ONE)) == OK
+    for item in packs:
+        assert chain.submit("pharmacy-nurse", suspect_report(item, item)) == OK
+        if others == "delivered":
+            sold_to(chain, "pharmacy", item)
+        else:
+            verdict = verification_request(item, item), verification_response("genuine", item)
+            assert chain.submit("manufacturer-admin", *verdict) == OK
+    chain.timestamp_ms += 0 if packs else 4 * DAY_MS
+    sold_to(chain, "pharmacy", CASE)
+    assert chain.dispense("pharmacy", CASE).code == "supply.held_inside"
 
 
 @pytest.mark.parametrize("position", range(1, 5))
