@@ -6,12 +6,10 @@ report is certain, and loses it only if no report can be open.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable
 from functools import cache
 from itertools import product
 
-from chain.errors import Rejected
 from ledger.schema.goods import HELD_BY_EVENT, NEVER, REMARK, RemarkEntry
 from ledger.schema.quality import LIFTS
 from ledger.schema.stock import FILLINGS
@@ -22,10 +20,11 @@ from ledger.supply.events.picking import custody
 from ledger.supply.events.steps import rule_of
 from ledger.supply.late.relocating import ITEM_COST, alert_about_lots, holder_of
 from ledger.supply.quality.cold_chain import Limits, exceeds
+from ledger.supply.quality.conditions import is_release
 from ledger.supply.quality.holds import lift_hold
 from ledger.supply.quality.late_reports import hold_stay, mark_held
 from ledger.supply.quality.readings import limits_ever
-from ledger.supply.quality.reports import Report, Reports, Stay, placements
+from ledger.supply.quality.reports import Report, Reports, Stay, placements, while_reads_last
 from ledger.supply.quality.roles import classes_in, may_hold
 from ledger.supply.quality.spoiled import follow_products
 from ledger.supply.quality.stays import (
@@ -35,7 +34,7 @@ from ledger.supply.quality.stays import (
     hold_portion,
     stays_in,
 )
-from ledger.supply.timeline import LATE_MS
+from ledger.supply.timeline import LATE_MS, events_of, time_of
 
 
 def correct_holds(context: EventContext, before: EntryReader) -> None:
@@ -55,11 +54,11 @@ def correct_holds(context: EventContext, before: EntryReader) -> None:
         stays = stays_in(context, whole, context.now_ms, with_returned=True)
         items |= dict.fromkeys(it.goods for it in stays if not it.amount)
         review.hold_unpacked(container, stays, before)
-    with _while_reads_last():
+    with while_reads_last():
         for item in items:
             review.place(item)
     follow_products(context)
-    with _while_reads_last():
+    with while_reads_last():
         for item in () if is_reversal else items:
             review.lift(item)
 
@@ -85,7 +84,7 @@ def _with_problems(context: EventContext, items: Iterable[str]) -> dict[str, Non
     has read most of those histories already, so sound goods cost little."""
     timeline, found = context.timeline, dict[str, None]()
     recent, reads, timeline.reads = Reports(context.state, timeline), timeline.reads, 0
-    with _while_reads_last():
+    with while_reads_last():
         for item in items:
             check_budget(context)
             known = custody_of(context.state, item)
@@ -103,7 +102,7 @@ def free_picked(context: EventContext) -> None:
     # The disposition `dispensed` counts as a hold, but reports no problem.
     if (context.verdict != "hold" or context.hands_over) and not context.action.despite_hold:
         review = _Review(context)
-        with _while_reads_last():
+        with while_reads_last():
             for item in context.subjects:
                 if item in context.unsettled and item not in context.skipped:
                     review.lift(item, is_picked=True)
@@ -125,14 +124,14 @@ def _may_correct(context: EventContext) -> bool:
     return is_recent and action.binding and not (action.declares_error or action.vouched)
 
 
-@contextmanager
-def _while_reads_last() -> Iterator[None]:
-    """Leaves the remaining holds as they are if the reads run out, and keeps the event."""
-    try:
-        yield
-    except Rejected as rejection:
-        if rejection.code != "supply.overtaken":
-            raise
+def _was_freed_since(context: EventContext, item: str) -> bool:
+    """Returns True if a person or the item's holder has released it after the event's time. Only a
+    replay can tell whether it still needs a hold."""
+    if (known := LIFTS.get(context.state, item)) and context.at_ms < known.lifts[-1].at_ms:
+        return True
+    later = (it for it in events_of(context.state, item) or () if time_of(it) > context.at_ms)
+    releases = filter(is_release, later)
+    return any(it.organization == custody(context, item).custodian for it in releases)
 
 
 class _Review:
@@ -152,13 +151,14 @@ class _Review:
         taken = [it for it in stays if it.until_ms == at_ms]
         if not taken or context.rule.effect == "observe" or context.action.declares_error:
             return
-        if not any(it.is_certain for it in self._reports.blocking(container, at_ms)):
+        if self._reports.blocked_ms(container, at_ms, at_ms) == NEVER:
             return
         amounts = Counter[tuple[str, str]]()
         for stay in taken:
             if not stay.amount and not context.known(stay.goods).holds & HELD_BY_EVENT:
                 is_released = context.verdict == "release" and context.is_named(stay.goods)
-                hold_stay(context, stay, at_ms - is_released)
+                if not _was_freed_since(context, stay.goods):
+                    hold_stay(context, stay, at_ms - is_released)
             elif stay.amount and not custody(context, container).holds & HELD_BY_EVENT:
                 amounts[stay.goods, stay.member] += stay.amount
         for (lot, member), amount in amounts.items():
@@ -206,7 +206,7 @@ class _Review:
         context, now_ms = self._context, self._context.now_ms
         _, around = self._timeline.locate_with_openings(item, now_ms)
         is_inside = around and around[0] in custody(context, item).containers
-        return (self._reports.open if is_inside else self._reports.blocking)(item, now_ms)
+        return (self._reports.open if is_inside else self._reports.taken_along)(item, now_ms)
 
     def _check_departures(self, item: str) -> bool:
         """Returns False if an item can have taken a hold out of a container without a trace."""

@@ -4,6 +4,7 @@
 """
 
 from collections.abc import Iterator
+from functools import cache, partial
 from typing import Final
 
 from msgspec.structs import replace
@@ -87,7 +88,7 @@ def restore_holds(context: EventContext) -> None:
         return
     before, reports = long_timeline(context.state, found.number), Reports(context.state)
     for item in dict.fromkeys(context.named()) if context.rule.effect in _RELEASING else ():
-        if not reports.open(item, at_ms) or _only_saw(context, before, found.number, item):
+        if not reports.may_be_open(item, at_ms) or _only_saw(context, before, found.number, item):
             continue
         context.touch_containers(custody(context, item).containers)
         for stay in stays_in(context, Stay(item, at_ms, NEVER), at_ms):
@@ -168,12 +169,11 @@ def follow_packing(context: EventContext) -> None:
         found = [it for it in found if not (it.amount and it.until_ms in inherited)]
         stays += [it._replace(since_ms=at_ms) for it in found if it.goods in {parent, *lots}]
     warm_ms = min(_warm_ms(context, it, *known[it.goods], limits) for it in containers)
-    reports = Reports(context.state)
+    blocked_ms = cache(partial(Reports(context.state).blocked_ms, parent, otherwise_ms=at_ms))
     for stay in stays:
         if not stay.amount and custody(context, stay.goods).holds & HELD_BY_EVENT:
             continue
-        problems = reports.blocking(parent, stay.until_ms - 1) if is_reported else []
-        problem_ms = min([warm_ms, *(it.since_ms for it in problems if it.is_certain)])
+        problem_ms = min(warm_ms, blocked_ms(stay.until_ms - 1) if is_reported else NEVER)
         if problem_ms < stay.until_ms:
             # Goods that were released inside their container would still have inherited its hold.
             hold_stay(context, stay, problem_ms if stay.goods == parent else stay.until_ms)

@@ -9,14 +9,16 @@ without being certain. Such a report keeps a hold in place, but does not justify
 
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from itertools import islice
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from chain.errors import Rejected
 from chain.types import MINUTE_MS
 from ledger.authority import organization_of
 from ledger.schema.goods import NEVER, REMARK, EventEntry
-from ledger.schema.quality import LIFTS
+from ledger.schema.quality import LIFTS, LIFTS_MAX
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.state import Overlay
 from ledger.supply.events.steps import IN_STOCK, rule_of
@@ -25,6 +27,7 @@ from ledger.supply.quality.roles import OBSERVER_ROLES
 from ledger.supply.timeline import (
     HANDED_OVER,
     LATE_MS,
+    READS_MAX,
     Move,
     Timeline,
     is_about,
@@ -35,7 +38,9 @@ from ledger.supply.timeline import (
 
 CLOCK_ERROR_MS: Final = 10 * MINUTE_MS
 """By how much the clocks of a member's systems are expected to differ."""
-_NAMES_PER_READ: Final = 8
+_STEPS_PER_READ: Final = 8
+_LEVELS_MAX: Final = 2 * NESTED_LEVELS_MAX
+_TIME: Final = attrgetter("at_ms")
 
 
 class Stay(NamedTuple):
@@ -69,6 +74,23 @@ class _Release(NamedTuple):
     answers_others: bool = True
 
 
+class _Span(NamedTuple):
+    """A report that may have been answered at `doubted_ms`, and surely was at `until_ms`."""
+
+    report: Report
+    doubted_ms: int
+    until_ms: int
+
+
+class _Replay(NamedTuple):
+    """An item's reports so far, and its `stays` that are still to be replayed, latest first."""
+
+    spans: list[_Span]
+    stays: list[tuple[str, Stay]]
+    unclear: set[int]
+    """The numbers of the reports in `spans` that are dated after the item had left."""
+
+
 def placements(timeline: Timeline, stay: Stay) -> Iterator[tuple[str, Stay]]:
     """Yields the containers that an item was directly in during a `stay`, each with its part."""
     item, end_ms = stay.goods, -1
@@ -90,13 +112,19 @@ def left_ms(timeline: Timeline, item: str, container: str, since_ms: int) -> int
 
 
 class Reports:
-    """Finds open reports. It reads each history once, and the running event pays for that."""
+    """Finds open reports. It reads each history once, and the running event pays for that.
+
+    Raises `Rejected` if the histories are too long, which leaves a heavy event reads to go on with.
+    """
 
     def __init__(self, state: Overlay, timeline: Timeline | None = None) -> None:
         self._state = state
         self.timeline = timeline or long_timeline(state)  # A logger's events can fill a history.
         self._verdicts: dict[str, tuple[list[Report], list[_Release]]] = {}
-        self._open: dict[tuple[str, int, int], list[Report]] = {}
+        self._replays: dict[tuple[str, int], _Replay] = {}
+        self._nearby: dict[str, list[tuple[str, Report]]] = {}
+        self._stays: dict[str, list[tuple[str, Stay]]] = {}
+        self._spent = 0
         self._outer: dict[str, dict[str, None]] = {}
 
     def sources(self, item: str) -> dict[str, None]:
@@ -105,7 +133,7 @@ class Reports:
         for each in _containers(self.timeline.after(item, -1)):
             if each not in self._outer:
                 self._outer[each] = {each: None} | _containers(self.timeline.moves_since(each, -1))
-            self._spend(len(self._outer[each]) // _NAMES_PER_READ)
+            self._spend(len(self._outer[each]) // _STEPS_PER_READ)
             found |= self._outer[each]
         return found
 
@@ -115,96 +143,205 @@ class Reports:
 
     def blocking(self, item: str, at_ms: int) -> list[Report]:
         """Returns the reports that an item, or a container around it, had open at `at_ms`."""
+        self._spend(1)
         _, around = self.timeline.locate_with_openings(item, at_ms)
         return [it for each in (item, *around) for it in self.open(each, at_ms)]
 
-    def open(self, item: str, at_ms: int, levels: int = 2 * NESTED_LEVELS_MAX) -> list[Report]:
+    def taken_along(self, item: str, at_ms: int) -> list[Report]:
+        """Like `blocking`, for an item that has left its containers at an unknown time. Its own
+        releases may have answered their reports."""
+        spans = (self._span(item, it) for it in self.blocking(item, at_ms))
+        return [it._replace(is_certain=False) if min(ends) <= at_ms else it for it, *ends in spans]
+
+    def blocked_ms(self, container: str, at_ms: int, otherwise_ms: int) -> int:
+        """Returns since when a container had surely been blocked at `at_ms`, or `NEVER`. Returns
+        `otherwise_ms` if the reads run out."""
+        with while_reads_last():
+            found = self.blocking(container, at_ms)
+            return min((it.since_ms for it in found if it.is_certain), default=NEVER)
+        return otherwise_ms
+
+    def may_be_open(self, item: str, at_ms: int) -> bool:
+        """Returns True if an item had an `open` report, or if the reads run out."""
+        with while_reads_last():
+            return bool(self.open(item, at_ms))
+        return True
+
+    def open(self, item: str, at_ms: int) -> list[Report]:
         """Returns the reports, its own or inherited, that an item itself had open at `at_ms`."""
-        if (item, at_ms, levels) not in self._open:
-            own, releases = self._read(item)
-            reports = [it for it in own if it.since_ms <= at_ms]
-            for container, stay in placements(self.timeline, Stay(item, -1, NEVER)):
-                if stay.until_ms <= at_ms:
-                    reports += self._inherited(container, stay, levels)
-            self._spend(1 + len(own) + len(releases))
-            for release in (it for it in releases if it.at_ms <= at_ms):
-                self._spend(len(reports))
-                reports = list(_outlasting(reports, release))
-            self._open[item, at_ms, levels] = [
-                it._replace(is_certain=False) if self._is_refilled(item, it, at_ms) else it
-                for it in reports
-            ]
-        return self._open[item, at_ms, levels]
+        self._spend(1)
+        return self._open(item, at_ms, at_ms, _LEVELS_MAX)
+
+    def _open(self, item: str, at_ms: int, filled_ms: int, levels: int) -> list[Report]:
+        """Like `open`, for the goods that were in the item by `filled_ms`."""
+        spans, found = self._replay(item, at_ms, levels), dict[tuple[int, bool], Report]()
+        self._spend(len(spans) // _STEPS_PER_READ)
+        for report, doubted_ms, until_ms in spans:
+            if report.since_ms <= at_ms < until_ms:
+                self._spend(1)
+                is_certain = report.is_certain and at_ms < doubted_ms
+                is_certain = is_certain and not self._is_refilled(item, report, filled_ms)
+                # A report can reach an item by exponentially many ways.
+                found[report.number, is_certain] = report._replace(is_certain=is_certain)
+        return list(found.values())
+
+    def _replay(self, item: str, at_ms: int, levels: int) -> list[_Span]:
+        """Returns an item's own reports, and at least those that it had inherited by `at_ms`."""
+        if not levels:  # The stack would overflow, and not on every node alike.
+            raise Rejected("supply.overtaken", "items")
+        if (item, levels) not in self._replays:
+            stays = self._stays_of(item)
+            self._spend(len(stays))
+            spans = [self._span(item, it) for it in self._read(item)[0]]
+            self._replays[item, levels] = _Replay(spans, stays[::-1], set())
+        spans, stays, unclear = self._replays[item, levels]
+        while stays and stays[-1][1].until_ms <= at_ms:
+            container, stay = stays[-1]
+            later = list(self._unclear(container, stay, unclear))
+            reports = (*self._inherited(container, stay, levels - 1), *later)
+            spans += [self._span(item, it._replace(since_ms=stay.until_ms)) for it in reports]
+            unclear.update(it.number for it in later)
+            stays.pop()
+        return spans
+
+    def _span(self, item: str, report: Report) -> _Span:
+        """Finds the first of an item's releases that answers a report."""
+        releases, doubted_ms = self._read(item)[1], NEVER
+        reporter, found_ms = report.event.organization, time_of(report.event)
+        lifts = found.lifts if (found := LIFTS.get(self._state, item)) else ()
+        if len(lifts) == LIFTS_MAX and report.number < lifts[0].next_event:
+            doubted_ms = report.since_ms  # The lift that answered it may have been forgotten.
+        first = bisect_left(releases, max(report.since_ms, found_ms), key=_TIME)
+        for release in releases[first:]:
+            self._spend(1)
+            event, was_known = release.event, report.number < release.number
+            if event is None:
+                follows, answers = was_known, True
+            elif event.organization == reporter:
+                follows, answers = was_known or found_ms < answered_ms(event), release.answers_own
+            else:
+                # Another member cannot have judged a problem that it did not know of. If a clock is
+                # wrong, an earlier holder could date its release after the report.
+                follows, answers = was_known, release.answers_others and report.is_certain
+                answers = follows and answers and not self._was_kept(item, reporter, release)
+            if follows and answers:
+                return _Span(report, doubted_ms, release.at_ms)
+            if follows:
+                doubted_ms = min(doubted_ms, release.at_ms)
+        return _Span(report, doubted_ms, NEVER)
+
+    def _was_kept(self, item: str, reporter: str, release: _Release) -> bool:
+        """Returns True if `reporter` had handled an item again when a late `release` arrived. Its
+        sender may only claim to have had it back in between."""
+        later = self.timeline.moves_since(item, release.at_ms - 1)
+        return any(it.member == reporter and it.number < release.number for it in later)
+
+    def _around(self, container: str, stay: Stay) -> list[str]:
+        """Returns the containers that an item left when its `stay` in `container` ended."""
+        return [container, *self.timeline.locate_with_openings(container, stay.until_ms - 1)[1]]
 
     def _inherited(self, container: str, stay: Stay, levels: int) -> Iterator[Report]:
         """Yields the reports that an item took along when its `stay` in `container` ended."""
-        if not levels:  # The stack would overflow, and not on every node alike.
-            raise Rejected("supply.overtaken", "items")
         until_ms = stay.until_ms
-        for each in (container, *self.timeline.locate_with_openings(container, until_ms - 1)[1]):
-            found = self.open(each, until_ms, levels - 1)
-            own, releases = self._read(each)
-            self._spend(len(found) + len(own) + len(releases))
-            for report in found:
+        for each in self._around(container, stay):
+            filled_ms = stay.since_ms if each == container else until_ms
+            for report in self._open(each, until_ms, filled_ms, levels):
                 is_recent = report.event.recorded_ms <= until_ms + LATE_MS
                 is_inside = time_of(report.event) < until_ms
-                is_certain = report.is_certain and is_recent and is_inside
-                yield report._replace(since_ms=until_ms, is_certain=is_certain)
-            unclear = [
-                it for it in own if it.since_ms > until_ms and self._may_concern(it, each, stay)
-            ]
-            if any(it.at_ms == until_ms for it in releases):  # Either may have come first.
-                unclear += self.open(each, until_ms - 1, levels - 1)
-            yield from (it._replace(since_ms=until_ms, is_certain=False) for it in unclear)
+                yield report._replace(is_certain=report.is_certain and is_recent and is_inside)
+            releases = self._read(each)[1]
+            first = bisect_left(releases, until_ms, key=_TIME)
+            if any(it.at_ms == until_ms for it in releases[first : first + 1]):
+                # Either may have come first.
+                before = self._open(each, until_ms - 1, filled_ms, levels)
+                yield from (it._replace(is_certain=False) for it in before)
 
-    def _may_concern(self, report: Report, container: str, stay: Stay) -> bool:
-        """Returns True if a container's report may concern an item that had left by its time."""
-        if report.event.min_mc is not None:
-            return True  # Readings show a problem that began before its report.
-        reporter, item, until_ms = report.event.organization, stay.goods, stay.until_ms
-        self._spend(len(later := self.timeline.after(item, until_ms)))
-        if any(it.container == container and it.at_ms < report.since_ms for it in later):
+    def _unclear(self, container: str, stay: Stay, known: set[int]) -> Iterator[Report]:
+        """Yields the reports that may concern an item, although its `stay` had ended by their time.
+        It skips those whose numbers are `known`."""
+        if container not in self._nearby:
+            sources = self.sources(container)
+            self._nearby[container] = [(each, it) for each in sources for it in self._read(each)[0]]
+        if not (nearby := self._nearby[container]):
+            return
+        around = self._around(container, stay)
+        for ended in (stay, *(it for each in around for it in self._ended_during(each, stay))):
+            self._spend(len(nearby) // _STEPS_PER_READ)
+            move, part = self._departure(ended), stay._replace(until_ms=ended.until_ms)
+            for each, report in nearby:
+                if report.since_ms > part.until_ms and report.number not in known:
+                    # Readings show a problem that began before its report.
+                    is_measured = report.event.min_mc is not None and each in around
+                    is_measured = is_measured and part == stay
+                    if is_measured or move is None or self._may_evade(move, part, each, report):
+                        yield report._replace(is_certain=False)
+
+    def _stays_of(self, item: str) -> list[tuple[str, Stay]]:
+        if item not in self._stays:
+            self._stays[item] = list(placements(self.timeline, Stay(item, -1, NEVER)))
+        return self._stays[item]
+
+    def _ended_during(self, container: str, stay: Stay) -> list[Stay]:
+        """Returns a container's own stays that ended during that of an item inside it."""
+        stays, ends = self._stays_of(container), (stay.since_ms, stay.until_ms)
+        first, last = (bisect_left(stays, each, key=lambda it: it[1].until_ms) for each in ends)
+        self._spend(last - first)
+        return [it for _, it in stays[first:last]]
+
+    def _departure(self, stay: Stay) -> Move | None:
+        item, at_ms = stay.goods, stay.until_ms
+        openings = (it for it in self.timeline.openings(item, at_ms - 1) if it.at_ms == at_ms)
+        return next(openings, self.timeline.locate_with_openings(item, at_ms)[0])
+
+    def _may_evade(self, move: Move, stay: Stay, container: str, report: Report) -> bool:
+        """Returns True if another member may have backdated the `move` that ended a `stay`, to get
+        around a container's report."""
+        timeline, reporter = self.timeline, report.event.organization
+        if move.member == reporter or move.number < report.number:
+            return False
+        self._spend(1)
+        if container in timeline.locate_with_openings(stay.goods, report.since_ms)[1]:
             return False  # Its next stay decides.
-        # Another member may have backdated the item's departure to get around the report.
-        leaving, _ = self.timeline.locate_with_openings(item, until_ms)
-        move = next(iter(self.timeline.openings(item, until_ms - 1)), leaving)
-        if move is None or move.member == reporter or move.number < report.number:
-            return move is None
-        others = {reporter, *self.timeline.holders(container, report.since_ms)} - {move.member}
-        return not others.isdisjoint(self.timeline.holders(item, until_ms))
+        others = {reporter, *timeline.holders(container, report.since_ms)} - {move.member}
+        return not others.isdisjoint(timeline.holders(stay.goods, stay.until_ms))
 
     def _is_refilled(self, container: str, report: Report, at_ms: int) -> bool:
         """Returns True if another member had filled a container by `at_ms` without knowing of its
         report. A tote's former holder must not be able to hold goods that it never had."""
         later = self.timeline.after(container, report.since_ms)
-        self._spend(len(later))
+        self._spend(len(later) // _STEPS_PER_READ)
         fillings = (it for it in later if it.is_filling and it.at_ms <= at_ms)
         reporter = report.event.organization
         return any(it.member != reporter and it.number < report.number for it in fillings)
 
     def _read(self, item: str) -> tuple[list[Report], list[_Release]]:
-        """Returns an item's own reports and releases."""
+        """Returns an item's own reports, and its releases in time order."""
         if item not in self._verdicts:
-            state, reports = self._state, list[Report]()
+            state, events, reports = self._state, self.timeline.events(item), list[Report]()
             lifts = found.lifts if (found := LIFTS.get(state, item)) else ()
             releases = [_Release(it.next_event, None, it.at_ms) for it in lifts]
-            for number, event in self.timeline.events(item).items():
+            is_product = any(
+                it.effect == "commission" and events[it.number].kind == "transformation"
+                for it in self.timeline.after(item, -1)
+            )
+            for number, event in events.items():
                 if not (event.binding and is_about(state, number, item)):
                     continue
-                reports += self._as_report(item, number, event)
+                reports += self._as_report(item, number, event, is_product=is_product)
                 releases += self._as_release(item, number, event)
-            self._verdicts[item] = reports, releases
+            self._verdicts[item] = reports, sorted(releases, key=_TIME)
         return self._verdicts[item]
 
-    def _as_report(self, item: str, number: int, event: EventEntry) -> Iterator[Report]:
+    def _as_report(
+        self, item: str, number: int, event: EventEntry, *, is_product: bool
+    ) -> Iterator[Report]:
         """Yields an event if it holds `item`, other than through a container. A report that was
         declared an error counts, because its hold stays."""
         rule, member, at_ms = rule_of(event), event.organization, time_of(event)
         kind = remark.kind if (remark := REMARK.get(self._state, number, item)) else None
         if kind == "held" and event.parent != item:
             # Only the holds that have followed an ingredient cannot be worked out again.
-            events = self.timeline.events(item).values()
-            if rule.effect == "finish" or any(it.kind == "transformation" for it in events):
+            if rule.effect == "finish" or is_product:
                 yield Report(number, event, at_ms, is_certain=False)
             return
         # An event that uses its goods up places no hold, whatever its disposition.
@@ -232,6 +369,9 @@ class Reports:
             yield _Release(number, event, time_of(event), answers_own, is_stocked)
 
     def _spend(self, reads: int) -> None:
+        self._spent += reads
+        if max(self._spent, self.timeline.reads) > READS_MAX:
+            raise Rejected("supply.overtaken", "items")
         if self._state.history_meter is not None:
             self._state.history_meter.spend(reads)
 
@@ -240,19 +380,14 @@ def _containers(moves: Iterable[Move]) -> dict[str, None]:
     return dict.fromkeys(it.container for it in moves if it.container)
 
 
-def _outlasting(reports: Iterable[Report], release: _Release) -> Iterator[Report]:
-    """Yields the `reports` that `release` does not surely answer."""
-    for report in reports:
-        event, was_known = release.event, report.number < release.number
-        is_own = event is not None and event.organization == report.event.organization
-        # Another member cannot have judged a problem that it did not know of.
-        follows = was_known or (is_own and event and time_of(report.event) < answered_ms(event))
-        # If a clock is wrong, an earlier holder could date its release after the report.
-        answers = release.answers_own if is_own else release.answers_others and report.is_certain
-        if release.at_ms < report.since_ms or not follows:
-            yield report
-        elif not (answers or event is None):
-            yield report._replace(is_certain=False)
+@contextmanager
+def while_reads_last() -> Iterator[None]:
+    """Skips the rest of a block if the reads run out, and keeps the event."""
+    try:
+        yield
+    except Rejected as rejection:
+        if rejection.code != "supply.overtaken":
+            raise
 
 
 def answered_ms(release: EventEntry) -> int:

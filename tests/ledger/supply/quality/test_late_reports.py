@@ -9,7 +9,7 @@ event that ends with `meanwhile` has the time of the one before it.
 """
 
 from collections.abc import Iterable
-from itertools import permutations
+from itertools import pairwise, permutations
 from random import Random
 from typing import Any
 
@@ -20,9 +20,9 @@ from msgspec.structs import replace
 
 from chain.types import DAY_MS, MINUTE_MS
 from ledger.schema.goods import RECENT_EVENTS_MAX, ProductRegister, SupplyCapture
-from ledger.schema.quality import QuarantineLift
+from ledger.schema.quality import LIFTS_MAX, QuarantineLift
 from ledger.schema.stock import DEPARTURE, DepartureEntry
-from ledger.schema.supply_fields import LotFacts, Reading
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX, LotFacts, Reading
 from ledger.state import decoded
 from ledger.supply.custody import custody_of, holds_in
 from ledger.supply.holdings import free_at
@@ -308,6 +308,35 @@ BAGGED = "M shipping a 10 H, H receiving a 10, H packing K a 5, H inspecting K d
         (f"{CASE}, {DAMAGED}, *{RELEASED}, M shipping K returned H, H unpacking K", ""),
         (f"{CASE}, *M unpacking K a, M shipping K H, H receiving K damaged", "b"),
         (f"{CASE}, *M unpacking K a, M shipping K H, H receiving K damaged, H packing L a", "ab"),
+        *(
+            (f"{CASE}, {forged}, M shipping P H, H receiving P damaged, H packing L a", held)
+            for forged, held in (
+                ("*M unpacking K a, M packing P K", "ab"),
+                ("M packing P K, *M unpacking P K", "a"),
+            )
+        ),
+        (
+            (
+                f"{CASE}, M shipping K H, H inspecting K damaged, *M void_shipping K, *{RELEASED}, "
+                "H receiving K"
+            ),
+            "ab",
+        ),
+        (
+            (
+                f"M packing K b, **M packing K a, *{DAMAGED}, M shipping K c H, H receiving K c, "
+                "H packing K c, H unpacking K"
+            ),
+            "ab",
+        ),
+        (f"{CASE}, *{DAMAGED}, **{RELEASED}, {EMPTIED}, M mixing a i", ""),
+        (
+            (
+                f"{CASE}, {DAMAGED}, *M shipping a meanwhile H, M shipping K returned H, "
+                "H packing L a, H inspecting a conformant"
+            ),
+            "b",
+        ),
         (f"{CASE}, {DAMAGED}, M unpacking K a, {RELEASED} meanwhile", "a"),
         (f"{CASE}, *M unpacking K a, {DAMAGED}, {EMPTIED}, *M declaring 3", "ab"),
         (
@@ -425,6 +454,7 @@ def test_a_late_report_concerns_the_goods_of_its_time(history: str, held: str | 
         (f"{CASE}, {DAMAGED}, *M unpacking K a", "K", "a"),
         (f"{CASE}, *M unpacking K a, {DAMAGED}", "K", ""),
         (f"{CASE}, {DAMAGED}, *M storing K, {EMPTIED}", "a", "b"),
+        (f"{CASE}, {DAMAGED}, *M unpacking K a, M packing L a", "a", "b"),
         (f"{CASE}, {DAMAGED}, *M inspecting K damaged, {EMPTIED}", "a", "ab"),
     ],
 )
@@ -434,6 +464,57 @@ def test_a_person_lifts_the_known_holds_from_then_on(history: str, lifted: str, 
     assert trip.play(it for it in range(len(trip.lines)) if it != late) == []
     assert trip.submit("manufacturer-admin", QuarantineLift(ITEMS[lifted], "manufacturer")).ok
     assert (trip.play([late]), trip.held()) == ([], held)
+
+
+def test_a_carrier_cannot_undo_the_lift_of_an_opened_case() -> None:
+    trip = Trip(
+        f"{CASE}, M packing P K, M transporting K conformant, M shipping a outside, "
+        "M inspecting P damaged"
+    )
+    assert trip.play([0, 1, 4, 3]) == []
+    assert trip.submit("manufacturer-admin", QuarantineLift(ITEMS["K"], "manufacturer")).ok
+    assert (trip.capture("carrier", trip.actions[2]).ok, trip.held()) == (True, "")
+
+
+def test_a_forgotten_lift_brings_no_hold_back() -> None:
+    trip = Trip("M packing K a, M transporting a conformant")
+    assert trip.accepts(0)
+    for count in range(LIFTS_MAX + 1):
+        assert trip.observe("manufacturer", "inspecting", ITEMS["K"], disposition="damaged").ok
+        assert trip.submit("manufacturer-admin", QuarantineLift(ITEMS["K"], "manufacturer")).ok
+        trip.pass_time(MINUTE_MS)
+        assert count or trip.pack("manufacturer", ITEMS["L"], ITEMS["a"]).ok
+        trip.pass_time(MINUTE_MS)
+    assert (trip.capture("carrier", trip.actions[1]).ok, trip.held()) == (True, "")
+
+
+@pytest.mark.parametrize(
+    ("history", "held"),
+    [
+        (f"*M packing K c, {DAMAGED}, {EMPTIED}, {RELEASED}", "abc"),
+        (f"{DAMAGED}, *M unpacking K a, {RELEASED}", "a"),
+        (f"*M unpacking K a damaged, {EMPTIED}", "ab"),
+        (f"{DAMAGED}, {RELEASED}, *M declaring 1", "ab"),
+    ],
+)
+def test_goods_are_held_if_their_history_is_too_long_to_replay(history: str, held: str) -> None:
+    trip = Trip(f"{CASE}, {history.replace('*', '')}")
+    totes = [*(f"urn:{it}" for it in range(2 * NESTED_LEVELS_MAX + 1)), ITEMS["K"]]
+    for index, (outer, inner) in enumerate(pairwise(totes)):
+        for step, (parent, child) in enumerate(((inner, ITEMS["x"]), (outer, inner))):
+            assert trip.pack("manufacturer", parent, child, event_time_ms=4 * index + step).ok
+        assert trip.unpack("manufacturer", outer, inner, event_time_ms=4 * index + 2).ok
+        assert trip.unpack("manufacturer", inner, ITEMS["x"], event_time_ms=4 * index + 3).ok
+    late = history[: history.index("*")].count(",") + 1
+    order = sorted(range(len(trip.lines)), key=lambda it: it == late)
+    assert (trip.play(order), trip.held()) == ([], held)
+
+
+def test_a_late_release_replays_a_reused_case_once() -> None:
+    trips = "M packing P K, M inspecting P damaged, M inspecting P conformant, M unpacking P K, "
+    trip = Trip(f"{CASE}, {trips * 30}{DAMAGED}, M inspecting K conformant, {EMPTIED}")
+    *earlier, release, emptying = range(len(trip.lines))
+    assert (trip.play([*earlier, emptying, release]), trip.held()) == ([], "")
 
 
 def test_a_carrier_cannot_bring_back_an_inherited_hold() -> None:
