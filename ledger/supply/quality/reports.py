@@ -156,16 +156,18 @@ class Reports:
     def blocked_ms(self, container: str, at_ms: int, otherwise_ms: int) -> int:
         """Returns since when a container had surely been blocked at `at_ms`, or `NEVER`. Returns
         `otherwise_ms` if the reads run out."""
+        since_ms = otherwise_ms
         with while_reads_last():
             found = self.blocking(container, at_ms)
-            return min((it.since_ms for it in found if it.is_certain), default=NEVER)
-        return otherwise_ms
+            since_ms = min((it.since_ms for it in found if it.is_certain), default=NEVER)
+        return since_ms
 
     def may_be_open(self, item: str, at_ms: int) -> bool:
         """Returns True if an item had an `open` report, or if the reads run out."""
+        is_open = True
         with while_reads_last():
-            return bool(self.open(item, at_ms))
-        return True
+            is_open = bool(self.open(item, at_ms))
+        return is_open
 
     def open(self, item: str, at_ms: int) -> list[Report]:
         """Returns the reports, its own or inherited, that an item itself had open at `at_ms`."""
