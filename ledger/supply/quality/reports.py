@@ -160,14 +160,14 @@ class Reports:
         with while_reads_last():
             found = self.blocking(container, at_ms)
             since_ms = min((it.since_ms for it in found if it.is_certain), default=NEVER)
-        return since_ms
+        return since_ms  # noqa: RET504 - the block can end early
 
     def may_be_open(self, item: str, at_ms: int) -> bool:
         """Returns True if an item had an `open` report, or if the reads run out."""
         is_open = True
         with while_reads_last():
             is_open = bool(self.open(item, at_ms))
-        return is_open
+        return is_open  # noqa: RET504 - the block can end early
 
     def open(self, item: str, at_ms: int) -> list[Report]:
         """Returns the reports, its own or inherited, that an item itself had open at `at_ms`."""
