@@ -84,6 +84,12 @@ def balance_at(card: CardEntry, at_ms: int) -> Balance:
     return balance_of(card.opening, [each for each in card.lines if each.at_ms <= at_ms])
 
 
+def unpacked_at(card: CardEntry, at_ms: int) -> int:
+    """Returns the unpacked stock at `at_ms`, or -1 if the card does not reach back that far."""
+    then = balance_at(card, at_ms)
+    return min(then.stock - then.packed, LOT_MILLIONTHS_MAX) if at_ms > card.opening.at_ms else -1
+
+
 def last_surplus(card: CardEntry) -> tuple[int, int]:
     """Returns the time of the latest count that found too much, and that surplus, or zeros."""
     balance, found = card.opening, (0, 0)

@@ -10,8 +10,41 @@ from collections.abc import Collection
 from itertools import accumulate
 from operator import add
 
+from msgspec.structs import replace
+
 from ledger.schema.stock import DeliveryLine
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
+from ledger.supply.holdings import parts_of
+
+
+def takers_of(lines: list[DeliveryLine], receiver: str) -> dict[str, list[int]]:
+    """Returns the indexes of the lines that can bring holds to each member's stock."""
+    member = parts_of(receiver)[0]
+    takers: dict[str, list[int]] = {member: []}
+    for index, line in enumerate(lines):
+        if line.kind in {"received", "implied"}:
+            takers[member].append(index)
+        elif line.kind == "voided" and line.sender is not None:
+            takers.setdefault(line.sender, []).append(index)
+    return takers
+
+
+def with_shares(lines: list[DeliveryLine], receiver: str) -> list[DeliveryLine]:
+    """Returns `lines` with the holds that their receipts and voidings get."""
+    found = list(lines)
+    for takers in takers_of(lines, receiver).values():
+        for index, share in share_holds(lines, takers)[0].items():
+            found[index] = replace(lines[index], held=share)
+    return found
+
+
+def is_complete(lines: list[DeliveryLine], receiver: str) -> bool:
+    """Returns True if all goods were shipped before they arrived, and enough are still in transit
+    for the holds that have not."""
+    takers = sorted(it for each in takers_of(lines, receiver).values() for it in each)
+    underway = sum([it.count if it.is_shipping else -it.count for it in lines])
+    is_in_order = oldest_first(lines)[1] == [it.at_ms for it in lines]
+    return is_in_order and share_holds(lines, takers)[1][None] <= underway
 
 
 def share_holds(

@@ -9,13 +9,13 @@ hold. That ends when late events show that the member had other goods for the ho
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator
-from itertools import takewhile
+from itertools import takewhile, zip_longest
 from typing import Final
 
 from msgspec.structs import replace
 
 from chain.types import DAY_MS
-from ledger.schema.goods import EVENT
+from ledger.schema.goods import EVENT, NEVER
 from ledger.schema.stock import HOLD_LINES_MAX, HOLD_LOG, UNMATCHED, HoldLine, HoldLogEntry
 from ledger.state import Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
@@ -30,16 +30,16 @@ class HoldLog:
     def __init__(self, state: Overlay, lot: str, location: str) -> None:
         self._key = state, lot, location
         entry = HOLD_LOG.get(*self._key) or HoldLogEntry(())
-        self._lines, self._is_summarized = list(entry.lines), entry.is_summarized
+        self.lines, self.is_summarized = list(entry.lines), entry.is_summarized
 
     @property
     def last_ms(self) -> int:
-        return self._lines[-1].at_ms if self._lines else 0
+        return self.lines[-1].at_ms if self.lines else 0
 
     @property
     def settled_ms(self) -> int:
         """Like `last_ms`, apart from returns, which pass a hold on instead of ending it."""
-        return max((it.at_ms for it in self._lines if not it.returned_to), default=0)
+        return max((it.at_ms for it in self.lines if not it.returned_to), default=0)
 
     def held(self, *more: HoldLine) -> int:
         """Returns the amount that is on hold, or that would be with `more` lines."""
@@ -48,46 +48,33 @@ class HoldLog:
     def _with(self, *more: HoldLine) -> list[HoldLine]:
         """Returns the lines, with `more` instead of the provisional holds that those caused."""
         causes = {it.caused_by for it in more} - {None}
-        lines = [it for it in self._lines if it.caused_by not in causes]
+        lines = [it for it in self.lines if it.caused_by not in causes]
         return _merged(lines, more)
 
     def held_for(self, times: Collection[int]) -> int:
         """Returns how much less would be on hold without the reports at `times`."""
         reports = [it for it in self.reports_after(-1) if it.at_ms in times]
-        return self.held() - _total(it for it in self._lines if it not in reports)
+        return self.held() - _total(it for it in self.lines if it not in reports)
 
     def uncovered(self, since_ms: int, *reports: HoldLine) -> dict[int, int]:
         """Returns the most that the provisional holds of each cause must still cover elsewhere,
         if `reports` count as holds. Omits those that no event from `since_ms` on can have changed.
         """
-        limits = (it for it in self._lines if it.limit is not None and it.at_ms >= since_ms)
+        limits = (it for it in self.lines if it.limit is not None and it.at_ms >= since_ms)
         omitted = {None, *(it.caused_by for it in reports)}
         causes = [it.caused_by or 0 for it in limits if it.caused_by not in omitted]
         # Provisional holds whose goods have come back must not keep each other in place.
         more = [replace(it, caused_by=None) for it in reports]
-        others = (it for it in self._lines if it.caused_by is None or it.caused_by not in omitted)
+        others = (it for it in self.lines if it.caused_by is None or it.caused_by not in omitted)
         lines = sorted([*more, *others], key=lambda it: it.at_ms)
         return {it: min(_cut_off(lines, it), _cut_off(lines, *causes)) for it in causes}
-
-    def causes(self) -> set[int]:
-        """Returns the events that passed a part of these holds on to other goods."""
-        return {it.caused_by for it in self._lines if it.caused_by and it.limit is not None}
-
-    def founded(self, causes: set[int]) -> set[int]:
-        """Returns those of the `causes` that are needed even without their provisional holds."""
-        lines = [it for it in self._lines if it.caused_by not in causes or it.limit is not None]
-        return {it for it in self.causes() & causes if _cut_off(lines, it)}
 
     def cuts_off(self, *reports: HoldLine) -> bool:
         """Returns True if a limit would take anything off `reports`. No goods that left then would
         have that part of their hold."""
         causes = {it.caused_by for it in reports}
-        lines = _firm([it for it in self._lines if it.caused_by not in causes])
+        lines = _firm([it for it in self.lines if it.caused_by not in causes])
         return _excess(lines) < _excess(_merged(lines, reports))
-
-    def is_whole(self) -> bool:
-        """Returns True if no limit can have cut off any hold, apart from provisional ones."""
-        return not (self._is_summarized or _excess(_firm(self._lines)))
 
     def passed(self) -> Counter[str]:
         """Returns the amount that the returns should have taken along on hold, by receiver."""
@@ -98,7 +85,7 @@ class HoldLog:
 
     def ended_by(self, line: HoldLine) -> int:
         """Returns how much a write-off takes off the holds, including those that moved away."""
-        before = [replace(it, limit=None) for it in self._lines]
+        before = [replace(it, limit=None) for it in self.lines]
         after = sorted([*before, line], key=lambda it: it.at_ms)
         return _total(before) - _total(after) + sum(_returned(before)) - sum(_returned(after))
 
@@ -106,9 +93,8 @@ class HoldLog:
         """Returns the provisional holds, each with the part that no release from `since_ms` on can
         have been for."""
         found, released = [], 0
-        for line in reversed(self._lines):
-            is_release = line.change < 0 and line.at_ms >= since_ms and not line.returned_to
-            if line.caused_by is not None or is_release:
+        for line in reversed(self.lines):
+            if line.caused_by is not None or (_is_release(line) and line.at_ms >= since_ms):
                 if line.change > released:
                     found.append((line, line.change - released))
                 released = max(released - line.change, 0)
@@ -117,24 +103,28 @@ class HoldLog:
     def spare(self) -> Iterator[tuple[HoldLine, int]]:
         """Like `provisional`, but a release that surely happened before the ledger had recorded
         the cause of a hold cannot have been meant for that hold."""
-        for cause in dict.fromkeys(it.caused_by for it in self._lines[::-1] if it.change):
+        for cause in dict.fromkeys(it.caused_by for it in self.lines[::-1] if it.change):
             if cause is not None:
-                event = EVENT.get(self._key[0], cause)
-                found = self.provisional(event.recorded_ms - _TIME_ZONE_ERROR_MS if event else 0)
+                found = self.provisional(self._shown_ms(cause))
                 yield from (it for it in found if it[0].caused_by == cause)
 
-    def reports_after(self, at_ms: int, intakes: Collection[int] = ()) -> list[HoldLine]:
+    def _shown_ms(self, cause: int | None) -> int:
+        """Returns the earliest date of a release that can be meant for a hold with `cause`."""
+        event = None if cause is None else EVENT.get(self._key[0], cause)
+        return event.recorded_ms - _TIME_ZONE_ERROR_MS if event else 0
+
+    def reports_after(self, at_ms: int, arrivals: Collection[int] = ()) -> list[HoldLine]:
         """Returns the holds that the custodian's own events placed after `at_ms`, latest first.
-        That includes those that were delivered at the times of its `intakes`."""
-        holds = (it for it in self._lines[::-1] if it.change > 0 and it.at_ms > at_ms)
+        That includes those that were delivered at the times of `arrivals`."""
+        holds = (it for it in self.lines[::-1] if it.change > 0 and it.at_ms > at_ms)
         return [
-            it for it in holds if it == HoldLine(it.at_ms, it.change) or it.delivered_ms in intakes
+            it for it in holds if it == HoldLine(it.at_ms, it.change) or it.delivered_ms in arrivals
         ]
 
     def brought_at(self, at_ms: int, *, with_reports: bool) -> int:
         """Returns the most that an event at `at_ms` can have put on hold here. `with_reports`
         includes the holds that look like the custodian's own reports."""
-        holds = (it for it in self._lines if it.change > 0)
+        holds = (it for it in self.lines if it.change > 0)
         return sum(
             it.change
             for it in holds
@@ -142,21 +132,21 @@ class HoldLog:
         )
 
     def doubtful(self) -> list[HoldLine]:
-        """Returns the provisional holds, if less would be on hold without them."""
-        lines = [it for it in self._lines if it.caused_by is not None and it.change]
-        firm = _total(it for it in self._lines if it not in lines)
+        """Returns the provisional and renewed holds, if less would be on hold without them."""
+        lines = [it for it in self.lines if (it.caused_by or it.is_renewed) and it.change]
+        firm = _total(it for it in self.lines if it not in lines)
         return lines if firm < self.held() else []
 
     def reduce(self, line: HoldLine, count: int) -> None:
         """Takes `count` off a hold."""
-        at = len(self._lines) - 1 - self._lines[::-1].index(line)
+        at = len(self.lines) - 1 - self.lines[::-1].index(line)
         rest = [replace(line, change=line.change - count)] if count < line.change else []
-        self._save([*self._lines[:at], *rest, *self._lines[at + 1 :]])
+        self._save([*self.lines[:at], *rest, *self.lines[at + 1 :]])
 
     def detachable(self) -> list[HoldLine]:
         """Returns the provisional holds that can leave with their goods, latest first."""
         # A hold that a cause's limit has cut off keeps the hold on the goods that left then.
-        lines = (it for it in self._lines[::-1] if it.limit is None or it.caused_by is not None)
+        lines = (it for it in self.lines[::-1] if it.limit is None or it.caused_by is not None)
         last = takewhile(lambda it: it.limit is None and it.change >= 0, lines)
         return [it for it in last if it.caused_by is not None]
 
@@ -164,7 +154,7 @@ class HoldLog:
         """Removes and returns provisional holds on up to `count`, which leave with their goods.
         `limit` has the amount that stays."""
         lines, parts = self.detachable(), []
-        others = _total(it for it in self._lines if not any(it is each for each in lines))
+        others = _total(it for it in self.lines if not any(it is each for each in lines))
         covered = self.held() - others
         if (count := min(count, covered)) <= 0:
             return []
@@ -179,9 +169,9 @@ class HoldLog:
             self.append(HoldLine(limit.at_ms, 0, most))
         return parts
 
-    def drop(self, cause: int | None) -> None:
-        """Removes the provisional holds with `cause`, so that its report can take their place."""
-        self._save([it for it in self._lines if it.caused_by != cause])
+    def drop(self, *causes: int | None) -> None:
+        """Removes the provisional holds with `causes`, so that the real ones can replace them."""
+        self._save([it for it in self.lines if it.caused_by not in causes])
 
     def held_at(self, at_ms: int, *more: HoldLine) -> int:
         """Like `held`, as of `at_ms`."""
@@ -194,16 +184,15 @@ class HoldLog:
     def _returns(self) -> list[tuple[int, HoldLine, int]]:
         """Lists each return with its index and the amount that it takes along on hold. The
         member's unmatched reports count as holds."""
-        returns = [(index, it) for index, it in enumerate(self._lines) if it.returned_to]
+        returns = [(index, it) for index, it in enumerate(self.lines) if it.returned_to]
         if not returns:
             return []
-        unmatched = UNMATCHED.get(*self._key) or HoldLogEntry(())
-        counts = _returned(self._with(*unmatched.lines))
+        counts = _returned(self._with(*self.unmatched()))
         return [(*each, count) for each, count in zip(returns, counts, strict=True)]
 
     def add_return(self, line: HoldLine) -> int:
         """Adds a return as of its time. Returns the amount that it takes along on hold."""
-        self._lines = _merged(self._lines, [line])
+        self.lines = _merged(self.lines, [line])
         index, _, count = [it for it in self._returns() if it[1].at_ms == line.at_ms][-1]
         self.note_passed(index, count)
         return count
@@ -211,19 +200,19 @@ class HoldLog:
     def forget_return(self, sent: HoldLine, most: int | None = None) -> None:
         """Like `forget_releases`, for the last return like `sent`. If its goods bring back at
         `most` some of the holds that it took, the others resume."""
-        for index, line in reversed(list(enumerate(self._lines))):
+        for index, line in reversed(list(enumerate(self.lines))):
             if replace(line, passed=0) == sent:
-                ended = min(-line.change if most is None else most, _total(self._lines[:index]))
+                ended = min(-line.change if most is None else most, _total(self.lines[:index]))
                 self._replace(index, HoldLine(line.at_ms, -ended))
                 return
 
     def returned_at(self, at_ms: int) -> int:
         """Returns the amount in the returns at `at_ms`."""
-        return sum(-it.change for it in self._lines if it.returned_to and it.at_ms == at_ms)
+        return sum(-it.change for it in self.lines if it.returned_to and it.at_ms == at_ms)
 
     def passed_at(self, at_ms: int) -> int:
         """Returns the amount on hold in the last return at `at_ms`."""
-        lines = (it for it in self._lines[::-1] if it.returned_to and it.at_ms == at_ms)
+        lines = (it for it in self.lines[::-1] if it.returned_to and it.at_ms == at_ms)
         return next((it.passed for it in lines), 0)
 
     def drop_reports(self) -> None:
@@ -234,10 +223,10 @@ class HoldLog:
 
     def note_passed(self, index: int, count: int) -> None:
         """Notes that the return at `index` has passed on holds of `count`."""
-        self._replace(index, replace(self._lines[index], passed=count))
+        self._replace(index, replace(self.lines[index], passed=count))
 
     def _replace(self, index: int, line: HoldLine) -> None:
-        self._save([*self._lines[:index], line, *self._lines[index + 1 :]])
+        self._save([*self.lines[:index], line, *self.lines[index + 1 :]])
 
     def cancellations(self) -> list[HoldLine]:
         """Returns the lines with which `held` ignores the provisional holds."""
@@ -250,18 +239,18 @@ class HoldLog:
     def set_firm(self, count: int, loose: int) -> None:
         """Replaces all but the provisional holds of a `loose` amount with one on `count`."""
         lines, room = [], self.held()
-        for line in self._lines:
+        for line in self.lines:
             if line.caused_by is not None and (kept := min(line.change, room)):
                 lines.append(replace(line, change=kept))
                 room -= kept
-        if count or self._lines:
+        if count or self.lines:
             self._save([HoldLine(0, min(count, loose - _total(lines))), *lines])
 
     def own(self, stock_at: Callable[[int], int] = lambda _: LOT_MILLIONTHS_MAX) -> int:
         """Returns the most that can be on hold for other reasons than a sender's word. A return or
         write-off may have meant other goods, but only as far as the stock at its time had any."""
         held = own = placed = 0
-        for line in self._lines:
+        for line in self.lines:
             held, added = _total([line], held), max(line.change, 0) * (line.delivered_ms is None)
             # Otherwise, a sender could pile up holds by withdrawing its own again and again.
             placed += 0 if line.is_renewed else added
@@ -280,7 +269,7 @@ class HoldLog:
             cut = min(self._cut_from(line), change)
             for part in filter(None, (change - cut, cut)):
                 self._add_delivered(replace(line, change=part), shipped_ms, source)
-        for line in self._lines[::-1]:
+        for line in self.lines[::-1]:
             if change < 0 and line.delivered_ms == at_ms:
                 self.reduce(line, -change)
                 change += line.change
@@ -290,16 +279,16 @@ class HoldLog:
     def _add_delivered(self, line: HoldLine, shipped_ms: int, source: str) -> None:
         at_ms = line.delivered_ms or 0
         after_ms = shipped_ms if shipped_ms > at_ms else at_ms - 1
-        at = sum(it.at_ms <= after_ms for it in self._lines)  # It precedes its own event's release.
-        for index, it in enumerate(self._lines):
+        at = sum(it.at_ms <= after_ms for it in self.lines)  # It precedes its own event's release.
+        for index, it in enumerate(self.lines):
             if it.returned_to == source and it.at_ms == shipped_ms and it.passed:
                 at = max(at, index + 1)
         # `_cut_from` puts the hold before a return at the same time, but it may go after that.
-        placed = [*self._lines[:at], line, *self._lines[at:]]
-        if self._cut_from(line) or _excess(placed) > _excess(self._lines):
-            limits = (index for index, it in enumerate(self._lines) if it.limit is not None)
+        placed = [*self.lines[:at], line, *self.lines[at:]]
+        if self._cut_from(line) or _excess(placed) > _excess(self.lines):
+            limits = (index for index, it in enumerate(self.lines) if it.limit is not None)
             at = max([at, *(it + 1 for it in limits)])
-        earlier, later = self._lines[:at], self._lines[at:]
+        earlier, later = self.lines[:at], self.lines[at:]
         line = replace(line, at_ms=max([line.at_ms, *(it.at_ms for it in earlier)]))
         if later and replace(later[0], change=line.change) == line:
             # A sender must not fill the log, whose oldest holds could then not be withdrawn.
@@ -307,7 +296,7 @@ class HoldLog:
         self._save([*earlier, line, *later])
 
     def _withdraw_deferred(self, delivered_ms: int, count: int) -> None:
-        """Takes `count` off an intake's hold that has become an unmatched report."""
+        """Takes `count` off a delivery's hold that has become an unmatched report."""
         if known := UNMATCHED.get(*self._key):
             lines = []
             for line in known.lines:
@@ -316,21 +305,9 @@ class HoldLog:
                 count -= part
             UNMATCHED.put(*self._key, entry=HoldLogEntry(tuple(lines)))
 
-    def redeliver(self, shipped: dict[int, int]) -> None:
-        """Moves the holds of deliveries ahead of the releases and returns that they turn out to
-        precede. `shipped` has the time of shipping for each time of delivery."""
-        endings = [it.at_ms for it in self._lines if it.change < 0]
-        for line in [it for it in self._lines if it.delivered_ms in shipped]:
-            at_ms = line.delivered_ms or 0
-            shipped_ms = shipped[at_ms]
-            is_behind = any(max(at_ms, shipped_ms) < it <= line.at_ms for it in endings)
-            if is_behind and line in self._lines:  # It may have been merged with one that moved.
-                self.reduce(line, line.change)
-                self.deliver(at_ms, line.change, shipped_ms)
-
     def insert(self, line: HoldLine) -> None:
         """Adds the member's own report, release or write-off as of its time."""
-        self._save(_merged(self._lines, [line]))
+        self._save(_merged(self.lines, [line]))
 
     def inherit(self, line: HoldLine) -> int:
         """Adds the hold of goods that come in. It follows every limit, which would cut it off.
@@ -339,17 +316,17 @@ class HoldLog:
         if self._cut_from(line):
             self.append(line)
         else:  # Unlike a report, it follows a return at its own time, which may have sent it.
-            self._save(sorted([*self._lines, line], key=lambda it: it.at_ms))
+            self._save(sorted([*self.lines, line], key=lambda it: it.at_ms))
         return expected - self.held()
 
     def _cut_from(self, line: HoldLine) -> int:
         """Returns how much of a hold the limits would cut off."""
-        lines = sorted([line, *self._lines], key=lambda it: it.at_ms)
-        return max(_excess(lines) - _excess(self._lines), 0)
+        lines = sorted([line, *self.lines], key=lambda it: it.at_ms)
+        return max(_excess(lines) - _excess(self.lines), 0)
 
     def append(self, line: HoldLine) -> None:
         """Adds a line that comes after all the others, whatever its time."""
-        self._save([*self._lines, replace(line, at_ms=max(line.at_ms, self.last_ms))])
+        self._save([*self.lines, replace(line, at_ms=max(line.at_ms, self.last_ms))])
 
     def make_room(self, at_ms: int, count: int) -> None:
         """Notes that `count` came in at `at_ms`, so that later holds can cover that much more."""
@@ -357,57 +334,141 @@ class HoldLog:
             it
             if it.limit is None or it.at_ms <= at_ms
             else replace(it, limit=min(it.limit + count, LOT_MILLIONTHS_MAX))
-            for it in self._lines
+            for it in self.lines
         ]
-        if lines != self._lines:
+        if lines != self.lines:
             self._save(lines)
-
-    def raise_limits(self, level_at: Callable[[int], int], loose: int) -> bool:
-        """Raises each limit to the unpacked amount at its time, provided that the holds then fit
-        the `loose` amount of the present. Returns True if any limit has changed."""
-        lines = [
-            it if it.limit is None else replace(it, limit=max(it.limit, level_at(it.at_ms)))
-            for it in self._lines
-        ]
-        if is_raised := lines != self._lines and _total(lines) <= loose:
-            self._save(lines)
-        return is_raised
 
     def withdraw_release(self, at_ms: int, count: int) -> None:
         """Takes `count` off the releases at `at_ms`, which may include a corrective one. Goods
         that left then look alike, so this begins with the last line, which holds the most."""
-        lines = list(self._lines)
+        lines = list(self.lines)
         for index, line in reversed(list(enumerate(lines))):
             is_meant = line.at_ms == at_ms and not line.returned_to
             if is_meant and (part := min(count, -line.change)) > 0:
                 lines[index], count = replace(line, change=line.change + part), count - part
-        if lines != self._lines:
+        if lines != self.lines:
             self._save(lines)
 
     def forget_releases(self, at_ms: int | None = None) -> None:
         """Keeps the releases and write-offs at `at_ms`, or else all past ones, from ending any hold
         that has yet to arrive."""
-        lines = list(self._lines)
+        lines = list(self.lines)
         for index, line in enumerate(lines):
-            if line.change < 0 and at_ms in {None, line.at_ms} and not line.returned_to:
+            if _is_release(line) and at_ms in {None, line.at_ms}:
                 ended = min(-line.change, _total(lines[:index]))
                 lines[index] = HoldLine(line.at_ms, -ended)
-        if lines != self._lines:
+        if lines != self.lines:
             self._save(lines)
+
+    def unmatched(self) -> tuple[HoldLine, ...]:
+        """Returns the member's reports that await their goods."""
+        return (UNMATCHED.get(*self._key) or HoldLogEntry(())).lines
+
+    def delivered(self) -> int:
+        """Returns the total of the holds that receipts and voidings have brought."""
+        lines = (*self.lines, *self.unmatched())
+        return sum([it.change for it in lines if it.delivered_ms is not None])
+
+    def ended(self) -> int:
+        """Returns the total of the firm holds that releases and write-offs have ended."""
+        lines = [replace(it, limit=None) for it in _firm(self.lines) if not it.is_renewed]
+        placed = sum([it.change for it in lines if it.change > 0])
+        return placed - sum(_returned(lines)) - _total(lines)
+
+    def has_guesses(self, until_ms: int = NEVER) -> bool:
+        """Returns True if the order of arrival may have shaped any line up to `until_ms`."""
+        return any(
+            it.caused_by
+            or it.is_renewed
+            or it.limit is not None
+            or it.delivered_ms not in {None, it.at_ms}
+            for it in (*self.lines, *self.unmatched())
+            if it.at_ms <= until_ms
+        )
+
+    def replayed(
+        self, arrived: list[HoldLine], causes: Collection[int], level_at: Callable[[int], int]
+    ) -> list[HoldLine]:
+        """Returns the lines in time order, with the unmatched reports, and without the limits and
+        the provisional holds of `causes`. The holds that have `arrived` replace the delivered ones.
+        `level_at` returns the unpacked stock at a time, or -1 if that is unknown."""
+        reports = [it for it in self.unmatched() if it.delivered_ms is None]
+        stated = (it for it in self._stated() if it.caused_by not in causes)
+        lines, shown = list[HoldLine](), self._shown(reports)
+        doubted = 0  # These holds have ended, unless releases and returns meant other goods.
+        for line in _merged(sorted([*arrived, *stated], key=lambda it: it.at_ms), reports):
+            held, levels = _total(lines), (level_at(line.at_ms - 1), level_at(line.at_ms))
+            stock = max(levels) if min(levels) >= 0 else LOT_MILLIONTHS_MAX
+            if line.returned_to:
+                lines.append(replace(line, passed=min(held, -line.change)))
+            elif line.is_renewed:
+                lines.append(replace(line, change=max(min(line.change, doubted, stock - held), 0)))
+            elif _is_release(line):
+                # The release may have been meant for a guess, if there were other goods to mean.
+                meant = max(min(-line.change, next(shown) - held, stock - held), 0)
+                lines += [HoldLine(line.at_ms, meant, is_renewed=True), line]
+            else:
+                lines.append(line)
+            if line.change < 0:
+                doubted = max(min(held + doubted, stock + line.change) - _total(lines), 0)
+        return [it for it in lines if it.change]
+
+    def _stated(self) -> Iterator[HoldLine]:
+        """Yields the lines that a replay does not work out itself."""
+        for line, following in zip_longest(self.lines, self.lines[1:]):
+            is_at_release = following and _is_release(following) and following.at_ms == line.at_ms
+            is_derived = line.delivered_ms is not None or (line.is_renewed and is_at_release)
+            if line.change and not is_derived:
+                yield line
+
+    def _shown(self, reports: list[HoldLine]) -> Iterator[int]:
+        """Yields the amount that the member may have seen on hold before each of its releases."""
+        shown = [self._shown_ms(it.caused_by if it.change else None) for it in self.lines]
+        for index, line in enumerate(self.lines):
+            if _is_release(line):
+                seen = [it for at, it in enumerate(self.lines[:index]) if shown[at] <= line.at_ms]
+                yield _total(_merged(seen, [it for it in reports if it.at_ms <= line.at_ms]))
+
+    def rewrite(self, lines: list[HoldLine]) -> None:
+        """Saves `replayed` lines. The unmatched reports among them have yet to be matched."""
+        if reports := self.unmatched():
+            # Each line stays, so that matching it ends the quarantine that it has caused.
+            left = [it if it.delivered_ms is None else replace(it, change=0) for it in reports]
+            UNMATCHED.put(*self._key, entry=HoldLogEntry(tuple(left)))
+        self._save([it for it in lines if it not in reports])
 
     def summarize(self) -> None:
         """Replaces all lines with their total, so that no late event can change what they did."""
-        if self._lines:
-            self._is_summarized = True
+        if self.lines:
+            self.is_summarized = True
             self._save([HoldLine(self.last_ms, self.held())])
 
     def _save(self, lines: list[HoldLine]) -> None:
         if len(lines) > HOLD_LINES_MAX:
             old = lines[: len(lines) - HOLD_LINES_MAX + 1]
             lines = [HoldLine(old[-1].at_ms, _total(old)), *lines[len(old) :]]
-            self._is_summarized = True
-        self._lines = lines
-        HOLD_LOG.put(*self._key, entry=HoldLogEntry(tuple(lines), self._is_summarized))
+            self.is_summarized = True
+        self.lines = lines
+        HOLD_LOG.put(*self._key, entry=HoldLogEntry(tuple(lines), self.is_summarized))
+
+
+def fits(lines: list[HoldLine], levels: dict[int, int], loose: int) -> bool:
+    """Returns True if the holds of `lines` never exceed the unpacked stock. `levels` has that stock
+    after each of its known changes, by time, and `loose` is the present one."""
+    held, level, rest = 0, LOT_MILLIONTHS_MAX, lines[::-1]
+    for at_ms in sorted({*levels, *(it.at_ms for it in lines)}):
+        level = levels.get(at_ms, level)
+        while rest and rest[-1].at_ms <= at_ms:
+            held = _total([rest.pop()], held)
+        if held > max(level, 0):
+            return False
+    return held <= loose
+
+
+def _is_release(line: HoldLine) -> bool:
+    """Returns True for a release or a write-off."""
+    return line.change < 0 and not line.returned_to
 
 
 def _merged(lines: list[HoldLine], more: Iterable[HoldLine]) -> list[HoldLine]:

@@ -542,7 +542,7 @@ class Moves:
             log.inherit(line)
         for line in self._holds.get(at, ()):
             # No release on a route could end it too soon.
-            (log.inherit if _is_route(at[1]) else log.append)(line)
+            (log.inherit if is_route(at[1]) else log.append)(line)
         if (excess := log.held() - loose) > 0:
             self.dropped[at[0]] += excess
             log.append(_limit(request, at, at_ms, loose, None))
@@ -562,7 +562,7 @@ def _on_arrival(
     return [replace(it, at_ms=max(it.at_ms, since_ms)) for it in holds]
 
 
-def _is_route(location: str) -> bool:
+def is_route(location: str) -> bool:
     """Returns True if a delivery log decides the holds at `location`."""
     _, receiver, status = parts_of(location)
     return receiver is not None or status == "exported"

@@ -7,7 +7,7 @@ Exports count as deliveries from a member to itself, because it can take them ba
 of their own, for which the `receiver` is the location of those exports.
 """
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterator
 from functools import partial
 from itertools import product, takewhile
@@ -25,7 +25,13 @@ from ledger.schema.stock import (
 )
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.cards import balance_at
-from ledger.supply.delivery_log import oldest_first, share_holds, shipping_times, summarize
+from ledger.supply.delivery_log import (
+    oldest_first,
+    share_holds,
+    shipping_times,
+    summarize,
+    takers_of,
+)
 from ledger.supply.departures import departures, may_mean
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
@@ -200,20 +206,15 @@ def hold_routes_again(context: EventContext, receiver: str, lot: str) -> None:
         _Deliveries(context, receiver, lot).extend([])
 
 
-def delivers_holds(
-    context: EventContext, sender: str, receiver: str, lot: str, returned: int
-) -> bool:
-    """Returns True if all the holds in a receiver's log are on goods, and they include those on
-    `returned` that came with the returns of `sender`."""
-    state = context.state
-    assert state.meter is not None, "only events deliver goods"
-    log = DELIVERY_LOG.get(state, receiver, lot) or DeliveryLogEntry((), 0)
-    state.meter.spend(1 + len(log.lines))
-    logged = sum([it.held for it in log.lines if (it.kind, it.sender) == ("returned", sender)])
-    coming = sum([it.held if it.is_shipping else -it.held for it in log.lines])
-    routes = routes_to(state, lot, receiver) if coming > 0 else []
-    held = sum([HoldLog(state, lot, it).firm() for it in routes])
-    return returned <= logged and coming <= held and not log.forgotten_ms
+def rewrite_deliveries(
+    context: EventContext, receiver: str, lot: str, lines: list[DeliveryLine]
+) -> None:
+    """Replaces a receiver's log, and the holds in transit. The members' stock must already have the
+    holds that `lines` bring."""
+    if lines:
+        _Deliveries(context, receiver, lot).clear_routes()
+        DELIVERY_LOG.put(context.state, receiver, lot, entry=DeliveryLogEntry(tuple(lines), 0))
+        hold_routes_again(context, receiver, lot)
 
 
 def pass_on_holds(context: EventContext) -> None:
@@ -360,12 +361,7 @@ class _Deliveries:
     def _correct_holds(self) -> int:
         """Returns how much of the holds finds no goods, because those were used as sound ones."""
         assert self._state.meter is not None, "only events deliver goods"
-        takers = defaultdict[str, list[int]](list, {self._member: []})
-        for index, line in enumerate(self._lines):
-            if line.kind in {"received", "implied"}:
-                takers[self._member].append(index)
-            elif line.kind == "voided" and line.sender is not None:
-                takers[line.sender].append(index)
+        takers = takers_of(self._lines, self._receiver)
         self._state.meter.spend(len(self._lines) * (1 + len(takers)))
         self._hold_routes(Counter())
         routes = routes_to(self._state, self._lot, self._receiver)
@@ -413,7 +409,6 @@ class _Deliveries:
         before, own, waiting = log.held(), log.own(stock_at), 0
         changes = [(share - lines[index].held, index) for index, share in shares.items()]
         shipped = shipping_times(lines, shares)
-        log.redeliver(shipped)
         for change, index in sorted(it for it in changes if it[0]):
             log.deliver(lines[index].at_ms, change, shipped[lines[index].at_ms], self._receiver)
             excess = log.held() + self._marked[member] - loose

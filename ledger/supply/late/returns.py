@@ -12,16 +12,15 @@ from typing import Final
 from msgspec.structs import replace
 
 from ledger.schema.goods import HOLDING
-from ledger.schema.stock import HOLD_LINES_MAX, HOLD_LOG, UNMATCHED, HoldLine
+from ledger.schema.stock import HOLD_LINES_MAX, UNMATCHED, HoldLine
 from ledger.state import Overlay
 from ledger.supply.amounts import millionths
-from ledger.supply.custody import has_quarantined
-from ledger.supply.events.delivering import delivers_holds, hold_return, hold_routes_again
+from ledger.supply.events.delivering import hold_return, hold_routes_again
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import ended, free_at, hold_logs, parts_of, unheld
-from ledger.supply.quality.verdicts import end_provisional, match_lot
+from ledger.supply.holdings import ended, free_at, parts_of, unheld
+from ledger.supply.quality.verdicts import match_lot
 from ledger.supply.timeline import LATE_MS
 
 _ROUNDS_MAX: Final = 4
@@ -30,11 +29,18 @@ _ROUNDS_MAX: Final = 4
 
 def update_returns(context: EventContext) -> None:
     """Corrects the holds of the returns that the event makes or precedes, oldest first."""
-    for lot in _lots(context):
+    for lot in lots_of(context):
         _Returns(context, lot).update()
 
 
-def _lots(context: EventContext) -> list[str]:
+def parties_of(context: EventContext) -> dict[str, None]:
+    """Returns the event's member, and the sender and receiver that it names."""
+    action = context.action
+    return dict.fromkeys(filter(None, (context.organization, action.receiver, action.shipper)))
+
+
+def lots_of(context: EventContext) -> list[str]:
+    """Returns the lots whose amounts the event names or has moved."""
     named = (it.item_class for it in context.action.quantities)
     return list(dict.fromkeys([*named, *context.posted])) if context.action.binding else []
 
@@ -67,36 +73,6 @@ def _hold_surrogate(context: EventContext, lot: str, count: int, location: str, 
     context.settle()
 
 
-def end_surrogates(context: EventContext, before: Overlay) -> None:
-    """Ends the surrogates of the event's lots, if every other hold now has goods of its own."""
-    state = context.state
-    for lot in _lots(context):
-        # The search reads every member's holds, which is too much for an everyday event.
-        old, new = (HOLD_LOG.get(it, lot, context.organization) for it in (before, state))
-        if old == new or context.dropped[lot] or is_nearly_spent(state, context.action):
-            continue
-        logs = hold_logs(state, lot)
-        lines = [it for log in logs.values() for it, _ in log.spare()]
-        causes = {it.caused_by or 0 for it in lines if it.is_surrogate}
-        causes -= {it.caused_by or 0 for it in lines if not it.is_surrogate}
-        if causes and all(_has_goods(context, lot, *it) for it in logs.items()):
-            end_provisional(context, lot, causes)
-            _Returns(context, lot).update()
-
-
-def _has_goods(context: EventContext, lot: str, location: str, log: HoldLog) -> bool:
-    """Returns True if all the holds that a location has had or passed on are surely on goods."""
-    member, receiver, _ = parts_of(location)
-    # An unmatched report awaits its goods, and a hold on a surplus can vanish.
-    if has_quarantined(context.state, member, lot) or context.card(member, lot).unverified:
-        return False
-    passed = log.passed()
-    return log.is_whole() and all(
-        delivers_holds(context, member, it, lot, passed[it])
-        for it in dict.fromkeys([receiver or location, *passed])
-    )
-
-
 def _held(state: Overlay, lot: str) -> int:
     found = state.scan(HOLDING.prefix_for(lot), HOLDING)
     return sum([millionths(it.held) for _, it in found if it.held])
@@ -116,8 +92,7 @@ class _Returns:
     def __init__(self, context: EventContext, lot: str) -> None:
         self._context = context
         self._lot = lot
-        action, member = context.action, context.organization
-        self._senders = dict.fromkeys(filter(None, (member, action.receiver, action.shipper)))
+        self._senders = parties_of(context)
 
     def update(self) -> None:
         state, rounds = self._context.state, Counter[tuple[str, int]]()

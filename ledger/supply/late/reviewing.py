@@ -42,7 +42,8 @@ from ledger.supply.late.recounting import (
     recount,
     review_moved,
 )
-from ledger.supply.late.returns import end_surrogates, update_returns
+from ledger.supply.late.replaying import replay_holds
+from ledger.supply.late.returns import update_returns
 from ledger.supply.late.sources import Source, Sources
 from ledger.supply.late.wards import review_returned, review_wards
 from ledger.supply.quality.verdicts import match_reports
@@ -61,7 +62,12 @@ def review(context: EventContext, before: Overlay) -> None:
     update_returns(context)
     match_reports(context)
     update_returns(context)
-    end_surrogates(context, before)
+    _resume(context)
+    replay_holds(context, before)
+    _resume(context)
+
+
+def _resume(context: EventContext) -> None:
     while context.unreviewed:
         _review_cards(context)
         update_returns(context)

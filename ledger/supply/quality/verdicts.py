@@ -11,7 +11,6 @@ that the reported quantity was unpacked and in stock.
 """
 
 from collections import Counter
-from functools import partial
 from itertools import chain, islice, product
 from typing import Final
 
@@ -42,7 +41,14 @@ from ledger.schema.stock import (
 )
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
-from ledger.supply.cards import balance_at, credit, held_surplus, past_stock
+from ledger.supply.cards import (
+    balance_at,
+    credit,
+    held_surplus,
+    past_stock,
+    unpacked_at,
+    unpacked_levels,
+)
 from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
 from ledger.supply.debts import pledge
 from ledger.supply.departures import forget_report, report_key
@@ -173,7 +179,7 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
     had = credit(state, member, lot, card, context.at_ms)
     if log.reports_after(context.at_ms) or any(it.at_ms > context.at_ms for it in lines):
         # A report leaves no line on the card, so `credit` does not know that the event is late.
-        had = max(had, _unpacked_at(card, context.at_ms))
+        had = max(had, unpacked_at(card, context.at_ms))
     if held and had < held + wanted:
         return
     for line in lines:
@@ -182,7 +188,7 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
     drawn = sum([it.count for it in card.draws if it.container and it.at_ms > context.at_ms])
     staying = max(-context.lack(quantity) if quantity else loose_at(state, lot, member) - drawn, 0)
     passed = context.passed_voidings(card)
-    reports = log.reports_after(card.opening.at_ms, held_intakes(context, lot))
+    reports = log.reports_after(card.opening.at_ms, _deferrable(context, lot, log, wanted))
     for line in [it for it in reports if it.at_ms not in passed]:
         if log.held() - log.held_for(passed) > staying and len(lines) < HOLD_LINES_MAX:
             log.reduce(line, line.change)
@@ -195,6 +201,19 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
         impose(request, lot, "custodian", "non_conformant", None)
     pledge(request, lot, member, is_owed=True)
     context.onsets.deferred[lot] = None
+
+
+def _deferrable(context: EventContext, lot: str, log: HoldLog, wanted: int) -> list[int]:
+    """Returns the times of the deliveries whose holds an event that takes `wanted` may defer.
+
+    A sender's word must not cost its receiver usable goods, or make it a debtor. Another member's
+    hold is therefore deferred only if nothing is packed, and the card lacks goods anyway.
+    """
+    card = context.card(context.organization, lot)
+    later = (level for at_ms, level in unpacked_levels(card).items() if at_ms > context.at_ms)
+    if balance_at(card, NEVER).packed or all(it >= wanted for it in later):
+        return held_intakes(context, lot)
+    return [it.delivered_ms for it in log.lines if it.delivered_ms is not None]
 
 
 def match_reports(context: EventContext) -> None:
@@ -241,7 +260,7 @@ def _end_holds(context: EventContext, member: str, lot: str, needed: dict[int, i
     return list(freed)
 
 
-def _review_freed(context: EventContext, lot: str, locations: list[str]) -> None:
+def review_freed(context: EventContext, lot: str, locations: list[str]) -> None:
     """Resumes the corrections that holds at `locations` may have blocked."""
     for sender, receiver, status in map(parts_of, dict.fromkeys(locations)):
         member = receiver or sender
@@ -261,7 +280,6 @@ def match_lot(context: EventContext, member: str, lot: str) -> None:
     if lot in context.unmatched or _may_lose_holds(context, member, lot):
         return
     known = UNMATCHED.get(context.state, lot, member)
-    is_raised = _raise_limits(context, member, lot)
     if known and can_hold(context, member, lot, *known.lines):
         _trim(context, member, lot, 0, *known.lines)  # A spare hold may be on the reports' goods.
     if known and _are_matched(context, member, lot, known.lines):
@@ -269,7 +287,7 @@ def match_lot(context: EventContext, member: str, lot: str) -> None:
         if not has_quarantined(context.state, member, lot):
             needed = {it.caused_by or 0: 0 for it in known.lines}
             freed = _end_holds(context, member, lot, needed)
-            _review_freed(context, lot, freed + routes_from(context.state, lot, member))
+            review_freed(context, lot, freed + routes_from(context.state, lot, member))
         for line in known.lines:
             forget_report(context.state, lot, member, line.caused_by or 0)
             HoldLog(context.state, lot, member).drop(line.caused_by)
@@ -284,55 +302,14 @@ def match_lot(context: EventContext, member: str, lot: str) -> None:
             # A reversed return or an export can take away the goods that had covered the reports.
             pledge(context.request, lot, member, is_owed=True)
         return  # The reports may mean the goods that have left.
-    checks_all = known or is_raised or context.card(member, lot).unverified
-    is_trimmed = _trim(context, member, lot, 0 if checks_all else context.at_ms)
-    if known or is_trimmed or HoldLog(context.state, lot, member).provisional():
-        _drop_unfounded(context, lot)
+    checks_all = known or context.card(member, lot).unverified
+    _trim(context, member, lot, 0 if checks_all else context.at_ms)
 
 
-def _raise_limits(context: EventContext, member: str, lot: str) -> bool:
-    """Lets a member's holds cover the goods that its card turns out to have had at their times,
-    such as a delivery that was used before its receipt arrived. Returns True if there are any."""
-    state, card = context.state, context.card(member, lot)
-    log = HoldLog(state, lot, member)
-    if is_raised := log.raise_limits(partial(_unpacked_at, card), loose_at(state, lot, member)):
-        save_held(state, lot, member, log)
-    return is_raised
-
-
-def _trim(context: EventContext, member: str, lot: str, since_ms: int, *reports: HoldLine) -> bool:
-    """Returns True if any provisional holds had to be checked."""
+def _trim(context: EventContext, member: str, lot: str, since_ms: int, *reports: HoldLine) -> None:
+    """Ends the provisional holds that a member's own goods have made unnecessary."""
     if needed := HoldLog(context.state, lot, member).uncovered(since_ms, *reports):
-        _review_freed(context, lot, _end_holds(context, member, lot, needed))
-    return bool(needed)
-
-
-def end_provisional(context: EventContext, lot: str, causes: set[int]) -> None:
-    """Ends the provisional holds with `causes`, and those that rested on them."""
-    needed = dict.fromkeys(causes, 0)
-    _review_freed(context, lot, _end_holds(context, context.organization, lot, needed))
-    _drop_unfounded(context, lot)
-
-
-def _drop_unfounded(context: EventContext, lot: str) -> None:
-    """Ends the provisional holds that rest only on other provisional ones. Goods that go from
-    member to member pass such holds on, and a round trip lets them keep each other in place."""
-    state = context.state
-    assert state.meter is not None, "only events end provisional holds"
-    logs = {it: log for it, log in hold_logs(state, lot).items() if parts_of(it)[0] == it}
-    unfounded = {it for log in logs.values() for it in log.causes()}
-    for member, log in logs.items():
-        # A hold on a surplus can vanish, and a report may mean the goods that have left.
-        if context.card(member, lot).unverified or has_quarantined(state, member, lot):
-            reports = (UNMATCHED.get(state, lot, member) or HoldLogEntry(())).lines
-            unfounded -= {*log.causes(), *(it.caused_by for it in reports)}
-    while unfounded:
-        state.meter.spend(HOLD_LINES_MAX * len(logs))
-        if not (founded := {it for log in logs.values() for it in log.founded(unfounded)}):
-            needed = dict.fromkeys(unfounded, 0)
-            _review_freed(context, lot, _end_holds(context, context.organization, lot, needed))
-            break
-        unfounded -= founded
+        review_freed(context, lot, _end_holds(context, member, lot, needed))
 
 
 def _are_matched(
@@ -369,13 +346,7 @@ def _are_covered(
 
 
 def _had_unpacked(card: CardEntry, report: HoldLine) -> bool:
-    return report.change <= _unpacked_at(card, report.at_ms)
-
-
-def _unpacked_at(card: CardEntry, at_ms: int) -> int:
-    """Returns the unpacked stock at `at_ms`, or -1 if the card does not reach back that far."""
-    then = balance_at(card, at_ms)
-    return min(then.stock - then.packed, LOT_MILLIONTHS_MAX) if at_ms > card.opening.at_ms else -1
+    return report.change <= unpacked_at(card, report.at_ms)
 
 
 def can_hold(context: EventContext, member: str, lot: str, *reports: HoldLine) -> bool:
@@ -385,7 +356,8 @@ def can_hold(context: EventContext, member: str, lot: str, *reports: HoldLine) -
     log = HoldLog(state, lot, member)
     # A report comes before the returns at its own time.
     rests = (replace(it, change=max(it.change - log.returned_at(it.at_ms), 0)) for it in reports)
-    if not all(_had_unpacked(card, it) for it in rests):
+    # Unlike a report, a delivery's hold cannot have meant packed goods.
+    if not all(_had_unpacked(card, it) for it in rests if it.delivered_ms is None):
         return False
     # A provisional hold may be on the very goods that the reports mean.
     return log.held(*reports, *log.cancellations()) <= loose_at(state, lot, member)
@@ -416,7 +388,7 @@ def _release(context: EventContext, amounts: Tally) -> None:
     context.moves.report(amounts, member, context.at_ms, -1)
     context.settle()
     for lot in amounts.amounts:
-        _review_freed(context, lot, [member])
+        review_freed(context, lot, [member])
 
 
 def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
