@@ -442,8 +442,8 @@ async def report(session: Session, item: Scanned, reason: SuspectReason, note: s
     """Report a suspect pack, whether or not it is on the ledger.
 
     The pack is blocked at once if you are its manufacturer or a regulator, and otherwise once it is
-    yours or on its way to you. If you report more than 16 packs before their delivery is captured,
-    repeat those reports afterward. Identify goods without serial numbers by their lot.
+    yours or on its way to you. If over 16 of your reports await their packs, an alert may ask you
+    to repeat one. Identify goods without serial numbers by their lot.
     """
     builder = session.api.builder()
     reported = builder.new_id()

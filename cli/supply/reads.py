@@ -41,6 +41,7 @@ ALERTS: Final = {
     "excursion": "a temperature excursion is awaiting the manufacturer's decision",
     "excursion.destroy": "the manufacturer has ordered the goods destroyed",
     "suspect": "the goods were reported as suspect",
+    "suspect.not_held": "an item that you reported has reached you unblocked: report it again",
     "verification": "a member is asking you whether this pack is genuine",
     "stock.low": "your stock of this medicine lasts for less than 7 days",
     "stock.uncertain": "late or missing events may have made this stock wrong: count it again",

@@ -887,7 +887,8 @@ RECORDED_PACK: Final = Table(
     "recorded-pack/", NumberEntry, terminated("item") + terminated("member") + uint64("event")
 )
 """The recordings that gave out, consumed or packed an unknown or empty pack, which may turn out to
-be a kit. Each such pack also has an entry with no member and event 0, which one read finds."""
+be a kit. Each such pack also has an entry with no member and event 0, which one read finds.
+The other inputs of recorded transformations are listed without that entry."""
 DISPENSING: Final = Table(
     "dispensing/", DispensingEntry, terminated("class") + terminated("member") + uint64("event")
 )

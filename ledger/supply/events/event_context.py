@@ -81,7 +81,7 @@ from ledger.supply.events.steps import (
     is_on_ward,
     keeps_packed,
 )
-from ledger.supply.histories import append_event
+from ledger.supply.histories import append_event, newest_first
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import Moves, ended, loose_at, note_doses, parts_of
 from ledger.supply.inquiries import refile
@@ -92,7 +92,7 @@ from ledger.supply.quality.conditions import is_unsellable, verdict_of
 from ledger.supply.quality.holds import rejection_for, save_item
 from ledger.supply.quality.onsets import Onsets
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import LATE_MS, Move, Timeline
+from ledger.supply.timeline import LATE_MS, Move, Timeline, is_effective
 from ledger.supply.usage import PIECE
 
 FUTURE_MS: Final = 10 * MINUTE_MS
@@ -588,7 +588,12 @@ class EventContext:
         output of a rejected transformation only as a container if a device was attached to it."""
         makers = [self.organization]
         if self.hands_over:  # Another member's word must not stop the shipping of a tote.
-            makers += [it.member for it in self.timeline.after(label, -1) if it.is_filling]
+            assert self.state.history_meter is not None, "only events use goods"
+            for number in newest_first(self.state, label, self.known(label).history):
+                self.state.history_meter.spend(1)
+                it = EVENT.get(self.state, number)
+                if it and it.parent == label and it.action == "ADD" and is_effective(it):
+                    makers.append(it.organization)
         for maker in dict.fromkeys(makers):
             if found := RECORDED_OUTPUT.get(self.state, maker, label):
                 self.check_class(own_lot(found.number))

@@ -60,8 +60,8 @@ def index_gaps(context: EventContext, reversed_event: int | None) -> None:
             _index_event(context, is_gap=True)
     if not action.binding and (is_mixed or is_packing(action) or list(indexes_of(action))):
         named = names_in(action.items) if is_packing(action) else context.named()
-        for item in dict.fromkeys(filter(gtin_of, named)):
-            _note_pack(context, item)
+        for item in dict.fromkeys(named):
+            _note_item(context, item)
 
 
 def _withdraw_packing(context: EventContext, number: int) -> None:
@@ -82,11 +82,13 @@ def _tally_key(context: EventContext) -> tuple[str, str, str, bytes]:
     return member, "", member, facts_of(replace(context.action, tag=None))
 
 
-def _note_pack(context: EventContext, pack: str) -> None:
-    state = context.state
-    if (entry := item_of(state, pack)) is None or not entry.contains:
-        for member, number in (("", 0), (context.organization, context.number)):
-            RECORDED_PACK.put(state, pack, member, number, entry=NumberEntry(number))
+def _note_item(context: EventContext, item: str) -> None:
+    state, number = context.state, context.number
+    is_plain = gtin_of(item) and not ((entry := item_of(state, item)) and entry.contains)
+    if is_plain:
+        RECORDED_PACK.put(state, item, "", 0, entry=NumberEntry(0))
+    if is_plain or context.rule.effect == "transform":  # The scanner must find every input.
+        RECORDED_PACK.put(state, item, context.organization, number, entry=NumberEntry(number))
 
 
 def _unlinked_outputs(context: EventContext) -> tuple[str, ...]:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from ledger.schema.goods import EVENT, IMPLIED, ITEM, REMARK, RemarkEntry
 from ledger.schema.stock import DRAWN
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
-from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.picking import custody
 from ledger.supply.histories import insert_event
 from ledger.supply.late.handovers import add_contents
@@ -55,12 +55,14 @@ def correct_openings(context: EventContext, case: str) -> list[str]:
     Returns the containers around it at the times that have changed."""
     timeline, changed = context.timeline, list[str]()
     if timeline.reads > _READS_MAX:
+        _ask_for_check(context, case)
         return []
     for start, end in _stays(timeline, case, context.at_ms):
         openings = [it for it in timeline.openings(case, start.at_ms) if end is None or it < end]
         if any(it.at_ms <= context.at_ms for it in openings):
             continue  # The event cannot refute that.
         if (exits := _exits(timeline, case, start.at_ms, end)) is None:
+            _ask_for_check(context, case)
             continue
         pick = min((it for _, it in exits if _is_pick(timeline, case, it)), default=None)
         if pick is not None and all(pick[:2] < it[:2] for it in openings):
@@ -69,6 +71,12 @@ def correct_openings(context: EventContext, case: str) -> list[str]:
             if not is_drawn(context, opening.member, case, start.at_ms):
                 changed += _retract(context, case, opening)
     return changed or _withdrawn_from(context, case)
+
+
+def _ask_for_check(context: EventContext, case: str) -> None:
+    """Tells the event's member that a case may have left the pallet on which the ledger has it."""
+    if (entry := ITEM.get(context.state, case)) and entry.packed:
+        alert_corrected(context, context.organization, entry.packed.container, is_loss=False)
 
 
 def _withdrawn_from(context: EventContext, case: str) -> list[str]:
@@ -171,6 +179,8 @@ def _add(context: EventContext, case: str, pick: Move) -> list[str]:
     remark = REMARK.get(state, pick.number, case)
     kind = remark.kind if remark else None
     is_in_reach = pick.number == context.number or not timeline.is_cut(case)
+    if not is_in_reach:
+        _ask_for_check(context, case)
     is_new = is_in_reach and kind in {None, "retracted", "borrowed"}
     if not is_new or context.now_ms > pick.recorded_ms + LATE_MS or _is_seen(context, case, pick):
         return []

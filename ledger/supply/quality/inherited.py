@@ -5,24 +5,24 @@ goods concerned with their open reports (`ledger.supply.quality.reports`). An it
 report is certain, and loses it only if no report can be open.
 """
 
-from collections import Counter
-from collections.abc import Iterable
-from functools import cache
+from collections import Counter, deque
+from collections.abc import Callable, Iterable
+from functools import cache, partial
 from itertools import product
 
-from ledger.schema.goods import HELD_BY_EVENT, NEVER, REMARK, RemarkEntry
+from ledger.schema.goods import HELD_BY_EVENT, NEVER, REMARK, SHIPMENT, RemarkEntry
 from ledger.schema.quality import LIFTS
 from ledger.schema.stock import FILLINGS
 from ledger.state import EntryReader
 from ledger.supply.custody import custody_of, has_quarantined, item_of
-from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.picking import custody
 from ledger.supply.events.steps import rule_of
 from ledger.supply.late.relocating import ITEM_COST, alert_about_lots, holder_of
 from ledger.supply.quality.cold_chain import Limits, exceeds
 from ledger.supply.quality.conditions import is_release
 from ledger.supply.quality.holds import lift_hold
-from ledger.supply.quality.late_reports import hold_stay, mark_held
+from ledger.supply.quality.late_reports import events_since, hold_stay, mark_held
 from ledger.supply.quality.readings import limits_ever
 from ledger.supply.quality.reports import Report, Reports, Stay, placements, while_reads_last
 from ledger.supply.quality.roles import classes_in, may_hold
@@ -45,7 +45,7 @@ def correct_holds(context: EventContext, before: EntryReader) -> None:
     if not (is_reversal or _may_correct(context)):
         return
     named = (it for it in context.named() if is_reversal or _may_differ(context, it, before))
-    if not (items := _with_problems(context, dict.fromkeys((*context.unsettled, *named)))):
+    if not (items := _with_problems(context, dict.fromkeys((*context.unsettled, *named)), before)):
         return
     review = _Review(context)
     context.spoiled.clear()
@@ -54,9 +54,7 @@ def correct_holds(context: EventContext, before: EntryReader) -> None:
         stays = stays_in(context, whole, context.now_ms, with_returned=True)
         items |= dict.fromkeys(it.goods for it in stays if not it.amount)
         review.hold_unpacked(container, stays, before)
-    with while_reads_last():
-        for item in items:
-            review.place(item)
+    _check_each(context, items, review.place)
     follow_products(context)
     with while_reads_last():
         for item in () if is_reversal else items:
@@ -73,25 +71,71 @@ def _may_differ(context: EventContext, item: str, before: EntryReader) -> bool:
         return False
     if context.verdict == "release" and found.holds & HELD_BY_EVENT:
         return True
-    if (known := LIFTS.get(before, item)) and context.at_ms < known.lifts[-1].at_ms:
+    if _was_lifted_since(context, item):
         return True
     inside = context.container(item)
     return context.at_ms < max(found.entry.dated_ms, inside.changed_ms, inside.scanned_ms)
 
 
-def _with_problems(context: EventContext, items: Iterable[str]) -> dict[str, None]:
+def _check_each(context: EventContext, items: Iterable[str], check: Callable[[str], None]) -> None:
+    """Calls `check` for each item. If the reads run out, the rest have to be checked by hand."""
+    rest = deque(items)
+    with while_reads_last():
+        while rest:
+            check(rest[0])
+            rest.popleft()
+    if not rest:
+        return
+    # The event has paid for finding these items, and a rejection would lose its other holds.
+    unmetered, told = context.state.snapshot(), dict[tuple[str, str], None]()
+    for found in filter(None, (custody_of(unmetered, it) for it in rest)):
+        if found.entry.contains or not found.entry.holds & HELD_BY_EVENT:
+            sent = SHIPMENT.get(unmetered, found.shipment) if found.shipment else None
+            told[sent.receiver if sent else found.custodian, found.entry.lot or found.item] = None
+    for member, goods in told:
+        alert_corrected(context, member, goods, is_loss=False)
+
+
+def _with_problems(
+    context: EventContext, items: Iterable[str], before: EntryReader
+) -> dict[str, None]:
     """Returns the `items` that are on hold, or whose recent histories include a report. The event
     has read most of those histories already, so sound goods cost little."""
     timeline, found = context.timeline, dict[str, None]()
     recent, reads, timeline.reads = Reports(context.state, timeline), timeline.reads, 0
-    with while_reads_last():
-        for item in items:
-            check_budget(context)
-            known = custody_of(context.state, item)
-            if known and (known.holds & HELD_BY_EVENT or recent.had_problem(item)):
-                found[item] = None
+    older, is_released = Reports(context.state), cache(partial(_has_later_release, context))
+
+    @cache
+    def hides_report(item: str) -> bool:
+        """Returns True if a hold may have ended since the event, and its report is not recent."""
+        around = known.containers if (known := custody_of(before, item)) else ()
+        released = [it for it in (item, *around) if is_released(it)]
+        for each in filter(older.timeline.is_cut, released):
+            alert_corrected(context, context.organization, each, is_loss=False)
+        return any(map(older.had_problem, released))
+
+    def check(item: str) -> None:
+        check_budget(context)
+        if (known := custody_of(context.state, item)) and (
+            known.holds & HELD_BY_EVENT
+            or recent.had_problem(item)
+            or any(map(hides_report, filter(timeline.is_cut, recent.sources(item))))
+        ):
+            found[item] = None
+
+    _check_each(context, items, check)
     timeline.reads = reads
     return found
+
+
+def _has_later_release(context: EventContext, item: str) -> bool:
+    check_budget(context)
+    return _was_lifted_since(context, item) or any(map(is_release, events_since(context, item)))
+
+
+def _was_lifted_since(context: EventContext, item: str) -> bool:
+    known = LIFTS.get(context.state, item)
+    return known is not None and context.at_ms < known.lifts[-1].at_ms
 
 
 def free_picked(context: EventContext) -> None:
@@ -127,7 +171,7 @@ def _may_correct(context: EventContext) -> bool:
 def _was_freed_since(context: EventContext, item: str) -> bool:
     """Returns True if a person or the item's holder has released it after the event's time. Only a
     replay can tell whether it still needs a hold."""
-    if (known := LIFTS.get(context.state, item)) and context.at_ms < known.lifts[-1].at_ms:
+    if _was_lifted_since(context, item):
         return True
     later = (it for it in events_of(context.state, item) or () if time_of(it) > context.at_ms)
     releases = filter(is_release, later)

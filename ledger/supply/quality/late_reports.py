@@ -146,7 +146,7 @@ def follow_packing(context: EventContext) -> None:
     )
     containers = list(_enclosing(context, Stay(parent, at_ms, NEVER)))
     names = dict.fromkeys(it.goods for it in containers)
-    known = {it: (context.container(it), list(_events_since(context, it))) for it in names}
+    known = {it: (context.container(it), list(events_since(context, it))) for it in names}
     for each in containers:
         _note_goods(context, each, limits)
     warm_ms = min(_warm_ms(context, it, *known[it.goods], limits) for it in containers)
@@ -227,7 +227,7 @@ def _enclosing(
         yield from _enclosing(context, part._replace(goods=container), levels - 1)
 
 
-def _events_since(context: EventContext, item: str) -> Iterator[EventEntry]:
+def events_since(context: EventContext, item: str) -> Iterator[EventEntry]:
     """Yields an item's effective events that happened after the current one."""
     state = context.state
     assert state.history_meter is not None, "only events pack goods"

@@ -107,9 +107,16 @@ def _watched(state: Overlay, member: str) -> tuple[str, ...]:
     return known.items if (known := SUSPECT_WATCHED.get(state, member)) else ()
 
 
-def _early_report(state: Overlay, member: str, item: str) -> SuspectEntry | None:
+def _early_report(state: EntryReader, member: str, item: str) -> SuspectEntry | None:
     found = SUSPECT_EARLY.get(state, member, item)
     return found if found and is_open(state, found) else None
+
+
+def missed_report(state: EntryReader, member: str, item: str) -> SuspectEntry | None:
+    """Returns a member's early report if its item has arrived without going on hold."""
+    early = _early_report(state, member, item)
+    has_arrived = early and _has(state, member, custody_of(state, item))
+    return early if has_arrived and not is_held_as_suspect(state, item) else None
 
 
 def hold_named(context: EventContext) -> None:

@@ -93,7 +93,7 @@ from ledger.supply.naming import (
 )
 from ledger.supply.outcomes import last_linked
 from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item, may_hold
-from ledger.supply.quality.suspects import is_open, suspicions_cleared
+from ledger.supply.quality.suspects import is_open, missed_report, suspicions_cleared
 from ledger.supply.queries.given import Index, RecordedPackings, Row, possible_outcomes, reachable
 from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
 from ledger.supply.queries.items import recording_of
@@ -142,6 +142,7 @@ SupplyAlertKind = Literal[
     "excursion",
     "excursion.destroy",
     "suspect",
+    "suspect.not_held",
     "verification",
     "stock.low",
     "stock.uncertain",
@@ -172,6 +173,7 @@ SupplyAlertKind = Literal[
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
 - `quarantine`: without details, the ledger had to guess how much of the lot to hold
+- `suspect.not_held`: an item that the member reported has reached it, and needs another report
 - `stock.low`: the member has less than seven days of supply
 - `stock.uncertain`: the ledger could not work out where goods came from, so count the lot again
 - `notice.…`: a shortage of a medicine that the member uses, an offer of one that it needs or is low
@@ -620,6 +622,8 @@ def _suspects(view: View, after: bytes) -> Found:
     state = decoded(view.state)
     for item in _inquiries(view, after.removeprefix(SUSPECT_REPORT.prefix), "dispute", "suspect"):
         prefix = SUSPECT_REPORT.prefix_for(item, suspicions_cleared(state, item))
+        if prefix > after and (early := missed_report(state, view.member, item)):
+            yield prefix, (SupplyAlert("suspect.not_held", item, early.reported_ms, ()),)
         for key, _ in state.scan(prefix, after):
             entry = SUSPECT.get(state, report := key[len(prefix) :])
             assert entry is not None, "an indexed suspect report is missing from the state"

@@ -440,8 +440,9 @@ def _filled_by(state: StateReader, number: int) -> Iterable[str]:
 
 
 def recordings_of(state: StateReader, pack: str, member: str = "") -> dict[int, EventEntry]:
-    """Returns all recordings, or a member's, that took `pack` for a plain pack, oldest first."""
-    if RECORDED_PACK.get(decoded(state), pack, "", 0) is None:
+    """Returns the recordings that took `pack` for a plain pack, oldest first. With `member`, it
+    returns only that member's, and adds its other transformations of the item."""
+    if not member and RECORDED_PACK.get(decoded(state), pack, "", 0) is None:
         return {}
     prefix = RECORDED_PACK.prefix_for(pack, member) if member else RECORDED_PACK.prefix_for(pack)
     numbers = sorted(RECORDED_PACK.decode(raw).number for _, raw in state.scan(prefix))

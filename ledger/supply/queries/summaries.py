@@ -16,6 +16,7 @@ from ledger.schema.goods import (
     HELD_QUARANTINED,
     HELD_RECALLED,
     HELD_SUSPECT,
+    NEVER,
     PRODUCT,
     SHIPMENT,
     ContainerEntry,
@@ -33,7 +34,7 @@ from ledger.schema.quality import (
     VerificationEntry,
 )
 from ledger.schema.supply_fields import Hold
-from ledger.state import DecodedState, EntryReader, StateReader, decoded
+from ledger.state import DecodedState, EntryReader, Overlay, StateReader, decoded
 from ledger.supply.custody import (
     ORDER,
     Custody,
@@ -52,6 +53,7 @@ from ledger.supply.quality.classes import recalls_on
 from ledger.supply.quality.cold_chain import exceeds, limits_of
 from ledger.supply.quality.conditions import adverse_term, verdict_of
 from ledger.supply.quality.quarantines import BITS
+from ledger.supply.quality.reports import Reports, while_reads_last
 from ledger.supply.quality.suspects import is_open
 from ledger.supply.timeline import is_about
 
@@ -212,7 +214,7 @@ def _reported(state: DecodedState, subject: str) -> Reason:
 
 def _event_reason(state: DecodedState, item: str) -> Reason | None:
     """Returns the hold reason from the latest event that put an item on quality hold. Returns None
-    if that event is not among the item's last 16, or concerned one of its former containers."""
+    if that event cannot be found."""
     entry = item_of(state, item)
     assert entry is not None, "the item must exist in the state before this call"
     limits = limits_of(state, entry, CONTAINER.get(state, item))
@@ -234,7 +236,17 @@ def _event_reason(state: DecodedState, item: str) -> Reason | None:
             reading = reason._replace(reason="temperature")
         elif reading and verdict_of(event) == "release":
             break
-    return reading
+    return reading or _replayed_reason(state, item)
+
+
+def _replayed_reason(state: DecodedState, item: str) -> Reason | None:
+    """Like `_event_reason`, for an older report or one that concerned a former container."""
+    with while_reads_last():
+        if reports := Reports(Overlay(state)).taken_along(item, NEVER - 1):
+            event = max(reports, key=lambda it: (it.is_certain, it.number)).event
+            term = adverse_term(event) or (None if event.min_mc is None else "temperature")
+            return Reason("quarantined", item, event.organization, event.recorded_ms, term)
+    return None
 
 
 def verifications(

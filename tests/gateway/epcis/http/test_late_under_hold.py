@@ -120,6 +120,25 @@ async def test_a_recall_follows_what_was_mixed_or_sold(
     assert [market.item(each).status for each in PACKS] == ["consumed", "exported"]
 
 
+@pytest.mark.parametrize("container", [TWO, CASE], ids=["kit", "case"])
+async def test_the_scanner_rejects_a_container_whose_mixing_waits(
+    market: Market, container: str
+) -> None:
+    async def findings() -> list[str]:
+        found = [await read(market.b, f"supply/verdict?code={it}") for it in (container, ONE)]
+        return [it["code"] for each in found for it in each["findings"]]
+
+    at_ms = await deliver(market)
+    await market.b.captured(events.packing(B, container, [ONE], at_ms - 1))
+    inputs = [names.link(it) for it in (container, NEW)]
+    mixed = mixing(at_ms, inputEPCList=inputs, outputEPCList=[BAG])
+    assert (await send(market.b, mixed), await findings()) == (202, ["consumed"] * 2)
+    await market.pass_grace_period()
+    assert await findings() == ["consumed"] * 2
+    await send(market.b, mixed | {"errorDeclaration": {"declarationTime": mixed["eventTime"]}})
+    assert await findings() == []
+
+
 async def test_a_corrective_mixing_waits_for_its_declaration(market: Market) -> None:
     at_ms = await deliver(market)
     wrong, right = (

@@ -464,6 +464,12 @@ def test_a_person_lifts_the_known_holds_from_then_on(history: str, lifted: str, 
     assert trip.play(it for it in range(len(trip.lines)) if it != late) == []
     assert trip.submit("manufacturer-admin", QuarantineLift(ITEMS[lifted], "manufacturer")).ok
     assert (trip.play([late]), trip.held()) == ([], held)
+    for each in held:
+        summary = item_summary(trip.state, PACKS[each], trip.timestamp_ms)
+        assert summary is not None
+        assert {(it.reason, it.organization) for it in summary.reasons} == {
+            ("damaged", "manufacturer")
+        }
 
 
 def test_a_carrier_cannot_undo_the_lift_of_an_opened_case() -> None:
@@ -499,15 +505,69 @@ def test_a_forgotten_lift_brings_no_hold_back() -> None:
 )
 def test_goods_are_held_if_their_history_is_too_long_to_replay(history: str, held: str) -> None:
     trip = Trip(f"{CASE}, {history.replace('*', '')}")
+    _lengthen_history(trip)
+    late = history[: history.index("*")].count(",") + 1
+    order = sorted(range(len(trip.lines)), key=lambda it: it == late)
+    assert (trip.play(order), trip.held()) == ([], held)
+
+
+def _lengthen_history(trip: Trip) -> None:
+    """Gives `K` a longer chain of former containers than the ledger replays."""
     totes = [*(f"urn:{it}" for it in range(2 * NESTED_LEVELS_MAX + 1)), ITEMS["K"]]
     for index, (outer, inner) in enumerate(pairwise(totes)):
         for step, (parent, child) in enumerate(((inner, ITEMS["x"]), (outer, inner))):
             assert trip.pack("manufacturer", parent, child, event_time_ms=4 * index + step).ok
         assert trip.unpack("manufacturer", outer, inner, event_time_ms=4 * index + 2).ok
         assert trip.unpack("manufacturer", inner, ITEMS["x"], event_time_ms=4 * index + 3).ok
-    late = history[: history.index("*")].count(",") + 1
-    order = sorted(range(len(trip.lines)), key=lambda it: it == late)
-    assert (trip.play(order), trip.held()) == ([], held)
+
+
+@pytest.mark.parametrize("is_long", [False, True])
+def test_a_pack_that_may_have_missed_a_hold_raises_an_alert(is_long: bool) -> None:
+    trip = Trip(f"{CASE}, {DAMAGED}, M packing K c, M unpacking K c, M shipping c H, H receiving c")
+    if is_long:
+        _lengthen_history(trip)
+    assert trip.play([0, 2, 3, 4, 5, 1]) == []
+    assert is_long or trip.held() == "abc"
+    assert corrected(trip) == {lot(gtin=VACCINE)}
+
+
+@pytest.mark.parametrize("is_lifted", [False, True])
+@pytest.mark.parametrize(("case", "busy"), ["KK", "PP", "PK"])
+@pytest.mark.parametrize("taking", ["M unpacking K a", "M packing L a"])
+def test_a_busy_container_hides_no_hold_that_has_ended(
+    taking: str, case: str, busy: str, is_lifted: bool
+) -> None:
+    noise = f", M storing {busy} meanwhile" * LOOK_BACK_MAX
+    release = f"M inspecting {case}" + " conformant" * (not is_lifted)
+    trip = Trip(f"{STACKED}, M inspecting {case} damaged{noise}, {taking}, {release}")
+    *earlier, late, last = range(len(trip.lines))
+    assert trip.play([*earlier, last]) == []
+    if is_lifted:
+        assert trip.submit("manufacturer-admin", QuarantineLift(ITEMS[case], "manufacturer")).ok
+    assert (trip.play([late]), trip.held()) == ([], "a" if case == "K" else "ab")
+
+
+@pytest.mark.parametrize(("count", "code"), [(1, "ok"), (120, "supply.heavy_event")])
+def test_a_late_release_pays_for_replaying_reports(count: int, code: str) -> None:
+    reports = f"{DAMAGED} meanwhile, " * count
+    trip = Trip(f"{CASE}, M storing K, {reports}M inspecting K conformant, {EMPTIED}")
+    packs = [pack(f"{it}", VACCINE) for it in range(120)]
+    assert trip.commission("manufacturer", *packs, event_time_ms=0).ok
+    trip.actions[0] = replace(trip.actions[0], items=groups(packs))
+    *earlier, release, emptying = range(len(trip.lines))
+    assert trip.play([*earlier, emptying]) == []
+    assert trip.capture("manufacturer", trip.actions[release]).code == code
+    assert code == "ok" or trip.accepts(release, heavy=True)
+    assert not any(trip.custody(it).holds for it in packs)
+
+
+@pytest.mark.parametrize("scans", [1, LOOK_BACK_MAX])
+def test_a_case_that_may_have_left_its_pallet_raises_an_alert(scans: int) -> None:
+    noise = ", M storing K meanwhile" * scans
+    trip = Trip(f"{STACKED}{noise}, M shipping a H")
+    assert trip.play([0, *range(2, len(trip.lines)), 1]) == []
+    is_told = "shipment.corrected" in trip.alerted("manufacturer")
+    assert is_told == bool(trip.custody(ITEMS["K"]).containers) == (scans > 1)
 
 
 def test_a_late_release_replays_a_reused_case_once() -> None:
@@ -906,6 +966,7 @@ def test_a_recall_blocks_the_label_of_a_rejected_mixing(user: str) -> None:
     assert trip.capture("hospital", replace(trip.actions[1], binding=False, was_refused=True)).ok
     if user == "pharmacy":
         assert trip.ship("hospital", user, ITEMS["i"]).ok
+        assert all(trip.observe(user, "storing", ITEMS["i"]).ok for _ in range(LOOK_BACK_MAX))
     assert dispensing_rejections(trip.state, user, ITEMS["i"], trip.timestamp_ms) == []
     assert trip.submit("regulator-admin", recall(BAGS)).ok
     found = dispensing_rejections(trip.state, user, ITEMS["i"], trip.timestamp_ms)
@@ -1272,14 +1333,25 @@ def test_a_late_report_holds_what_its_tote_contained(is_logged: bool, seed: int)
     order = sorted(range(len(trip.lines)), key=lambda it: it == position + 1)
     assert trip.play(order) == [], trip.lines
     # As in time order, the hold also reaches what the reporter goes on to put into those totes.
-    totes = {it[-1] for each in found if each.outermost == tote.outermost for it in each.containers}
-    is_refilled = any(f"{member} packing {it}" in line for it in totes for line in lines[position:])
+    reached = {it for it in "abcKLP" if name in _chain(before, it)}
+    clean = Trip(", ".join(lines))
+    for index, line in enumerate(() if is_logged else lines):
+        assert clean.play([index]) == []
+        who, step, parent, *added = line.split()
+        if index >= position and (who, step) == (member, "packing") and parent in reached:
+            reached |= {it for it in "abcKLP" if _chain(clean, it) & {*added}}
     for each in found:
         now = trip.custody(each.item)
         if each.outermost == tote.outermost and now.status == "active":
             assert now.holds, (each.item, trip.lines)
-        elif now.status == "active" and not now.containers and (is_logged or not is_refilled):
+        elif now.status == "active" and not now.containers and each.item[-1] not in reached:
             assert not now.holds, (each.item, trip.lines)
+
+
+def _chain(trip: Trip, name: str) -> set[str]:
+    """Returns the letters of an item and of the containers around it."""
+    found = custody_of(decoded(trip.state), ITEMS[name])
+    return {name, *(it[-1] for it in (found.containers if found else ()))}
 
 
 def test_a_report_pays_for_each_unpacked_quantity() -> None:

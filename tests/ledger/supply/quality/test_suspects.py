@@ -9,6 +9,7 @@ from chain.types import DAY_MS
 from ledger.schema.quality import WATCHED_MAX
 from ledger.schema.supply_fields import ClassQuantities, LotFacts, Verdict
 from ledger.supply.queries import quality as queries
+from ledger.supply.queries.alerts import alerts
 from tests.ledger.harness import person
 from tests.ledger.supply.harness import RIVALS, SupplyHarness, lot, pack, quantities
 from tests.ledger.supply.quality_harness import (
@@ -101,6 +102,26 @@ def test_further_reports_do_not_displace_an_early_one(
         assert chain.submit("manufacturer-admin", *verdict) == OK
     sold_to(chain, "pharmacy", "urn:pallet")
     assert chain.dispense("pharmacy", ONE).code == ("ok" if is_cleared else "supply.suspect")
+
+
+@pytest.mark.parametrize("others", [WATCHED_MAX - 1, WATCHED_MAX])
+def test_a_member_is_told_to_repeat_a_report_that_has_placed_no_hold(
+    chain: SupplyHarness, others: int
+) -> None:
+    def unheld(member: str = "pharmacy") -> list[str]:
+        found = alerts(chain.state, member, chain.timestamp_ms, 100).alerts
+        return [it.subject for it in found if it.kind == "suspect.not_held"]
+
+    chain.commission("manufacturer", ONE)
+    chain.pack("manufacturer", CASE, ONE)
+    for item in (ONE, *(pack(f"copy{it}") for it in range(others))):
+        assert chain.submit("pharmacy-nurse", suspect_report(item, item)) == OK
+    assert unheld() == unheld("manufacturer") == []
+    assert chain.ship("manufacturer", "pharmacy", CASE) == OK
+    assert unheld() == [ONE] * (others == WATCHED_MAX)
+    for item in unheld():
+        assert chain.submit("pharmacy-nurse", suspect_report(item)) == OK
+    assert (unheld(), chain.dispense("pharmacy", CASE).code) == ([], "supply.held_inside")
 
 
 @pytest.mark.parametrize("others", ["late", "delivered", "genuine"])
