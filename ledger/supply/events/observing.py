@@ -155,7 +155,8 @@ class Observer:
         context = self._context
         if item in self._measured:
             first_ms = min(it.from_ms for it in context.action.readings)
-            if (entry := context.known(item)).status != "active" and entry.dated_ms > first_ms:
+            entry, outer = context.known(item), self._outer(item)
+            if outer.status != "active" and outer.dated_ms > first_ms:
                 return entry  # A container is often thrown away before its logger is read.
         entry = context.find(item)
         outer = entry if entry.packed is None else self._outer(entry.packed.container)

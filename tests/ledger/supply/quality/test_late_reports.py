@@ -14,7 +14,7 @@ from random import Random
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
@@ -1315,6 +1315,7 @@ def test_a_former_holder_can_report_for_three_days(report: str) -> None:
 @pytest.mark.parametrize("is_logged", [False, True])
 @budget(20)
 @given(seed=st.integers(0, 2**32))
+@example(seed=192)  # The logger's case is dispensed inside another container.
 def test_a_late_report_holds_what_its_tote_contained(is_logged: bool, seed: int) -> None:
     random = Random(seed)
     lines = World(random, 12).lines
