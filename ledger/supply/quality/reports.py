@@ -304,6 +304,12 @@ class Reports:
         self._spend(1)
         if container in timeline.locate_with_openings(stay.goods, report.since_ms)[1]:
             return False  # Its next stay decides.
+        later = timeline.after(stay.goods, stay.until_ms)
+        self._spend(len(later) // _STEPS_PER_READ)
+        for own in (it for it in later if it.member == reporter and it.effect == "unpack"):
+            self._spend(1)
+            if container in timeline.locate_with_openings(stay.goods, own.at_ms - 1)[1]:
+                return False  # The reporter has taken it out itself, so that stay decides.
         others = {reporter, *timeline.holders(container, report.since_ms)} - {move.member}
         return not others.isdisjoint(timeline.holders(stay.goods, stay.until_ms))
 

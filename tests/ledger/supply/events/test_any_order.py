@@ -509,7 +509,7 @@ def test_generated_histories_with_damage(seed: int) -> None:
     check(lines, random.sample(range(len(lines)), len(lines)))
 
 
-@pytest.mark.parametrize("seed", range(examples(25)))
+@pytest.mark.parametrize("seed", sorted({*range(examples(25)), 101}))
 def test_holds_match_reality_while_damaged_goods_move(seed: int) -> None:
     random = Random(seed)
     world = World(random, 14, quirks=["held"])
