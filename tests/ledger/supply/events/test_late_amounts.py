@@ -1616,6 +1616,19 @@ def test_a_sender_frees_no_hold_by_shrinking_its_receivers_past_stock(
     assert usable(chain, "pharmacy") == 3
 
 
+def test_a_renewed_hold_has_an_alert_until_it_is_released(chain: SupplyHarness) -> None:
+    """The pharmacy's first release may be meant for the hold that the hospital then withdraws."""
+    story = begin(
+        chain,
+        "H inspecting 3 damaged, H inspecting 3 conformant, H shipping 7 returned P, "
+        "P receiving 7 returned from H, P inspecting 3 damaged" + ", P inspecting 3 conformant" * 2,
+    )
+    for order, expected in (("023451", (4, True)), ("6", (7, False))):
+        assert all(chain.capture(*story[int(at)]).ok for at in order)
+        found = alerts(chain.state, "pharmacy", chain.timestamp_ms, 99).alerts
+        assert (usable(chain, "pharmacy"), "quarantine" in {it.kind for it in found}) == expected
+
+
 def test_a_renewed_hold_outlasts_goods_that_leave_and_come_back(chain: SupplyHarness) -> None:
     """The release is meant for the hold that the voiding withdraws."""
     story = begin(
