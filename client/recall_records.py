@@ -11,7 +11,7 @@ from client.redacted import Redacted
 RecordCaution = Literal[
     "product_unknown", "lot_unknown", "serial_unknown", "partly_indexed", "former_number"
 ]
-RecordGap = Literal["behind", "predecessor", "rejected", "undecrypted", "unindexed"]
+RecordGap = Literal["behind", "changed", "predecessor", "rejected", "undecrypted", "unindexed"]
 REJECTED_MAX: Final = 1_000
 MESSAGE_ID_BYTES: Final = 8
 MessageId = Annotated[
@@ -66,7 +66,8 @@ class AffectedPatients(Redacted, frozen=True):
     it, because they are denied to the caller or cannot be read now. `gaps` names the records that
     were not searched: those in blocks that this node may lack or in queued capture jobs, those of a
     former member that this one took over, or those that failed to be decrypted or indexed. The
-    first page has the newest `REJECTED_MAX` messages that cause the gap `rejected`."""
+    first page has the newest `REJECTED_MAX` messages that cause the gap `rejected`. The gap
+    `changed` means that the earlier pages may lack a patient by now, so start over."""
 
     items: tuple[AffectedPatient, ...]
     unread: Unsigned

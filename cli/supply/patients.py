@@ -60,6 +60,7 @@ _STEPS: Final = {
 }
 GAPS: Final = {
     "behind": "this node is cut off, catching up or still capturing events; try again later",
+    "changed": "the matching records changed during the search; try again",
     "inherited": "a former member also dispensed the goods; run `medlock supply recall patients`",
     "predecessor": "a former member's records were not searched; search the systems you took over",
     "rejected": "messages that were not stored may name the goods; search the sending systems",

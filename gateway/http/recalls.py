@@ -181,7 +181,7 @@ async def find_recall_records(call: Call) -> AffectedPatients:
         gaps.append("undecrypted")
     if await read_state(call, lambda state: predecessors(state, known.member)):
         gaps.append("predecessor")
-    return replace(page, gaps=tuple(gaps))
+    return replace(page, gaps=(*gaps, *page.gaps))
 
 
 @RECALL_ROUTES.route(

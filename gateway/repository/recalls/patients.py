@@ -51,6 +51,8 @@ from ledger.supply.queries.recalled import Dispensing
 from node.backend import Busy
 
 _NOT_GIVEN: Final = frozenset({"cancelled", "declined", "entered-in-error", "not-done"})
+_PLACE_DIGITS: Final = 32
+"""A page token is a place in the list, followed by a keyed hash of the list up to that place."""
 
 
 class _Match(NamedTuple):
@@ -69,10 +71,10 @@ class _Match(NamedTuple):
 
 
 class _Person(NamedTuple):
-    """An affected patient, with their place in the list and the Patient records of their merged
-    `ids`. The one in use comes first."""
+    """An affected patient, with the page token that follows them and the Patient records of their
+    merged `ids`. The one in use comes first."""
 
-    place: str
+    token: str
     ids: tuple[bytes, ...]
     patients: list[bytes]
     matches: list[_Match]
@@ -91,10 +93,10 @@ async def affected_patients(
     hides a GTIN's serial numbers. Raises `Busy` while the index is incomplete."""
     await context.store.index_status.wait_until_current()
     search = partial(_people, context, recall, key_of, limit + 1, after)
-    people, terms = await context.in_search_thread(partial(search, {}))
+    people, terms, has_changed = await context.in_search_thread(partial(search, {}))
     # Former numbers are costly to find, so they come last, and earlier pages do without them.
     if len(people) <= limit and (doses := await former_doses(context, recall, tags_of)):
-        people, terms = await context.in_search_thread(partial(search, doses))
+        people, terms, has_changed = await context.in_search_thread(partial(search, doses))
     page, records = people[:limit], list[bytes]()
     for person in page:
         allowed = [each.record for each in person.matches if context.caller.may("rs", each.type)]
@@ -109,7 +111,8 @@ async def affected_patients(
         return AffectedPatients(
             tuple(each for each in rows if each.records),
             sum(match.record not in opened for each in page for match in each.matches),
-            page[-1].place if len(people) > limit else None,
+            page[-1].token if len(people) > limit else None,
+            gaps=("changed",) if has_changed else (),
             rejected=() if after else tuple(context.store.rejected.newest(terms, REJECTED_MAX)),
         )
 
@@ -205,7 +208,9 @@ def _people(
     limit: int,
     after: str,
     doses: Mapping[bytes, Dispensing],
-) -> tuple[list[_Person], Terms]:
+) -> tuple[list[_Person], Terms, bool]:
+    """Returns a page, the terms of rejected messages, and whether the earlier pages have changed.
+    A merge or a new record can move a patient to one of those."""
     store = context.store
     by_ids: defaultdict[tuple[bytes, ...], list[_Match]] = defaultdict(list)
     with store.chain.snapshot() as state:
@@ -225,19 +230,22 @@ def _people(
             by_ids.setdefault(ids, [_Match(record, "Patient", goods, ("former_number",), at_ms)])
     # A page token must not reveal a patient whose records the caller may not read.
     key = store.vault.derive(b"recall pages")
-    places = {
-        f"{ids not in recorded:d}{hmac.digest(key, recall + ids[0], 'sha256').hex()[1:]}": ids
-        for ids in by_ids
-    }
+    hashes = {ids: hmac.digest(key, recall + ids[0], "sha256").hex() for ids in by_ids}
+    places = {f"{ids not in recorded:d}{it[1:_PLACE_DIGITS]}": ids for ids, it in hashes.items()}
+    tokens, listed = {}, hmac.new(key, recall, "sha256")
+    for place, ids in sorted(places.items()):
+        listed.update(b"".join((*ids, *(it.record for it in by_ids[ids]))))
+        tokens[place + listed.hexdigest()[_PLACE_DIGITS:]] = ids
     people = []
-    for place in sorted(each for each in places if each > after)[:limit]:
-        ids = places[place]
+    for token in [it for it in tokens if it[:_PLACE_DIGITS] > after[:_PLACE_DIGITS]][:limit]:
+        ids = tokens[token]
         patients = store.record_index.own_of_type(ids, "Patient")
         is_withheld = ids not in recorded and not may_see_doses(context, ids, patients)
-        people.append(_Person(place, ids, patients, by_ids[ids], is_withheld))
+        people.append(_Person(token, ids, patients, by_ids[ids], is_withheld))
     # A caller could otherwise learn what any record is, by sending an invalid reference to it.
     readable = filter(context.may_read, references) if not after and store.rejected.exist() else ()
-    return people, terms.union(MATCH_ANY, *(references[it] for it in readable))
+    terms.update(MATCH_ANY, *(references[it] for it in readable))
+    return people, terms, bool(after) and after not in tokens
 
 
 def _serials(index: RecordIndex) -> Serials:

@@ -541,6 +541,28 @@ async def test_lists_former_numbers_once_and_last(market: Market) -> None:
     ] * 8
 
 
+@pytest.mark.parametrize("change", ["nothing", "new patient", "new record", "merge"])
+async def test_warns_if_a_patient_moves_to_an_earlier_page(market: Market, change: str) -> None:
+    hospital, dose = market.harness.b, f"RXA|0|1|20230201||03^^CVX{'|' * 10}L1"
+    url = f"{hospital.runner.url}/v1/recalls/{await recalled_lot(market)}/records"
+    for each in "123":
+        for data in (message("ADT^A28", 1, pid(each * 2)), merge(2, pid(each), each * 2)):
+            await hospital.gateway.intake.accept(ADT, data, parse(data))
+    await dispense(market, "11", "22", "33")
+    page = (await market.b.get(url, params={"limit": "2"})).document
+    shown = [it["numbers"][0][0] for it in page["items"]]
+    (last,) = set("123").difference(shown)
+    data = {
+        "nothing": message("ADT^A08", 3, pid(shown[0])),
+        "new patient": message("VXU^V04", 3, pid("4"), dose),
+        "new record": message("VXU^V04", 3, pid(last), dose),
+        "merge": merge(3, pid(shown[0]), last),
+    }[change]
+    await hospital.gateway.intake.accept(ADT, data, parse(data))
+    page = (await market.b.get(url, params={"after": page["next"]})).document
+    assert page["gaps"] == ([] if change == "nothing" else ["changed"]), len(page["items"])
+
+
 async def test_a_former_number_shows_the_latest_dose(market: Market) -> None:
     recall, times = await recalled_lot(market), set()
     admissions = (message("ADT^A28", 1, pid(it)) for it in "123")
