@@ -511,6 +511,7 @@ def test_runs_the_tutorial_recall_in_the_web_app(
     click(page, "Send our answer")
     expect(page.get_by_role("alert")).to_contain_text("This recall has been closed")
     find_a_recorded_patient(page, consortium)
+    find_a_renumbered_patient(page, consortium)
 
 
 def find_a_recorded_patient(page: Page, consortium: Consortium) -> None:
@@ -525,6 +526,21 @@ def find_a_recorded_patient(page: Page, consortium: Consortium) -> None:
     recall = re.findall("[0-9a-f]{32}", page.url)[-1]
     found = consortium.do("hospital-a", "supply", "recall", "patients", recall)
     assert ([each["name"] for each in found["recorded"]], found["gaps"]) == (["Unscanned"], [])
+
+
+def find_a_renumbered_patient(page: Page, consortium: Consortium) -> None:
+    uses = {"bed 15": "usual", "bed 14": "old", "x" * 257: "secondary"}
+    numbers = [{"system": "urn:beds", "value": it, "use": use} for it, use in uses.items()]
+    person = {"resourceType": "Patient", "id": "q", "name": [{"family": "Moved"}]}
+    file = consortium.path / "moved.ndjson"
+    file.write_text(json.dumps(person | {"identifier": numbers}))
+    consortium.do("hospital-a", "fhir", "import", file, "--source", "theater")
+    page.get_by_label("Your list of patients").fill("bed 12\nbed 15")
+    click(page, "Find the patients")
+    expect(page.get_by_role("row", name="Moved, bed 15")).to_contain_text("former patient number")
+    expect(page.get_by_text("3 patients must be notified. All patients have")).to_be_visible()
+    expect(page.get_by_text("Not on your list")).to_have_count(0)
+    expect(page.get_by_label("Patients found")).to_have_value("3")
 
 
 class Day:

@@ -14,8 +14,9 @@ import { conditionText, goodsName, stepName, stockText } from "./wording.js";
 /** @import {Recorded} from "./recall-records.js" */
 /** @typedef {{matches: any[], gaps: string[]}} Matched */
 
-/** The maximum number of names per request, as in `gateway/http/recalls.py`. */
+/** The limits on the names in a request, as in `gateway/http/recalls.py`. */
 const CANDIDATES_MAX = 100_000;
+const NAME_LENGTH_MAX = 256;
 
 /** @param {{session: Session, id: string, count: number, cut: boolean, gaps: string[], onFound: (patients: number) => void}} props */
 export function Patients({ session, id, count, cut, gaps, onFound }) {
@@ -33,7 +34,17 @@ export function Patients({ session, id, count, cut, gaps, onFound }) {
   }, [matched, recorded]);
 
   /** @param {{names: string}} values */
-  const search = async ({ names }) => setMatched(await matchesOf(session, id, names));
+  const search = async ({ names }) => {
+    const listed = await matchesOf(session, id, namesIn(names));
+    setMatched(listed);
+    if (!listed.matches.some(isNotListed)) return;
+    // A list of current patients lacks the numbers that they had before a merge.
+    const found = await recordedPatients(session, id);
+    setRecorded(found);
+    const aliases = found.patients.flatMap((each) => each.aliases);
+    const valid = aliases.filter((each) => each && each.length <= NAME_LENGTH_MAX);
+    setMatched(await matchesOf(session, id, valid, listed));
+  };
   const searchRecords = async () => setRecorded(await recordedPatients(session, id));
 
   return html`
@@ -58,7 +69,7 @@ export function Patients({ session, id, count, cut, gaps, onFound }) {
     }
     <div aria-live="polite">
       <${Gaps} gaps=${matched?.gaps ?? gaps} />
-      ${matched && html`<${Matches} ...${matched} />`}
+      ${matched && html`<${Matches} ...${matched} recorded=${recorded?.patients} />`}
     </div>
     <p>${t("goods.patients.records_hint")}</p>
     ${
@@ -80,17 +91,29 @@ function patientsIn(matches, recorded = []) {
   return recorded.length + new Set(names.filter((each) => !aliases.has(each))).size;
 }
 
-/**
- * Returns every dispensing, with its patient if one of the lines of `text` matches.
- * @param {Session} session @param {string} id @param {string} text
- */
-async function matchesOf(session, id, text) {
+/** @param {any} match */
+const isNotListed = ({ patient, readable, dispensing }) =>
+  !patient && readable && !dispensing.cautions.includes("no_patient");
+
+/** @param {any} match */
+const keyOf = ({ dispensing }) => `${dispensing.number} ${dispensing.lot}`;
+
+/** @param {string} text */
+function namesIn(text) {
   const lines = text.split(/\r?\n/).filter((line) => line.trim());
   // A tag matches only the exact text, and pasted lines often have surrounding spaces.
   const names = [...new Set(lines.flatMap((line) => [line, line.trim()]))];
   if (!names.length) throw new Problem("recall.no_names");
-  const found = new Map();
-  const gaps = [];
+  return names;
+}
+
+/**
+ * Returns every dispensing, with its patient if that is among `names` or was found `earlier`.
+ * @param {Session} session @param {string} id @param {string[]} names @param {Matched} earlier
+ */
+async function matchesOf(session, id, names, earlier = { matches: [], gaps: [] }) {
+  const found = new Map(earlier.matches.map((each) => [keyOf(each), each]));
+  const gaps = [...earlier.gaps];
   for (let start = 0; start < names.length; start += CANDIDATES_MAX) {
     const pages = await session.pages(`/v1/recalls/${id}/patients`, {
       method: "POST",
@@ -99,7 +122,7 @@ async function matchesOf(session, id, text) {
     });
     gaps.push(...pages.flatMap((page) => page.gaps));
     for (const match of pages.flatMap((page) => page.items)) {
-      const key = `${match.dispensing.number} ${match.dispensing.lot}`;
+      const key = keyOf(match);
       if (!found.get(key)?.patient) found.set(key, match);
     }
   }
@@ -120,8 +143,8 @@ function patientText(patient, readable, cautions) {
   return t(readable ? "goods.patients.not_listed" : "goods.patients.unreadable");
 }
 
-/** @param {Matched} props */
-function Matches({ matches, gaps }) {
+/** @param {Matched & {recorded?: any[]}} props */
+function Matches({ matches, gaps, recorded }) {
   const open = matches.filter((each) => !each.patient).length;
   const rows = matches.map(({ patient, readable, dispensing }) => [
     html`${patientText(patient, readable, dispensing.cautions)}
@@ -135,7 +158,7 @@ function Matches({ matches, gaps }) {
   ]);
   return html`
     <p class="notice ${open || gaps.length ? "warning" : "good"}">
-      ${t("goods.patients.found", { count: patientsIn(matches) })}
+      ${t("goods.patients.found", { count: patientsIn(matches, recorded) })}
       ${" "}${(open > 0 || !gaps.length) && t("goods.patients.open", { count: open })}
     </p>
     <${Table}
