@@ -271,6 +271,10 @@ class Timeline:
         moves = self._moves_of(item)
         return moves[: bisect_left(moves, (at_ms + 1,))]
 
+    def is_only_vouched(self, item: str, member: str) -> bool:
+        """Returns True if all of an item's moves come from the files of `member`'s suppliers."""
+        return all(it.is_intake and it.member == member for it in self.after(item, -1))
+
     def is_cut(self, item: str) -> bool:
         """Returns True if `item` may have more events than were read."""
         self._moves_of(item)
@@ -349,6 +353,8 @@ class Timeline:
         start = max((it for it in moves if it.is_applied), key=lambda it: it.number, default=None)
         if start is None:
             return None, []
+        if start.is_receipt and not start.is_intake:  # A supplier's clock must not undo it.
+            moves = [it for it in moves if not (it.is_intake and it.is_applied)]
         guesses = [it for it in self._guesses[item] if it.number > start.number]
         if start.container is not None:  # It cannot have come out before it went in.
             # A late pick concerns the container's earlier pallet.

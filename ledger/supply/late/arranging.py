@@ -588,6 +588,8 @@ class Late:
         """Returns the moves of an item after the event, unless they are only paperwork."""
         at_ms, member = self._context.at_ms, self._member
         later = self._timeline.after(item, at_ms)
+        if self._effect in _RECEIPTS and later and self._timeline.is_only_vouched(item, member):
+            return []  # These are the supplier's moves, so one of the clocks is wrong.
         if self._context.rule.status == "dispensed":
             later = list(dropwhile(lambda it: it.rule.is_ward_dose and it.member == member, later))
         # A use would block the events that have yet to bring the item here.
@@ -599,7 +601,12 @@ class Late:
         may_lag = later and not is_needed and (is_use or self._has(item))
         if may_lag and (course := course_of(self._context, item)) and course.until_ms <= at_ms:
             return []  # The item has yet to catch up with these moves.
-        # A delivery is often booked, or announced again, after the goods were put to use.
+        return self._unless_paperwork(item, later, is_leaving=is_leaving)
+
+    def _unless_paperwork(self, item: str, later: list[Move], *, is_leaving: bool) -> list[Move]:
+        """Returns the `later` moves, unless they only book a delivery or announce it again. That
+        often happens after the goods were put to use."""
+        at_ms, member = self._context.at_ms, self._member
         is_paperwork = all(
             it.holder == member and it.effect in {"ship", *_RECEIPTS} and it.status == "active"
             for it in later

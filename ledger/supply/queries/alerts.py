@@ -410,7 +410,9 @@ def _shipments(view: View, prefix: bytes, after: bytes) -> Found:
         if entry.received:
             alert = SupplyAlert("shipment.incomplete", str(number), entry.shipped_ms, parties)
             result.append(alert)
-        yield key, tuple(result)
+        # A delivery from outside is in both of its receiver's indexes.
+        is_repeat = prefix == SHIPMENT_FROM.prefix_for(entry.receiver)
+        yield key, () if is_repeat else tuple(result)
 
 
 def _debts(view: View, after: bytes) -> Found:

@@ -433,3 +433,26 @@ def test_a_resale_with_the_original_file_accuses_no_one(chain: SupplyHarness) ->
         assert chain.ship(who, None, OUTER, event_time_ms=at_ms + 2).ok
     assert alerted(chain, "wholesaler") == ["export.taken_in"]
     assert alerted(chain, "hospital") == alerted(chain, "regulator") == []
+
+
+def test_alerts_about_a_delivery_from_outside_once(chain: SupplyHarness) -> None:
+    assert vouch(chain, "hospital", A, B).ok
+    assert chain.ship("hospital", "hospital", A, B, vouched=True).ok
+    assert chain.receive("hospital", A).ok
+    assert alerted(chain, "hospital").count("shipment.incomplete") == 1
+
+
+@pytest.mark.parametrize("may_wait", [False, True])
+@pytest.mark.parametrize("hours", [2, 4, 6])
+@pytest.mark.parametrize("scanned", [(OUTER, B), (A, B)])
+def test_a_receipt_can_be_dated_before_the_suppliers_events(
+    chain: SupplyHarness, scanned: tuple[str, ...], hours: int, may_wait: bool
+) -> None:
+    def ago(count: int) -> dict[str, Any]:
+        return {"event_time_ms": START_MS - count * 3_600_000}
+
+    assert vouch(chain, "hospital", A, B, **ago(5)).ok
+    assert chain.pack("hospital", OUTER, A, vouched=True, **ago(3)).ok
+    assert chain.ship("hospital", "hospital", OUTER, B, vouched=True, **ago(1)).ok
+    assert chain.receive("hospital", *scanned, may_wait=may_wait, **ago(hours)).ok
+    assert places(chain, LOT_1) == {"hospital": 2}
