@@ -154,8 +154,9 @@ class HoldLine(Record, frozen=True):
     the event behind a provisional hold, and behind its limit (`ledger.supply.hold_log`).
     `delivered_ms` is the time of the `DeliveryLine` that brought the hold. A return ends holds like
     a release, and has so far `passed` that much of them to the location that it is `returned_to`.
-    A hold that `is_renewed` makes up for a release that may have meant a withdrawn hold. One that
-    `is_surrogate` stands for a hold that has found no goods (`ledger.supply.late.returns`)."""
+    A hold that `is_renewed` makes up for a release that may have meant a withdrawn hold, and its
+    `limit` cuts off no other hold. One that `is_surrogate` stands for a hold that has found no
+    goods (`ledger.supply.late.returns`)."""
 
     at_ms: Milliseconds
     change: int
@@ -169,11 +170,11 @@ class HoldLine(Record, frozen=True):
 
 
 class HoldLogEntry(Record, frozen=True):
-    """Changes in an amount on hold, oldest first. If the log `is_summarized`, a total has replaced
-    some of its lines."""
+    """Changes in an amount on hold, oldest first. A total may have replaced the lines up to
+    `forgotten_ms`."""
 
     lines: Annotated[tuple[HoldLine, ...], Meta(max_length=HOLD_LINES_MAX)]
-    is_summarized: bool = False
+    forgotten_ms: Milliseconds = 0
 
 
 class Balance(Record, frozen=True):

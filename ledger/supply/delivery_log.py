@@ -12,6 +12,7 @@ from operator import add
 
 from msgspec.structs import replace
 
+from ledger.schema.goods import NEVER
 from ledger.schema.stock import DeliveryLine
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.holdings import parts_of
@@ -38,13 +39,13 @@ def with_shares(lines: list[DeliveryLine], receiver: str) -> list[DeliveryLine]:
     return found
 
 
-def is_complete(lines: list[DeliveryLine], receiver: str) -> bool:
-    """Returns True if all goods were shipped before they arrived, and enough are still in transit
-    for the holds that have not."""
+def last_gap(lines: list[DeliveryLine], receiver: str) -> int:
+    """Returns the time of the last shipping whose goods had already arrived, or 0. Returns `NEVER`
+    if too few goods are in transit for the holds that have yet to arrive."""
     takers = sorted(it for each in takers_of(lines, receiver).values() for it in each)
     underway = sum([it.count if it.is_shipping else -it.count for it in lines])
-    is_in_order = oldest_first(lines)[1] == [it.at_ms for it in lines]
-    return is_in_order and share_holds(lines, takers)[1][None] <= underway
+    found = [at for at, it in zip(oldest_first(lines)[1], lines, strict=True) if at != it.at_ms]
+    return max(found, default=0) if share_holds(lines, takers)[1][None] <= underway else NEVER
 
 
 def share_holds(

@@ -15,7 +15,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.types import DAY_MS
-from ledger.schema.goods import EVENT, NEVER
+from ledger.schema.goods import EVENT
 from ledger.schema.stock import HOLD_LINES_MAX, HOLD_LOG, UNMATCHED, HoldLine, HoldLogEntry
 from ledger.state import Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
@@ -30,7 +30,7 @@ class HoldLog:
     def __init__(self, state: Overlay, lot: str, location: str) -> None:
         self._key = state, lot, location
         entry = HOLD_LOG.get(*self._key) or HoldLogEntry(())
-        self.lines, self.is_summarized = list(entry.lines), entry.is_summarized
+        self.lines, self.forgotten_ms = list(entry.lines), entry.forgotten_ms
 
     @property
     def last_ms(self) -> int:
@@ -85,7 +85,7 @@ class HoldLog:
 
     def ended_by(self, line: HoldLine) -> int:
         """Returns how much a write-off takes off the holds, including those that moved away."""
-        before = [replace(it, limit=None) for it in self.lines]
+        before = _unlimited(self.lines)
         after = sorted([*before, line], key=lambda it: it.at_ms)
         return _total(before) - _total(after) + sum(_returned(before)) - sum(_returned(after))
 
@@ -365,10 +365,10 @@ class HoldLog:
         """Returns the member's reports that await their goods."""
         return (UNMATCHED.get(*self._key) or HoldLogEntry(())).lines
 
-    def delivered(self) -> int:
-        """Returns the total of the holds that receipts and voidings have brought."""
+    def delivered(self, since_ms: int) -> int:
+        """Returns the total of the holds that receipts and voidings brought after `since_ms`."""
         lines = (*self.lines, *self.unmatched())
-        return sum([it.change for it in lines if it.delivered_ms is not None])
+        return sum([it.change for it in lines if _is_delivered(it, since_ms)])
 
     def ended(self) -> int:
         """Returns the total of the firm holds that releases and write-offs have ended."""
@@ -376,58 +376,67 @@ class HoldLog:
         placed = sum([it.change for it in lines if it.change > 0])
         return placed - sum(_returned(lines)) - _total(lines)
 
-    def has_guesses(self, until_ms: int = NEVER) -> bool:
-        """Returns True if the order of arrival may have shaped any line up to `until_ms`."""
-        return any(
-            it.caused_by
+    def guesses(self) -> list[int]:
+        """Returns the times of the lines that the order of arrival may have shaped."""
+        return [
+            it.at_ms
+            for it in (*self.lines, *self.unmatched())
+            if it.caused_by
             or it.is_renewed
             or it.limit is not None
             or it.delivered_ms not in {None, it.at_ms}
-            for it in (*self.lines, *self.unmatched())
-            if it.at_ms <= until_ms
-        )
+        ]
 
     def replayed(
-        self, arrived: list[HoldLine], causes: Collection[int], level_at: Callable[[int], int]
+        self,
+        since_ms: int,
+        arrived: list[HoldLine],
+        causes: Collection[int],
+        level_at: Callable[[int], int],
     ) -> list[HoldLine]:
         """Returns the lines in time order, with the unmatched reports, and without the limits and
         the provisional holds of `causes`. The holds that have `arrived` replace the delivered ones.
-        `level_at` returns the unpacked stock at a time, or -1 if that is unknown."""
-        reports = [it for it in self.unmatched() if it.delivered_ms is None]
-        stated = (it for it in self._stated() if it.caused_by not in causes)
-        lines, shown = list[HoldLine](), self._shown(reports)
-        doubted = 0  # These holds have ended, unless releases and returns meant other goods.
+        `level_at` returns the unpacked stock at a time, or -1 if that is unknown. The lines up to
+        `since_ms` stay as they are."""
+        reports = [it for it in self.unmatched() if it.delivered_ms is None and it.at_ms > since_ms]
+        stated = (it for it in self._stated(since_ms) if it.caused_by not in causes)
+        lines = [it for it in self.lines if it.at_ms <= since_ms]
+        shown = self._shown(since_ms, reports)
+        # These holds may have ended, unless releases and returns meant other goods.
+        doubted = LOT_MILLIONTHS_MAX if lines else 0
         for line in _merged(sorted([*arrived, *stated], key=lambda it: it.at_ms), reports):
             held, levels = _total(lines), (level_at(line.at_ms - 1), level_at(line.at_ms))
             stock = max(levels) if min(levels) >= 0 else LOT_MILLIONTHS_MAX
             if line.returned_to:
                 lines.append(replace(line, passed=min(held, -line.change)))
             elif line.is_renewed:
-                lines.append(replace(line, change=max(min(line.change, doubted, stock - held), 0)))
+                lines.append(_renewal(line.at_ms, min(line.change, doubted), held, stock))
             elif _is_release(line):
                 # The release may have been meant for a guess, if there were other goods to mean.
-                meant = max(min(-line.change, next(shown) - held, stock - held), 0)
-                lines += [HoldLine(line.at_ms, meant, is_renewed=True), line]
+                meant = min(-line.change, next(shown) - held)
+                lines += [_renewal(line.at_ms, meant, held, stock), line]
             else:
                 lines.append(line)
             if line.change < 0:
                 doubted = max(min(held + doubted, stock + line.change) - _total(lines), 0)
-        return [it for it in lines if it.change]
+        return [it for it in lines if it.change or it.at_ms <= since_ms]
 
-    def _stated(self) -> Iterator[HoldLine]:
-        """Yields the lines that a replay does not work out itself."""
+    def _stated(self, since_ms: int) -> Iterator[HoldLine]:
+        """Yields the lines after `since_ms` that a replay does not work out itself."""
         for line, following in zip_longest(self.lines, self.lines[1:]):
             is_at_release = following and _is_release(following) and following.at_ms == line.at_ms
-            is_derived = line.delivered_ms is not None or (line.is_renewed and is_at_release)
-            if line.change and not is_derived:
+            is_derived = _is_delivered(line, since_ms) or (line.is_renewed and is_at_release)
+            if line.change and line.at_ms > since_ms and not is_derived:
                 yield line
 
-    def _shown(self, reports: list[HoldLine]) -> Iterator[int]:
-        """Yields the amount that the member may have seen on hold before each of its releases."""
+    def _shown(self, since_ms: int, reports: list[HoldLine]) -> Iterator[int]:
+        """Yields the amount that the member may have seen on hold before each of its releases
+        after `since_ms`."""
         shown = [self._shown_ms(it.caused_by if it.change else None) for it in self.lines]
-        for index, line in enumerate(self.lines):
-            if _is_release(line):
-                seen = [it for at, it in enumerate(self.lines[:index]) if shown[at] <= line.at_ms]
+        lines = [replace(it, limit=None) if it.is_renewed else it for it in self.lines]
+        for index, line in enumerate(lines):
+            if _is_release(line) and line.at_ms > since_ms:
+                seen = [it for at, it in enumerate(lines[:index]) if shown[at] <= line.at_ms]
                 yield _total(_merged(seen, [it for it in reports if it.at_ms <= line.at_ms]))
 
     def rewrite(self, lines: list[HoldLine]) -> None:
@@ -441,29 +450,39 @@ class HoldLog:
     def summarize(self) -> None:
         """Replaces all lines with their total, so that no late event can change what they did."""
         if self.lines:
-            self.is_summarized = True
+            self.forgotten_ms = max(self.forgotten_ms, self.last_ms)
             self._save([HoldLine(self.last_ms, self.held())])
 
     def _save(self, lines: list[HoldLine]) -> None:
         if len(lines) > HOLD_LINES_MAX:
             old = lines[: len(lines) - HOLD_LINES_MAX + 1]
             lines = [HoldLine(old[-1].at_ms, _total(old)), *lines[len(old) :]]
-            self.is_summarized = True
+            self.forgotten_ms = max(self.forgotten_ms, old[-1].at_ms)
         self.lines = lines
-        HOLD_LOG.put(*self._key, entry=HoldLogEntry(tuple(lines), self.is_summarized))
+        HOLD_LOG.put(*self._key, entry=HoldLogEntry(tuple(lines), self.forgotten_ms))
 
 
-def fits(lines: list[HoldLine], levels: dict[int, int], loose: int) -> bool:
-    """Returns True if the holds of `lines` never exceed the unpacked stock. `levels` has that stock
-    after each of its known changes, by time, and `loose` is the present one."""
+def shortages(lines: list[HoldLine], levels: dict[int, int]) -> Iterator[int]:
+    """Yields the times at which the holds of `lines` exceed the unpacked stock. `levels` has that
+    stock after each of its known changes, by time."""
     held, level, rest = 0, LOT_MILLIONTHS_MAX, lines[::-1]
     for at_ms in sorted({*levels, *(it.at_ms for it in lines)}):
         level = levels.get(at_ms, level)
         while rest and rest[-1].at_ms <= at_ms:
             held = _total([rest.pop()], held)
         if held > max(level, 0):
-            return False
-    return held <= loose
+            yield at_ms
+
+
+def _renewal(at_ms: int, count: int, held: int, stock: int) -> HoldLine:
+    """Returns a renewed hold on `count` more than is `held`. What exceeds the `stock` is only cut
+    off by a limit, because a late receipt can still show that there were goods for it."""
+    limit = stock if held + count > stock else None
+    return HoldLine(at_ms, max(count, 0), limit, is_renewed=True)
+
+
+def _is_delivered(line: HoldLine, since_ms: int) -> bool:
+    return line.delivered_ms is not None and line.delivered_ms > since_ms
 
 
 def _is_release(line: HoldLine) -> bool:
@@ -491,6 +510,9 @@ def _cut_off(lines: list[HoldLine], *causes: int) -> int:
     """Returns by how much other holds exceed the limits with `causes`, and the later limits."""
     held, cut, has_begun = 0, 0, False
     for line in lines:
+        if line.is_renewed:
+            held = _total([line], held)
+            continue
         has_begun = has_begun or line.caused_by in causes
         held = held if line.caused_by in causes else max(held + line.change, 0)
         if line.limit is not None and held > line.limit:
@@ -504,9 +526,14 @@ def _firm(lines: list[HoldLine]) -> list[HoldLine]:
     return [it for it in lines if it.caused_by is None or it.limit is not None]
 
 
+def _unlimited(lines: list[HoldLine]) -> list[HoldLine]:
+    """Returns `lines` without the limits that can cut off other holds."""
+    return [it if it.is_renewed else replace(it, limit=None) for it in lines]
+
+
 def _excess(lines: list[HoldLine]) -> int:
     """Returns how much more would be on hold without the limits."""
-    return _total(replace(it, limit=None) for it in lines) - _total(lines)
+    return _total(_unlimited(lines)) - _total(lines)
 
 
 def _returned(lines: list[HoldLine]) -> Iterator[int]:
@@ -521,5 +548,5 @@ def _returned(lines: list[HoldLine]) -> Iterator[int]:
 def _total(lines: Iterable[HoldLine], held: int = 0) -> int:
     for line in lines:
         limit = LOT_MILLIONTHS_MAX if line.limit is None else line.limit
-        held = min(max(held + line.change, 0), limit)
+        held = min(max(held + line.change, 0), max(limit, held) if line.is_renewed else limit)
     return held

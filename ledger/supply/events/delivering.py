@@ -211,9 +211,9 @@ def rewrite_deliveries(
 ) -> None:
     """Replaces a receiver's log, and the holds in transit. The members' stock must already have the
     holds that `lines` bring."""
-    if lines:
+    if log := DELIVERY_LOG.get(context.state, receiver, lot):
         _Deliveries(context, receiver, lot).clear_routes()
-        DELIVERY_LOG.put(context.state, receiver, lot, entry=DeliveryLogEntry(tuple(lines), 0))
+        DELIVERY_LOG.put(context.state, receiver, lot, entry=replace(log, lines=tuple(lines)))
         hold_routes_again(context, receiver, lot)
 
 

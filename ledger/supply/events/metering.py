@@ -69,9 +69,9 @@ def metered(state: Overlay, action: SupplyCapture) -> Iterator[None]:
         state.meter = state.history_meter = None
 
 
-def is_nearly_spent(state: Overlay, action: SupplyCapture) -> bool:
-    """Returns True if even a heavy event should leave out work that is optional."""
-    return action.heavy and state.meter is not None and state.meter.left < _HEAVY_BUDGET // 4
+def is_nearly_spent(state: Overlay, action: SupplyCapture, work: int = 0) -> bool:
+    """Returns True if even a heavy event should leave out `work` that is optional."""
+    return action.heavy and state.meter is not None and state.meter.left - work < _HEAVY_BUDGET // 4
 
 
 def reject_excess(action: SupplyCapture, code: str = "supply.too_many_lots") -> NoReturn:

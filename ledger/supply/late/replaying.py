@@ -3,17 +3,18 @@
 While events are missing, the ledger guesses where holds belong (`ledger.supply.hold_log`), and its
 guesses depend on the order of arrival. A replay sets them aside, and starts from what members have
 reported. Its result replaces the guesses only if every hold had goods at all times, so that false
-dates cannot make a hold vanish. All quantities are in millionths of the lot's unit.
+dates cannot make a hold vanish. If the history has a gap, such as a duplicate report or lines that
+a log has summed up, only what follows is replayed. Quantities are in millionths of the lot's unit.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable
-from functools import partial
+from collections.abc import Callable, Iterable, Iterator
+from functools import cache, partial
 from typing import Final
 
 from msgspec.structs import replace
 
-from ledger.schema.goods import EVENT
+from ledger.schema.goods import EVENT, NEVER
 from ledger.schema.stock import (
     CORRECTED,
     DELIVERY_LOG,
@@ -25,11 +26,11 @@ from ledger.schema.stock import (
 from ledger.state import Overlay
 from ledger.supply.cards import card_of, doubted_ms, unpacked_at, unpacked_levels
 from ledger.supply.custody import has_quarantined
-from ledger.supply.delivery_log import is_complete, takers_of, with_shares
+from ledger.supply.delivery_log import last_gap, takers_of, with_shares
 from ledger.supply.events.delivering import rewrite_deliveries
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
-from ledger.supply.hold_log import HoldLog, fits
+from ledger.supply.hold_log import HoldLog, shortages
 from ledger.supply.holdings import (
     hold_logs,
     hold_written_off,
@@ -45,10 +46,18 @@ from ledger.supply.timeline import LATE_MS, time_of
 
 _ROUNDS_MAX: Final = 16
 """How many returns in a row a replay follows. False dates can send a hold around in a circle."""
+_ATTEMPTS_MAX: Final = 4
+"""How often a replay starts, each time after the gaps that it has found."""
+_TAKER_COST: Final = 256
+"""The most work of correcting one member's holds from one delivery log."""
 
 
 class _GapError(Exception):
-    """Events are missing, forgotten, contradictory or too many, so the guesses have to stay."""
+    """Events are missing, forgotten, contradictory or too many, so the guesses up to `at_ms` have
+    to stay."""
+
+    def __init__(self, at_ms: int = NEVER) -> None:
+        self.at_ms = at_ms
 
 
 def replay_holds(context: EventContext, before: Overlay) -> None:
@@ -57,15 +66,23 @@ def replay_holds(context: EventContext, before: Overlay) -> None:
         members = [*parties_of(context), *context.corrected]
         # The search reads every member's holds, which is too much for an everyday event.
         is_due = any(_may_complete(context, before, it, lot) for it in members)
-        if not is_due or is_nearly_spent(context.state, context.action):
-            continue
-        logs = _involved(context, lot, members)
-        if any(it.has_guesses() for it in logs.values()):
-            try:
-                replay = _Replay(context, lot, logs)
-            except _GapError:
-                continue
-            replay.save()
+        if is_due and not is_nearly_spent(context.state, context.action):
+            _replay(context, lot, _involved(context, lot, members))
+
+
+def _replay(context: EventContext, lot: str, logs: dict[str, HoldLog]) -> None:
+    guesses = [it for log in logs.values() for it in log.guesses()]
+    settled = [it for it in guesses if it + LATE_MS < context.at_ms]
+    since_ms = max([0, *settled, *(it.forgotten_ms for it in logs.values())])
+    for _ in range(_ATTEMPTS_MAX):
+        if max(guesses, default=0) <= since_ms:
+            return
+        try:
+            _Replay(context, lot, logs, since_ms).save()
+        except _GapError as gap:
+            since_ms = gap.at_ms
+        else:
+            return
 
 
 def _may_complete(context: EventContext, before: Overlay, member: str, lot: str) -> bool:
@@ -100,20 +117,28 @@ def _involved(context: EventContext, lot: str, members: Iterable[str]) -> dict[s
 
 
 class _Replay:
-    """The holds that the locations of `logs` have in time order. Raises `_GapError`."""
+    """The holds that the locations of `logs` have in time order, after `since_ms`. Raises
+    `_GapError`."""
 
-    def __init__(self, context: EventContext, lot: str, logs: dict[str, HoldLog]) -> None:
+    def __init__(
+        self, context: EventContext, lot: str, logs: dict[str, HoldLog], since_ms: int
+    ) -> None:
+        self._since_ms = since_ms
         self._context = context
         self._state = context.state
         self._lot = lot
         receivers = [parts_of(it)[1] or it for it in logs if is_route(it)]
         receivers += [it for log in logs.values() for it in log.passed()]
-        receivers += [it for it, log in logs.items() if log.delivered()]
-        self._logged = {it: self._read(it) for it in dict.fromkeys(receivers)}
+        receivers += [it for it, log in logs.items() if log.delivered(since_ms)]
+        entries = {it: self._read(it) for it in dict.fromkeys(receivers)}
+        self._skip(it.forgotten_ms for it in entries.values())
+        self._logged = {it: list(entry.lines) for it, entry in entries.items()}
         """The delivery logs before the replay, by receiver."""
         members = dict.fromkeys(parts_of(it)[0] for it in (*logs, *receivers))
         self._stocks = {it: HoldLog(self._state, lot, it) for it in members}
         self._others = {it: log for it, log in logs.items() if it not in members}
+        self._skip(it.forgotten_ms for it in self._stocks.values())
+        self._levels = {it: self._levels_of(it) for it in members}
         self._causes = self._find_causes(logs)
         self._holds: dict[str, list[HoldLine]] = {it: [] for it in members}
         self._deliveries = self._logged
@@ -122,29 +147,41 @@ class _Replay:
     def _spend(self, work: int) -> None:
         assert self._state.meter is not None, "only events replay holds"
         # Any member can add to the logs, and that must not get another's event rejected.
-        if is_nearly_spent(self._state, self._context.action):
+        if is_nearly_spent(self._state, self._context.action, work):
             raise _GapError
         self._state.meter.spend(1 + work)
 
-    def _read(self, receiver: str) -> list[DeliveryLine]:
+    def _skip(self, times: Iterable[int]) -> None:
+        """Ends this attempt, unless the gaps at `times` all precede it."""
+        if (at_ms := max(times, default=0)) > self._since_ms:
+            raise _GapError(at_ms)
+
+    def _read(self, receiver: str) -> DeliveryLogEntry:
         log = DELIVERY_LOG.get(self._state, receiver, self._lot) or DeliveryLogEntry((), 0)
         self._spend(len(log.lines))
-        if log.forgotten_ms:
-            raise _GapError
-        return list(log.lines)
+        return log
 
     def _find_causes(self, logs: dict[str, HoldLog]) -> set[int]:
         """Returns the causes of the provisional holds whose original holds will be replayed. The
         others have to stay, such as those of a quarantine that a person has since lifted."""
         lines = [it for log in logs.values() for it in log.lines]
-        found = {it.caused_by or 0 for it in lines if it.is_surrogate or it.limit is not None}
+        moved = [it for it in lines if it.is_surrogate or it.limit is not None]
+        found = {it.caused_by or 0 for it in moved}
         found |= {it.caused_by or 0 for log in self._stocks.values() for it in log.unmatched()}
         for cause in sorted({it.caused_by for it in lines if it.caused_by} - found):
             event = EVENT.get(self._state, cause)
             log = self._stocks.get(event.organization) if event and event.holds_stock else None
             if event and log and any(it.at_ms == time_of(event) for it in log.reports_after(-1)):
                 found.add(cause)
-        return found
+        if self._context.dropped[self._lot] and self._context.at_ms <= self._since_ms:
+            raise _GapError
+        lines += [it for log in self._stocks.values() for it in log.unmatched()]
+        events = ((it, EVENT.get(self._state, it)) for it in sorted(found))
+        kept = {it for it, event in events if it and event and time_of(event) <= self._since_ms}
+        kept |= {it.caused_by for it in lines if it.caused_by and it.at_ms <= self._since_ms}
+        # Otherwise, a hold would count both in its own place and in the provisional one.
+        self._skip(it.at_ms for it in moved if it.caused_by in kept)
+        return found - kept
 
     def _run(self) -> None:
         """Starts with returns that carry no holds, so that holds cannot keep each other in place by
@@ -153,10 +190,10 @@ class _Replay:
             self._deliveries = {it: self._deliver(it) for it in self._logged}
             arrived = self._arrivals(self._deliveries)
             holds = {it: self._hold(it, arrived[it]) for it in self._stocks}
-            if holds == self._holds and self._is_sound():
-                return
             if holds == self._holds:
-                break
+                # The later gaps may be only consequences of the first.
+                self._skip(sorted(it for it in self._gaps() if it > self._since_ms)[:1])
+                return
             self._holds = holds
         raise _GapError
 
@@ -166,33 +203,45 @@ class _Replay:
         self._spend(len(self._stocks) + len(lines) * len(takers_of(lines, receiver)))
         unused: list[DeliveryLine | None] = [replace(it, held=0) for it in lines]
         for sender, log in self._stocks.items():
-            passed = (it.passed for it in self._holds[sender] if it.returned_to == receiver)
-            for sent in (it for it in log.lines if it.returned_to == receiver):
+            passed = (it.passed for it in self._returns(self._holds[sender], receiver))
+            for sent in self._returns(log.lines, receiver):
                 line = DeliveryLine(sent.at_ms, "returned", sender, -sent.change)
                 if line not in unused:
-                    raise _GapError
+                    raise _GapError(sent.at_ms)
                 at = unused.index(line)
                 # A greater hold has another cause, such as a quarantine of the sender's stock.
                 least = lines[at].held if lines[at].held > sent.passed else 0
                 lines[at], unused[at] = replace(line, held=max(least, next(passed, 0))), None
         return with_shares(lines, receiver)
 
-    @staticmethod
-    def _arrivals(deliveries: dict[str, list[DeliveryLine]]) -> dict[str, list[HoldLine]]:
+    def _returns(self, lines: list[HoldLine], receiver: str) -> list[HoldLine]:
+        return [it for it in lines if it.returned_to == receiver and it.at_ms > self._since_ms]
+
+    def _arrivals(self, deliveries: dict[str, list[DeliveryLine]]) -> dict[str, list[HoldLine]]:
         """Returns the holds that each member's receipts and voidings bring."""
         found = defaultdict[str, list[HoldLine]](list)
         for receiver, lines in deliveries.items():
             for member, indexes in takers_of(lines, receiver).items():
-                held = (lines[it] for it in indexes if lines[it].held)
+                taken = (lines[it] for it in indexes)
+                held = (it for it in taken if it.held and it.at_ms > self._since_ms)
                 found[member] += [HoldLine(it.at_ms, it.held, delivered_ms=it.at_ms) for it in held]
         return found
 
     def _hold(self, member: str, arrived: list[HoldLine]) -> list[HoldLine]:
-        log, card = self._stocks[member], self._context.card(member, self._lot)
-        self._spend(len(arrived) + len(log.lines) * (1 + len(card.lines) // 16))
+        log = self._stocks[member]
+        self._spend(len(arrived) + len(log.lines))
+        return log.replayed(self._since_ms, arrived, self._causes, self._levels[member])
+
+    def _levels_of(self, member: str) -> Callable[[int], int]:
         # Otherwise, a sender could make it seem that a release had no other goods to mean.
-        level_at = (lambda _: -1) if self._has_lost_goods(member) else partial(unpacked_at, card)
-        return log.replayed(arrived, self._causes, level_at)
+        return (
+            (lambda _: -1) if self._has_lost_goods(member) else cache(partial(self._level, member))
+        )
+
+    def _level(self, member: str, at_ms: int) -> int:
+        card = self._context.card(member, self._lot)
+        self._spend(len(card.lines) // 32)
+        return unpacked_at(card, at_ms)
 
     def _has_lost_goods(self, member: str) -> bool:
         """Returns True if another member's late event has ever reduced a member's stock."""
@@ -203,60 +252,89 @@ class _Replay:
         self._spend(len(earlier))
         return (change < 0 and member != context.organization) or any(it.taken for _, it in earlier)
 
-    def _is_sound(self) -> bool:
-        """Returns True if the replay accounts for every hold, and each of them has goods."""
+    def _gaps(self) -> Iterator[int]:
+        """Yields the times at which the replay misses a hold, or a hold has no goods."""
         old, new = self._arrivals(self._logged), self._arrivals(self._deliveries)
         if any(old[it] != new[it] for it in {*old, *new} if it not in self._stocks):
-            return False
-        if any(
-            log.delivered() > sum(it.change for it in old[at]) for at, log in self._stocks.items()
-        ):
-            return False
-        return all(map(self._is_delivered, self._logged)) and all(
-            map(self._has_goods, self._stocks)
-        )
+            yield NEVER
+        for receiver in self._logged:
+            yield from self._delivery_gaps(receiver)
+        for member, log in self._stocks.items():
+            if log.delivered(self._since_ms) > sum(it.change for it in old[member]):
+                yield max(it.delivered_ms or 0 for it in (*log.lines, *log.unmatched()))
+            yield from self._stock_gaps(member)
 
-    def _is_delivered(self, receiver: str) -> bool:
+    def _delivery_gaps(self, receiver: str) -> Iterator[int]:
         old, new = self._logged[receiver], self._deliveries[receiver]
-        changed = (it for was, it in zip(old, new, strict=True) if was != it and it.is_shipping)
-        if any(it.at_ms + LATE_MS < self._context.now_ms for it in changed):
-            return False
-        return not any(it.held for it in new) or is_complete(new, receiver)
+        for line in (it for was, it in zip(old, new, strict=True) if was != it):
+            if line.at_ms <= self._since_ms:
+                yield NEVER
+            elif line.is_shipping and line.at_ms + LATE_MS < self._context.now_ms:
+                yield line.at_ms
+        if any(it.held for it in new):
+            yield last_gap(new, receiver)
 
-    def _has_goods(self, member: str) -> bool:
+    def _stock_gaps(self, member: str) -> Iterator[int]:
         log, card = self._stocks[member], self._context.card(member, self._lot)
-        lines = self._holds[member]
-        if log.is_summarized or log.has_guesses(until_ms=card.opening.at_ms):
-            return False
-        if not any(it.change > 0 for it in lines):
-            return True
-        # A hold on a surplus can vanish, and a quarantine may mean the goods that have left.
-        is_quarantined = has_quarantined(self._state, member, self._lot) and not log.unmatched()
-        if card.unverified or doubted_ms(card) or is_quarantined:
-            return False
-        opening = {card.opening.at_ms: card.opening.stock - card.opening.packed}
-        return fits(
-            lines, opening | unpacked_levels(card), loose_at(self._state, self._lot, member)
-        )
+        lines, reports = self._holds[member], log.unmatched()
+        last_ms = max((it.at_ms for it in (*lines, *log.lines, *reports)), default=0)
+        yield max((it for it in log.guesses() if it <= card.opening.at_ms), default=0)
+        if any(
+            it.caused_by not in self._causes or (it.delivered_ms or NEVER) <= self._since_ms
+            for it in reports
+        ):
+            yield last_ms
+        if last_ms <= self._since_ms or not any(it.change > 0 for it in lines):
+            return
+        # A quarantine may mean the goods that have left.
+        if doubted_ms(card) or (has_quarantined(self._state, member, self._lot) and not reports):
+            yield last_ms
+        levels = {card.opening.at_ms: card.opening.stock - card.opening.packed}
+        # A hold on a surplus can vanish.
+        levels[NEVER] = loose_at(self._state, self._lot, member) - card.unverified
+        found = shortages(lines, levels | unpacked_levels(card))
+        yield min(next((it for it in found if it > self._since_ms), 0), last_ms)
 
     def save(self) -> None:
         """Replaces the guesses, and resumes the corrections that they may have blocked."""
         context, state, lot = self._context, self._state, self._lot
-        for location, log in self._others.items():
+        freed = {
+            at: log
+            for at, log in self._others.items()
+            if any(it.caused_by in self._causes for it in log.lines)
+        }
+        # Goods in transit that lose a provisional hold may need a logged one instead.
+        receivers = {parts_of(it)[1] or it for it in freed}
+        rewritten = {
+            at: it
+            for at, it in self._deliveries.items()
+            if at in receivers or it != self._logged[at]
+        }
+        takers = sum(len(takers_of(it, at)) for at, it in rewritten.items())
+        if is_nearly_spent(state, context.action, _TAKER_COST * takers):
+            raise _GapError  # Stopping halfway would lose holds.
+        for location, log in freed.items():
             log.drop(*self._causes)
             save_held(state, lot, location, log)
         changed = [it for it, log in self._stocks.items() if log.lines != self._holds[it]]
         for member in changed:
             log = self._stocks[member]
-            delivered, ended = log.delivered(), log.ended()
+            delivered, ended = log.delivered(self._since_ms), log.ended()
             log.rewrite(self._holds[member])
             save_held(state, lot, member, log)
             hold_written_off(state, lot, member, log.ended() - ended, context.at_ms)
-            if log.delivered() != delivered and member != context.organization:
+            if log.delivered(self._since_ms) != delivered and member != context.organization:
                 alert_corrected(context, member, lot, is_loss=False)
         context.dropped[lot] = 0
-        for receiver, lines in self._deliveries.items():
+        for receiver, lines in rewritten.items():
             rewrite_deliveries(context, receiver, lot, lines)
-        review_freed(context, lot, [*changed, *self._others])
-        for member in [it for it, log in self._stocks.items() if log.unmatched()]:
-            match_lot(context, member, lot)
+        self._resume([*changed, *freed])
+
+    def _resume(self, locations: list[str]) -> None:
+        context, state, lot = self._context, self._state, self._lot
+        for location in locations:
+            if not is_nearly_spent(state, context.action):
+                review_freed(context, lot, [location])
+        for member, log in self._stocks.items():
+            if log.unmatched() and not is_nearly_spent(state, context.action):
+                match_lot(context, member, lot)

@@ -247,7 +247,13 @@ def _end_holds(context: EventContext, member: str, lot: str, needed: dict[int, i
     """Reduces the provisional holds that events of `member` have caused, wherever their goods are
     now, to the amount that is `needed` for each cause. Returns the locations that this changes."""
     state, freed = context.state, Counter[str]()
-    for location, log in sorted(hold_logs(state, lot).items(), key=lambda it: it[0] == member):
+    logs = hold_logs(state, lot)
+    for log in (log for location, log in logs.items() if location != member):
+        # One event can cut off the holds of several members.
+        if any(it.limit is not None and it.caused_by in needed for it in log.lines):
+            more = log.uncovered(0)
+            needed = {cause: count + more.get(cause, 0) for cause, count in needed.items()}
+    for location, log in sorted(logs.items(), key=lambda it: it[0] == member):
         for line, count in log.spare():
             if line.caused_by in needed:
                 kept, held = min(count, needed[line.caused_by]), log.held()

@@ -1308,7 +1308,7 @@ DELIVERIES = (
     *("destroying 1", "packing case 2", "receiving 1 damaged", "shipping 2 damaged {to}"),
 )
 DELIVERY_SEEDS = (58, 92, 113, 150, 334, 341, 630, 700, 752, 954, 1412, 1462, 2453, 2873, 3072)
-CIRCLE_SEEDS = (3110, 4022, 4870, 5163, 5204, 8124, 8560, 8567, 50014, 70018, 70414, 70518)
+CIRCLE_SEEDS = (442, 3110, 4022, 4870, 5163, 5204, 8124, 8560, 8567, 50014, 70018, 70414, 70518)
 
 
 @pytest.mark.parametrize("seed", sorted({*range(campaign.examples(20)), 1414, 1464, 11299, 11631}))
