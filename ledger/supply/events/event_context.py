@@ -886,7 +886,11 @@ class EventContext:
             may_hold = is_marked or not origin or bool(HOLD_LOG.get(self.state, lot, origin))
             if origin and not may_hold and parts_of(origin)[2] != "active":
                 return 0  # Unlike a delivery, such a return cannot bring a provisional hold.
-            return HoldLog(self.state, lot, location).brought_at(self.at_ms, with_reports=may_hold)
+            log = HoldLog(self.state, lot, location)
+            # Another member may have ended those holds since, and kept only its own.
+            later = (it for it in log.lines if it.at_ms >= self.at_ms and it.change < 0)
+            gone = 0 if member == self.organization else sum([-it.change for it in later])
+            return max(log.brought_at(self.at_ms, with_reports=may_hold) - gone, 0)
         if action.declares_error:
             is_first = True
         elif receiver and self.rule.effect in {"receive", "accept"}:

@@ -1629,6 +1629,20 @@ def test_a_renewed_hold_has_an_alert_until_it_is_released(chain: SupplyHarness) 
         assert (usable(chain, "pharmacy"), "quarantine" in {it.kind for it in found}) == expected
 
 
+@pytest.mark.parametrize(
+    "ending", ["inspecting 2 conformant", "destroying 2", "shipping 2 returned W"]
+)
+def test_a_withdrawn_refusal_leaves_the_senders_own_hold(chain: SupplyHarness, ending: str) -> None:
+    """The hospital has already dealt with the refused bags, so only its own are still on hold."""
+    story = begin(
+        chain, f"H inspecting 3 damaged, H shipping 2 P, P void_shipping 2 from H, H {ending}"
+    )
+    assert all(chain.capture(*each).ok for each in story)
+    before = usable(chain, "hospital")
+    assert chain.declare(*story[2]) == OK
+    assert usable(chain, "hospital") == before - 2
+
+
 def test_a_renewed_hold_outlasts_goods_that_leave_and_come_back(chain: SupplyHarness) -> None:
     """The release is meant for the hold that the voiding withdraws."""
     story = begin(
