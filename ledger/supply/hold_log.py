@@ -74,7 +74,7 @@ class HoldLog:
         have that part of their hold."""
         causes = {it.caused_by for it in reports}
         lines = _firm([it for it in self.lines if it.caused_by not in causes])
-        return _excess(lines) < _excess(_merged(lines, reports))
+        return _lost(lines) < _lost(_merged(lines, reports))
 
     def passed(self) -> Counter[str]:
         """Returns the amount that the returns should have taken along on hold, by receiver."""
@@ -534,6 +534,11 @@ def _unlimited(lines: list[HoldLine]) -> list[HoldLine]:
 def _excess(lines: list[HoldLine]) -> int:
     """Returns how much more would be on hold without the limits."""
     return _total(_unlimited(lines)) - _total(lines)
+
+
+def _lost(lines: list[HoldLine]) -> int:
+    """Like `_excess`, including the holds that the returns would have taken along."""
+    return _excess(lines) + sum(_returned(_unlimited(lines))) - sum(_returned(lines))
 
 
 def _returned(lines: list[HoldLine]) -> Iterator[int]:

@@ -1317,7 +1317,8 @@ def test_lies_free_no_held_goods(chain: SupplyHarness, seed: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "seed", [*DELIVERY_SEEDS, *CIRCLE_SEEDS, 787, 1464, 2139, 2427, 2489, 2820, 4122, 7273, 21962]
+    "seed",
+    [*DELIVERY_SEEDS, *CIRCLE_SEEDS, 787, 1464, 2139, 2427, 2489, 2820, 3175, 4122, 7273, 21962],
 )
 def test_false_deliveries_free_no_held_goods(chain: SupplyHarness, seed: int) -> None:
     check_lies(chain, seed, DELIVERIES, DELIVERIES[1:4])
