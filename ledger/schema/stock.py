@@ -169,12 +169,22 @@ class HoldLine(Record, frozen=True):
     is_surrogate: bool = False
 
 
+class WithdrawnHolds(Record, frozen=True):
+    """Holds on `count` millionths that a member did not place, and that ended without its release.
+    The member can have known of them from `since_ms` to `until_ms`."""
+
+    count: Unsigned
+    since_ms: Milliseconds
+    until_ms: Milliseconds
+
+
 class HoldLogEntry(Record, frozen=True):
     """Changes in an amount on hold, oldest first. A total may have replaced the lines up to
-    `forgotten_ms`."""
+    `forgotten_ms`. A release that has yet to arrive may be meant for the `withdrawn` holds."""
 
     lines: Annotated[tuple[HoldLine, ...], Meta(max_length=HOLD_LINES_MAX)]
     forgotten_ms: Milliseconds = 0
+    withdrawn: WithdrawnHolds | None = None
 
 
 class Balance(Record, frozen=True):

@@ -16,7 +16,14 @@ from msgspec.structs import replace
 
 from chain.types import DAY_MS
 from ledger.schema.goods import EVENT
-from ledger.schema.stock import HOLD_LINES_MAX, HOLD_LOG, UNMATCHED, HoldLine, HoldLogEntry
+from ledger.schema.stock import (
+    HOLD_LINES_MAX,
+    HOLD_LOG,
+    UNMATCHED,
+    HoldLine,
+    HoldLogEntry,
+    WithdrawnHolds,
+)
 from ledger.state import Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 
@@ -31,6 +38,7 @@ class HoldLog:
         self._key = state, lot, location
         entry = HOLD_LOG.get(*self._key) or HoldLogEntry(())
         self.lines, self.forgotten_ms = list(entry.lines), entry.forgotten_ms
+        self._withdrawn = entry.withdrawn
 
     @property
     def last_ms(self) -> int:
@@ -309,6 +317,23 @@ class HoldLog:
         """Adds the member's own report, release or write-off as of its time."""
         self._save(_merged(self.lines, [line]))
 
+    def note_withdrawn(self, holds: WithdrawnHolds, recent_ms: int) -> None:
+        """Remembers withdrawn holds, along with the others that have ended since `recent_ms`."""
+        if (old := self._withdrawn) and old.count and old.until_ms >= recent_ms:
+            count = min(old.count + holds.count, LOT_MILLIONTHS_MAX)
+            holds = replace(holds, count=count, since_ms=min(old.since_ms, holds.since_ms))
+        self._withdrawn = holds
+        self._save(self.lines)
+
+    def renew(self, at_ms: int, ended: int) -> None:
+        """Renews the holds that a late release, write-off or return at `at_ms` has `ended`, as far
+        as it may have been meant for withdrawn ones."""
+        holds = self._withdrawn
+        is_known = holds and holds.since_ms <= at_ms <= holds.until_ms
+        if holds and is_known and (count := min(ended, holds.count)) > 0:
+            self._withdrawn = replace(holds, count=holds.count - count)
+            self.append(HoldLine(0, count, is_renewed=True))
+
     def inherit(self, line: HoldLine) -> int:
         """Adds the hold of goods that come in. It follows every limit, which would cut it off.
         Returns how much of it later releases and write-offs have ended."""
@@ -459,7 +484,9 @@ class HoldLog:
             lines = [HoldLine(old[-1].at_ms, _total(old)), *lines[len(old) :]]
             self.forgotten_ms = max(self.forgotten_ms, old[-1].at_ms)
         self.lines = lines
-        HOLD_LOG.put(*self._key, entry=HoldLogEntry(tuple(lines), self.forgotten_ms))
+        HOLD_LOG.put(
+            *self._key, entry=HoldLogEntry(tuple(lines), self.forgotten_ms, self._withdrawn)
+        )
 
 
 def shortages(lines: list[HoldLine], levels: dict[int, int]) -> Iterator[int]:

@@ -504,12 +504,15 @@ class Moves:
         gain = self._changes[at][1] - self._changes[at][2]
         if (room := gain + self._explained.get(at, 0)) > 0:
             log.make_room(at_ms, room)
-        if at in self._reports and self._reports[at].returned_to:
-            taken = log.add_return(self._reports[at])
-        elif at in self._reports:
-            before, taken = log.held(), log.ended_by(self._reports[at])
-            log.insert(self._reports[at])
-            taken = max(taken, before - log.held())
+        if report := self._reports.get(at):
+            held, own = log.held(), log.own()
+            if report.returned_to:
+                taken = log.add_return(report)
+            else:
+                taken = log.ended_by(report)
+                log.insert(report)
+                taken = max(taken, held - log.held())
+            log.renew(report.at_ms, min(own - log.own(), staying - log.held()))
         elif (count := min(held_first, log.held(), -gain)) > 0:
             # Provisional holds leave last, or ending them would free the damaged goods.
             gone = log.detach(count - log.firm(), limit)

@@ -132,6 +132,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
         _record(context, reversed_event)
     reviewing.review(context, before)
     returns.conserve_holds(context, before)
+    returns.note_withdrawals(context, before)
     handovers.update_indexes(context)
     note_corrections(context)
     settling.note_contradictions(context)

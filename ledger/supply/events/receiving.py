@@ -882,6 +882,8 @@ def return_all(context: EventContext, number: int, receipt: int) -> None:
         holding = HOLDING.get(context.state, item_class, holder)
         if holding is None or holding.held is None or millionths(holding.held) < wanted:
             raise Rejected("supply.not_undoable", "event")
+        # The loss also tells a replay that the sender's releases may have meant these goods.
+        alert_corrected(context, holder, item_class, is_loss=True)
     context.moves.carry(carried, holder, way)
     context.moves.move_loose(loose, holder, way)
     for lot, amount in loose.amounts.items():

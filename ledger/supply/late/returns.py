@@ -11,8 +11,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ledger.schema.goods import HOLDING
-from ledger.schema.stock import HOLD_LINES_MAX, UNMATCHED, HoldLine
+from ledger.schema.goods import EVENT, HOLDING
+from ledger.schema.stock import HOLD_LINES_MAX, HOLD_LOG, UNMATCHED, HoldLine, WithdrawnHolds
 from ledger.state import Overlay
 from ledger.supply.amounts import millionths
 from ledger.supply.events.delivering import hold_return, hold_routes_again
@@ -64,6 +64,33 @@ def conserve_holds(context: EventContext, before: Overlay) -> None:
             if (count := min(missing, most, free_at(state, lot, location))) > 0:
                 _hold_surrogate(context, lot, count, location, context.at_ms)
                 missing -= count
+
+
+def note_withdrawals(context: EventContext, before: Overlay) -> None:
+    """Notes the holds that the event has withdrawn from a member that did not place them. That
+    member's release of those goods may still be on its way, and must not end its own holds."""
+    state, now_ms = context.state, context.now_ms
+    for key in state.changed(HOLD_LOG.prefix):
+        lot, member = key.removeprefix(HOLD_LOG.prefix).decode().split("\0")
+        old, log = HoldLog(before, lot, member), HoldLog(state, lot, member)
+        if parts_of(member)[0] != member or (count := old.held() - log.held()) <= 0:
+            continue
+        imposed = [it for it in old.lines if it.change > 0 and (it.caused_by or it.delivered_ms)]
+        # The ledger does not know which of these holds each release means, so all of them count.
+        times = [_known_ms(state, it) for it in imposed]
+        if member == context.organization:  # The rest is what the event itself has released.
+            count = min(count, sum([it.change for it in imposed if it not in log.lines]))
+        elif context.action.declares_error:  # A refusal's hold looks like the member's own.
+            times.append(old.lines[0].at_ms)
+        if count and times:
+            log.note_withdrawn(WithdrawnHolds(count, min(times), now_ms), now_ms - LATE_MS)
+
+
+def _known_ms(state: Overlay, hold: HoldLine) -> int:
+    """Returns the earliest time at which a member can have known of a hold. Only the ledger tells
+    it of a provisional one."""
+    cause = EVENT.get(state, hold.caused_by) if hold.caused_by else None
+    return cause.recorded_ms if cause else hold.delivered_ms or hold.at_ms
 
 
 def _hold_surrogate(context: EventContext, lot: str, count: int, location: str, at_ms: int) -> None:

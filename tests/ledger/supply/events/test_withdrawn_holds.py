@@ -1,0 +1,86 @@
+"""A member's own damaged goods stay on hold, whichever other holds are withdrawn, and whenever."""
+
+from random import Random
+
+import pytest
+from msgspec.structs import replace
+
+from ledger.schema.goods import SupplyCapture
+from ledger.state import Overlay, decoded
+from ledger.supply.hold_log import HoldLog
+from ledger.supply.queries.alerts import alerts
+from tests.ledger.supply.bags import begin, usable
+from tests.ledger.supply.harness import SupplyHarness, lot
+from tests.support import campaign
+
+START = "H shipping 4 P, P receiving 4, P inspecting 2 damaged"
+ENDINGS = (
+    "P inspecting 2 conformant",
+    "P destroying 2",
+    "P shipping 2 returned W",
+    "P shipping 2 damaged W",
+)
+WITHDRAWALS = {
+    "refusal": "P shipping 2 H, H void_shipping 2 from P",
+    "return": "H inspecting 2 damaged, H inspecting 2 conformant, H shipping 2 returned P, "
+    "P receiving 2 from H",
+    "shipping": "H shipping 2 damaged P, H void_shipping 2 P, H shipping 2 P, P receiving 2 from H",
+    "guess": "H inspecting 6 damaged, H inspecting 6 conformant, H shipping 2 P, "
+    "P receiving 2 from H",
+}
+"""The pharmacy gets a hold on 2 bags. The second event withdraws it by arriving last, or by being
+declared an error if it is a refusal."""
+
+
+def held(chain: SupplyHarness) -> int:
+    return HoldLog(Overlay(decoded(chain.state)), lot(), "pharmacy").held() // 10**6
+
+
+@pytest.mark.parametrize("lags", [False, True])
+@pytest.mark.parametrize("ending", ENDINGS)
+@pytest.mark.parametrize("kind", ["refusal", "return", "shipping"])
+def test_a_release_of_withdrawn_goods_ends_no_other_hold(
+    chain: SupplyHarness, kind: str, ending: str, lags: bool
+) -> None:
+    start = START.replace("4", "6")
+    *story, end, (who, release) = begin(
+        chain, f"{start}, {WITHDRAWALS[kind]}, {ending}, {ENDINGS[0]}"
+    )
+    withdrawal = (chain.declare, story[4]) if kind == "refusal" else (chain.capture, story.pop(4))
+    assert all(chain.capture(*each).ok for each in story)
+    assert held(chain) == 4
+    for send, event in [(chain.capture, end), withdrawal][:: -1 if lags else 1]:
+        assert send(*event).ok
+    assert held(chain) == 2
+    found = alerts(chain.state, who, chain.timestamp_ms, 99).alerts
+    assert "shipment.corrected" in {it.kind for it in found}
+    assert chain.capture(who, replace(release, event_time_ms=chain.timestamp_ms + 1)).ok
+    assert held(chain) == 0
+
+
+@pytest.mark.parametrize("seed", range(campaign.examples(12)))
+def test_false_dates_and_lagging_releases_free_no_damaged_goods(
+    chain: SupplyHarness, seed: int
+) -> None:
+    """The hospital misdates and reverses its events. The pharmacy deals with the holds that it
+    sees, apart from its own, in a system that lags."""
+    rng, ending = Random(seed), ENDINGS[seed % len(ENDINGS)]
+    steps = ", ".join(rng.choices(list(WITHDRAWALS.values()), k=2)).split(", ")
+    lines = rng.choices([*steps, ending, ending], k=30)
+    story = begin(chain, ", ".join([START, *lines]))
+    assert all(chain.capture(*each).ok for each in story[:3])
+    lies, lagging, start_ms = list[SupplyCapture](), list[SupplyCapture](), chain.timestamp_ms
+    for line, (who, event) in zip(lines, story[3:], strict=True):
+        now_ms = chain.timestamp_ms
+        at_ms = rng.choice([now_ms, rng.randint(start_ms, now_ms)]) if line[0] == "H" else now_ms
+        dated = replace(event, event_time_ms=at_ms)
+        if line == ending:
+            lagging += [dated] if held(chain) - 2 * len(lagging) >= 4 else []
+        elif line[0] == "H" and lies and rng.random() < 0.3:
+            chain.declare(who, lies.pop())
+        elif chain.capture(who, dated).ok and line[0] == "H":
+            lies.append(dated)
+        assert held(chain) >= 2 or not usable(chain, "pharmacy")
+    for event in rng.sample(lagging, len(lagging)):
+        chain.capture("pharmacy", event)
+        assert held(chain) >= 2 or not usable(chain, "pharmacy")
