@@ -293,7 +293,7 @@ class HoldLog:
                 at = max(at, index + 1)
         # `_cut_from` puts the hold before a return at the same time, but it may go after that.
         placed = [*self.lines[:at], line, *self.lines[at:]]
-        if self._cut_from(line) or _excess(placed) > _excess(self.lines):
+        if self._cut_from(line) or _lost(placed) > _lost(self.lines):
             limits = (index for index, it in enumerate(self.lines) if it.limit is not None)
             at = max([at, *(it + 1 for it in limits)])
         earlier, later = self.lines[:at], self.lines[at:]
@@ -347,7 +347,7 @@ class HoldLog:
     def _cut_from(self, line: HoldLine) -> int:
         """Returns how much of a hold the limits would cut off."""
         lines = sorted([line, *self.lines], key=lambda it: it.at_ms)
-        return max(_excess(lines) - _excess(self.lines), 0)
+        return max(_lost(lines) - _lost(self.lines), 0)
 
     def append(self, line: HoldLine) -> None:
         """Adds a line that comes after all the others, whatever its time."""
@@ -558,14 +558,10 @@ def _unlimited(lines: list[HoldLine]) -> list[HoldLine]:
     return [it if it.is_renewed else replace(it, limit=None) for it in lines]
 
 
-def _excess(lines: list[HoldLine]) -> int:
-    """Returns how much more would be on hold without the limits."""
-    return _total(_unlimited(lines)) - _total(lines)
-
-
 def _lost(lines: list[HoldLine]) -> int:
-    """Like `_excess`, including the holds that the returns would have taken along."""
-    return _excess(lines) + sum(_returned(_unlimited(lines))) - sum(_returned(lines))
+    """Returns how much more would be on hold without the limits, here or in returns."""
+    unlimited = _unlimited(lines)
+    return _total(unlimited) - _total(lines) + sum(_returned(unlimited)) - sum(_returned(lines))
 
 
 def _returned(lines: list[HoldLine]) -> Iterator[int]:

@@ -151,18 +151,35 @@ def defer_holds(context: EventContext) -> None:
     quarantine all of its stock of the lot. It shows as unbacked unless that stock covers them."""
     action, effect = context.action, context.rule.effect
     is_dispensing = context.rule.status == "dispensed"
-    may_return = effect == "pack" or is_dispensing or (is_export(action) and not context.ships_held)
-    if not (may_return and action.may_wait) or context.now_ms > context.at_ms + LATE_MS:
+    is_shipping = effect == "ship" and not context.ships_held
+    if not (effect == "pack" or is_dispensing or is_shipping) or not action.may_wait:
         return
-    if action.vouched or action.despite_hold:
+    if action.vouched or action.despite_hold or context.now_ms > context.at_ms + LATE_MS:
         return
-    lots: dict[str, None] = {}
-    for item in context.named() if is_dispensing else ():
-        lots |= dict.fromkeys(it.item_class for it in context.container(item).contents if it.amount)
-        lots |= dict.fromkeys(drawn.lots if (drawn := DRAWN.get(context.state, item)) else ())
-    taken = action.quantities if action.parent is None or effect == "pack" else ()
-    for lot, quantity in (lots | {it.item_class: it for it in taken}).items():
-        _defer(context, lot, quantity)
+    lots: list[str] = []
+    for item in context.named() if effect != "pack" else ():
+        drawn = entry.lots if (entry := DRAWN.get(context.state, item)) else ()
+        if is_dispensing:
+            lots += [
+                *(it.item_class for it in context.container(item).contents if it.amount),
+                *drawn,
+            ]
+        else:
+            lots += [it for it in drawn if _drawn_later(context, it)]
+    # An unpacked amount that goes to another member takes a provisional hold along instead.
+    takes_loose = effect == "pack" or (
+        action.parent is None and (is_dispensing or is_export(action))
+    )
+    taken = {it.item_class: it for it in action.quantities if takes_loose}
+    for lot in dict.fromkeys([*lots, *taken]):
+        _defer(context, lot, taken.get(lot))
+
+
+def _drawn_later(context: EventContext, lot: str) -> int:
+    """Returns what the member's later events were assumed to have taken out of its containers. A
+    container that leaves gets that back."""
+    draws = context.card(context.organization, lot).draws
+    return sum([it.count for it in draws if it.container and it.at_ms > context.at_ms])
 
 
 def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> None:
@@ -184,8 +201,7 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
         return
     for line in lines:
         log.drop(line.caused_by)  # The quarantine covers the goods that have brought these back.
-    # A container that is dispensed gets back what later events were assumed to have taken from it.
-    drawn = sum([it.count for it in card.draws if it.container and it.at_ms > context.at_ms])
+    drawn = _drawn_later(context, lot)
     staying = max(-context.lack(quantity) if quantity else loose_at(state, lot, member) - drawn, 0)
     passed = context.passed_voidings(card)
     reports = log.reports_after(card.opening.at_ms, _deferrable(context, lot, log, wanted))
