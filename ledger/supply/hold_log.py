@@ -240,6 +240,11 @@ class HoldLog:
         """Returns the lines with which `held` ignores the provisional holds."""
         return [replace(it, change=0) for it, _ in self.spare()]
 
+    def surely_held(self, *reports: HoldLine) -> int:
+        """Like `held`, without the provisional and renewed holds, which may be on the very goods
+        that `reports` mean."""
+        return _total(it for it in self._with(*reports, *self.cancellations()) if not it.is_renewed)
+
     def firm(self) -> int:
         """Returns the amount whose hold is not provisional."""
         return max(self.held() - sum([it for _, it in self.provisional()]), 0)

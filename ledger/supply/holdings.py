@@ -195,10 +195,18 @@ def hold_amount(request: Request, item_class: str, location: str, *, held: bool)
 
 
 def hold_written_off(
-    state: Overlay, lot: str, member: str, count: int, at_ms: int, *, lost_too: bool = False
+    state: Overlay,
+    lot: str,
+    member: str,
+    count: int,
+    at_ms: int,
+    *,
+    lost_too: bool = False,
+    cause: int | None = None,
 ) -> None:
     """Passes a late hold on to `count` that a member has written off, because it may come back.
-    With `lost_too`, that includes what its counts have written off."""
+    With `lost_too`, that includes what its counts have written off. A `cause` makes the hold
+    provisional."""
     card = CARD.get(state, member, lot)
     lost = {
         ended(member, "destroyed"): 0,
@@ -208,7 +216,7 @@ def hold_written_off(
         part = min(count, free_at(state, lot, place), loose_at(state, lot, place) - missing)
         if part > 0:
             log = HoldLog(state, lot, place)
-            log.append(HoldLine(at_ms, part))
+            log.append(HoldLine(at_ms, part, caused_by=cause))
             save_held(state, lot, place, log)
 
 

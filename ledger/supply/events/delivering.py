@@ -437,7 +437,10 @@ class _Deliveries:
         save_held(state, lot, member, log)
         total = sum([change for change, _ in changes])
         gone = before + total - waiting - log.held()
-        hold_written_off(state, lot, member, gone, context.at_ms, lost_too=short > 0)
+        hold_gone = partial(hold_written_off, state, lot, member, lost_too=short > 0)
+        hold_gone(gone - max(short, 0), context.at_ms)
+        # What the limit has cut off comes back if a late event makes room, so it is provisional.
+        hold_gone(min(gone, short), context.at_ms, cause=context.number)
         if total < 0 and renews and context.card(member, lot).draws:
             context.review(member, lot, context.now_ms)  # The holds may have kept spare draws.
         if total and member != context.organization:

@@ -381,8 +381,7 @@ def can_hold(context: EventContext, member: str, lot: str, *reports: HoldLine) -
     # Unlike a report, a delivery's hold cannot have meant packed goods.
     if not all(_had_unpacked(card, it) for it in rests if it.delivered_ms is None):
         return False
-    # A provisional hold may be on the very goods that the reports mean.
-    return log.held(*reports, *log.cancellations()) <= loose_at(state, lot, member)
+    return log.surely_held(*reports) <= loose_at(state, lot, member)
 
 
 def _hold_as_of(
