@@ -97,6 +97,10 @@ def _gaps(timeline: Timeline, item: str, from_ms: int, until: int) -> Iterator[t
         if last is None:
             continue
         last = _before_scans(timeline, item, repeated.get(last, last))
+        is_own_intake = move.is_intake and move.member == last.member
+        if is_own_intake and last.is_applied and move.number < last.number:
+            repeated[move] = last  # The member had the item, whatever its supplier's clock says.
+            continue
         if move.effect == "ship" and move.member != move.holder == last.holder:
             source = _source_of(timeline, item, last)
             if source is None or move.member in {source.member, source.holder}:

@@ -21,7 +21,7 @@ from ledger.state import DecodedState
 from ledger.supply.events.facts import facts_of
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
-from ledger.supply.queries.evidence import EVIDENCE
+from ledger.supply.queries.evidence import EARLY, EVIDENCE
 from ledger.supply.queries.inventory import inventory_of
 from ledger.supply.queries.recalled import progress_of
 from ledger.supply.queries.stocks import stocks
@@ -456,3 +456,34 @@ def test_a_receipt_can_be_dated_before_the_suppliers_events(
     assert chain.ship("hospital", "hospital", OUTER, B, vouched=True, **ago(1)).ok
     assert chain.receive("hospital", *scanned, may_wait=may_wait, **ago(hours)).ok
     assert places(chain, LOT_1) == {"hospital": 2}
+
+
+@pytest.mark.parametrize("may_wait", [False, True])
+@pytest.mark.parametrize(("received", "given"), [(7, 6), (7, 4), (7, 2), (4, 2), (7, 0)])
+@pytest.mark.parametrize("scanned", [(OUTER, B), (A, B)])
+@pytest.mark.parametrize("dose", [A, B])
+def test_a_dose_can_be_dated_before_the_suppliers_events(
+    chain: SupplyHarness,
+    dose: str,
+    scanned: tuple[str, ...],
+    received: int,
+    given: int,
+    may_wait: bool,
+) -> None:
+    def ago(count: int) -> dict[str, Any]:
+        return {"event_time_ms": START_MS - count * 3_600_000, "may_wait": may_wait}
+
+    assert vouch(chain, "hospital", A, B, **ago(5)).ok
+    assert chain.pack("hospital", OUTER, A, vouched=True, **ago(3)).ok
+    assert chain.ship("hospital", "hospital", OUTER, B, vouched=True, **ago(1)).ok
+    assert chain.receive("hospital", *scanned, **ago(received)).ok
+    if (dose, scanned[0], given, may_wait) == (A, OUTER, 4, True):
+        # The pack seems not to have been in its case yet, so its dose waits for the grace period.
+        assert chain.dispense("hospital", dose, **ago(given)).code in EARLY
+        may_wait = False
+    assert chain.dispense("hospital", dose, **ago(given)).ok
+    assert (chain.custody(dose).status, places(chain, LOT_1)["hospital"]) == ("dispensed", 1)
+    assert "shipment.unbacked" not in alerted(chain, "hospital") + alerted(chain, "regulator")
+    for hours in (0, 2, 4, 6, 8):  # A copy of the pack is still caught.
+        is_accepted = chain.dispense("hospital", dose, **ago(hours)).ok
+        assert not is_accepted or "shipment.unbacked" in alerted(chain, "regulator")
