@@ -194,8 +194,8 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     The parts of a divided event have the same `part_of`. An item then stays in its container if an
     earlier part has listed that container.
 
-    Sender: an administrator, clinician, device or service of an organization that may perform the
-    event's business step.
+    Sender: an administrator, clinician or service of an organization that may perform the event's
+    business step, or its device if the event is an observation that releases nothing.
     """
 
     event: EventKey

@@ -43,7 +43,7 @@ from gateway.core.retry import backoff, run_with_retries
 from gateway.core.seeds import Seeds
 from gateway.core.turns import Claims
 from gateway.epcis.model.documents import ResultEvent
-from gateway.epcis.problem import to_problem
+from gateway.epcis.problem import EpcisProblem, to_problem
 from gateway.epcis.service.events import Events
 from gateway.epcis.service.jobs import (
     JOB_ID_BYTES,
@@ -70,6 +70,7 @@ from gateway.index.rejected_messages import DROPPED_JOB, Note, RejectedMessages
 from ledger import queries
 from ledger.schema.goods import EVENT_COUNT
 from ledger.state import decoded
+from ledger.supply.quality.conditions import fits_device
 from ledger.supply.queries import items
 from ledger.supply.queries.evidence import may_await_release
 from limits.budget import FairBudget
@@ -152,7 +153,7 @@ class Captures:
         Raises `InvalidDocument`, `CaptureTooLarge`, `CaptureFailed`, `NoQuorum` or `Busy`.
         """
         term = queries.term_of(self._chain.state, caller)
-        event, *others = await read_document(self._ledger, raw, options, self.waiting.events)
+        event, *others = await self._read(caller, raw, options)
         if any(each.index != event.index for each in others):
             raise InvalidDocument((Fault("epcis.one_event", "", "expected exactly one event"),))
         progress = self._progress(self._new_job(caller, term, "rollback", (event, *others)))
@@ -199,7 +200,7 @@ class Captures:
         says whether the job stops at a rejected event. Raises the errors of `read_document` and
         `check_limits`, or `Busy` if `caller` has too many unfinished jobs."""
         term = queries.term_of(self._chain.state, caller)
-        events = await read_document(self._ledger, raw, options, self.waiting.events)
+        events = await self._read(caller, raw, options)
         if len(events) > EVENTS_MAX:
             cause = f"the request has more than {EVENTS_MAX} events"
             raise CaptureTooLarge("epcis.too_many_events", cause, "send fewer events", EVENT_LIST)
@@ -223,9 +224,19 @@ class Captures:
 
     async def _queued(self, job: Job) -> Queued:
         first = await self._batch(self._progress(job), job.to_do[:1])
-        doses = [each for each in job.to_do if each.tags and each.binding]
-        used_up = (await self._batch(first.progress, doses)).used_up if doses else set()
-        return Queued(first.number, first, len(job.to_do), used_up)
+        whole = await self._batch(first.progress, job.to_do)
+        blocked = whole.taken | whole.unusable | whole.damaged
+        return Queued(first.number, first, len(job.to_do), blocked)
+
+    async def _read(
+        self, caller: bytes, raw: bytes, options: CaptureOptions
+    ) -> tuple[PlannedEvent, ...]:
+        """Plans a document's events. The service signs them, so the ledger cannot tell that they
+        come from a device."""
+        events = await read_document(self._ledger, raw, options, self.waiting.events)
+        if (entry := queries.principal(self._chain.state, caller)) and entry.kind == "device":
+            await self._chain.in_thread(partial(_check_reports, events))
+        return events
 
     def _new_job(
         self, caller: bytes, term: int, behaviour: Behaviour, events: tuple[PlannedEvent, ...]
@@ -645,6 +656,19 @@ async def _with_retries(work: Callable[[], Awaitable[T]]) -> T:
         except (NoQuorum, Busy) as unavailable:
             _LOG.info("retrying a capture job later: %s", unavailable.code)
         await asyncio.sleep(next(pauses))
+
+
+def _check_reports(events: Iterable[PlannedEvent]) -> None:
+    for each in events:
+        if each.is_intake or not fits_device(each.outline(each.parsed())):
+            raise EpcisProblem(
+                403,
+                "SecurityException",
+                "sender.wrong_kind",
+                "a device can only report observations that release no goods",
+                field=each.pointer(),
+                fix="omit dispositions such as `conformant`, or send the event as a service",
+            )
 
 
 def _no_room(event: PlannedEvent | None, *, recorded: bool) -> CaptureFailed:

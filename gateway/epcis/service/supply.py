@@ -133,14 +133,14 @@ class Supply:
             tasks.create_task(self.subscriptions.run(), name="subscriptions")
 
     async def waiting_goods(self, member: str) -> list[set[str]]:
-        """Returns the items whose dispensing by `member` waits here, and the lots whose damaged
-        arrival does. They come in several sets, because merging those of large jobs would slow down
+        """Returns the items that pending events of `member` take or hold, and the lots that arrive
+        damaged. They come in several sets, because merging those of large jobs would slow down
         each scan. Raises `Busy` like `load`."""
         if member != self._chain.member:
             return []
         await self.load()
-        queued = (each.used_up for each in self.captures.untried.values())
-        return [self.captures.waiting.given(), self.captures.waiting.damaged(), *queued]
+        queued = (each.blocked for each in self.captures.untried.values())
+        return [*self.captures.waiting.blocked(), *queued]
 
     def is_capturing(self, member: str) -> bool:
         return member == self._chain.member and (not self._loaded or bool(self.captures.untried))

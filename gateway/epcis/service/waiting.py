@@ -52,6 +52,7 @@ _WATCH_BYTES: Final = 1_000
 _ARRIVALS: Final = ("receiving", "accepting", "unpacking", "void_shipping")
 _SENDINGS: Final = ("shipping", "void_shipping")
 _COMBINING: Final = ("pack", "transform")
+_TAKING: Final = ("finish", "transform", "ship")
 _PLACE: Final = itemgetter(0, 1)
 _Place = tuple[float, tuple[int, int], "Batch"]
 _Index = Mapping[tuple[str, str], list["Batch"]]
@@ -132,8 +133,10 @@ class Batch:
         """The ID and patient tag of the first event about each item."""
         self.given: set[str] = set()
         """The ledger's names for the items that go to patients."""
-        self.used_up: set[str] = set()
-        """Those of `given` of which nothing is left for another patient."""
+        self.taken: set[str] = set()
+        """The items that leave the stock, because they are used up, written off or shipped."""
+        self.unusable: set[str] = set()
+        """The items that an event marks as damaged or the like."""
         self.damaged: set[str] = set()
         """The lots that arrive damaged. The ledger holds them only once it accepts the event."""
         self.filled: dict[str, str] = {}
@@ -191,8 +194,10 @@ class Batch:
             self.first_events.setdefault(name, identity)
             if is_dose:
                 self.given.add(name)
-            if is_dose and rule_of(outline).effect == "finish":
-                self.used_up.add(name)
+        if planned.binding and not planned.is_intake and rule_of(outline).effect in _TAKING:
+            self.taken.update(name for _, name in names[: len(names) - len(event.outputs)])
+        if planned.binding and is_adverse(event):
+            self.unusable.update(name for _, name in names)
         if event.parent and rule_of(outline).effect == "pack":
             tote, *contents = (name for _, name in names)
             self.filled |= {it: tote for it in contents if it not in self.filled} | {tote: tote}
@@ -247,12 +252,12 @@ class Batch:
 @dataclass(repr=False)
 class Queued:
     """A job with `count` events that have had no attempt yet, starting with those of `first`.
-    `number` is its place in the order of arrival, and `used_up` has the items that it dispenses."""
+    `number` is its place in the order of arrival, and `blocked` has the goods that scans reject."""
 
     number: int
     first: Batch
     count: int
-    used_up: set[str]
+    blocked: set[str]
 
     def summary(self, _deadline_ms: Callable[[Progress], int]) -> WaitingEvent:
         """Describes the next event to try."""
@@ -475,9 +480,10 @@ class WaitingEvents:
         """Returns the items that waiting events dispense or administer."""
         return {item for batch in self._batches for item in batch.given}
 
-    def damaged(self) -> set[str]:
-        """Returns the lots that arrive damaged according to waiting events."""
-        return {lot for batch in self._batches for lot in batch.damaged}
+    def blocked(self) -> list[set[str]]:
+        """Returns sets of the items that waiting events take, and of the lots that arrive damaged.
+        Other reports have placed their holds at their first attempt."""
+        return [it for each in self._batches for it in (each.given, each.taken, each.damaged) if it]
 
 
 def _is_item_report(events: Sequence[PlannedEvent]) -> bool:
@@ -491,7 +497,7 @@ def _is_item_report(events: Sequence[PlannedEvent]) -> bool:
 def _items_of(
     event: Event, serial_key: Callable[[str], bytes | None]
 ) -> list[tuple[Identifier, str]]:
-    """Returns the items that `event` names, each with the ledger's name for it."""
+    """Returns the items that `event` names, outputs last, each with the ledger's name for it."""
     named = (event.parent, *event.epcs, *event.children, *event.inputs, *event.outputs)
     return [(it, ledger_name(it, serial_key)) for it in named if it]
 

@@ -52,6 +52,7 @@ from ledger.supply.late.arranging import Late
 from ledger.supply.late.relocating import note_corrections
 from ledger.supply.naming import subjects_at
 from ledger.supply.quality import inherited, stand_ins, suspects
+from ledger.supply.quality.conditions import fits_device
 from ledger.supply.quality.late_reports import (
     follow_packing,
     follow_report,
@@ -59,7 +60,7 @@ from ledger.supply.quality.late_reports import (
     restore_holds,
 )
 from ledger.supply.quality.readings import measure
-from ledger.supply.quality.spoiled import follow_products
+from ledger.supply.quality.spoiled import follow_products, pass_on_quarantines
 from ledger.supply.quality.verdicts import (
     WriteOffs,
     apply_verdict,
@@ -84,6 +85,8 @@ _LACKING: Final = (
 
 def capture(request: Request, action: SupplyCapture) -> None:
     """Records an EPCIS event and, unless it is record-only (non-binding), updates its goods."""
+    if request.principal.kind == "device" and not fits_device(action):
+        raise Rejected("sender.wrong_kind", "step")
     with metered(request.state, action):
         _capture(request, action)
 
@@ -267,6 +270,7 @@ def _apply_binding(context: EventContext) -> None:
         measure(context)
     if effect not in _REMOVING:
         apply_verdict(context)
+    pass_on_quarantines(context)
     follow_report(context)
     follow_packing(context)
     note_unpacking(context)

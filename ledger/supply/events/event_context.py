@@ -739,8 +739,8 @@ class EventContext:
             changes[lot][member] = max(card.unverified - left, 0)
         self.cards.clear()
         fields = self.amount_fields
-        is_shipping = bool(fields) and self.shipment == self.number
-        held_too = self.moves_held or (is_shipping and self.onsets.passes_amounts(fields))
+        is_leaving = bool(fields and (self.shipment == self.number or self.onsets.quarantines))
+        held_too = self.moves_held or (is_leaving and self.onsets.passes_amounts(fields))
         held_first = self.held_first if self.moves_held and not is_correction else None
         self.moves.write(
             self.request,

@@ -1,9 +1,9 @@
 """Finds out when quality holds began, and whether a late event happened before that.
 
 An event's time is only its sender's word. An event may therefore pass a later hold only if that
-hold follows the goods: any hold goes along with a shipment to a member, but only a recall reaches
-outside customers and the outputs of a transformation. The exception is a member's own report about
-a quantity or an open vial, which it could release anyway
+hold follows the goods: any hold goes along with a shipment to a member, and a recall, quarantine or
+suspect report also follows an export or transformation. The exception is a member's own report
+about a quantity or an open vial, which it could release anyway
 (`ledger.supply.quality.verdicts.defer_holds`).
 """
 
@@ -15,8 +15,16 @@ from typing import Final
 from chain.types import MINUTE_MS
 from ledger.ids import organization_owner
 from ledger.request import Request
-from ledger.schema.goods import EVENT, HELD_BY_EVENT, EventEntry, SupplyCapture
-from ledger.schema.quality import EXCURSION, QUARANTINE, RECALL, SUSPECT_HOLD, SUSPICION
+from ledger.schema.goods import EVENT, HELD_BY_EVENT, HELD_QUARANTINED, EventEntry, SupplyCapture
+from ledger.schema.identity import ORGANIZATION
+from ledger.schema.quality import (
+    EXCURSION,
+    QUARANTINE,
+    RECALL,
+    SUSPECT_HOLD,
+    SUSPICION,
+    QuarantineEntry,
+)
 from ledger.schema.stock import UNMATCHED
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Hold
 from ledger.state import Overlay
@@ -26,7 +34,9 @@ from ledger.supply.events.steps import rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.naming import is_class, wider_class
 from ledger.supply.quality.classes import recalls_on
+from ledger.supply.quality.quarantines import BITS
 from ledger.supply.quality.reports import CLOCK_ERROR_MS, Reports
+from ledger.supply.quality.roles import manufacturer_of_item
 from ledger.supply.timeline import LATE_MS, Timeline, time_of
 
 _QUARANTINED_MAX: Final = 4
@@ -80,12 +90,17 @@ class Onsets:
         self._may_pass = effect in {"ship", "transform"} and age_ms <= LATE_MS
         self._may_leave_rest = effect in {"use", "transform"} and age_ms <= LATE_MS
         self._keeps_holds = self._may_pass and not self._transforms and action.receiver is not None
+        # The products of several events cannot be held, because they may not be known yet.
+        is_partial = self._transforms and bool(action.transformation or action.part_of)
+        self._hands_over = self._may_pass and not (self._keeps_holds or is_partial)
         self._items_may_wait = action.may_wait and bool(action.items or action.parent)
         self._scans = 0
         self.passes_contents = self._keeps_holds and age_ms > _DEPARTURE_MS
         """Whether the event passes holds on packed items, which a container only counts."""
         self.recalled: dict[str, None] = {}
         """The packs and lots whose recalls the event has passed."""
+        self.quarantines: dict[str, list[QuarantineEntry]] = {}
+        """What an export or transformation has to pass on, by the item or lot that is on hold."""
         self.deferred: dict[str, None] = {}
         """The lots for which the event may pass the member's own unmatched reports."""
 
@@ -96,8 +111,16 @@ class Onsets:
             return False
         if hold == "quarantined" and name in self.deferred:
             return len(self._starts(name, hold)) == 1  # Any other quarantine still applies.
-        if hold == "quarantined" and self._may_leave_rest:
-            return self._is_remainder_held(name)
+        if hold == "quarantined" and self._may_leave_rest and self._is_remainder_held(name):
+            return True
+        if self._hands_over and hold in {"quarantined", "suspect"}:
+            found = self._suspicions(name) if hold == "suspect" else self._quarantines(name)
+            if is_earlier := self._at_ms < min((it.placed_ms for it in found), default=0):
+                self.quarantines.setdefault(name, []).extend(found)
+            return is_earlier
+        return self._precedes(name, hold)
+
+    def _precedes(self, name: str, hold: Hold) -> bool:
         if not self._may_pass or not self._follows(name, hold):
             return False
         starts = self._starts(name, hold) or self._inherited_starts(name, hold)
@@ -107,6 +130,48 @@ class Onsets:
             self.recalled[name] = None
         return True
 
+    def _quarantines(self, name: str) -> list[QuarantineEntry]:
+        """Returns the quarantines of an item or lot, unless they leave a hold unexplained."""
+        state, member = self._request.state, self._request.member
+        prefixes = map(QUARANTINE.prefix_for, self._sources(name))
+        found = [it for prefix in prefixes for _, it in state.scan(prefix, QUARANTINE)]
+        if (entry := item_of(state, name)) is None:
+            if UNMATCHED.get(state, name, member):
+                return []  # A missing event may yet end that quarantine.
+            return [it for it in found if it.right != "custodian" or it.organization == member]
+        # A member's quarantine of its own kit must not stand in for that of the item's maker.
+        maker = manufacturer_of_item(state, name, entry)
+        bits = {
+            BITS[it.right]
+            for it in found
+            if it.right != "manufacturer" or it.organization != member or member == maker
+        }
+        return [] if entry.holds & HELD_QUARANTINED & ~sum(bits) else found
+
+    def _suspicions(self, name: str) -> list[QuarantineEntry]:
+        """Returns the suspect holds of an item or lot as quarantines of a member that can clear
+        them. If its products were only suspect, their maker could declare them genuine."""
+        state, member = self._request.state, self._request.member
+        starts = [
+            at for it in self._sources(name) for at in held_since(state, member, it, "suspect")
+        ]
+        report = SUSPECT_HOLD.get(state, name)
+        if self._now_ms in starts or (report and report.taker):
+            return []  # The report was only waiting for its item, or the item is in dispute.
+        maker = manufacturer_of_item(state, name, item_of(state, name))
+        right: Final = "manufacturer" if maker else "regulator"
+        decider = maker or self._regulator
+        return [QuarantineEntry(decider, right, "other", it, None) for it in starts if decider]
+
+    @cached_property
+    def _regulator(self) -> str | None:
+        members = self._request.state.scan(ORGANIZATION.prefix, ORGANIZATION)
+        return next((it.id for _, it in members if it.role == "regulator"), None)
+
+    def _sources(self, name: str) -> list[str]:
+        """Returns an item or lot, and the goods from which it can have inherited a hold."""
+        return [name, wider_class(name)] if is_class(name) else [name, *self._held_around(name)]
+
     def _follows(self, name: str, hold: Hold) -> bool:
         """Returns True if `hold` goes along with the goods, and the event need not wait for it."""
         if hold == "quarantined" and self._must_wait(name):
@@ -115,6 +180,10 @@ class Onsets:
 
     def passes_amounts(self, lots: Iterable[str]) -> bool:
         """Returns whether the event may move the unpacked amounts of `lots` that are on hold."""
+        if self.quarantines:
+            state, member = self._request.state, self._request.member
+            held = (it for it in lots if HoldLog(state, it, member).held())
+            return all(it in self.quarantines and self._left_enough(it) for it in held)
         return self._keeps_holds and all(map(self._left_enough, lots))
 
     def _left_enough(self, lot: str) -> bool:
@@ -176,10 +245,14 @@ class Onsets:
         state, member = self._request.state, self._request.member
         if is_class(name) or hold not in {"suspect", "quarantined"}:
             return []
-        around = dict.fromkeys(it.container for it in self._timeline.moves_since(name, 0))
+        return [at for it in self._held_around(name) for at in held_since(state, member, it, hold)]
+
+    def _held_around(self, item: str) -> Iterator[str]:
+        """Yields the first few of an item's former containers that are on hold."""
+        state = self._request.state
+        around = dict.fromkeys(it.container for it in self._timeline.moves_since(item, 0))
         held = (it for it in around if it and (entry := item_of(state, it)) and entry.holds)
-        first = islice(held, NESTED_LEVELS_MAX)  # Each quarantine costs a scan.
-        return [at_ms for it in first for at_ms in held_since(state, member, it, hold)]
+        return islice(held, NESTED_LEVELS_MAX)  # Each quarantine costs a scan.
 
     @cached_property
     def _timeline(self) -> Timeline:

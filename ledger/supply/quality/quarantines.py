@@ -12,6 +12,8 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final
 
+from msgspec.structs import replace
+
 from chain.errors import Rejected
 from ledger.authority import is_regulator
 from ledger.ids import organization_owner
@@ -80,12 +82,27 @@ def impose(request: Request, subject: str, right: Right, reason: str, note: byte
     """Quarantines the item, lot or product `subject` for the sender's organization. `right` is the
     role in which it does so: custodian, manufacturer or regulator."""
     entry = QuarantineEntry(request.member, right, reason, request.block.timestamp_ms, note)
-    QUARANTINE.put(request.state, subject, request.author, entry=entry)
-    open_inquiry(request.state, "quarantine", subject, request.member)
+    _save(request, subject, entry)
+
+
+def extend(request: Request, product: str, entry: QuarantineEntry) -> None:
+    """Extends the quarantine `entry` of an ingredient to an item or lot that was made of it."""
+    if is_class(product):
+        HoldLog(request.state, product, entry.organization).drop_reports()
+        if entry.right == "custodian":  # That right would cover only its member's own stock.
+            entry = replace(entry, right="manufacturer")
+    known = QUARANTINE.get(request.state, product, organization_owner(entry.organization))
+    if known is None or (is_class(product) and known.right == "custodian"):
+        _save(request, product, entry)
+
+
+def _save(request: Request, subject: str, entry: QuarantineEntry) -> None:
+    QUARANTINE.put(request.state, subject, organization_owner(entry.organization), entry=entry)
+    open_inquiry(request.state, "quarantine", subject, entry.organization)
     if is_class(subject):
-        change_holds(request, subject, bit=BITS[right], held=True)
+        change_holds(request, subject, bit=BITS[entry.right], held=True)
     else:
-        place_hold(request.state, subject, BITS[right])
+        place_hold(request.state, subject, BITS[entry.right])
 
 
 def quarantine_stock(request: Request, lot: str, reason: str) -> None:

@@ -19,6 +19,7 @@ from ledger.schema.goods import (
     History,
     RemarkEntry,
 )
+from ledger.schema.quality import QuarantineEntry
 from ledger.supply.custody import item_of, lot_of
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
@@ -26,8 +27,10 @@ from ledger.supply.events.picking import custody
 from ledger.supply.histories import newest_first
 from ledger.supply.holdings import parts_of
 from ledger.supply.late.relocating import ITEM_COST
+from ledger.supply.naming import names_in
 from ledger.supply.outcomes import next_outcome
 from ledger.supply.quality.late_reports import mark_held
+from ledger.supply.quality.quarantines import extend
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.timeline import LATE_MS, is_effective, long_timeline, time_of
 
@@ -62,6 +65,27 @@ def follow_products(context: EventContext) -> None:
     if not is_complete or is_nearly_spent(context.state, context.action):
         for member, item in {member: item for item, member in context.spoiled.items()}.items():
             alert_corrected(context, member, item, is_loss=False)
+
+
+def pass_on_quarantines(context: EventContext) -> None:
+    """Extends the quarantines that a late export or transformation has passed to its products.
+    Both sides get an alert, because the event's time may be false."""
+    action, meter = context.action, context.state.meter
+    assert meter is not None, "only events pass quarantines"
+    by_member = dict[str, QuarantineEntry]()
+    for name, entries in context.onsets.quarantines.items():
+        by_member |= {it.organization: it for it in entries}
+        lot = found.lot if (found := item_of(context.state, name)) else ""
+        for member in dict.fromkeys([context.organization, *(it.organization for it in entries)]):
+            meter.spend(1)
+            alert_corrected(context, member, lot or name, is_loss=False)
+    for entry in by_member.values():
+        for made in (
+            *names_in(action.outputs),
+            *(it.item_class for it in action.output_quantities),
+        ):
+            meter.spend(ITEM_COST)
+            extend(context.request, made, entry)
 
 
 def _affordable(context: EventContext, things: Iterable[T], cost: int) -> Iterator[T]:

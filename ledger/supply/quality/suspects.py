@@ -168,6 +168,8 @@ def _hold(request: Request, report: SuspectEntry) -> None:
     """Puts the reported goods on quality hold, and saves `report` as the reason."""
     if is_own_dispute(request.state, report.item):
         return  # Another report must not hide the dispute.
+    if (first := SUSPECT_HOLD.get(request.state, report.item)) and is_open(request.state, first):
+        report = replace(report, reported_ms=first.reported_ms)  # Nor may it postpone the hold.
     if is_class(report.item):
         change_holds(request, report.item, bit=HELD_SUSPECT, held=True)
     else:

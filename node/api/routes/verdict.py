@@ -120,8 +120,8 @@ def not_compared(label: Scanned) -> tuple[str, ...]:
 class Examiner:
     """Checks whether `organization` may dispense scanned goods. `serial_key` returns the key with
     which a GTIN's serial numbers are hidden on the ledger, or None if it is unavailable.
-    `waiting` has sets of items whose dispensing waits in the organization's gateway, and of lots
-    whose damaged arrival does."""
+    `waiting` has sets of items that pending events in the organization's gateway take or hold, and
+    of lots that arrive damaged."""
 
     state: StateReader
     organization: str
@@ -175,7 +175,7 @@ class Examiner:
         """Describes the organization's own use of a pack, if it has not taken effect."""
         member, names = self.organization, (found.custody.item, *found.custody.containers)
         if any(name in each for each in self.waiting for name in names):
-            message = "your site has already dispensed the pack, and that event is still waiting"
+            message = "your site has used, shipped or held the pack, and that event is waiting"
             yield Finding("waiting", message, member)
         elif found.custody.status == "active" and (
             given := unapplied_use(self.state, member, names, self.action_at)

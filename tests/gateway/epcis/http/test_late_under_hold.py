@@ -6,6 +6,7 @@ import pytest
 
 from chain.ownership import owned
 from chain.types import DAY_MS, MINUTE_MS
+from client.wallets.wallet import card, new_wallet
 from gateway.epcis.service.supply import EpcisSettings
 from gateway.epcis.service.waiting import BATCH_BYTES_MIN
 from ledger.schema.quality import QuarantinePlace, RecallOpen
@@ -132,11 +133,58 @@ async def test_the_scanner_rejects_a_container_whose_mixing_waits(
     await market.b.captured(events.packing(B, container, [ONE], at_ms - 1))
     inputs = [names.link(it) for it in (container, NEW)]
     mixed = mixing(at_ms, inputEPCList=inputs, outputEPCList=[BAG])
-    assert (await send(market.b, mixed), await findings()) == (202, ["consumed"] * 2)
+    assert (await send(market.b, mixed), await findings()) == (202, ["waiting"] * 2)
     await market.pass_grace_period()
     assert await findings() == ["consumed"] * 2
     await send(market.b, mixed | {"errorDeclaration": {"declarationTime": mixed["eventTime"]}})
     assert await findings() == []
+
+
+@pytest.mark.parametrize("is_tried", [False, True])
+async def test_the_scanner_rejects_what_a_pending_event_takes(
+    market: Market, is_tried: bool
+) -> None:
+    at_ms = await deliver(market)
+    packs = [names.pack(PRODUCT, f"P{it}") for it in range(8)]
+    await market.a.captured(
+        events.commissioning("manufacturer", packs, "L1", "2041-06-30", at_ms - 4),
+        events.shipping("manufacturer", packs, B, at_ms - 3),
+    )
+    await market.b.captured(
+        events.receiving(B, packs, at_ms - 2), events.packing(B, packs[0], [ONE], at_ms - 1)
+    )
+    seen = events.receiving(B, [], at_ms)
+    pending = [
+        mixing(at_ms, outputEPCList=[BAG]),
+        sale(at_ms),
+        events.shipping(B, [], THIRD, at_ms),
+        *(seen | {"bizStep": it} for it in ("destroying", "decommissioning", "holding", "storing")),
+    ]
+    market.harness.b.solo.is_ready = is_tried
+    for pack, event in zip(packs, pending, strict=False):
+        field = "epcList" if "action" in event else "inputEPCList"
+        listed = {field: [names.link(pack), names.link(f"{pack}-unknown")]}
+        assert (await market.b.post("/capture", document(event | listed))).status == 202
+    if is_tried:
+        await waiting(market)
+    found = [await read(market.b, f"supply/verdict?code={it}") for it in (ONE, *packs)]
+    assert [it["dispensable"] for it in found] == [False] * 7 + [True] * 2
+
+
+async def test_a_device_only_reports(market: Market) -> None:
+    at_ms, harness = await deliver(market), market.harness
+    wallet = new_wallet("device", B, harness.hospitals.random)
+    harness.b.staff = {**harness.b.staff, "device": wallet}
+    builder = harness.builder(harness.b.staff["administrator"])
+    builder.enroll(card(wallet))
+    await harness.finish(builder)
+    report, release = finding(ONE, "damaged", at_ms), finding(ONE, "conformant", at_ms + 1)
+    assert (await market.b.post("/events", document(report), who="device")).status == 201
+    for path in ("/events", "/capture"):
+        for event in (release, sale(at_ms)):
+            reply = await market.b.post(path, document(event), who="device")
+            assert (reply.status, reply.document.get("code")) == (403, "sender.wrong_kind")
+    assert await stock(market.b) == [(1, 1)]
 
 
 async def test_a_corrective_mixing_waits_for_its_declaration(market: Market) -> None:
@@ -157,14 +205,29 @@ async def test_backdating_sheds_no_hold(market: Market, kind: str, subject: str)
     at_ms = await deliver(market)
     await market.recall(LOT)
     await hold(market, kind, subject)
+    goods = {"inputEPCList": [names.link(TWO)], "outputEPCList": [BAG]}
     refused = [
-        mixing(at_ms, inputEPCList=[names.link(TWO)], outputEPCList=[BAG]),
-        events.shipping(B, [TWO], THIRD, at_ms - 3 * DAY_MS),
-        events.shipping(B, [TWO], THIRD, at_ms + 65 * MINUTE_MS),
+        each
+        for it in (at_ms - 3 * DAY_MS, at_ms + 65 * MINUTE_MS)
+        for each in (events.shipping(B, [TWO], THIRD, it), sale(it), mixing(it, **goods))
     ]
-    for each in refused + [sale(at_ms)] * (kind == "quarantine"):
+    for each in refused + [mixing(at_ms, **goods)] * (kind != "quarantine"):
         assert await send(market.b, each) in {"supply.recalled", "supply.quarantined"}
     assert await stock(market.b) == [(0, 2)]
+
+
+@pytest.mark.parametrize("kind", ["quarantine", "own quarantine"])
+async def test_a_quarantine_follows_what_was_mixed_or_sold(market: Market, kind: str) -> None:
+    at_ms = await deliver(market)
+    await hold(market, kind, LOT)
+    mixed = mixing(at_ms, inputEPCList=[names.link(ONE)], outputEPCList=[BAG])
+    await market.b.captured(mixed | {"disposition": "available"}, sale(at_ms))
+    assert [market.item(each).status for each in PACKS] == ["consumed", "exported"]
+    given = events.dispensing(B, [], at_ms + 1) | {"epcList": [BAG]}
+    assert await send(market.b, given, **{"Medlock-Patient": "Ann"}) == "supply.quarantined"
+    await market.pass_grace_period()
+    assert await stock(market.b) == [(0, 0)]
+    assert (await read(market.b, "supply/alerts"))["attempts"] == []
 
 
 def finding(item: str, disposition: str, at_ms: int) -> dict[str, Any]:

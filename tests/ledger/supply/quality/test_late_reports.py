@@ -9,6 +9,7 @@ event that ends with `meanwhile` has the time of the one before it.
 """
 
 from collections.abc import Iterable
+from functools import partial
 from itertools import pairwise, permutations
 from random import Random
 from typing import Any
@@ -25,7 +26,7 @@ from ledger.schema.stock import DEPARTURE, DepartureEntry
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, LotFacts, Reading
 from ledger.state import decoded
 from ledger.supply.custody import custody_of, holds_in
-from ledger.supply.holdings import free_at
+from ledger.supply.holdings import free_at, loose_at
 from ledger.supply.queries.alerts import SupplyAlert, alerts
 from ledger.supply.queries.dry_run import dispensing_rejections
 from ledger.supply.queries.items import holders
@@ -45,7 +46,7 @@ from tests.ledger.supply.harness import (
     pack,
     quantities,
 )
-from tests.ledger.supply.quality_harness import RECALL, recall
+from tests.ledger.supply.quality_harness import RECALL, quarantine, recall, suspect_report
 from tests.ledger.supply.stock_reference import check_blocked
 from tests.support.campaign import budget
 
@@ -568,6 +569,123 @@ def test_a_case_that_may_have_left_its_pallet_raises_an_alert(scans: int) -> Non
     assert trip.play([0, *range(2, len(trip.lines)), 1]) == []
     is_told = "shipment.corrected" in trip.alerted("manufacturer")
     assert is_told == bool(trip.custody(ITEMS["K"]).containers) == (scans > 1)
+
+
+def _is_told_about(trip: Trip, name: str) -> bool:
+    found = alerts(trip.state, "manufacturer", trip.timestamp_ms, 99).alerts
+    return ("shipment.corrected", ITEMS[name]) in {(it.kind, it.subject) for it in found}
+
+
+@pytest.mark.parametrize("scans", [1, LOOK_BACK_MAX])
+def test_a_pick_that_is_out_of_reach_raises_an_alert(scans: int) -> None:
+    noise = ", M storing K meanwhile" * scans
+    trip = Trip(f"M packing K c{noise}, M unpacking K, {STACKED}, M shipping a H")
+    *earlier, stacking, pick = range(len(trip.lines))
+    assert trip.play([*earlier, pick, stacking]) == []
+    assert _is_told_about(trip, "P") == bool(trip.custody(ITEMS["K"]).containers) == (scans > 1)
+
+
+@pytest.mark.parametrize("count", [1, 420])
+def test_a_pallet_with_too_much_to_read_raises_an_alert(count: int) -> None:
+    scans = ", M inspecting b meanwhile" * 60
+    trip = Trip(f"{CASE}, M packing L c, M packing P K L, M shipping a c H{scans}")
+    packs = [pack(f"{it}", VACCINE) for it in range(count)]
+    assert trip.commission("manufacturer", *packs, event_time_ms=0).ok
+    trip.actions[0] = replace(trip.actions[0], items=groups([*packs, PACKS["a"]]))
+    trip.actions[4:] = [replace(it, items=groups(packs)) for it in trip.actions[4:]]
+    assert trip.play([0, 1, *range(3, len(trip.lines))]) == []
+    assert trip.accepts(2, heavy=True)
+    assert _is_told_about(trip, "P") == bool(trip.custody(ITEMS["L"]).containers) == (count > 1)
+
+
+@pytest.mark.parametrize("scans", [LOOK_BACK_MAX, pytest.param(4_096, marks=pytest.mark.slow)])
+def test_a_report_that_is_out_of_reach_raises_an_alert(scans: int) -> None:
+    noise = ", M storing K meanwhile" * scans
+    trip = Trip(f"{CASE}, {DAMAGED}{noise}, M unpacking K a, M inspecting K conformant")
+    *earlier, late, release = range(len(trip.lines))
+    assert trip.play(earlier) == []
+    assert all(trip.accepts(it, heavy=True) for it in (release, late))
+    assert _is_told_about(trip, "K") == (scans > LOOK_BACK_MAX)
+    assert _is_told_about(trip, "K") or trip.held() == "a"
+
+
+@pytest.mark.parametrize(
+    "step", ["inspecting a conformant", "shipping b H", "destroying 1", "declaring 1"]
+)
+def test_a_device_only_reports(step: str) -> None:
+    trip = Trip(f"M inspecting a 1 damaged, M {step}")
+    codes = [trip.submit("manufacturer-logger", it).code for it in trip.actions]
+    assert codes == ["ok", "sender.wrong_kind"]
+
+
+def _overtaken(line: str, subject: str, placer: str, order: Any) -> Trip:
+    """Returns a trip whose last event, `line`, is missing when `placer` holds the `subject`."""
+    trip = Trip(f"{CASE}, M shipping K c 10 H, H receiving K c 10, {line}")
+    assert trip.play(range(3)) == []
+    assert trip.submit(f"{placer}-admin", order(ITEMS.get(subject, subject))).ok
+    return trip
+
+
+@pytest.mark.parametrize("order", [quarantine, suspect_report])
+@pytest.mark.parametrize("placer", ["hospital", "manufacturer", "regulator"])
+@pytest.mark.parametrize(("subject", "used"), ["cc", "aa", "Ka", "KK", (BAGS, "4")])
+@pytest.mark.parametrize("line", ["H mixing {} i", "H shipping {}"])
+def test_a_hold_follows_an_earlier_export_or_mixing(
+    line: str, subject: str, used: str, placer: str, order: Any
+) -> None:
+    def is_usable(name: str) -> bool:
+        return not dispensing_rejections(trip.state, "hospital", name, trip.timestamp_ms)
+
+    trip = _overtaken(line.format(used), subject, placer, order)
+    event, goods = trip.actions[-1], ITEMS.get(used, BAGS)
+    assert not trip.capture("hospital", replace(event, event_time_ms=trip.timestamp_ms)).ok
+    assert trip.accepts(3)
+    assert loose_at(decoded(trip.state), BAGS, "hospital") == (6 if used == "4" else 10) * PIECE
+    assert used == "4" or trip.custody(goods).status in {"consumed", "exported"}
+    is_own_stock = (placer, subject) == ("hospital", BAGS)
+    decider = placer if order is quarantine or is_own_stock else "manufacturer"
+    assert "shipment.corrected" in trip.alerted("hospital") & trip.alerted(decider)
+    assert not is_usable(goods)
+    if "mixing" in line:
+        for member in dict.fromkeys(["hospital", decider]):
+            assert not is_usable(ITEMS["i"])
+            trip.submit(f"{member}-admin", QuarantineLift(ITEMS["i"], member))
+        assert is_usable(ITEMS["i"])
+    assert trip.capture("hospital", replace(event, declaration=digest("error"))).ok
+    assert not is_usable(goods)
+    check_blocked(trip)
+
+
+def test_a_quarantine_follows_a_series_of_mixings() -> None:
+    trip = _overtaken("H mixing c i, H mixing i j", "c", "manufacturer", quarantine)
+    assert trip.play([4, 3]) == []
+    assert not trip.submit("hospital-admin", QuarantineLift(ITEMS["j"], "hospital")).ok
+    assert trip.dispense("hospital", ITEMS["j"]).code == "supply.quarantined"
+
+
+def test_a_maker_cannot_free_a_lot_that_it_made_of_held_goods() -> None:
+    trip = Trip("M mixing a i")
+    assert trip.submit("regulator-admin", quarantine(PACKS["a"])).ok
+    event = replace(trip.actions[0], outputs=(), output_quantities=_bags(1))
+    assert not trip.capture("manufacturer", replace(event, transformation=digest("batch"))).ok
+    assert trip.capture("manufacturer", event).ok
+    for member in ("manufacturer", "regulator"):
+        trip.submit("manufacturer-admin", QuarantineLift(BAGS, member))
+    now: Any = {"quantities": _bags(1), "event_time_ms": trip.timestamp_ms}
+    assert trip.ship("manufacturer", "hospital", **now).code == "supply.quarantined"
+    assert trip.submit("regulator-admin", QuarantineLift(BAGS, "regulator")).ok
+    assert trip.ship("manufacturer", "hospital", **now).ok
+
+
+@pytest.mark.parametrize("order", [quarantine, partial(suspect_report, name="second")])
+@pytest.mark.parametrize("first", [quarantine, suspect_report])
+@pytest.mark.parametrize("subject", "aK")
+def test_a_second_hold_hides_no_earlier_one(subject: str, first: Any, order: Any) -> None:
+    trip = _overtaken("H shipping a", subject, "manufacturer", first)
+    event = replace(trip.actions[-1], event_time_ms=trip.timestamp_ms)
+    trip.pass_time(STEP_MS)
+    assert trip.submit("hospital-admin", order(PACKS["a"])).ok
+    assert trip.capture("hospital", event).code in {"supply.quarantined", "supply.suspect"}
 
 
 def test_a_late_release_replays_a_reused_case_once() -> None:

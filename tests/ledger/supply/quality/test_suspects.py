@@ -174,7 +174,7 @@ def test_only_an_earlier_shipping_passes_an_inherited_hold(
     at_ms = chain.timestamp_ms + 1
     hold = suspect_report(subject) if code == "supply.suspect" else quarantine(subject)
     assert chain.submit("manufacturer-admin", hold) == OK
-    assert chain.ship("manufacturer", None, ONE, event_time_ms=at_ms).code == code
+    assert chain.ship("manufacturer", None, ONE).code == code
     assert chain.ship("manufacturer", "pharmacy", ONE, event_time_ms=at_ms) == OK
     assert chain.dispense("pharmacy", ONE).code == code
     assert chain.ship("manufacturer", "pharmacy", TWO).code == code
