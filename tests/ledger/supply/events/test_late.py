@@ -12,7 +12,9 @@ from msgspec.structs import replace
 from chain.block import OK
 from chain.types import DAY_MS
 from ledger.schema.goods import DISPENSING, EXPORT, SupplyCapture
+from ledger.state import decoded
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
+from ledger.supply.custody import holds_on
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import CORRECTED_MS, alerts
 from ledger.supply.queries.daily_use import USAGE_DAYS
@@ -456,6 +458,21 @@ def test_backdating_takes_nothing_out_of_ones_own_quarantine(
     assert chain.capture(*late).code == ("supply.overtaken" if member == late[0] else "ok")
 
 
+def is_told(chain: SupplyHarness, member: str) -> bool:
+    found = alerts(chain.state, member, chain.timestamp_ms, 99).alerts
+    return any(it.kind == "shipment.corrected" for it in found)
+
+
+def check_sale_is_held(chain: SupplyHarness, who: str, sale: SupplyCapture, told: str) -> None:
+    """Checks that goods cannot be sold now, and that an earlier sale does not free them."""
+    timely = replace(sale, event_time_ms=chain.timestamp_ms, event=bytes(32))
+    assert chain.capture(who, timely).code == "supply.quarantined"
+    if chain.capture(who, sale).ok:
+        assert is_told(chain, told)
+        assert chain.declare(who, sale) == OK
+        assert chain.capture(who, timely).code == "supply.quarantined"
+
+
 @pytest.mark.parametrize(
     ("taking", "scan"),
     [
@@ -481,7 +498,7 @@ def test_a_quarantine_follows_goods_that_are_taken_back(
     stays = (member, subject, scan) == ("hospital", ITEMS["case"], "pallet case")
     if subject == lot() or stays or taking not in {"case", "case 2"}:
         assert chain.capture(*late) == OK
-        assert chain.capture(*sale).code == "supply.quarantined"
+        check_sale_is_held(chain, *sale, told=member)
     else:
         assert chain.capture(*late).code == "supply.quarantined"
 
@@ -521,7 +538,7 @@ def test_a_late_release_does_not_lift_a_suspect_report(chain: SupplyHarness, see
     *delivery, release, sale = begin(chain, text)
     assert all(chain.capture(*each).ok for each in delivery)
     assert chain.submit("wholesaler-admin", suspect_report(lot())) == chain.capture(*release) == OK
-    assert chain.capture(*sale).code == "supply.quarantined"
+    check_sale_is_held(chain, *sale, told="wholesaler")
 
 
 def test_a_late_release_does_not_lift_the_hold_of_a_case(chain: SupplyHarness) -> None:
@@ -732,12 +749,12 @@ def test_a_backdated_sale_of_a_tote_takes_no_scanned_pack(chain: SupplyHarness, 
 
 
 @pytest.mark.parametrize("subject", [lot(), pack("a")])
-def test_a_refill_does_not_excuse_the_sale_of_held_goods(
-    chain: SupplyHarness, subject: str
-) -> None:
+def test_a_refill_does_not_hide_the_sale_of_held_goods(chain: SupplyHarness, subject: str) -> None:
     late, refill = begin(chain, "M shipping case outside, M packing case c")
     assert chain.capture(*refill) == chain.submit("regulator-admin", quarantine(subject)) == OK
-    assert chain.capture(*late).code == "supply.quarantined"
+    assert chain.capture(*late) == OK
+    assert is_told(chain, "regulator")
+    assert holds_on(decoded(chain.state), chain.custody(pack("a")), 0) == ("quarantined",)
 
 
 @pytest.mark.parametrize("is_recalled_first", [False, True])

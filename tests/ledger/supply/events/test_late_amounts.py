@@ -41,7 +41,7 @@ from ledger.supply import cards, packed_amounts, timeline
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events import delivering
-from ledger.supply.holdings import Moves, loose_at
+from ledger.supply.holdings import Moves, free_at, loose_at
 from ledger.supply.late import draws, fillings, recounting, sources
 from ledger.supply.naming import product_name
 from ledger.supply.queries import items, recalled
@@ -1265,7 +1265,7 @@ def test_an_error_declaration_takes_back_only_its_own_release(
 @pytest.mark.parametrize("trip", TRIPS)
 @pytest.mark.parametrize("cause", ["hospital", "manufacturer", "regulator", "final", "old"])
 def test_no_late_use_passes_other_holds(chain: SupplyHarness, trip: str, cause: str) -> None:
-    (who, late), _, hold = begin(chain, f"{trip}, H holding 3")
+    (who, late), back, hold = begin(chain, f"{trip}, H holding 3")
     assert chain.capture(*hold) == OK
     if cause == "old":
         chain.timestamp_ms += timeline.LATE_MS
@@ -1274,6 +1274,9 @@ def test_no_late_use_passes_other_holds(chain: SupplyHarness, trip: str, cause: 
     result = chain.capture(who, late := replace(late, may_wait=cause != "final"))
     if late.step == "packing" and cause in {"manufacturer", "regulator"}:
         assert (result, usable(chain, who)) == (OK, 0)  # These holds cover containers too.
+    elif late.step == "shipping" and cause == "hospital":  # The hold goes along, and comes back.
+        assert (result, chain.capture(*back), usable(chain, who)) == (OK, OK, 0)
+        assert free_at(decoded(chain.state), lot(), who) == 0
     else:
         assert result.code == "supply.quarantined"
         assert may_be_innocent(decoded(chain.state), who, {0: late}, result) == late.may_wait
