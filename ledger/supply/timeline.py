@@ -406,8 +406,8 @@ class Timeline:
 
     def is_named_by_others(self, item: str, member: str, at_ms: int) -> bool:
         """Returns True if anyone but `member` has, or may have, named `item` after `at_ms`. So that
-        postdating hides no scan, its later holders' events since its last move count too. Events
-        that only implied a step, and observations that count as receipts, do not."""
+        postdating hides no scan, its later holders' events since its last move count too, unless
+        they had shipped it on. Implied steps, and observations that count as receipts, do not."""
         entry, (start, _) = ITEM.get(self._state, item), self.since_applied(item)
         if entry is None or start is None or item in self._cut:
             return True
@@ -419,9 +419,17 @@ class Timeline:
                 continue  # The event reported a problem with a container that the item had been in.
             if event and event.organization != member and kind not in {"unnamed", "stocked"}:
                 is_since = number >= first and event.organization in holders
-                if is_since or time_of(event) > at_ms:
+                if time_of(event) > at_ms or (is_since and not self._sent_on(item, event, at_ms)):
                     return True
         return False
+
+    def _sent_on(self, item: str, event: EventEntry, until_ms: int) -> bool:
+        """Returns True if the member of `event` shipped `item` between then and `until_ms`."""
+        own = (
+            it for it in self.moves_since(item, time_of(event)) if it.member == event.organization
+        )
+        sent = (it for it in own if it.is_underway and it.at_ms < until_ms)
+        return any(self.locate(item, it.at_ms)[0] == it for it in sent)
 
     def contents(
         self,

@@ -34,7 +34,9 @@ def cases_of(context: EventContext) -> list[str]:
     # Goods may have left a case before its packing arrived.
     moved = (*context.unsettled, *(named if context.rule.effect == "pack" else ()))
     cases += (it for it in moved if context.container(it).ahead_ms > at_ms)
-    if context.rule.effect == "pack":  # An emptied case does not note later picks.
+    if context.rule.effect == "pack":
+        # Later picks are noted neither by a case that seemed to lack the item, nor by an empty one.
+        cases += (it for item in context.passed for it in timeline.locate(item, at_ms)[1][:1])
         cases += (it for it in context.passed if context.container(it).generation)
     if (number := _reversed(context)) and context.rule.effect != "observe":
         picked = (IMPLIED.get(context.state, number, it) for it in named)

@@ -20,6 +20,7 @@ from chain.types import Hash, Unsigned
 from ledger.schema.goods import (
     CONTAINER,
     EVENT,
+    HELD_BY_EVENT,
     HISTORY_PAGE,
     IMPLIED,
     ITEM,
@@ -283,6 +284,8 @@ class _Tracer:
     def _belongs(
         self, subject: str, stays: tuple[_Packing, ...], number: int, event: EventEntry
     ) -> bool:
+        if _is_ended_hold(self.state, subject, number, event):
+            return False
         if not stays or (stays[-1].emptied and number == stays[-1].end.number):
             return True
         is_named = _remark(self.state, subject, number) not in {"unnamed", "retracted"}
@@ -463,6 +466,20 @@ def _once(state: StateReader, steps: tuple[Step, ...]) -> Iterator[Step]:
 def _remark(state: StateReader, item: str, number: int) -> str | None:
     entry = REMARK.get(decoded(state), number, item)
     return None if entry is None else entry.kind
+
+
+def _is_ended_hold(state: StateReader, item: str, number: int, event: EventEntry) -> bool:
+    """Returns True if a container's event is in the history of `item` only to explain a hold that
+    has ended. If the item was inside at the time, its trace lists that event as the container's."""
+    is_sighting = rule_of(event).effect in {"observe", "receive", "accept"} and event.parent is None
+    if not is_sighting or event.declares_error or event.min_mc is not None:
+        return False
+    entry = ITEM.get(decoded(state), item) if _remark(state, item, number) == "held" else None
+    if entry is None or entry.holds & HELD_BY_EVENT:
+        return False
+    # A product's hold can have come from an ingredient.
+    numbers = latest(decoded(state), item, entry.history, LOOK_BACK_MAX)
+    return len(numbers) < LOOK_BACK_MAX and all(_remark(state, item, n) != "made" for n in numbers)
 
 
 def _is_late_emptying(state: StateReader, number: int, event: EventEntry) -> bool:

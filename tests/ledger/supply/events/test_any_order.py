@@ -501,7 +501,7 @@ def test_generated_histories_with_quirks(quirk: str, seed: int, listing: float) 
     check(world.lines, random.sample(range(len(world.lines)), len(world.lines)), world.given)
 
 
-@pytest.mark.parametrize("seed", sorted({*range(examples(10)), 160, 810}))
+@pytest.mark.parametrize("seed", sorted({*range(examples(10)), 160, 810, 958}))
 def test_generated_histories_with_damage(seed: int) -> None:
     """With more examples, some fail. That measures the limits in docs/late-event-limits.md."""
     random = Random(seed)

@@ -688,6 +688,61 @@ def test_a_second_hold_hides_no_earlier_one(subject: str, first: Any, order: Any
     assert trip.capture("hospital", event).code in {"supply.quarantined", "supply.suspect"}
 
 
+@pytest.mark.parametrize("pick", ["M shipping a H", "M packing L a", "M destroying a"])
+def test_a_pick_takes_a_case_off_its_pallet_in_any_order(pick: str) -> None:
+    for order in permutations(range(1, 4)):
+        trip = Trip(f"M packing K b, M packing K a, M packing P K, {pick}")
+        assert (trip.play([0, *order]), trip.custody(ITEMS["K"]).containers) == ([], ()), order
+
+
+@pytest.mark.parametrize("scan", ["receiving K", "storing K", "receiving b", "inspecting b"])
+def test_a_backdated_packing_takes_no_scanned_case_back(scan: str) -> None:
+    trip = Trip(
+        "M packing K b, M packing K a, M packing P K c, M shipping a H, M shipping P W, "
+        f"W receiving P, W {scan}"
+    )
+    assert trip.play([0, *range(2, 7), 1]) == []
+    assert trip.custody(PACKS["b"]).custodian == "wholesaler"
+
+
+@pytest.mark.parametrize(("then", "holder"), [("K", "wholesaler"), ("a", "manufacturer")])
+def test_a_scan_protects_a_pack_only_until_its_member_ships_it(then: str, holder: str) -> None:
+    trip = Trip(
+        f"{CASE}, M inspecting a, M shipping K W, W receiving K, W unpacking K a, W inspecting a, "
+        f"W shipping K M, M receiving K, M inspecting {then}"
+    )
+    trip.play([*range(4), *range(5, 9), 4])
+    assert trip.custody(PACKS["a"]).custodian == holder
+
+
+@pytest.mark.parametrize(
+    ("late", "last", "held"), [("conformant", "damaged", "a"), ("damaged", "conformant", "")]
+)
+def test_the_last_verdict_stands_once_it_is_too_late_to_replay(
+    late: str, last: str, held: str
+) -> None:
+    trip = Trip(f"M inspecting a {late}, M inspecting a {last}")
+    assert trip.accepts(1)
+    trip.pass_time(4 * DAY_MS)
+    assert (trip.play([0]), trip.held()) == ([], held)
+
+
+@pytest.mark.parametrize("goods", "aK")
+@pytest.mark.parametrize(
+    "history",
+    [
+        "M inspecting a damaged, W void_shipping {} damaged W, W declaring 1",
+        "M inspecting a damaged, W inspecting {} damaged, W declaring 1",
+        "W inspecting a damaged, M inspecting {} damaged, M declaring 1",
+    ],
+)
+def test_a_withdrawal_does_not_end_another_members_hold(history: str, goods: str) -> None:
+    for order in permutations(range(2, 5)):
+        trip = Trip(f"{CASE}, M shipping {goods} W, {history.format(goods)}")
+        trip.play([0, 1, *order])
+        assert "a" in trip.held(), order
+
+
 def test_a_late_release_replays_a_reused_case_once() -> None:
     trips = "M packing P K, M inspecting P damaged, M inspecting P conformant, M unpacking P K, "
     trip = Trip(f"{CASE}, {trips * 30}{DAMAGED}, M inspecting K conformant, {EMPTIED}")
