@@ -43,9 +43,9 @@ from client.logged_reading import (
 )
 from client.models.patients import ExplainedExemption, LinkStatus
 from client.reading import RecordReader
-from client.recalls import complete_recall, scope_of
 from client.repeats import Write, resume
-from client.scanned import scan
+from client.supply.recalls import complete_recall, scope_of
+from client.supply.scanned import scan
 from client.transport import DOWNLOAD_BYTES_MAX, RetryPolicy, Transport
 from client.verifier import NotVerified, verify_receipt
 from client.wallets.wallet import Wallet

@@ -14,7 +14,7 @@ from client import endpoints
 from client.builder import TransactionBuilder
 from client.epcis.facts import day_after_ms
 from client.errors import ApiError
-from client.scanned import Scanned, scan
+from client.supply.scanned import Scanned, scan
 from client.wallets.wallet import recipient
 from client.writing import organization_recipient
 from ledger.schema.goods import ProductEntry

@@ -27,14 +27,19 @@ from client.api import PAGE_SIZE
 from client.committed_events import only_event
 from client.crypto.handover import open_handover
 from client.crypto.hidden_serials import ProductKeys
-from client.dispensing import patients_of, tag_keys
 from client.epcis.facts import hidden_name
 from client.epcis_reading import document_name, open_document
 from client.errors import ApiError, NotARecipient, Tampered
 from client.files import read_bounded
 from client.models.supply import Dispensing
 from client.reading import RecordReader
-from client.recall_records import MESSAGE_ID_BYTES, RECALL_RECORDS, REJECTED_MAX, RejectedMessage
+from client.supply.dispensing import patients_of, tag_keys
+from client.supply.recall_records import (
+    MESSAGE_ID_BYTES,
+    RECALL_RECORDS,
+    REJECTED_MAX,
+    RejectedMessage,
+)
 from ledger.schema.goods import EventEntry
 from ledger.supply.events.steps import ADMINISTERING, PARTIALLY_DISPENSED
 from ledger.supply.naming import ANY_GOODS

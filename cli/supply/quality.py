@@ -33,8 +33,8 @@ from cli.supply.formatting import (
 from cli.supply.patients import GAPS, format_gaps
 from client import endpoints
 from client.errors import ApiError
-from client.recalls import complete_recall, scope_of
-from client.scanned import Scanned
+from client.supply.recalls import complete_recall, scope_of
+from client.supply.scanned import Scanned
 from ledger.ids import organization_owner
 from ledger.schema.goods import ClaimDecide
 from ledger.schema.quality import (

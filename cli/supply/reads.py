@@ -14,8 +14,8 @@ from cli.supply.formatting import as_subject, format_amount, ledger_name, print_
 from cli.supply.stock import group_text
 from client import endpoints
 from client.errors import ApiError
-from client.scanned import Scanned
-from client.supply_text import HOLDS, format_amendment, format_expiry
+from client.supply.phrases import HOLDS, format_amendment, format_expiry
+from client.supply.scanned import Scanned
 from node.operator.errors import Exit, NotFound
 
 ALERTS: Final = {

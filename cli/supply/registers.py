@@ -17,8 +17,8 @@ from cli.session import Session, administrator_command, member_command
 from cli.supply.formatting import as_class, expiry_ms, print_goods, registered, scanned_product
 from client import endpoints
 from client.crypto.category import Recipient
-from client.scanned import scan
-from client.supply_text import format_expiry
+from client.supply.phrases import format_expiry
+from client.supply.scanned import scan
 from client.wallets.wallet import recipient
 from client.writing import organization_recipient
 from ledger.schema.goods import LotAmend, PartyRegister, ProductRegister, RegisterAssign

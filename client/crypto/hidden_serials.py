@@ -10,7 +10,7 @@ from client.crypto.product_key import open_product_key, sealed_to
 from client.epcis.events import Event
 from client.epcis.facts import hidden_name, serials_named
 from client.errors import ApiError, NotARecipient, Tampered
-from client.scanned import Scanned
+from client.supply.scanned import Scanned
 from client.wallets.wallet import Wallet
 
 

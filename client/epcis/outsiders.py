@@ -11,12 +11,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
-from client.dispensing import tags_of
 from client.epcis.events import Event, Typed
 from client.epcis.facts import products_named, receiver_of
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.master_data import ProductData
 from client.epcis.planning import PlannedEvent
+from client.supply.dispensing import tags_of
 from client.wallets.wallet import Wallet
 from ledger.ids import intake_record
 from ledger.schema.goods import ProductLabel, SupplyCapture

@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from chain import errors
 from chain.genesis import MEMBERS_MAX
 from chain.types import Hash, MemberId, Milliseconds, RecordId, Unsigned
-from client.dispensing import tags_of
 from client.epcis.digital_link import DOMAIN
 from client.epcis.document import DOCUMENT_BYTES_MAX, parse_document
 from client.epcis.events import Event, EventType
@@ -31,6 +30,7 @@ from client.epcis.parts import Division, derived_id, is_divided, parts_of
 from client.event_capture import NO_CONTENT, Visibility, standalone
 from client.fhir_json import Number, Value, canonical
 from client.redacted import Redacted
+from client.supply.dispensing import tags_of
 from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
 from ledger.schema.goods import NEVER, EventContent, ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, QUANTITIES_MAX, DispenseTag

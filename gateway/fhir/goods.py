@@ -12,7 +12,7 @@ from chain.errors import InvalidMessage
 from client.bundle import objects_at
 from client.epcis.barcode import SEPARATOR
 from client.epcis.keys import SERIAL_CHARS_MAX, check_digit
-from client.scanned import scan
+from client.supply.scanned import scan
 from gateway.fhir.names import GOODS_USED, SHARED_DRUG, Resource, part
 
 Goods: TypeAlias = tuple[str, str, str]

@@ -11,18 +11,18 @@ from msgspec.structs import replace
 from chain.document import from_document
 from chain.errors import InvalidMessage
 from client.crypto.note import open_note
-from client.dispensing import patients_of, tag_keys
 from client.errors import NotARecipient, Tampered
 from client.models.paging import RecallPage
 from client.models.supply import Dispensing
-from client.recall_records import (
+from client.redacted import Redacted
+from client.supply.dispensing import patients_of, tag_keys
+from client.supply.recall_records import (
     MESSAGE_ID_BYTES,
     RECALL_RECORDS,
     AffectedPatients,
     MessageId,
     RecordGap,
 )
-from client.redacted import Redacted
 from gateway.http.app_keys import CHAIN, FAILURES, RESOURCES, SUPPLY
 from gateway.http.fhir.context import treating_caller
 from gateway.http.records import NoteDocument

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 
-from client.recall_records import RejectedMessage
+from client.supply.recall_records import RejectedMessage
 from gateway.core.chain import Chain
 from gateway.core.follower import FollowedBlock
 from gateway.core.marks import VALUE_BYTES, Marks

@@ -9,7 +9,7 @@ from typing import Any, Final
 from uuid import uuid4
 
 from client.api import Client
-from client.dispensing import tags_of
+from client.supply.dispensing import tags_of
 from testnet.bench.load import VALID_MS
 from testnet.bench.machine import VerificationMeter, resident_mb
 from testnet.bench.main import Figure

@@ -7,7 +7,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
-from client.dispensing import patients_of, tag_keys
+from client.supply.dispensing import patients_of, tag_keys
 from gateway.fhir.search.parameters import FORMER_NUMBER
 from gateway.index.record_index import RecordIndex
 from gateway.repository.context import Context

@@ -10,7 +10,7 @@ from urllib.parse import quote, unquote
 from chain.errors import InvalidMessage
 from client.epcis.facts import hidden_name
 from client.epcis.keys import from_elements
-from client.recall_records import RecordCaution
+from client.supply.recall_records import RecordCaution
 from gateway.fhir.goods import PLACEHOLDERS, Goods, bare, readings, serial_readings
 from gateway.fhir.search.parameters import ANY_GTIN, ANY_SERIAL, LOT_READING, WITHOUT_LOT
 from gateway.fhir.search.text import fold_code

@@ -13,7 +13,12 @@ from typing import Final, NamedTuple
 
 from client.bundle import objects_at
 from client.models.paging import EventGaps
-from client.recall_records import REJECTED_MAX, AffectedPatient, AffectedPatients, AffectedRecord
+from client.supply.recall_records import (
+    REJECTED_MAX,
+    AffectedPatient,
+    AffectedPatients,
+    AffectedRecord,
+)
 from gateway.core.index_status import IndexStatus
 from gateway.database import DatabaseProblem
 from gateway.fhir.goods import Goods

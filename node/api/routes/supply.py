@@ -39,7 +39,7 @@ from client.models.supply import (
     SupplyAlerts,
     Verdict,
 )
-from client.scanned import Scanned, scan
+from client.supply.scanned import Scanned, scan
 from ledger import queries
 from ledger.actions import decode_action, kind_of
 from ledger.ids import organization_owner

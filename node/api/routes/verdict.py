@@ -13,8 +13,8 @@ from urllib.parse import unquote
 from client.epcis.barcode import possible_splits
 from client.epcis.facts import day_after_ms, hidden_name
 from client.models.supply import Finding, FindingCode, StepCode
-from client.scanned import Scanned, scan
-from client.supply_text import HOLDS, format_expiry, format_time_ago
+from client.supply.phrases import HOLDS, format_expiry, format_time_ago
+from client.supply.scanned import Scanned, scan
 from ledger.codes import REJECTIONS
 from ledger.schema.goods import Amendment, LotEntry
 from ledger.schema.supply_fields import Hold

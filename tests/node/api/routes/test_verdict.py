@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from chain.block import Result
 from chain.types import DAY_MS
-from client.scanned import scan
+from client.supply.scanned import scan
 from ledger.supply.naming import is_class
 from node.api.routes.verdict import Examined, Examiner
 from tests.ledger.harness import DictState, person

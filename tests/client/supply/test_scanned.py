@@ -3,7 +3,7 @@
 import pytest
 
 from chain.errors import InvalidMessage
-from client.scanned import scan
+from client.supply.scanned import scan
 
 PACK = "01/09521141012345/21/2017"
 JUNE_30_2027_ENDS_MS = 1_814_400_000_000

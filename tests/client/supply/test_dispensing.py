@@ -3,7 +3,7 @@
 import pytest
 
 from client.crypto.sealing import new_private_key
-from client.dispensing import TAG_BYTES, patients_of, tag_keys, tag_of
+from client.supply.dispensing import TAG_BYTES, patients_of, tag_keys, tag_of
 from client.wallets.wallet import new_wallet
 from tests.support.randomness import random_bytes
 

@@ -7,7 +7,7 @@ from client.api import Client
 from client.builder import TransactionBuilder
 from client.crypto.hidden_serials import ProductKeys
 from client.errors import CommitRejected, UsageError
-from client.scanned import Scanned
+from client.supply.scanned import Scanned
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import RECALLED_MAX
 from ledger.supply.naming import gtin_of

@@ -1,0 +1,1 @@
+"""The supply chain's helpers: scanned codes, patient tags, recalls and phrases."""
