@@ -140,6 +140,7 @@ class PlannedEvent(Redacted, frozen=True):
     stands_for: Hash | None = None
     readers: Annotated[tuple[MemberId, ...], Meta(max_length=MEMBERS_MAX)] = ()
     part_of: str = ""
+    from_device: bool = False
 
     @property
     def label(self) -> str:
@@ -191,6 +192,7 @@ class PlannedEvent(Redacted, frozen=True):
             disputes=self.disputes,
             was_refused=self.was_refused,
             stands_for=self.stands_for,
+            from_device=self.from_device,
         )
 
 

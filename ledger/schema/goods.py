@@ -192,10 +192,11 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     for a binding event, so other members' recalls follow it. An observation that holds the goods of
     a rejected report `stands_for` the key of that report (`ledger.supply.quality.stand_ins`).
     The parts of a divided event have the same `part_of`. An item then stays in its container if an
-    earlier part has listed that container.
+    earlier part has listed that container. A gateway sets `from_device` if it relays a device's
+    event. Such an event releases no goods, and cannot be a count or an error declaration.
 
-    Sender: an administrator, clinician or service of an organization that may perform the event's
-    business step, or its device if the event is an observation that releases nothing.
+    Sender: an administrator, clinician, device or service of an organization that may perform the
+    event's business step.
     """
 
     event: EventKey
@@ -231,6 +232,7 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     was_refused: bool = False
     stands_for: Hash | None = None
     part_of: Hash | None = None
+    from_device: bool = False
 
     @property
     def declares_error(self) -> bool:
@@ -716,7 +718,7 @@ class EventEntry(Record, frozen=True):
     terms or manual readings mark its goods as unusable.
     `late` is true if it was put before events that had arrived first, and `only_devices` if it
     lists measuring devices but no goods. It `stands_for` the rejected report with that key.
-    The parts of a divided event have the same `whole`.
+    The parts of a divided event have the same `whole`. An event `from_device` releases nothing.
     """
 
     transaction: Hash
@@ -751,6 +753,7 @@ class EventEntry(Record, frozen=True):
     reports_problem: bool = False
     stands_for: Hash | None = None
     whole: Hash | None = None
+    from_device: bool = False
 
 
 class LinksEntry(Record, frozen=True):

@@ -43,7 +43,7 @@ from gateway.core.retry import backoff, run_with_retries
 from gateway.core.seeds import Seeds
 from gateway.core.turns import Claims
 from gateway.epcis.model.documents import ResultEvent
-from gateway.epcis.problem import EpcisProblem, to_problem
+from gateway.epcis.problem import to_problem
 from gateway.epcis.service.events import Events
 from gateway.epcis.service.jobs import (
     JOB_ID_BYTES,
@@ -70,7 +70,6 @@ from gateway.index.rejected_messages import DROPPED_JOB, Note, RejectedMessages
 from ledger import queries
 from ledger.schema.goods import EVENT_COUNT
 from ledger.state import decoded
-from ledger.supply.quality.conditions import fits_device
 from ledger.supply.queries import items
 from ledger.supply.queries.evidence import may_await_release
 from limits.budget import FairBudget
@@ -231,11 +230,11 @@ class Captures:
     async def _read(
         self, caller: bytes, raw: bytes, options: CaptureOptions
     ) -> tuple[PlannedEvent, ...]:
-        """Plans a document's events. The service signs them, so the ledger cannot tell that they
+        """Plans a document's events. The service signs them, so it must tell the ledger if they
         come from a device."""
         events = await read_document(self._ledger, raw, options, self.waiting.events)
         if (entry := queries.principal(self._chain.state, caller)) and entry.kind == "device":
-            await self._chain.in_thread(partial(_check_reports, events))
+            return tuple(replace(each, from_device=True) for each in events)
         return events
 
     def _new_job(
@@ -656,19 +655,6 @@ async def _with_retries(work: Callable[[], Awaitable[T]]) -> T:
         except (NoQuorum, Busy) as unavailable:
             _LOG.info("retrying a capture job later: %s", unavailable.code)
         await asyncio.sleep(next(pauses))
-
-
-def _check_reports(events: Iterable[PlannedEvent]) -> None:
-    for each in events:
-        if each.is_intake or not fits_device(each.outline(each.parsed())):
-            raise EpcisProblem(
-                403,
-                "SecurityException",
-                "sender.wrong_kind",
-                "a device can only report observations that release no goods",
-                field=each.pointer(),
-                fix="omit dispositions such as `conformant`, or send the event as a service",
-            )
 
 
 def _no_room(event: PlannedEvent | None, *, recorded: bool) -> CaptureFailed:

@@ -52,7 +52,6 @@ from ledger.supply.late.arranging import Late
 from ledger.supply.late.relocating import note_corrections
 from ledger.supply.naming import subjects_at
 from ledger.supply.quality import inherited, stand_ins, suspects
-from ledger.supply.quality.conditions import fits_device
 from ledger.supply.quality.late_reports import (
     follow_packing,
     follow_report,
@@ -85,7 +84,10 @@ _LACKING: Final = (
 
 def capture(request: Request, action: SupplyCapture) -> None:
     """Records an EPCIS event and, unless it is record-only (non-binding), updates its goods."""
-    if request.principal.kind == "device" and not fits_device(action):
+    if request.principal.kind == "device":
+        action = replace(action, from_device=True)
+    if action.from_device and (action.declares_error or is_count(action)):
+        # Neither reports a problem, and both can take held goods off the books.
         raise Rejected("sender.wrong_kind", "step")
     with metered(request.state, action):
         _capture(request, action)
@@ -358,6 +360,7 @@ def _record(context: EventContext, error: int | None) -> None:
         reports_problem=context.verdict == "hold",
         stands_for=action.stands_for,
         whole=context.whole,
+        from_device=action.from_device,
     )
     number = NumberEntry(context.number)
     EVENT.put(state, context.number, entry=entry)

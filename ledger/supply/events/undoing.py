@@ -100,7 +100,7 @@ def _restore_holds(context: EventContext, quantity: ClassQuantity, entry: EventE
     if entry.despite_hold:
         log.summarize()  # Raising the event's limit later would count the returning holds twice.
     before = log.held()
-    if context.verdict == "release":
+    if context.verdict == "release" and not entry.from_device:
         log.withdraw_release(at_ms, millionths(quantity.amount))
     elif context.returned_to:
         sent = HoldLine(at_ms, -millionths(quantity.amount), returned_to=context.returned_to)

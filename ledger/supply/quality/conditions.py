@@ -10,7 +10,7 @@ from typing import Final, Literal
 
 from ledger.schema.goods import EventEntry, SupplyCapture
 from ledger.schema.supply_fields import ENDS
-from ledger.supply.events.steps import RETURNED, is_count, names_patient, rule_of
+from ledger.supply.events.steps import RETURNED
 
 Verdict = Literal["hold", "release"]
 """An event's effect on goods: `hold` blocks their sale and use, and `release` allows them."""
@@ -126,14 +126,8 @@ _OPPOSITE: Final[Mapping[Verdict | None, Verdict | None]] = MappingProxyType(
 def verdict_of(event: SupplyCapture | EventEntry) -> Verdict | None:
     """Returns "hold" or "release" if an event places or lifts a quality hold, or else None."""
     found = dict(_terms(event)).values()
-    return "hold" if "hold" in found else "release" if "release" in found else None
-
-
-def fits_device(event: SupplyCapture) -> bool:
-    """Returns True if a device may send an event, because it only observes and releases nothing."""
-    decides = verdict_of(event) == "release" or event.declares_error or is_count(event)
-    claims = event.vouched or event.disputes or names_patient(event)
-    return rule_of(event).effect == "observe" and not (decides or claims)
+    releases = "release" in found and not event.from_device
+    return "hold" if "hold" in found else "release" if releases else None
 
 
 def is_unsellable(event: SupplyCapture | EventEntry) -> bool:

@@ -1,7 +1,7 @@
 """Determines who may decide on quality holds, and which member manufactured an item.
 
 A service may put goods on hold, and release those that events have held. Only a person can lift any
-other hold (docs/adr/0029). Devices only report, and patients and proxies have no role here.
+other hold (docs/adr/0029). Devices lift none, and patients and proxies have no role here.
 """
 
 from collections.abc import Iterable

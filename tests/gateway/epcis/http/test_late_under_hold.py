@@ -171,20 +171,32 @@ async def test_the_scanner_rejects_what_a_pending_event_takes(
     assert [it["dispensable"] for it in found] == [False] * 7 + [True] * 2
 
 
-async def test_a_device_only_reports(market: Market) -> None:
+@pytest.mark.parametrize("step", ["inspecting", "storing", "receiving", "shipping"])
+@pytest.mark.parametrize("path", ["/events", "/capture"])
+async def test_a_device_holds_but_never_releases(market: Market, path: str, step: str) -> None:
+    async def post(*sent: dict[str, Any]) -> None:
+        await market.b.post(path, document(*sent), who="device")
+        await market.pass_grace_period()
+
     at_ms, harness = await deliver(market), market.harness
     wallet = new_wallet("device", B, harness.hospitals.random)
     harness.b.staff = {**harness.b.staff, "device": wallet}
     builder = harness.builder(harness.b.staff["administrator"])
     builder.enroll(card(wallet))
     await harness.finish(builder)
-    report, release = finding(ONE, "damaged", at_ms), finding(ONE, "conformant", at_ms + 1)
-    assert (await market.b.post("/events", document(report), who="device")).status == 201
-    for path in ("/events", "/capture"):
-        for event in (release, sale(at_ms)):
-            reply = await market.b.post(path, document(event), who="device")
-            assert (reply.status, reply.document.get("code")) == (403, "sender.wrong_kind")
-    assert await stock(market.b) == [(1, 1)]
+    alarm = {"sensorReport": [{"type": "Temperature", "exception": "ALARM_CONDITION"}]}
+    report = sale(at_ms) if step == "shipping" else events.receiving(B, [TWO], at_ms)
+    report |= {"bizStep": step, "disposition": "sellable_accessible", "sensorElementList": [alarm]}
+    await market.b.captured(damage := finding(ONE, "damaged", at_ms))
+    release = finding(ONE, "conformant", at_ms + 1)
+    withdrawal = damage | {"errorDeclaration": {"declarationTime": damage["eventTime"]}}
+    await post(release)
+    reply = await market.b.post("/events", document(withdrawal), who="device")
+    assert (reply.status, reply.document.get("code")) == (422, "sender.wrong_kind")
+    await post(*[release] * (path == "/capture"), report)
+    assert all(market.item(each).holds for each in PACKS)
+    await market.b.captured(finding(ONE, "conformant", at_ms + 2))
+    assert not market.item(ONE).holds
 
 
 async def test_a_corrective_mixing_waits_for_its_declaration(market: Market) -> None:

@@ -609,13 +609,26 @@ def test_a_report_that_is_out_of_reach_raises_an_alert(scans: int) -> None:
     assert _is_told_about(trip, "K") or trip.held() == "a"
 
 
-@pytest.mark.parametrize(
-    "step", ["inspecting a conformant", "shipping b H", "destroying 1", "declaring 1"]
-)
-def test_a_device_only_reports(step: str) -> None:
-    trip = Trip(f"M inspecting a 1 damaged, M {step}")
-    codes = [trip.submit("manufacturer-logger", it).code for it in trip.actions]
-    assert codes == ["ok", "sender.wrong_kind"]
+@pytest.mark.parametrize("step", ["inspecting {}", "storing {}", "shipping {} H"])
+def test_the_readings_of_a_device_always_apply(step: str) -> None:
+    trip = Trip("M " + step.format("a warm conformant"))
+    assert trip.submit("manufacturer-logger", trip.actions[0]).ok
+    assert trip.held() == "a"
+
+
+@pytest.mark.parametrize("order", [(1, 2), (2, 1)])
+@pytest.mark.parametrize(("goods", "held", "free"), [("c 3", "c", 7), ("K", "ab", 10)])
+def test_a_device_releases_nothing(goods: str, held: str, free: int, order: Any) -> None:
+    checks = f"M inspecting {goods} damaged, M inspecting {goods} conformant"
+    trip = Trip(f"{CASE}, {checks}, M declaring 2, M stock_taking 10, M declaring 3")
+    *_, withdrawal, count, correction = trip.actions
+    for index in (0, *order):
+        assert trip.submit("manufacturer-logger", trip.actions[index]).ok
+    for action in (withdrawal, replace(count, disposition="completeness_verified")):
+        assert trip.submit("manufacturer-logger", action).code == "sender.wrong_kind"
+    assert trip.held() == held
+    assert free_at(decoded(trip.state), BAGS, "manufacturer") == free * PIECE
+    assert trip.capture("manufacturer", correction).ok
 
 
 def _overtaken(line: str, subject: str, placer: str, order: Any) -> Trip:
