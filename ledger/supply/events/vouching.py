@@ -157,6 +157,9 @@ def break_up(context: EventContext, item: str, member: str, status: Status) -> N
     context.moves.pack(Tally(container.loose), ended(member, status), -1)
     context.save_container(item, container.emptied())
     context.write(item, entry)
+    if entry.holds and container.loose and status == "exported":
+        context.moves.hold(Tally(container.loose), ended(member, status), context.at_ms)
+        context.settle()  # The same event may take those goods in.
 
 
 def exported(context: EventContext, quantity: ClassQuantity) -> Iterator[tuple[str, int]]:

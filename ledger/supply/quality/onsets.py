@@ -13,9 +13,17 @@ from itertools import islice
 from typing import Final
 
 from chain.types import MINUTE_MS
+from ledger.authority import is_organization_suspended
 from ledger.ids import organization_owner
 from ledger.request import Request
-from ledger.schema.goods import EVENT, HELD_BY_EVENT, HELD_QUARANTINED, EventEntry, SupplyCapture
+from ledger.schema.goods import (
+    CONTAINER,
+    EVENT,
+    HELD_BY_EVENT,
+    HELD_QUARANTINED,
+    EventEntry,
+    SupplyCapture,
+)
 from ledger.schema.identity import ORGANIZATION
 from ledger.schema.quality import (
     EXCURSION,
@@ -90,8 +98,10 @@ class Onsets:
         self._may_pass = effect in {"ship", "transform"} and age_ms <= LATE_MS
         self._may_leave_rest = effect in {"use", "transform"} and age_ms <= LATE_MS
         self._keeps_holds = self._may_pass and not self._transforms and action.receiver is not None
-        # The products of several events cannot be held, because they may not be known yet.
-        is_partial = self._transforms and bool(action.transformation or action.part_of)
+        # The products of several events may not be known yet, and a lot includes other goods.
+        is_partial = self._transforms and bool(
+            action.transformation or action.part_of or action.output_quantities
+        )
         self._hands_over = self._may_pass and not (self._keeps_holds or is_partial)
         self._items_may_wait = action.may_wait and bool(action.items or action.parent)
         self._scans = 0
@@ -113,12 +123,18 @@ class Onsets:
             return len(self._starts(name, hold)) == 1  # Any other quarantine still applies.
         if hold == "quarantined" and self._may_leave_rest and self._is_remainder_held(name):
             return True
-        if self._hands_over and hold in {"quarantined", "suspect"}:
+        if self._hands_over and hold in {"quarantined", "suspect"} and not self._seals(name):
             found = self._suspicions(name) if hold == "suspect" else self._quarantines(name)
             if is_earlier := self._at_ms < min((it.placed_ms for it in found), default=0):
                 self.quarantines.setdefault(name, []).extend(found)
             return is_earlier
         return self._precedes(name, hold)
+
+    def _seals(self, name: str) -> bool:
+        """Returns True for a container with quantities inside. Once it has left the stock, an even
+        earlier event could take those without its hold."""
+        container = CONTAINER.get(self._request.state, name)
+        return container is not None and any(it.amount for it in container.contents)
 
     def _precedes(self, name: str, hold: Hold) -> bool:
         if not self._may_pass or not self._follows(name, hold):
@@ -160,13 +176,16 @@ class Onsets:
             return []  # The report was only waiting for its item, or the item is in dispute.
         maker = manufacturer_of_item(state, name, item_of(state, name))
         right: Final = "manufacturer" if maker else "regulator"
-        decider = maker or self._regulator
+        decider = maker or next(iter(self.regulators), None)
         return [QuarantineEntry(decider, right, "other", it, None) for it in starts if decider]
 
     @cached_property
-    def _regulator(self) -> str | None:
-        members = self._request.state.scan(ORGANIZATION.prefix, ORGANIZATION)
-        return next((it.id for _, it in members if it.role == "regulator"), None)
+    def regulators(self) -> list[str]:
+        """The regulators that can act."""
+        state = self._request.state
+        members = state.scan(ORGANIZATION.prefix, ORGANIZATION)
+        found = (it.id for _, it in members if it.role == "regulator")
+        return [it for it in found if not is_organization_suspended(state, it)]
 
     def _sources(self, name: str) -> list[str]:
         """Returns an item or lot, and the goods from which it can have inherited a hold."""
@@ -183,7 +202,12 @@ class Onsets:
         if self.quarantines:
             state, member = self._request.state, self._request.member
             held = (it for it in lots if HoldLog(state, it, member).held())
-            return all(it in self.quarantines and self._left_enough(it) for it in held)
+            # Another member's decision must not free the products of the member's damaged goods.
+            return all(
+                any(it.organization == member for it in self.quarantines.get(lot, ()))
+                and self._left_enough(lot)
+                for lot in held
+            )
         return self._keeps_holds and all(map(self._left_enough, lots))
 
     def _left_enough(self, lot: str) -> bool:

@@ -12,8 +12,6 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final
 
-from msgspec.structs import replace
-
 from chain.errors import Rejected
 from ledger.authority import is_regulator
 from ledger.ids import organization_owner
@@ -85,15 +83,10 @@ def impose(request: Request, subject: str, right: Right, reason: str, note: byte
     _save(request, subject, entry)
 
 
-def extend(request: Request, product: str, entry: QuarantineEntry) -> None:
-    """Extends the quarantine `entry` of an ingredient to an item or lot that was made of it."""
-    if is_class(product):
-        HoldLog(request.state, product, entry.organization).drop_reports()
-        if entry.right == "custodian":  # That right would cover only its member's own stock.
-            entry = replace(entry, right="manufacturer")
-    known = QUARANTINE.get(request.state, product, organization_owner(entry.organization))
-    if known is None or (is_class(product) and known.right == "custodian"):
-        _save(request, product, entry)
+def extend(request: Request, item: str, entry: QuarantineEntry) -> None:
+    """Extends the quarantine `entry` of an ingredient to an item that was made of it."""
+    if QUARANTINE.get(request.state, item, organization_owner(entry.organization)) is None:
+        _save(request, item, entry)
 
 
 def _save(request: Request, subject: str, entry: QuarantineEntry) -> None:

@@ -20,8 +20,9 @@ from ledger.schema.goods import (
     RemarkEntry,
 )
 from ledger.schema.quality import QuarantineEntry
+from ledger.succession import acting_for
 from ledger.supply.custody import item_of, lot_of
-from ledger.supply.events.event_context import EventContext, alert_corrected
+from ledger.supply.events.event_context import EventContext, alert_corrected, is_empty
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
 from ledger.supply.histories import newest_first
@@ -69,21 +70,24 @@ def follow_products(context: EventContext) -> None:
 
 def pass_on_quarantines(context: EventContext) -> None:
     """Extends the quarantines that a late export or transformation has passed to its products.
-    Both sides get an alert, because the event's time may be false."""
-    action, meter = context.action, context.state.meter
+    Their members get an alert, or else the regulators, because the event's time may be false."""
+    state, sender, meter = context.state, context.organization, context.state.meter
     assert meter is not None, "only events pass quarantines"
+    for label in context.labels if context.onsets.quarantines else ():
+        # The hold would spread to unrelated contents, or miss what the label was made into.
+        if not is_empty(context.container(label)) or custody(context, label).status != "active":
+            raise Rejected("supply.quarantined", "outputs")
     by_member = dict[str, QuarantineEntry]()
     for name, entries in context.onsets.quarantines.items():
         by_member |= {it.organization: it for it in entries}
-        lot = found.lot if (found := item_of(context.state, name)) else ""
-        for member in dict.fromkeys([context.organization, *(it.organization for it in entries)]):
+        lot = found.lot if (found := item_of(state, name)) else ""
+        deciders = (acting_for(state, it.organization) for it in entries)
+        others = [it for it in deciders if it and it != sender] or context.onsets.regulators
+        for member in dict.fromkeys([sender, *others]):
             meter.spend(1)
             alert_corrected(context, member, lot or name, is_loss=False)
     for entry in by_member.values():
-        for made in (
-            *names_in(action.outputs),
-            *(it.item_class for it in action.output_quantities),
-        ):
+        for made in names_in(context.action.outputs):
             meter.spend(ITEM_COST)
             extend(context.request, made, entry)
 

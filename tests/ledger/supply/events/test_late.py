@@ -467,10 +467,11 @@ def check_sale_is_held(chain: SupplyHarness, who: str, sale: SupplyCapture, told
     """Checks that goods cannot be sold now, and that an earlier sale does not free them."""
     timely = replace(sale, event_time_ms=chain.timestamp_ms, event=bytes(32))
     assert chain.capture(who, timely).code == "supply.quarantined"
-    if chain.capture(who, sale).ok:
-        assert is_told(chain, told)
-        assert chain.declare(who, sale) == OK
-        assert chain.capture(who, timely).code == "supply.quarantined"
+    assert chain.capture(who, sale) == OK
+    found = alerts(chain.state, told, chain.timestamp_ms, 99).alerts
+    assert ("shipment.corrected", chain.timestamp_ms) in {(it.kind, it.since_ms) for it in found}
+    assert chain.declare(who, sale) == OK
+    assert chain.capture(who, timely).code == "supply.quarantined"
 
 
 @pytest.mark.parametrize(
@@ -498,7 +499,10 @@ def test_a_quarantine_follows_goods_that_are_taken_back(
     stays = (member, subject, scan) == ("hospital", ITEMS["case"], "pallet case")
     if subject == lot() or stays or taking not in {"case", "case 2"}:
         assert chain.capture(*late) == OK
-        check_sale_is_held(chain, *sale, told=member)
+        if member == "hospital" and (subject == lot() or "2" in taking):  # That hold has no date.
+            assert chain.capture(*sale).code == "supply.quarantined"
+        else:
+            check_sale_is_held(chain, *sale, told=member)
     else:
         assert chain.capture(*late).code == "supply.quarantined"
 
@@ -538,7 +542,7 @@ def test_a_late_release_does_not_lift_a_suspect_report(chain: SupplyHarness, see
     *delivery, release, sale = begin(chain, text)
     assert all(chain.capture(*each).ok for each in delivery)
     assert chain.submit("wholesaler-admin", suspect_report(lot())) == chain.capture(*release) == OK
-    check_sale_is_held(chain, *sale, told="wholesaler")
+    check_sale_is_held(chain, *sale, told="regulator")
 
 
 def test_a_late_release_does_not_lift_the_hold_of_a_case(chain: SupplyHarness) -> None:

@@ -676,18 +676,58 @@ def test_a_quarantine_follows_a_series_of_mixings() -> None:
     assert trip.dispense("hospital", ITEMS["j"]).code == "supply.quarantined"
 
 
-def test_a_maker_cannot_free_a_lot_that_it_made_of_held_goods() -> None:
+def test_a_maker_cannot_turn_held_goods_into_a_lot() -> None:
     trip = Trip("M mixing a i")
     assert trip.submit("regulator-admin", quarantine(PACKS["a"])).ok
-    event = replace(trip.actions[0], outputs=(), output_quantities=_bags(1))
-    assert not trip.capture("manufacturer", replace(event, transformation=digest("batch"))).ok
-    assert trip.capture("manufacturer", event).ok
-    for member in ("manufacturer", "regulator"):
-        trip.submit("manufacturer-admin", QuarantineLift(BAGS, member))
-    now: Any = {"quantities": _bags(1), "event_time_ms": trip.timestamp_ms}
-    assert trip.ship("manufacturer", "hospital", **now).code == "supply.quarantined"
-    assert trip.submit("regulator-admin", QuarantineLift(BAGS, "regulator")).ok
-    assert trip.ship("manufacturer", "hospital", **now).ok
+    for event in (
+        replace(trip.actions[0], outputs=(), output_quantities=_bags(1)),
+        replace(trip.actions[0], transformation=digest("batch")),
+    ):
+        assert trip.capture("manufacturer", event).code == "supply.quarantined"
+
+
+@pytest.mark.parametrize("order", [quarantine, suspect_report])
+@pytest.mark.parametrize(
+    ("subject", "history"),
+    [
+        ("L", "H packing L 4, H mixing L i late"),
+        ("P", "H packing L 4, H packing P L, H shipping P late"),
+        ("c", "H mixing c L late, H packing L a, H shipping L W, W receiving L"),
+        ("c", "H mixing c L late, H packing L a, H mixing L j"),
+        (BAGS, "H mixing 4 i late, H inspecting 10 warm"),
+    ],
+)
+def test_a_hold_that_cannot_follow_rejects_the_event(
+    subject: str, history: str, order: Any
+) -> None:
+    trip = Trip(f"M shipping a c 10 H, H receiving a c 10, {history}")
+    *others, late = sorted(range(len(trip.lines)), key=lambda it: "late" in trip.lines[it])
+    assert trip.play(others) == []
+    assert trip.submit("regulator-admin", order(ITEMS.get(subject, subject))).ok
+    code = trip.capture("hospital", trip.actions[late]).code
+    assert code in {"supply.quarantined", "supply.suspect"}
+
+
+@pytest.mark.parametrize(
+    ("placer", "order"), [("manufacturer", quarantine), ("regulator", suspect_report)]
+)
+def test_a_regulator_learns_of_a_sale_that_no_one_else_decides_on(placer: str, order: Any) -> None:
+    trip = Trip("M shipping a")
+    assert trip.submit(f"{placer}-admin", order(PACKS["a"])).ok
+    assert trip.accepts(0)
+    assert "shipment.corrected" in trip.alerted("regulator")
+
+
+@pytest.mark.parametrize(("subject", "sale"), [("K", "K returned"), (BAGS, "K")])
+@pytest.mark.parametrize("intake", ["K 10", "K, H commissioning 10"])
+def test_an_intake_frees_nothing_from_a_held_case(intake: str, subject: str, sale: str) -> None:
+    bought = "M packing K 10, M shipping K W, W receiving K"
+    trip = Trip(f"{bought}, W shipping {sale}, H commissioning {intake}")
+    assert trip.play(range(3)) == []
+    assert trip.submit("wholesaler-admin", quarantine(ITEMS.get(subject, subject))).ok
+    assert trip.accepts(3)
+    assert all(trip.capture("hospital", replace(it, vouched=True)).ok for it in trip.actions[4:])
+    assert (loose_at(decoded(trip.state), BAGS, "hospital"), trip.held()) == (10 * PIECE, "")
 
 
 @pytest.mark.parametrize("order", [quarantine, partial(suspect_report, name="second")])
