@@ -52,9 +52,11 @@ DIFFERS: Final = "supply.declaration_differs"
 REJECTED_PACKING: Final = "urn:medlock:rejected-packing:"
 """The start of the ID of a recording that only recalls use. Queries omit such a recording."""
 _NO_PRODUCT_KEY: Final = "product.key_not_shared"
+_NOT_FOR_DEVICES: Final = "sender.wrong_kind"
+"""This rejects only some of a device's events, so the reports in their document still apply."""
 _ABOUT_GOODS: Final = (
     *("supply.", "facts.", "capture.", "return."),
-    *(_NO_PRODUCT_KEY, EVENT_TOO_LARGE),
+    *(_NO_PRODUCT_KEY, _NOT_FOR_DEVICES, EVENT_TOO_LARGE),
 )
 _ABOUT_ONE_ITEM: Final = (
     *("supply.unknown_item", "supply.final", "supply.not_custodian", "supply.not_receiver"),
@@ -317,7 +319,8 @@ def _stand_ins(
     `code`. That must concern one item, the event's size or date, or something that it waits for."""
     outline, has_items = event.outline(parsed), bool(_sighting(parsed)["epcList"])
     rule = rule_of(outline)
-    is_detail = code in _ABOUT_ONE_ITEM or code in {_MISDATED, BEHIND} or code.startswith(_LIMITS)
+    details = (*_ABOUT_ONE_ITEM, _MISDATED, BEHIND, _NOT_FOR_DEVICES)
+    is_detail = code in details or code.startswith(_LIMITS)
     is_waiting = code.startswith(_WAITING) and rule.effect in _KEEPING
     if not (is_detail or is_waiting):
         return ()
@@ -370,7 +373,9 @@ def packing_recording(event: PlannedEvent, code: str, withdrawn: int) -> Planned
     document = canonical({**content, "eventID": event_id})
     # The event's patient tags would match nobody under this ID.
     recording = PlannedEvent(event.index, event_id, document, False, event.visibility, ())
-    return replace(recording, vouched=event.vouched, was_refused=True)
+    return replace(
+        recording, vouched=event.vouched, was_refused=True, from_device=event.from_device
+    )
 
 
 def disputes(event: PlannedEvent, code: str) -> list[PlannedEvent]:

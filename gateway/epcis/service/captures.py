@@ -7,6 +7,7 @@ stay in their job and are tried again until the grace period ends (ADR 0075).
 """
 
 import asyncio
+import json
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import cache, partial
@@ -77,6 +78,7 @@ from limits.usage import Producer, Usage
 from node.backend import Busy
 
 T = TypeVar("T")
+_BUILDING: Final = ("ObjectEvent", "AggregationEvent")
 _LOG: Final = logging.getLogger("medlock.gateway")
 RUNNING_BYTES_MAX: Final = 256 << 20
 """Memory limit for the events of all unfinished capture jobs."""
@@ -223,8 +225,9 @@ class Captures:
 
     async def _queued(self, job: Job) -> Queued:
         first = await self._batch(self._progress(job), job.to_do[:1])
-        whole = await self._batch(first.progress, job.to_do)
-        blocked = whole.taken | whole.unusable | whole.damaged
+        events = await self._chain.in_thread(lambda: list(filter(_may_block, job.to_do)))
+        found = await self._batch(first.progress, events) if events else first
+        blocked = found.taken | found.unusable | found.damaged
         return Queued(first.number, first, len(job.to_do), blocked)
 
     async def _read(
@@ -586,6 +589,7 @@ class Captures:
         wait = Wait(event.index, failure.code, detail, failure.goods, failure.recorded, seen)
         self.waiting.put(batch, wait)
         self.waiting.release(batch, settled)
+        batch.taken -= settled
         batch.is_unsure |= bool(settled)
         batch.back_off(self._chain.clock.monotonic_s())
         return True
@@ -655,6 +659,14 @@ async def _with_retries(work: Callable[[], Awaitable[T]]) -> T:
         except (NoQuorum, Busy) as unavailable:
             _LOG.info("retrying a capture job later: %s", unavailable.code)
         await asyncio.sleep(next(pauses))
+
+
+def _may_block(event: PlannedEvent) -> bool:
+    """Returns False for a plain commissioning or packing. Those make up most of a large file, and
+    parsing them would delay the response."""
+    fields = json.loads(event.document, parse_int=str)
+    only_adds = fields.get("action") == "ADD" and fields.get("type") in _BUILDING
+    return not only_adds or event.is_report or bool(event.tags)
 
 
 def _no_room(event: PlannedEvent | None, *, recorded: bool) -> CaptureFailed:

@@ -171,12 +171,27 @@ async def test_the_scanner_rejects_what_a_pending_event_takes(
     assert [it["dispensable"] for it in found] == [False] * 7 + [True] * 2
 
 
+async def test_the_scanner_ignores_a_repeat_in_a_waiting_file(market: Market) -> None:
+    at_ms = await deliver(market)
+    shipping = events.shipping(B, [ONE], THIRD, at_ms)
+    await market.b.captured(shipping)
+    await market.third.captured(
+        events.receiving(THIRD, [ONE], at_ms + 1), events.shipping(THIRD, [ONE], B, at_ms + 2)
+    )
+    await market.b.captured(events.receiving(B, [ONE], at_ms + 3))
+    early = events.shipping(B, [TWO, NEW], THIRD, at_ms + 4)
+    assert (await market.b.post("/capture", document(shipping, early))).status == 202
+    await waiting(market)
+    found = [await read(market.b, f"supply/verdict?code={it}") for it in PACKS]
+    assert [it["dispensable"] for it in found] == [True, False]
+
+
 @pytest.mark.parametrize("step", ["inspecting", "storing", "receiving", "shipping"])
 @pytest.mark.parametrize("path", ["/events", "/capture"])
 async def test_a_device_holds_but_never_releases(market: Market, path: str, step: str) -> None:
     async def post(*sent: dict[str, Any]) -> None:
         await market.b.post(path, document(*sent), who="device")
-        await market.pass_grace_period()
+        await waiting(market)
 
     at_ms, harness = await deliver(market), market.harness
     wallet = new_wallet("device", B, harness.hospitals.random)
@@ -185,7 +200,8 @@ async def test_a_device_holds_but_never_releases(market: Market, path: str, step
     builder.enroll(card(wallet))
     await harness.finish(builder)
     alarm = {"sensorReport": [{"type": "Temperature", "exception": "ALARM_CONDITION"}]}
-    report = sale(at_ms) if step == "shipping" else events.receiving(B, [TWO], at_ms)
+    shipping = events.shipping(B, [TWO], THIRD, at_ms)
+    report = shipping if step == "shipping" else events.receiving(B, [TWO], at_ms)
     report |= {"bizStep": step, "disposition": "sellable_accessible", "sensorElementList": [alarm]}
     await market.b.captured(damage := finding(ONE, "damaged", at_ms))
     release = finding(ONE, "conformant", at_ms + 1)
@@ -193,7 +209,7 @@ async def test_a_device_holds_but_never_releases(market: Market, path: str, step
     await post(release)
     reply = await market.b.post("/events", document(withdrawal), who="device")
     assert (reply.status, reply.document.get("code")) == (422, "sender.wrong_kind")
-    await post(*[release] * (path == "/capture"), report)
+    await post(*[release, withdrawal] * (path == "/capture"), report)
     assert all(market.item(each).holds for each in PACKS)
     await market.b.captured(finding(ONE, "conformant", at_ms + 2))
     assert not market.item(ONE).holds
