@@ -135,6 +135,9 @@ class Debts:
             # The real goods have no hold, so they must be unbacked unless they are still packed.
             count, loose = Moves().after(self._state, self._lot, member)
             short = max(short + lacking, lacking - count + loose)
+        # Otherwise, a member could write off a quarantined case and still ship its contents.
+        sent = sum([max(n, 0) for way, n in self._changes.items() if _owner(way) != member])
+        short = max(short, min(short + self._sealed(member), self._total(owed) + sent))
         short -= self._total(owed)
         self._take(owed, -short)
         if short > 0:
@@ -151,6 +154,12 @@ class Debts:
                 self._debts[key] -= part
                 if debtor != _owner(key[1]):
                     self._debts[debtor, key[1]] += part
+
+    def _sealed(self, member: str) -> int:
+        """Returns what a member has written off inside containers, which backs no other goods."""
+        places = ended(member, "destroyed"), ended(member, "decommissioned")
+        amounts = (Moves().after(self._state, self._lot, it) for it in places)
+        return sum([count - loose for count, loose in amounts])
 
     def _check_limit(self, debtor: str) -> None:
         """Rejects moves that put too much of a member's debt on wards or with outside customers."""

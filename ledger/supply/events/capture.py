@@ -59,7 +59,7 @@ from ledger.supply.quality.late_reports import (
     restore_holds,
 )
 from ledger.supply.quality.readings import measure
-from ledger.supply.quality.spoiled import follow_products, pass_on_quarantines
+from ledger.supply.quality.spoiled import flag_late_packing, follow_products, pass_on_quarantines
 from ledger.supply.quality.verdicts import (
     WriteOffs,
     apply_verdict,
@@ -273,6 +273,7 @@ def _apply_binding(context: EventContext) -> None:
     if effect not in _REMOVING:
         apply_verdict(context)
     pass_on_quarantines(context)
+    flag_late_packing(context)
     follow_report(context)
     follow_packing(context)
     note_unpacking(context)

@@ -21,7 +21,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.quality import QuarantineEntry
 from ledger.succession import acting_for
-from ledger.supply.custody import item_of, lot_of
+from ledger.supply.custody import class_holds, item_of, lot_of
 from ledger.supply.events.event_context import EventContext, alert_corrected, is_empty
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
@@ -32,8 +32,8 @@ from ledger.supply.naming import names_in
 from ledger.supply.outcomes import next_outcome
 from ledger.supply.quality.late_reports import mark_held
 from ledger.supply.quality.quarantines import extend
-from ledger.supply.quality.roles import may_hold
-from ledger.supply.timeline import LATE_MS, is_effective, long_timeline, time_of
+from ledger.supply.quality.roles import classes_in, may_hold
+from ledger.supply.timeline import HANDED_OVER, LATE_MS, is_effective, long_timeline, time_of
 
 T = TypeVar("T")
 
@@ -90,6 +90,29 @@ def pass_on_quarantines(context: EventContext) -> None:
         for made in names_in(context.action.outputs):
             meter.spend(ITEM_COST)
             extend(context.request, made, entry)
+
+
+def flag_late_packing(context: EventContext) -> None:
+    """Alerts the regulators if a late packing adds held goods to a container that has been sold or
+    used. The ledger accepted that event without knowing of them."""
+    state, member, parent = context.state, context.organization, context.borrowed
+    if (
+        not parent
+        or context.rule.effect != "pack"
+        or custody(context, parent).status not in HANDED_OVER
+    ):
+        return
+    lots = {it.item_class: False for it in context.action.quantities}
+    for item in names_in(context.action.items):
+        if entry := item_of(state, item):
+            is_held = bool(entry.holds or context.container(item).held)
+            lots |= {it: lots.get(it, False) or is_held for it in classes_in(state, item, entry)}
+    assert state.meter is not None, "only events pack goods"
+    for lot, is_held in lots.items():
+        if is_held or class_holds(state, lot, member=member).bits:
+            for each in (member, *context.onsets.regulators):
+                state.meter.spend(1)
+                alert_corrected(context, each, lot, is_loss=False)
 
 
 def _affordable(context: EventContext, things: Iterable[T], cost: int) -> Iterator[T]:

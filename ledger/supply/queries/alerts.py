@@ -164,7 +164,8 @@ SupplyAlertKind = Literal[
 - `shipment.corrected`: in the last 30 days, a late event of the sender in the details changed how
   much of a lot the member has, expects, or has exported or destroyed, or reported a problem with
   it. If it brought back the member's used, sold or destroyed packs, their manufacturer sees the
-  alert too. If the subject is an item, it had too many packs or products to search.
+  alert too. If the subject is an item, it had too many packs or products to search. The members
+  that decide on a hold see the alert if a late event has sold or used those goods.
 - `shipment.unbacked`: the members in the details shipped more of a lot than they got. They, the
   members that have or expect those goods, the manufacturer and regulators see the alert. If the
   details end with an item, the member shipped or used it, and no events lead to its next use.

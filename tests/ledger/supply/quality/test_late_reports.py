@@ -1606,3 +1606,36 @@ def test_a_large_pallet_loses_no_report(cases: int, is_reached: bool) -> None:
     assert trip.accepts(2, heavy=True)
     assert all(trip.custody(it).holds for each in names.values() for it in each) == is_reached
     assert ("shipment.corrected" in trip.alerted("hospital")) != is_reached
+
+
+@pytest.mark.parametrize("ending", ["destroying K", "shipping K returned"])
+@pytest.mark.parametrize("is_backdated", [False, True])
+def test_a_case_that_left_on_hold_backs_no_shipping(ending: str, *, is_backdated: bool) -> None:
+    bought = "M packing K 10, M shipping K H, H receiving K"
+    sold = "H shipping 4 W, W receiving 4, W shipping 4"
+    trip = Trip(f"{bought}, H {ending}, H stock_taking 4, {sold}")
+    *_, gone, count, shipping, _, _ = trip.actions
+    assert trip.play(range(3)) == []
+    assert trip.submit("regulator-admin", quarantine(ITEMS["K"])).ok
+    assert trip.accepts(3)
+    if is_backdated:
+        assert trip.capture("hospital", replace(shipping, event_time_ms=gone.event_time_ms - 1)).ok
+        assert trip.play([6, 7]) == ["W shipping 4"]
+        assert "shipment.unbacked" in trip.alerted("regulator")
+    else:
+        assert trip.capture("hospital", replace(count, disposition="completeness_verified")).ok
+        assert trip.capture("hospital", shipping).code == "supply.unverified"
+
+
+@pytest.mark.parametrize("order", [quarantine, suspect_report, None])
+@pytest.mark.parametrize("ending", ["shipping K", "mixing K i", "dispensing K"])
+@pytest.mark.parametrize(("goods", "subject"), [("c", "c"), ("4", BAGS)])
+def test_regulators_learn_of_held_goods_that_leave_by_a_late_packing(
+    goods: str, subject: str, ending: str, order: Any
+) -> None:
+    bought = "M packing K a, M shipping K c 10 H, H receiving K c 10"
+    trip = Trip(f"{bought}, H packing K {goods}, H {ending}")
+    assert trip.play([0, 1, 2, 4]) == []
+    assert not order or trip.submit("regulator-admin", order(ITEMS.get(subject, subject))).ok
+    assert trip.accepts(3)
+    assert ("shipment.corrected" in trip.alerted("regulator")) == bool(order)
