@@ -262,15 +262,7 @@ class HoldLog:
     def own(self, stock_at: Callable[[int], int] = lambda _: LOT_MILLIONTHS_MAX) -> int:
         """Returns the most that can be on hold for other reasons than a sender's word. A return or
         write-off may have meant other goods, but only as far as the stock at its time had any."""
-        held = own = placed = 0
-        for line in self.lines:
-            held, added = _total([line], held), max(line.change, 0) * (line.delivered_ms is None)
-            # Otherwise, a sender could pile up holds by withdrawing its own again and again.
-            placed += 0 if line.is_renewed else added
-            own = min(own + added, held, placed)
-            if own and line.change < 0:
-                own = max(min(own, stock_at(line.at_ms)), 0)
-        return own
+        return _own(self.lines, stock_at)
 
     def deliver(self, at_ms: int, change: int, shipped_ms: int = 0, source: str = "") -> None:
         """Changes the hold that a delivery brought at `at_ms`. If the delivery is dated before
@@ -330,14 +322,22 @@ class HoldLog:
         self._withdrawn = holds
         self._save(self.lines)
 
-    def renew(self, at_ms: int, ended: int) -> None:
-        """Renews the holds that a late release, write-off or return at `at_ms` has `ended`, as far
-        as it may have been meant for withdrawn ones."""
-        holds = self._withdrawn
-        is_known = holds and holds.since_ms <= at_ms <= holds.until_ms
-        if holds and is_known and (count := min(ended, holds.count)) > 0:
+    def renew(self, earlier: list[HoldLine], loose: int) -> None:
+        """Renews the member's own holds, as far as releases, write-offs and returns that may have
+        meant withdrawn ones end more of them than in the `earlier` lines."""
+        if (holds := self._withdrawn) is None or not holds.count:
+            return
+        old, new = _without_endings(earlier, holds), _without_endings(self.lines, holds)
+        # A new report can make `_own` count a renewed hold, although nothing more has ended.
+        ended = min(it(new) - it(self.lines) - (it(old) - it(earlier)) for it in (_own, _total))
+        if (count := min(ended, holds.count, loose - self.held())) > 0:
             self._withdrawn = replace(holds, count=holds.count - count)
             self.append(HoldLine(0, count, is_renewed=True))
+
+    def imposed(self, since_ms: int) -> int:
+        """Returns the total of the delivered and renewed holds after `since_ms`, ended or not."""
+        lines = (it for it in (*self.lines, *self.unmatched()) if it.at_ms > since_ms)
+        return sum([it.change for it in lines if it.delivered_ms is not None or it.is_renewed])
 
     def inherit(self, line: HoldLine) -> int:
         """Adds the hold of goods that come in. It follows every limit, which would cut it off.
@@ -504,6 +504,27 @@ def shortages(lines: list[HoldLine], levels: dict[int, int]) -> Iterator[int]:
             held = _total([rest.pop()], held)
         if held > max(level, 0):
             yield at_ms
+
+
+def _own(
+    lines: list[HoldLine], stock_at: Callable[[int], int] = lambda _: LOT_MILLIONTHS_MAX
+) -> int:
+    held = own = placed = 0
+    for line in lines:
+        held, added = _total([line], held), max(line.change, 0) * (line.delivered_ms is None)
+        # Otherwise, a sender could pile up holds by withdrawing its own again and again.
+        placed += 0 if line.is_renewed else added
+        own = min(own + added, held, placed)
+        if own and line.change < 0:
+            own = max(min(own, stock_at(line.at_ms)), 0)
+    return own
+
+
+def _without_endings(lines: list[HoldLine], holds: WithdrawnHolds) -> list[HoldLine]:
+    """Returns `lines` without the releases, write-offs and returns that can have meant `holds`."""
+    return [
+        it for it in lines if it.change >= 0 or not holds.since_ms <= it.at_ms <= holds.until_ms
+    ]
 
 
 def _renewal(at_ms: int, count: int, held: int, stock: int) -> HoldLine:

@@ -513,14 +513,15 @@ class Moves:
         if (room := gain + self._explained.get(at, 0)) > 0:
             log.make_room(at_ms, room)
         if report := self._reports.get(at):
-            held, own = log.held(), log.own()
+            held, earlier = log.held(), log.lines
             if report.returned_to:
                 taken = log.add_return(report)
             else:
                 taken = log.ended_by(report)
                 log.insert(report)
                 taken = max(taken, held - log.held())
-            log.renew(report.at_ms, min(own - log.own(), staying - log.held()))
+            # A report that comes with goods is another member's refusal, which is not renewed.
+            log.renew(earlier, staying if gain <= 0 else 0)
         elif (count := min(held_first, log.held(), -gain)) > 0:
             # Provisional holds leave last, or ending them would free the damaged goods.
             gone = log.detach(count - log.firm(), limit)

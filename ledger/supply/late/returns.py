@@ -72,17 +72,22 @@ def note_withdrawals(context: EventContext, before: Overlay) -> None:
     state, now_ms = context.state, context.now_ms
     for key in state.changed(HOLD_LOG.prefix):
         lot, member = key.removeprefix(HOLD_LOG.prefix).decode().split("\0")
-        old, log = HoldLog(before, lot, member), HoldLog(state, lot, member)
-        if parts_of(member)[0] != member or (count := old.held() - log.held()) <= 0:
+        if parts_of(member)[0] != member:
             continue
+        old, log = HoldLog(before, lot, member), HoldLog(state, lot, member)
+        count = old.held() - log.held()
         imposed = [it for it in old.lines if it.change > 0 and (it.caused_by or it.delivered_ms)]
         # The ledger does not know which of these holds each release means, so all of them count.
         times = [_known_ms(state, it) for it in imposed]
         if member == context.organization:  # The rest is what the event itself has released.
             count = min(count, sum([it.change for it in imposed if it not in log.lines]))
         elif context.action.declares_error:  # A refusal's hold looks like the member's own.
-            times.append(old.lines[0].at_ms)
-        if count and times:
+            times += [it.at_ms for it in old.lines[:1]]
+        # A release or a limit may already have ended the hold. Beside unmatched reports, counting
+        # that would keep honest members' goods on hold.
+        if not old.unmatched():
+            count = max(count, old.imposed(log.forgotten_ms) - log.imposed(log.forgotten_ms))
+        if count > 0 and times:
             log.note_withdrawn(WithdrawnHolds(count, min(times), now_ms), now_ms - LATE_MS)
 
 

@@ -1,5 +1,6 @@
 """A member's own damaged goods stay on hold, whichever other holds are withdrawn, and whenever."""
 
+from itertools import permutations
 from random import Random
 
 import pytest
@@ -56,6 +57,22 @@ def test_a_release_of_withdrawn_goods_ends_no_other_hold(
     assert "shipment.corrected" in {it.kind for it in found}
     assert chain.capture(who, replace(release, event_time_ms=chain.timestamp_ms + 1)).ok
     assert held(chain) == 0
+
+
+@pytest.mark.parametrize("order", list(permutations(range(3))))
+@pytest.mark.parametrize("ending", ENDINGS[::2])
+@pytest.mark.parametrize("kind", ["refusal", "return", "shipping"])
+def test_a_members_own_report_may_lag_too(
+    chain: SupplyHarness, kind: str, ending: str, order: tuple[int, ...]
+) -> None:
+    *story, end = begin(chain, f"{START.replace('4', '6')}, {WITHDRAWALS[kind]}, {ending}")
+    withdrawal = (chain.declare, story[4]) if kind == "refusal" else (chain.capture, story.pop(4))
+    late = [withdrawal, (chain.capture, end), (chain.capture, story.pop(2))]
+    assert all(chain.capture(*each).ok for each in story)
+    for send, event in (late[it] for it in order):
+        # A refusal cannot be withdrawn once nothing is on hold.
+        assert send(*event).code in {"ok", "supply.not_undoable"}
+    assert held(chain) == 2
 
 
 @pytest.mark.parametrize("seed", range(campaign.examples(12)))
