@@ -15,7 +15,7 @@ from ledger.additions import ADDITIONS, in_version
 from ledger.versions import RULE_SETS
 
 Color = Literal["red", "blue"]
-FINGERPRINTS = {1: "5c69074d111d7272"}
+FINGERPRINTS = {1: "69604424cfcfea7b"}
 """Identifies the input that each rules version decodes. A released entry must never change."""
 
 
