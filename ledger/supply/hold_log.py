@@ -434,9 +434,11 @@ class HoldLog:
         shown = self._shown(since_ms, reports)
         # These holds may have ended, unless releases and returns meant other goods.
         doubted = LOT_MILLIONTHS_MAX if lines else 0
+        # The event that brought the goods of the earlier holds may still be missing.
+        missing = max(_total(lines) - level_at(since_ms), 0) if lines else 0
         for line in _merged(sorted([*arrived, *stated], key=lambda it: it.at_ms), reports):
             held, levels = _total(lines), (level_at(line.at_ms - 1), level_at(line.at_ms))
-            stock = max(levels) if min(levels) >= 0 else LOT_MILLIONTHS_MAX
+            stock = max(levels) + missing if min(levels) >= 0 else LOT_MILLIONTHS_MAX
             if line.returned_to:
                 lines.append(replace(line, passed=min(held, -line.change)))
             elif line.is_renewed:

@@ -4,6 +4,7 @@ A return takes its sender's held goods first. In the sender's log, it ends the h
 a release, whenever those arrive. What it ends there is what it carries to its receiver.
 
 If a hold finds no goods, other goods get a provisional hold instead, which is its *surrogate*.
+If one is withdrawn, the log remembers it for the releases and returns that have yet to arrive.
 """
 
 from collections import Counter
@@ -83,10 +84,8 @@ def note_withdrawals(context: EventContext, before: Overlay) -> None:
             count = min(count, sum([it.change for it in imposed if it not in log.lines]))
         elif context.action.declares_error:  # A refusal's hold looks like the member's own.
             times += [it.at_ms for it in old.lines[:1]]
-        # A release or a limit may already have ended the hold. Beside unmatched reports, counting
-        # that would keep honest members' goods on hold.
-        if not old.unmatched():
-            count = max(count, old.imposed(log.forgotten_ms) - log.imposed(log.forgotten_ms))
+        # A release or a limit may already have ended the hold.
+        count = max(count, old.imposed(log.forgotten_ms) - log.imposed(log.forgotten_ms))
         if count > 0 and times:
             log.note_withdrawn(WithdrawnHolds(count, min(times), now_ms), now_ms - LATE_MS)
 

@@ -426,7 +426,7 @@ def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
     if context.is_on_ward or not (is_loose or effect == "pack"):
         return False
     if context.lack(quantity) <= 0:
-        return False
+        return effect == "observe" and _means_packed(context, name, wanted)
     holdings = holdings_of(state, name, member)
     if effect == "observe":
         report = HoldLine(context.at_ms, wanted)
@@ -434,6 +434,14 @@ def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
         return had_any and not can_hold(context, member, name, report)
     total = sum([millionths(each.amount) for each in holdings if each.amount is not None])
     return wanted <= total and not _can_take(context, quantity)
+
+
+def _means_packed(context: EventContext, lot: str, count: int) -> bool:
+    """Returns True if a late report must mean goods that are still packed. Holding those that have
+    come in since would leave the damaged ones usable."""
+    card = context.card(context.organization, lot)
+    had, balance = unpacked_at(card, context.at_ms), balance_at(card, context.at_ms)
+    return had < count <= balance.stock and min(balance.packed, balance_at(card, NEVER).packed) > 0
 
 
 def may_be_gone(context: EventContext, quantity: ClassQuantity) -> bool:

@@ -75,6 +75,24 @@ def test_a_members_own_report_may_lag_too(
     assert held(chain) == 2
 
 
+@pytest.mark.parametrize("order", list(permutations(range(3))))
+@pytest.mark.parametrize("kind", ["return", "shipping"])
+def test_the_unpacking_of_the_damaged_goods_may_arrive_last(
+    chain: SupplyHarness, kind: str, order: tuple[int, ...]
+) -> None:
+    start = "H packing case 6, H shipping case P, P receiving case, P unpacking case"
+    story = begin(chain, f"{start}, P inspecting 2 damaged, {WITHDRAWALS[kind]}, {ENDINGS[0]}")
+    late = [story.pop(it) for it in (-1, 6, 4, 3)]
+    assert all(chain.capture(*each).ok for each in [*story, *(late[it] for it in (*order, 3))])
+    assert (held(chain), usable(chain, "pharmacy")) == (2, 6)
+
+
+def test_a_replay_keeps_a_renewed_hold_whose_receipt_is_missing(chain: SupplyHarness) -> None:
+    story = begin(chain, f"{START}, {WITHDRAWALS['return']}, {ENDINGS[0]}")
+    assert all(chain.capture(*story[it]).ok for it in (0, 3, 5, 6, 4, 2, 7, 1))
+    assert held(chain) == 2
+
+
 @pytest.mark.parametrize("seed", range(campaign.examples(12)))
 def test_false_dates_and_lagging_releases_free_no_damaged_goods(
     chain: SupplyHarness, seed: int
