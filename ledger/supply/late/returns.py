@@ -79,7 +79,7 @@ def note_withdrawals(context: EventContext, before: Overlay) -> None:
         count = old.held() - log.held()
         imposed = [it for it in old.lines if it.change > 0 and (it.caused_by or it.delivered_ms)]
         # The ledger does not know which of these holds each release means, so all of them count.
-        times = [_known_ms(state, it) for it in imposed]
+        times = [_known_ms(state, old, it) for it in imposed]
         if member == context.organization:  # The rest is what the event itself has released.
             count = min(count, sum([it.change for it in imposed if it not in log.lines]))
         elif context.action.declares_error:  # A refusal's hold looks like the member's own.
@@ -90,11 +90,11 @@ def note_withdrawals(context: EventContext, before: Overlay) -> None:
             log.note_withdrawn(WithdrawnHolds(count, min(times), now_ms), now_ms - LATE_MS)
 
 
-def _known_ms(state: Overlay, hold: HoldLine) -> int:
+def _known_ms(state: Overlay, log: HoldLog, hold: HoldLine) -> int:
     """Returns the earliest time at which a member can have known of a hold. Only the ledger tells
-    it of a provisional one."""
+    it of a provisional one. A delivery's hold may have been on an earlier receipt at first."""
     cause = EVENT.get(state, hold.caused_by) if hold.caused_by else None
-    return cause.recorded_ms if cause else hold.delivered_ms or hold.at_ms
+    return cause.recorded_ms if cause else min(hold.delivered_ms or hold.at_ms, log.lines[0].at_ms)
 
 
 def _hold_surrogate(context: EventContext, lot: str, count: int, location: str, at_ms: int) -> None:

@@ -93,6 +93,18 @@ def test_a_replay_keeps_a_renewed_hold_whose_receipt_is_missing(chain: SupplyHar
     assert held(chain) == 2
 
 
+def test_a_hold_may_move_to_a_later_receipt_before_it_is_withdrawn(chain: SupplyHarness) -> None:
+    sent, got = "H shipping 1 returned P", "P receiving 1 from H"
+    story = begin(
+        chain,
+        f"{START}, {sent}, H inspecting 1 damaged, H inspecting 1 conformant, {sent}, {got}, "
+        f"P shipping 1 returned W, {got}",
+    )
+    late = [story.pop(5), story.pop(-2)]
+    assert all(chain.capture(*each).ok for each in story + late)
+    assert held(chain) == 2
+
+
 @pytest.mark.parametrize("seed", range(campaign.examples(12)))
 def test_false_dates_and_lagging_releases_free_no_damaged_goods(
     chain: SupplyHarness, seed: int
