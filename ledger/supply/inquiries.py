@@ -14,7 +14,7 @@ from chain.types import DAY_MS
 from ledger.schema.goods import CONTAINER, ITEM, NumberEntry
 from ledger.schema.quality import FILING, INQUIRY, INQUIRY_MEMBERS_MAX, FilingEntry, InquiryKind
 from ledger.schema.supply_fields import LOT_NAME_MAX
-from ledger.state import Overlay
+from ledger.state import EntryReader, Overlay
 from ledger.supply.naming import ANY_GOODS, gtin_of, is_class, wider_class
 
 CONTRADICTION_MS: Final = 30 * DAY_MS
@@ -37,7 +37,7 @@ def concerns_regulators(kind: InquiryKind) -> bool:
     return kind == "claim" or concerns_past_holders(kind)
 
 
-def has_inquiry(state: Overlay, name: str, *kinds: InquiryKind) -> bool:
+def has_inquiry(state: EntryReader, name: str, *kinds: InquiryKind) -> bool:
     known = FILING.get(state, name)
     return known is not None and any(it in kinds for it in known.kinds)
 

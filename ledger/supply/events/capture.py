@@ -59,7 +59,7 @@ from ledger.supply.quality.late_reports import (
     restore_holds,
 )
 from ledger.supply.quality.readings import measure
-from ledger.supply.quality.spoiled import flag_late_packing, follow_products, pass_on_quarantines
+from ledger.supply.quality.spoiled import follow_held_contents, follow_products, pass_on_quarantines
 from ledger.supply.quality.verdicts import (
     WriteOffs,
     apply_verdict,
@@ -139,6 +139,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     returns.conserve_holds(context, before)
     returns.note_withdrawals(context, before)
     handovers.update_indexes(context)
+    follow_held_contents(context, before)
     note_corrections(context)
     settling.note_contradictions(context)
     if action.binding:
@@ -273,7 +274,6 @@ def _apply_binding(context: EventContext) -> None:
     if effect not in _REMOVING:
         apply_verdict(context)
     pass_on_quarantines(context)
-    flag_late_packing(context)
     follow_report(context)
     follow_packing(context)
     note_unpacking(context)

@@ -14,7 +14,6 @@ from ledger.schema.goods import (
     EVENT,
     EVENT_NUMBER,
     HELD_BY_EVENT,
-    HELD_RECALLED,
     NEVER,
     REMARK,
     ContainerEntry,
@@ -140,7 +139,6 @@ def follow_packing(context: EventContext) -> None:
         return
     lots = [it.item_class for it in action.quantities]
     items = [it for it in names_in(action.items) if _is_new(context, it)]
-    _alert_held(context, parent, items)
     limits = strictest(
         [limits_of_classes(context.state, lots), *(limits_ever(context, it) for it in items)]
     )
@@ -188,14 +186,6 @@ def note_unpacking(context: EventContext) -> None:
     """Lets later reports find the items of a late unpacking, even if those are back inside."""
     if context.rule.effect == "unpack" and context.passed and (parent := context.action.parent):
         _note_goods(context, Stay(parent, context.at_ms, context.at_ms), None)
-
-
-def _alert_held(context: EventContext, container: str, items: list[str]) -> None:
-    """Reports the held `items` that turn out to have been sold or used with their container. A
-    recall follows its goods anyway."""
-    for item in items if custody(context, container).status in HANDED_OVER else ():
-        if context.known(item).holds & ~HELD_RECALLED or context.container(item).held:
-            alert_holder(context, item)
 
 
 def _note_goods(context: EventContext, stay: Stay, limits: Limits | None) -> None:

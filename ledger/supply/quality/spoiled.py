@@ -4,14 +4,16 @@ The search starts at the transformations that consumed those very goods. The lin
 would also lead to the products of every other member that has had such a lot.
 """
 
-from collections.abc import Iterable, Iterator
-from itertools import islice
+from collections.abc import Collection, Iterable, Iterator
+from itertools import chain, islice
 from typing import Final, TypeVar
 
 from chain.errors import Rejected
 from ledger.schema.goods import (
+    CONTAINER,
     EVENT,
     HELD_BY_EVENT,
+    HELD_RECALLED,
     HOLDING,
     RECORDED_LINKS,
     REMARK,
@@ -20,6 +22,7 @@ from ledger.schema.goods import (
     RemarkEntry,
 )
 from ledger.schema.quality import QuarantineEntry
+from ledger.state import EntryReader
 from ledger.succession import acting_for
 from ledger.supply.custody import class_holds, item_of, lot_of
 from ledger.supply.events.event_context import EventContext, alert_corrected, is_empty
@@ -43,14 +46,14 @@ _SCAN_COST: Final = 32
 """The work of a scan, which goes through all of the block's changes."""
 
 
-def follow_products(context: EventContext) -> None:
+def follow_products(context: EventContext, uses: Collection[int] = ()) -> None:
     """Holds the items that have been made from the goods of a late report, in any number of steps,
     and alerts the members that have or have used their lots. If they are too many, the members that
-    used the goods get an alert that names those."""
-    if not context.spoiled:
+    used the goods get an alert that names those. `uses` are more transformations to start at."""
+    if not (context.spoiled or uses):
         return
     since_ms = min([context.found_ms, *(it.from_ms for it in context.action.readings)])
-    lots, is_complete = _derived_lots(context, since_ms)
+    lots, is_complete = _derived_lots(context, since_ms, uses)
     # All scans come before the writes, which would slow them down.
     told = [(member, lot) for lot in lots for member in _holders(context, lot)]
     items = [
@@ -92,27 +95,37 @@ def pass_on_quarantines(context: EventContext) -> None:
             extend(context.request, made, entry)
 
 
-def flag_late_packing(context: EventContext) -> None:
-    """Alerts the regulators if a late packing adds held goods to a container that has been sold or
-    used. The ledger accepted that event without knowing of them."""
-    state, member, parent = context.state, context.organization, context.borrowed
-    if (
-        not parent
-        or context.rule.effect != "pack"
-        or custody(context, parent).status not in HANDED_OVER
-    ):
+def follow_held_contents(context: EventContext, before: EntryReader) -> None:
+    """Alerts the regulators, and holds any products, if a late packing adds held goods to the sale
+    or use of a container. The ledger accepted that event without knowing of them. `before` is the
+    state that the packing arrived to. A recall follows its goods anyway."""
+    if context.rule.effect != "pack" or context.action.declares_error or not context.handed:
         return
-    lots = {it.item_class: False for it in context.action.quantities}
+    assert context.state.meter is not None, "only events pack goods"
+    lots, uses = dict.fromkeys(_held_lots(context, before)), dict[int, None]()
+    for handover, added in context.handed.items():
+        for lot in (it for it in lots if added.pieces.get(it, 0) + added.amounts.get(it, 0) > 0):
+            for member in (context.organization, handover.member, *context.onsets.regulators):
+                context.state.meter.spend(1)
+                alert_corrected(context, member, lot, is_loss=False)
+            if handover.status == "consumed":
+                uses[handover.number] = None
+    context.spoiled.clear()
+    follow_products(context, uses)
+
+
+def _held_lots(context: EventContext, before: EntryReader) -> Iterator[str]:
+    """Yields the lots of the event's goods that were on hold in the state `before`."""
+    lots = dict.fromkeys(it.item_class for it in context.action.quantities)
     for item in names_in(context.action.items):
-        if entry := item_of(state, item):
-            is_held = bool(entry.holds or context.container(item).held)
-            lots |= {it: lots.get(it, False) or is_held for it in classes_in(state, item, entry)}
-    assert state.meter is not None, "only events pack goods"
-    for lot, is_held in lots.items():
-        if is_held or class_holds(state, lot, member=member).bits:
-            for each in (member, *context.onsets.regulators):
-                state.meter.spend(1)
-                alert_corrected(context, each, lot, is_loss=False)
+        if entry := item_of(before, item):
+            inside, own = CONTAINER.get(before, item), classes_in(before, item, entry)
+            lots |= dict.fromkeys(own)
+            is_held = entry.holds & ~HELD_RECALLED or (inside and inside.held)
+            # An item that has come back may have been damaged only since.
+            if is_held and custody(context, item).status in HANDED_OVER:
+                yield from own
+    yield from (it for it in lots if class_holds(before, it, member=context.organization).bits)
 
 
 def _affordable(context: EventContext, things: Iterable[T], cost: int) -> Iterator[T]:
@@ -154,12 +167,14 @@ def _uses(context: EventContext, since_ms: int) -> Iterator[tuple[int, bool]]:
         yield from [(last.number, True)] if last and is_used else uses
 
 
-def _derived_lots(context: EventContext, since_ms: int) -> tuple[dict[str, bool], bool]:
+def _derived_lots(
+    context: EventContext, since_ms: int, uses: Iterable[int]
+) -> tuple[dict[str, bool], bool]:
     """Returns the lots that were made from the spoiled goods, each with True if a recent use leads
     to it, and whether that list is complete."""
     lots, is_complete = dict[str, bool](), True
     try:
-        for number, is_recent in _uses(context, since_ms):
+        for number, is_recent in chain([(it, True) for it in uses], _uses(context, since_ms)):
             outputs = RECORDED_LINKS.get(context.state, number)
             lots |= {it: lots.get(it) or is_recent for it in (outputs.made if outputs else ())}
     except Rejected as rejection:

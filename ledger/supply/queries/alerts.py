@@ -13,6 +13,7 @@ from heapq import merge
 from itertools import groupby, islice
 from typing import Final, Literal, NamedTuple, TypeAlias
 
+from chain.errors import Rejected
 from chain.types import DAY_MS
 from ledger.ids import OWNER_BYTES, TIME_BYTES, organization_owner
 from ledger.queries import predecessors
@@ -78,6 +79,7 @@ from ledger.supply.inquiries import (
     concerns_past_holders,
     concerns_regulators,
     contradiction_kinds,
+    has_inquiry,
     held_by,
 )
 from ledger.supply.late.fillings import level_in
@@ -105,6 +107,7 @@ from ledger.supply.queries.recalled import (
     indexed,
     listed,
 )
+from ledger.supply.queries.surpluses import Surpluses
 from ledger.supply.timeline import Timeline, long_timeline
 from ledger.supply.usage import measures
 
@@ -170,7 +173,8 @@ SupplyAlertKind = Literal[
   members that have or expect those goods, the manufacturer and regulators see the alert. If the
   details end with an item, the member shipped or used it, and no events lead to its next use.
   With two members, their reports of that item contradict each other. A receiver is listed with a
-  sender if its receipt contradicts that sender's voiding.
+  sender if its receipt contradicts that sender's voiding. If the item is a container on hold, the
+  member has an unverified surplus that may have come out of it.
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
 - `quarantine`: without details, the ledger had to guess how much of the lot to hold
@@ -588,12 +592,35 @@ def _next_own(view: View, subject: str, *, past: bool) -> str | None:
 def _quarantines(view: View, after: bytes) -> Found:
     owner = organization_owner(view.member)
     for subject in _inquiries(view, after.removeprefix(QUARANTINE.prefix), "quarantine"):
+        yield from _surpluses(view, subject, QUARANTINE.prefix_for(subject), after)
         for key, raw in view.state.scan(QUARANTINE.prefix_for(subject), after):
             entry = QUARANTINE.decode(raw)
             is_stock = entry.right == "custodian" and is_class(subject)
             ours = key[-OWNER_BYTES:] == owner or (not is_stock and _has(view, subject))
             alert = SupplyAlert("quarantine", subject, entry.placed_ms, (entry.organization,))
             yield key, (alert,) if ours else ()
+
+
+def _surpluses(view: View, item: str, key: bytes, after: bytes) -> Found:
+    """Yields, under `key`, the alerts of surpluses that may be from the held container `item`."""
+    state = decoded(view.state)
+    if key <= after or not CONTAINER.get(state, item) or not (found := custody_of(state, item)):
+        return
+    placed = QUARANTINE.get(state, item, organization_owner(view.member))
+    parties = found.custodian, manufacturer_of_item(state, item, found.entry)
+    if not (placed or view.member in parties or _is_regulator(view)):
+        return
+    search = Surpluses(state, item)
+    try:
+        result = [
+            SupplyAlert("shipment.unbacked", lot, search.since_ms, (member, item))
+            for lot, members in search.members().items()
+            for member in members
+        ]
+    except Rejected:
+        result = [SupplyAlert("shipment.corrected", item, search.since_ms, (found.custodian,))]
+    yield key, tuple(result)
+    yield from [(key, ())] * search.reads  # The search counts toward the page's limit.
 
 
 def _doubtful_holds(view: View, after: bytes) -> Found:
@@ -624,6 +651,8 @@ def _excursions(view: View, after: bytes) -> Found:
 def _suspects(view: View, after: bytes) -> Found:
     state = decoded(view.state)
     for item in _inquiries(view, after.removeprefix(SUSPECT_REPORT.prefix), "dispute", "suspect"):
+        if not has_inquiry(state, item, "quarantine"):  # That would repeat these alerts.
+            yield from _surpluses(view, item, SUSPECT_REPORT.prefix_for(item), after)
         prefix = SUSPECT_REPORT.prefix_for(item, suspicions_cleared(state, item))
         if prefix > after and (early := missed_report(state, view.member, item)):
             yield prefix, (SupplyAlert("suspect.not_held", item, early.reported_ms, ()),)

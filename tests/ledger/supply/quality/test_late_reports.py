@@ -1629,13 +1629,75 @@ def test_a_case_that_left_on_hold_backs_no_shipping(ending: str, *, is_backdated
 
 @pytest.mark.parametrize("order", [quarantine, suspect_report, None])
 @pytest.mark.parametrize("ending", ["shipping K", "mixing K i", "dispensing K"])
+@pytest.mark.parametrize("reuse", ["", ", H packing K b"])
 @pytest.mark.parametrize(("goods", "subject"), [("c", "c"), ("4", BAGS)])
-def test_regulators_learn_of_held_goods_that_leave_by_a_late_packing(
-    goods: str, subject: str, ending: str, order: Any
+def test_held_goods_that_leave_by_a_late_packing_are_followed(
+    goods: str, subject: str, ending: str, reuse: str, order: Any
 ) -> None:
-    bought = "M packing K a, M shipping K c 10 H, H receiving K c 10"
-    trip = Trip(f"{bought}, H packing K {goods}, H {ending}")
-    assert trip.play([0, 1, 2, 4]) == []
+    bought = "M packing K a, M shipping K b c 10 H, H receiving K b c 10"
+    trip = Trip(f"{bought}, H packing K {goods}, H {ending}{reuse}")
+    assert trip.play([0, 1, 2, *range(4, len(trip.lines))]) == []
     assert not order or trip.submit("regulator-admin", order(ITEMS.get(subject, subject))).ok
     assert trip.accepts(3)
     assert ("shipment.corrected" in trip.alerted("regulator")) == bool(order)
+    assert "mixing" not in ending or bool(trip.custody(ITEMS["i"]).holds) == bool(order)
+
+
+@pytest.mark.parametrize(("goods", "subject"), [("c", "c"), ("4", BAGS)])
+def test_held_goods_that_were_unpacked_in_time_spoil_no_product(goods: str, subject: str) -> None:
+    bought = "M packing K b, M shipping K a c 10 H, H receiving K a c 10"
+    trip = Trip(f"{bought}, H packing K {goods}, H unpacking K, H packing K a, H mixing K i")
+    assert trip.play([0, 1, 2, 4, 5, 6]) == []
+    assert trip.submit("regulator-admin", quarantine(ITEMS.get(subject, subject))).ok
+    assert trip.accepts(3)
+    assert not trip.custody(ITEMS["i"]).holds
+    assert "shipment.corrected" not in trip.alerted("regulator")
+
+
+@pytest.mark.parametrize("order", [quarantine, suspect_report])
+@pytest.mark.parametrize("case", ["K", "P"])
+@pytest.mark.parametrize(
+    ("ending", "counted"),
+    [
+        ("H storing P", 14),
+        *(
+            (ending, counted)
+            for ending in (
+                "H destroying P",
+                "H unpacking P, H destroying K",
+                "H shipping P returned",
+                "H shipping P returned M, M receiving P",
+            )
+            for counted in (4, 0)
+        ),
+    ],
+)
+def test_a_surplus_that_may_be_from_a_held_case_raises_an_alert(
+    ending: str, counted: int, case: str, order: Any
+) -> None:
+    """The surplus comes from a count, or from a compounding that is dated before the ending."""
+    bought = "M packing K 10, M packing P K, M shipping P H, H receiving P"
+    trip = Trip(f"{bought}, H mixing 4 i, {ending}, H stock_taking {counted or 1}")
+    assert trip.play(range(4)) == []
+    assert trip.submit("regulator-admin", order(ITEMS[case])).ok
+    assert trip.play(range(5, len(trip.lines) - 1)) == []
+
+    def told() -> list[str]:
+        return [
+            it for it in (*MEMBERS.values(), "regulator") if "shipment.unbacked" in trip.alerted(it)
+        ]
+
+    assert told() == []
+    count = replace(trip.actions[-1], disposition="completeness_verified")
+    lie = count if counted else trip.actions[4]
+    assert trip.capture("hospital", lie).ok
+    assert "regulator" in told()
+    assert "wholesaler" not in told()
+    page = partial(alerts, trip.state, "regulator", trip.timestamp_ms)
+    pages = [page(1)]
+    while after := pages[-1].next:
+        pages.append(page(1, after))
+    unbacked = [it for each in pages for it in each.alerts if it.kind == "shipment.unbacked"]
+    assert [(it.subject, *it.details) for it in unbacked] == [(BAGS, "hospital", ITEMS[case])]
+    assert trip.capture("hospital", replace(lie, declaration=digest("wrong"))).ok
+    assert told() == []
