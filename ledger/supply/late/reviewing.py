@@ -150,12 +150,14 @@ class _Review:
         context, past, key = self._context, self._past, (self._member, self._lot)
         lowest = past.lowest(past.own_levels, draw.at_ms, past.horizon_ms(draw.at_ms))
         spare = min(lowest, draw.count)
+        # A later count has written these goods off, so they do not come out of the held stock.
+        lost = self._free_loss() if any(draw.at_ms <= it for it in past.counts) else 0
         is_detached = (
-            self._movable(spare) < spare
+            self._movable(spare) + lost < spare
             and not is_nearly_spent(context.state, context.action)
             and detach_holds(context, *key, draw.at_ms, spare)
         )
-        self._put_back(draw, self._movable(spare))
+        self._put_back(draw, min(self._movable(spare) + lost, spare))
         if is_detached:
             hold_routes_again(context, *key)
 
@@ -211,11 +213,22 @@ class _Review:
         hold."""
         state, member, lot, card = self._context.state, self._member, self._lot, self._past.card
         # What a count has written off can make up for the goods that leave.
-        lost = state, lot, ended(member, "decommissioned")
-        is_lost_held = card.lost and free_at(*lost) < loose_at(*lost)
+        is_lost_held = card.lost and self._is_loss_held()
         if card.barred or is_lost_held or self._context.holds_back(member, lot, at_ms):
             count = min(count, free_at(state, lot, member) - card.barred)
         return max(count, 0)
+
+    def _is_loss_held(self) -> bool:
+        lost = self._context.state, self._lot, ended(self._member, "decommissioned")
+        return free_at(*lost) < loose_at(*lost)
+
+    def _free_loss(self) -> int:
+        """Returns what counts have written off, unless any of that may be on hold."""
+        card = self._past.card
+        if not card.lost or card.barred or self._is_loss_held():
+            return 0
+        place = ended(self._member, "decommissioned")
+        return min(card.lost, loose_at(self._context.state, self._lot, place))
 
     def _improve_all(self) -> None:
         for draw in self._past.card.draws:

@@ -390,9 +390,11 @@ def _hold_as_of(
     """Puts unpacked amounts of a member's stock on hold, as of `at_ms`."""
     for lot, count in amounts.amounts.items():
         log = HoldLog(context.state, lot, member)
-        held, loose = log.held(HoldLine(at_ms, count)), loose_at(context.state, lot, member)
+        report = HoldLine(at_ms, count)
+        held, loose = log.held(report), loose_at(context.state, lot, member)
+        is_short = held > loose or (held == loose and log.cuts_off(report))
         # A later count may have written off the very goods that the event brings.
-        lost_too = held >= loose and context.rule.effect in {"receive", "accept"}
+        lost_too = is_short and context.rule.effect in {"receive", "accept"}
         if gone := log.held() + count - (loose if lost_too else held):
             hold_written_off(context.state, lot, member, gone, at_ms, lost_too=lost_too)
         if lost_too and held > loose:  # Some of the goods were used before their receipt arrived.
