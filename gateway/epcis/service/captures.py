@@ -7,7 +7,6 @@ stay in their job and are tried again until the grace period ends (ADR 0075).
 """
 
 import asyncio
-import json
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import cache, partial
@@ -39,6 +38,7 @@ from client.epcis.planning import (
     CaptureTooLarge,
     PlannedEvent,
 )
+from client.supply.pending import Pending, pending_of
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.retry import backoff, run_with_retries
 from gateway.core.seeds import Seeds
@@ -78,7 +78,6 @@ from limits.usage import Producer, Usage
 from node.backend import Busy
 
 T = TypeVar("T")
-_BUILDING: Final = ("ObjectEvent", "AggregationEvent")
 _LOG: Final = logging.getLogger("medlock.gateway")
 RUNNING_BYTES_MAX: Final = 256 << 20
 """Memory limit for the events of all unfinished capture jobs."""
@@ -136,7 +135,9 @@ class Captures:
                 progress = self._running[job.id] = self._progress(job)
                 progress.is_tried = True
                 for events, wait in zip(job.batches, job.waits, strict=True):
-                    self.waiting.put(await self._batch(progress, events), wait)
+                    batch = await self._batch(progress, events)
+                    batch.pending = await self._pending(events)
+                    self.waiting.put(batch, wait)
                 self.waiting.count_errors(progress)
                 self._schedule(*progress.waiting)
                 continue
@@ -225,10 +226,12 @@ class Captures:
 
     async def _queued(self, job: Job) -> Queued:
         first = await self._batch(self._progress(job), job.to_do[:1])
-        events = await self._chain.in_thread(lambda: list(filter(_may_block, job.to_do)))
-        found = await self._batch(first.progress, events) if events else first
-        blocked = found.taken | found.unusable | found.damaged
-        return Queued(first.number, first, len(job.to_do), blocked)
+        pending = await self._pending(job.to_do, is_tried=False)
+        return Queued(first.number, first, len(job.to_do), pending)
+
+    async def _pending(self, events: Sequence[PlannedEvent], *, is_tried: bool = True) -> Pending:
+        key = cache(self._ledger.serial_key)
+        return await self._chain.in_thread(lambda: pending_of(events, key, is_tried=is_tried))
 
     async def _read(
         self, caller: bytes, raw: bytes, options: CaptureOptions
@@ -294,6 +297,7 @@ class Captures:
                 queued.first = await self._batch(progress, events)
                 await _with_retries(partial(self._advance, queued.first))
                 queued.count -= len(events)
+                queued.pending = queued.pending._replace(start=len(job.to_do) - queued.count)
             del self.untried[job.id]
             progress.is_tried = True
             self._schedule(*progress.waiting)
@@ -578,7 +582,11 @@ class Captures:
 
     async def _wait(self, batch: Batch, failure: CaptureFailed, event: PlannedEvent) -> bool:
         """Lets `batch` wait because of the `failure` of `event`. Returns False if it lacks room."""
-        settled = await self._settled_items(batch)
+        rest, settled = await self._uncaptured(batch), set[str]()
+        if rest:
+            settled = batch.items.keys() - (await self._batch(batch.progress, rest)).items.keys()
+        if rest or not batch.is_waiting:
+            batch.pending = await self._pending(rest or batch.events)
         seen = await self.waiting.watches.fingerprint(batch.subject(failure.goods))
         if not self.waiting.has_room(batch):
             return False
@@ -589,20 +597,17 @@ class Captures:
         wait = Wait(event.index, failure.code, detail, failure.goods, failure.recorded, seen)
         self.waiting.put(batch, wait)
         self.waiting.release(batch, settled)
-        batch.taken -= settled
         batch.is_unsure |= bool(settled)
         batch.back_off(self._chain.clock.monotonic_s())
         return True
 
-    async def _settled_items(self, batch: Batch) -> set[str]:
-        """Returns the items of `batch` whose events are all on the chain, because it is not atomic
+    async def _uncaptured(self, batch: Batch) -> list[PlannedEvent]:
+        """Returns the other events of `batch` if some are on the chain, because it is not atomic
         or another request had them too. That takes long, so it is checked only on a recheck."""
         if len(batch.events) == 1 or self._chain.clock.monotonic_s() < batch.recheck_s:
-            return set()
+            return []
         rest = [each for each in batch.events if not await is_captured(self._ledger, [each])]
-        if len(rest) in {0, len(batch.events)}:
-            return set()
-        return batch.items.keys() - (await self._batch(batch.progress, rest)).items.keys()
+        return rest if len(rest) < len(batch.events) else []
 
     async def _is_held(self, batch: Batch, failure: CaptureFailed) -> bool:
         """Returns whether `batch` should wait for an event that releases its goods. A dose has
@@ -643,7 +648,9 @@ class Captures:
             current = next(it for it in progress.waiting if event in it.events)
             if rest := [each for each in current.events if each is not event]:
                 wait = replace(progress.waiting[current], index=rest[0].index)
-                self.waiting.put(batch := await self._batch(progress, rest), wait)
+                batch = await self._batch(progress, rest)
+                batch.pending = await self._pending(rest)
+                self.waiting.put(batch, wait)
                 self._wake_now([batch])
             self.waiting.discard(current)
             progress.job = progress.job.with_error(replace(_WITHDRAWN, index=event.index))
@@ -659,14 +666,6 @@ async def _with_retries(work: Callable[[], Awaitable[T]]) -> T:
         except (NoQuorum, Busy) as unavailable:
             _LOG.info("retrying a capture job later: %s", unavailable.code)
         await asyncio.sleep(next(pauses))
-
-
-def _may_block(event: PlannedEvent) -> bool:
-    """Returns False for a plain commissioning or packing. Those make up most of a large file, and
-    parsing them would delay the response."""
-    fields = json.loads(event.document, parse_int=str)
-    only_adds = fields.get("action") == "ADD" and fields.get("type") in _BUILDING
-    return not only_adds or event.is_report or bool(event.tags)
 
 
 def _no_room(event: PlannedEvent | None, *, recorded: bool) -> CaptureFailed:

@@ -12,6 +12,7 @@ from client.crypto.category import CategoryKey
 from client.epcis.document import parse_document
 from client.epcis_reading import compare
 from client.event_capture import Visibility
+from client.supply.pending import Pending
 from gateway.core.chain import Chain
 from gateway.core.fair_executor import FairExecutor
 from gateway.core.retry import RETRY_S_MAX
@@ -132,15 +133,14 @@ class Supply:
             tasks.create_task(self.captures.run(), name="capture jobs")
             tasks.create_task(self.subscriptions.run(), name="subscriptions")
 
-    async def waiting_goods(self, member: str) -> list[set[str]]:
-        """Returns the items that pending events of `member` take or hold, and the lots that arrive
-        damaged. They come in several sets, because merging those of large jobs would slow down
-        each scan. Raises `Busy` like `load`."""
+    async def waiting_goods(self, member: str) -> list[Pending]:
+        """Returns the queued and waiting events of `member`. They come in groups, because merging
+        those of large jobs would slow down each scan. Raises `Busy` like `load`."""
         if member != self._chain.member:
             return []
         await self.load()
-        queued = (each.blocked for each in self.captures.untried.values())
-        return [*self.captures.waiting.blocked(), *queued]
+        queued = (each.pending for each in self.captures.untried.values())
+        return [*self.captures.waiting.pending(), *queued]
 
     def is_capturing(self, member: str) -> bool:
         return member == self._chain.member and (not self._loaded or bool(self.captures.untried))

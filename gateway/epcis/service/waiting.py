@@ -16,11 +16,12 @@ from typing import Final
 from msgspec.structs import replace
 
 from client.epcis.events import Event
-from client.epcis.facts import is_adverse, ledger_name
+from client.epcis.facts import ledger_name
 from client.epcis.identity import event_identity
 from client.epcis.keys import Identifier
 from client.epcis.planning import BEHIND, PlannedEvent
 from client.models.supply import WaitingEvent
+from client.supply.pending import Pending
 from gateway.core.chain import Chain
 from gateway.epcis.service.jobs import Job, Wait
 from gateway.epcis.service.watches import Subject, Watches
@@ -52,7 +53,6 @@ _WATCH_BYTES: Final = 1_000
 _ARRIVALS: Final = ("receiving", "accepting", "unpacking", "void_shipping")
 _SENDINGS: Final = ("shipping", "void_shipping")
 _COMBINING: Final = ("pack", "transform")
-_TAKING: Final = ("finish", "transform", "ship")
 _PLACE: Final = itemgetter(0, 1)
 _Place = tuple[float, tuple[int, int], "Batch"]
 _Index = Mapping[tuple[str, str], list["Batch"]]
@@ -114,6 +114,8 @@ class Batch:
     """Whether the events before the waiting one take effect without it."""
     concerns_recalls = False
     """Whether an event says that goods went to a patient or customer, or into other goods."""
+    pending = Pending()
+    """What scans must know about the events, once the batch waits."""
     not_before_s = 0.0
     recheck_s = 0.0
 
@@ -133,12 +135,6 @@ class Batch:
         """The ID and patient tag of the first event about each item."""
         self.given: set[str] = set()
         """The ledger's names for the items that go to patients."""
-        self.taken: set[str] = set()
-        """The items that leave the stock, because they are used up, written off or shipped."""
-        self.unusable: set[str] = set()
-        """The items that an event marks as damaged or the like."""
-        self.damaged: set[str] = set()
-        """The lots that arrive damaged. The ledger holds them only once it accepts the event."""
         self.filled: dict[str, str] = {}
         """Maps each container that gets new contents, and those contents, to that container."""
         self._declaring: list[int] = []
@@ -186,18 +182,12 @@ class Batch:
             self.doses.add(planned.index)
         if is_dose or planned.tags or planned.is_export or rule_of(outline).effect in _COMBINING:
             self.concerns_recalls = True
-        if outline.step in _ARRIVALS and is_adverse(event):
-            self.damaged.update(_lots_of(event))
         identity = planned.id, planned.tags[-1:]
         for _, name in names:
             self.items.setdefault(name, event.event_time_ms)
             self.first_events.setdefault(name, identity)
             if is_dose:
                 self.given.add(name)
-        if planned.binding and not planned.is_intake and rule_of(outline).effect in _TAKING:
-            self.taken.update(name for _, name in names[: len(names) - len(event.outputs)])
-        if planned.binding and is_adverse(event):
-            self.unusable.update(name for _, name in names)
         if event.parent and rule_of(outline).effect == "pack":
             tote, *contents = (name for _, name in names)
             self.filled |= {it: tote for it in contents if it not in self.filled} | {tote: tote}
@@ -252,12 +242,12 @@ class Batch:
 @dataclass(repr=False)
 class Queued:
     """A job with `count` events that have had no attempt yet, starting with those of `first`.
-    `number` is its place in the order of arrival, and `blocked` has the goods that scans reject."""
+    `number` is its place in the order of arrival, and `pending` describes the events to scans."""
 
     number: int
     first: Batch
     count: int
-    blocked: set[str]
+    pending: Pending
 
     def summary(self, _deadline_ms: Callable[[Progress], int]) -> WaitingEvent:
         """Describes the next event to try."""
@@ -480,10 +470,8 @@ class WaitingEvents:
         """Returns the items that waiting events dispense or administer."""
         return {item for batch in self._batches for item in batch.given}
 
-    def blocked(self) -> list[set[str]]:
-        """Returns sets of the items that waiting events take, and of the lots that arrive damaged.
-        Other reports have placed their holds at their first attempt."""
-        return [it for each in self._batches for it in (each.given, each.taken, each.damaged) if it]
+    def pending(self) -> list[Pending]:
+        return [each.pending for each in self._batches if each.pending.events]
 
 
 def _is_item_report(events: Sequence[PlannedEvent]) -> bool:

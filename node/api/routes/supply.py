@@ -160,7 +160,7 @@ async def get_verdict(call: Call) -> Verdict:
     )
     member, waiting = call.authenticated.member, call.api.waiting_goods
     # Read before the state, so that a dispensing which stops waiting is in one of the two.
-    unusable = await waiting(member) if waiting else []
+    pending = await waiting(member) if waiting else []
 
     def serial_key(gtin: str) -> bytes | None:
         # Only the gateway's own staff have this scope, and they can query serial numbers anyway.
@@ -168,7 +168,7 @@ async def get_verdict(call: Call) -> Verdict:
 
     def read(state: StateSnapshot) -> Verdict:
         now_ms, action_at = call.next_block_ms(state), actions_of(call.backend.store)
-        examiner = Examiner(state, member, now_ms, serial_key, action_at, unusable)
+        examiner = Examiner(state, member, now_ms, serial_key, action_at, pending)
         found = examiner.examine(label)
         step = examiner.next_step(label, found)
         unmeasured = (

@@ -13,6 +13,7 @@ from urllib.parse import unquote
 from client.epcis.barcode import possible_splits
 from client.epcis.facts import day_after_ms, hidden_name
 from client.models.supply import Finding, FindingCode, StepCode
+from client.supply.pending import Pending
 from client.supply.phrases import HOLDS, format_expiry, format_time_ago
 from client.supply.scanned import Scanned, scan
 from ledger.codes import REJECTIONS
@@ -21,7 +22,6 @@ from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.custody import ORDER, lot_for, origin_at, origin_of
 from ledger.supply.events.steps import is_ending
-from ledger.supply.holdings import free_at
 from ledger.supply.naming import is_lot
 from ledger.supply.queries import items
 from ledger.supply.queries.dry_run import dispensing_rejections
@@ -29,6 +29,7 @@ from ledger.supply.queries.inventory import inventory_of
 from ledger.supply.queries.recalled import unapplied_use
 from ledger.supply.queries.summaries import ItemSummary, Reason, class_reasons, item_summary
 from ledger.supply.queries.trace import ActionAt
+from node.api.routes.outlook import Outlook
 
 STEPS: Final[Mapping[StepCode, str]] = {
     "report": "lock the goods away, do not send them back, and tell your quality officer now",
@@ -120,15 +121,14 @@ def not_compared(label: Scanned) -> tuple[str, ...]:
 class Examiner:
     """Checks whether `organization` may dispense scanned goods. `serial_key` returns the key with
     which a GTIN's serial numbers are hidden on the ledger, or None if it is unavailable.
-    `waiting` has sets of items that pending events in the organization's gateway take or hold, and
-    of lots that arrive damaged."""
+    `pending` has the events that are queued or waiting in the organization's gateway."""
 
     state: StateReader
     organization: str
     now_ms: int
     serial_key: Callable[[str], bytes | None]
     action_at: ActionAt
-    waiting: Sequence[Container[str]] = ()
+    pending: Sequence[Pending] = ()
 
     def examine(self, label: Scanned) -> Examined:
         """Compares the label of a pack, or of goods without serial numbers, with the ledger."""
@@ -174,9 +174,8 @@ class Examiner:
     def _given_out(self, found: ItemSummary) -> Iterator[Finding]:
         """Describes the organization's own use of a pack, if it has not taken effect."""
         member, names = self.organization, (found.custody.item, *found.custody.containers)
-        if any(name in each for each in self.waiting for name in names):
-            message = "your site has used, shipped or held the pack, and that event is waiting"
-            yield Finding("waiting", message, member)
+        if waiting := self._waiting(found.custody.item):
+            yield from waiting
         elif found.custody.status == "active" and (
             given := unapplied_use(self.state, member, names, self.action_at)
         ):
@@ -214,7 +213,7 @@ class Examiner:
             message = "packs of this lot have serial numbers: scan the full barcode"
             problems.append(Finding("no_serial", message))
         else:
-            problems = self._ledger_findings(name, problems) or self._damaged(name)
+            problems = self._ledger_findings(name, problems) or self._waiting(name)
         return Examined(
             (*_expiry_findings(label, lot), *problems),
             name,
@@ -225,13 +224,8 @@ class Examiner:
             items.vouchers(base, name),
         )
 
-    def _damaged(self, lot: str) -> list[Finding]:
-        """Describes a waiting report of damage, unless the member has other goods unpacked."""
-        is_reported = any(lot in each for each in self.waiting)
-        if not is_reported or free_at(decoded(self.state), lot, self.organization) > 0:
-            return []
-        message = "your site has reported a delivery as damaged, and that event is still waiting"
-        return [Finding("quarantined", message)]
+    def _waiting(self, name: str) -> list[Finding]:
+        return Outlook(self.state, self.organization, self.now_ms, self.pending).findings(name)
 
     def _has_only_packs(self, name: str, lot: LotEntry) -> bool:
         ours = [

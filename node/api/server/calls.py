@@ -16,6 +16,7 @@ from chain.block import Header
 from chain.codec import Record
 from chain.document import to_document
 from client.models.paging import EventGaps
+from client.supply.pending import Pending
 from client.wallets.cosigning import Cosigning
 from client.wire import CONTENT_TYPE, TOKEN_PATH
 from ledger.state import StateReader
@@ -154,8 +155,8 @@ class ApiState:
     """Rebuilds the gateway's indexes and returns their sizes by name. None without a gateway."""
     serial_key: Callable[[str], bytes | None] = lambda _: None
     """Returns the gateway's key for a GTIN's hidden serial numbers, if any. Does blocking I/O."""
-    waiting_goods: Callable[[str], Awaitable[list[set[str]]]] | None = None
-    """Returns a member's goods whose dispensing or damaged arrival waits in the gateway, if any."""
+    waiting_goods: Callable[[str], Awaitable[list[Pending]]] | None = None
+    """Returns a member's events that are queued or waiting in the gateway, if any."""
     is_capturing: Callable[[str], bool] = lambda _: False
     """Returns whether the gateway may have events of a member that it has not tried to commit."""
     sales_gaps: dict[str, Callable[[], Awaitable[EventGaps]]] = field(default_factory=dict)
