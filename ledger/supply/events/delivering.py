@@ -193,9 +193,9 @@ def hold_return(
 
 
 def detach_holds(context: EventContext, member: str, lot: str, at_ms: int, count: int) -> bool:
-    """Takes up to `count` of the holds off a member's stock that goods brought when they arrived
-    without a receipt at `at_ms`. If there are any, it returns True, and the caller must call
-    `hold_routes_again` once it has put those goods back on their way."""
+    """Takes up to `count` of the holds off a member's stock that deliveries have brought, first
+    those that arrived without a receipt at `at_ms`. If there are any, it returns True, and the
+    caller must call `hold_routes_again` once it has put the goods of `at_ms` back on their way."""
     return _Deliveries(context, member, lot).detach_holds(at_ms, count)
 
 
@@ -291,8 +291,10 @@ class _Deliveries:
 
     def detach_holds(self, at_ms: int, count: int) -> bool:
         shares = dict[int, int]()
-        for index, line in enumerate(self._lines):
-            if line.kind == "implied" and line.at_ms == at_ms and (part := min(count, line.held)):
+        own = takers_of(self._lines, self._receiver)[self._member]
+        # The ledger redates its guesses, and a guess can push a hold onto a receipt.
+        for index, line in sorted(self._nearest(at_ms), key=lambda it: it[1].kind != "implied"):
+            if index in own and (part := min(count, line.held)):
                 shares[index], count = line.held - part, count - part
         if shares:
             # These goods leave with their holds, so the member ends up with no more usable ones.
@@ -347,8 +349,7 @@ class _Deliveries:
 
     def _cancel(self, arrival: DeliveryLine, count: int) -> int:
         """Takes `count` off the lines that `arrival` may mean. Returns how much was not found."""
-        nearest = sorted(enumerate(self._lines), key=lambda it: abs(it[1].at_ms - arrival.at_ms))
-        for index, line in nearest:
+        for index, line in self._nearest(arrival.at_ms):
             is_same = (line.at_ms, line.kind) == (arrival.at_ms, arrival.kind)
             # The ledger changes the times of its own guesses.
             is_guess = arrival.kind == "used" and line.kind in {"used", "implied"}
@@ -357,6 +358,9 @@ class _Deliveries:
                 self._lines[index] = replace(line, count=line.count - part)
                 count -= part
         return count
+
+    def _nearest(self, at_ms: int) -> list[tuple[int, DeliveryLine]]:
+        return sorted(enumerate(self._lines), key=lambda it: abs(it[1].at_ms - at_ms))
 
     def _correct_holds(self) -> int:
         """Returns how much of the holds finds no goods, because those were used as sound ones."""

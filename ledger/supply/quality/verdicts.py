@@ -204,7 +204,9 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
     drawn = _drawn_later(context, lot)
     staying = max(-context.lack(quantity) if quantity else loose_at(state, lot, member) - drawn, 0)
     passed = context.passed_voidings(card)
-    reports = log.reports_after(card.opening.at_ms, _deferrable(context, lot, log, wanted))
+    # A container would take the quarantine of an earlier report along to its receiver for good.
+    since_ms = max(card.opening.at_ms, context.at_ms if context.action.receiver else 0)
+    reports = log.reports_after(since_ms, _deferrable(context, lot, log, wanted))
     for line in [it for it in reports if it.at_ms not in passed]:
         if log.held() - log.held_for(passed) > staying and len(lines) < HOLD_LINES_MAX:
             log.reduce(line, line.change)
