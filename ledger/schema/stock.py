@@ -20,6 +20,7 @@ ROUTE_LINES_MAX: Final = 32
 DELIVERY_LINES_MAX: Final = 64
 DRAWS_MAX: Final = 32
 FILLINGS_MAX: Final = 32
+WITHDRAWN_MAX: Final = 16
 HOLD_LINES_MAX: Final = 32
 NOTICE_DAYS_MAX: Final = 90
 NOTICE_TEXT_MAX: Final = 200
@@ -154,9 +155,9 @@ class HoldLine(Record, frozen=True):
     the event behind a provisional hold, and behind its limit (`ledger.supply.hold_log`).
     `delivered_ms` is the time of the `DeliveryLine` that brought the hold. A return ends holds like
     a release, and has so far `passed` that much of them to the location that it is `returned_to`.
-    A hold that `is_renewed` makes up for a release that may have meant a withdrawn hold, and its
-    `limit` cuts off no other hold. One that `is_surrogate` stands for a hold that has found no
-    goods (`ledger.supply.late.returns`)."""
+    A hold that `is_renewed` makes up for a release that may have meant a withdrawn hold. One that
+    `is_surrogate` stands for a hold that has found no goods (`ledger.supply.late.returns`). A line
+    that `is_reversal` takes back the holds that a wrong event had brought."""
 
     at_ms: Milliseconds
     change: int
@@ -167,24 +168,27 @@ class HoldLine(Record, frozen=True):
     passed: Unsigned = 0
     is_renewed: bool = False
     is_surrogate: bool = False
+    is_reversal: bool = False
 
 
 class WithdrawnHolds(Record, frozen=True):
     """Holds on `count` millionths that a member did not place, and that ended without its release.
-    The member can have known of them from `since_ms` to `until_ms`."""
+    The member can have known of them from `since_ms` to `until_ms`. `delivered_ms` is the time of
+    the delivery that brought them."""
 
     count: Unsigned
     since_ms: Milliseconds
     until_ms: Milliseconds
+    delivered_ms: Milliseconds | None = None
 
 
 class HoldLogEntry(Record, frozen=True):
     """Changes in an amount on hold, oldest first. A total may have replaced the lines up to
-    `forgotten_ms`. A release that has yet to arrive may be meant for the `withdrawn` holds."""
+    `forgotten_ms`. A release may be meant for the `withdrawn` holds."""
 
     lines: Annotated[tuple[HoldLine, ...], Meta(max_length=HOLD_LINES_MAX)]
     forgotten_ms: Milliseconds = 0
-    withdrawn: WithdrawnHolds | None = None
+    withdrawn: Annotated[tuple[WithdrawnHolds, ...], Meta(max_length=WITHDRAWN_MAX)] = ()
 
 
 class Balance(Record, frozen=True):

@@ -8,8 +8,8 @@ hold. That ends when late events show that the member had other goods for the ho
 """
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator
-from itertools import takewhile, zip_longest
+from collections.abc import Collection, Iterable, Iterator
+from itertools import takewhile
 from typing import Final
 
 from msgspec.structs import replace
@@ -38,7 +38,7 @@ class HoldLog:
         self._key = state, lot, location
         entry = HOLD_LOG.get(*self._key) or HoldLogEntry(())
         self.lines, self.forgotten_ms = list(entry.lines), entry.forgotten_ms
-        self._withdrawn = entry.withdrawn
+        self.withdrawn = entry.withdrawn
 
     @property
     def last_ms(self) -> int:
@@ -51,7 +51,7 @@ class HoldLog:
 
     def held(self, *more: HoldLine) -> int:
         """Returns the amount that is on hold, or that would be with `more` lines."""
-        return _total(self._with(*more))
+        return total(self._with(*more))
 
     def _with(self, *more: HoldLine) -> list[HoldLine]:
         """Returns the lines, with `more` instead of the provisional holds that those caused."""
@@ -62,7 +62,7 @@ class HoldLog:
     def held_for(self, times: Collection[int]) -> int:
         """Returns how much less would be on hold without the reports at `times`."""
         reports = [it for it in self.reports_after(-1) if it.at_ms in times]
-        return self.held() - _total(it for it in self.lines if it not in reports)
+        return self.held() - total(it for it in self.lines if it not in reports)
 
     def uncovered(self, since_ms: int, *reports: HoldLine) -> dict[int, int]:
         """Returns the most that the provisional holds of each cause must still cover elsewhere,
@@ -95,7 +95,7 @@ class HoldLog:
         """Returns how much a write-off takes off the holds, including those that moved away."""
         before = _unlimited(self.lines)
         after = sorted([*before, line], key=lambda it: it.at_ms)
-        return _total(before) - _total(after) + sum(_returned(before)) - sum(_returned(after))
+        return total(before) - total(after) + sum(_returned(before)) - sum(_returned(after))
 
     def provisional(self, since_ms: int = 0) -> list[tuple[HoldLine, int]]:
         """Returns the provisional holds, each with the part that no release from `since_ms` on can
@@ -115,6 +115,11 @@ class HoldLog:
             if cause is not None:
                 found = self.provisional(self._shown_ms(cause))
                 yield from (it for it in found if it[0].caused_by == cause)
+
+    def releases_of(self, hold: HoldLine) -> list[HoldLine]:
+        """Returns the releases and write-offs that can mean a provisional hold."""
+        since_ms = max(hold.at_ms, self._shown_ms(hold.caused_by))
+        return [it for it in self.lines if _is_release(it) and it.at_ms >= since_ms]
 
     def _shown_ms(self, cause: int | None) -> int:
         """Returns the earliest date of a release that can be meant for a hold with `cause`."""
@@ -142,7 +147,7 @@ class HoldLog:
     def doubtful(self) -> list[HoldLine]:
         """Returns the provisional and renewed holds, if less would be on hold without them."""
         lines = [it for it in self.lines if (it.caused_by or it.is_renewed) and it.change]
-        firm = _total(it for it in self.lines if it not in lines)
+        firm = total(it for it in self.lines if it not in lines)
         return lines if firm < self.held() else []
 
     def reduce(self, line: HoldLine, count: int) -> None:
@@ -162,7 +167,7 @@ class HoldLog:
         """Removes and returns provisional holds on up to `count`, which leave with their goods.
         `limit` has the amount that stays."""
         lines, parts = self.detachable(), []
-        others = _total(it for it in self.lines if not any(it is each for each in lines))
+        others = total(it for it in self.lines if not any(it is each for each in lines))
         covered = self.held() - others
         if (count := min(count, covered)) <= 0:
             return []
@@ -183,7 +188,7 @@ class HoldLog:
 
     def held_at(self, at_ms: int, *more: HoldLine) -> int:
         """Like `held`, as of `at_ms`."""
-        return _total(it for it in self._with(*more) if it.at_ms <= at_ms)
+        return total(it for it in self._with(*more) if it.at_ms <= at_ms)
 
     def stale_returns(self) -> list[tuple[int, HoldLine, int]]:
         """Lists the returns whose `passed` amount is out of date, as (index, line, new amount)."""
@@ -210,7 +215,7 @@ class HoldLog:
         `most` some of the holds that it took, the others resume."""
         for index, line in reversed(list(enumerate(self.lines))):
             if replace(line, passed=0) == sent:
-                ended = min(-line.change if most is None else most, _total(self.lines[:index]))
+                ended = min(-line.change if most is None else most, total(self.lines[:index]))
                 self._replace(index, HoldLine(line.at_ms, -ended))
                 return
 
@@ -243,7 +248,7 @@ class HoldLog:
     def surely_held(self, *reports: HoldLine) -> int:
         """Like `held`, without the provisional and renewed holds, which may be on the very goods
         that `reports` mean."""
-        return _total(it for it in self._with(*reports, *self.cancellations()) if not it.is_renewed)
+        return total(it for it in self._with(*reports, *self.cancellations()) if not it.is_renewed)
 
     def firm(self) -> int:
         """Returns the amount whose hold is not provisional."""
@@ -257,12 +262,16 @@ class HoldLog:
                 lines.append(replace(line, change=kept))
                 room -= kept
         if count or self.lines:
-            self._save([HoldLine(0, min(count, loose - _total(lines))), *lines])
+            self._save([HoldLine(0, min(count, loose - total(lines))), *lines])
 
-    def own(self, stock_at: Callable[[int], int] = lambda _: LOT_MILLIONTHS_MAX) -> int:
-        """Returns the most that can be on hold for other reasons than a sender's word. A return or
-        write-off may have meant other goods, but only as far as the stock at its time had any."""
-        return _own(self.lines, stock_at)
+    def own(self) -> int:
+        """Returns the most that can be on hold for other reasons than a sender's word."""
+        held = own = placed = 0
+        for line in self.lines:
+            held, added = total([line], held), max(line.change, 0) * (line.delivered_ms is None)
+            placed += 0 if line.is_renewed else added
+            own = min(own + added, held, placed)
+        return own
 
     def deliver(self, at_ms: int, change: int, shipped_ms: int = 0, source: str = "") -> None:
         """Changes the hold that a delivery brought at `at_ms`. If the delivery is dated before
@@ -314,30 +323,10 @@ class HoldLog:
         """Adds the member's own report, release or write-off as of its time."""
         self._save(_merged(self.lines, [line]))
 
-    def note_withdrawn(self, holds: WithdrawnHolds, recent_ms: int) -> None:
-        """Remembers withdrawn holds, along with the others that have ended since `recent_ms`."""
-        if (old := self._withdrawn) and old.count and old.until_ms >= recent_ms:
-            count = min(old.count + holds.count, LOT_MILLIONTHS_MAX)
-            holds = replace(holds, count=count, since_ms=min(old.since_ms, holds.since_ms))
-        self._withdrawn = holds
-        self._save(self.lines)
-
-    def renew(self, earlier: list[HoldLine], loose: int) -> None:
-        """Renews the member's own holds, as far as releases, write-offs and returns that may have
-        meant withdrawn ones end more of them than in the `earlier` lines."""
-        if (holds := self._withdrawn) is None or not holds.count:
-            return
-        old, new = _without_endings(earlier, holds), _without_endings(self.lines, holds)
-        # A new report can make `_own` count a renewed hold, although nothing more has ended.
-        ended = min(it(new) - it(self.lines) - (it(old) - it(earlier)) for it in (_own, _total))
-        if (count := min(ended, holds.count, loose - self.held())) > 0:
-            self._withdrawn = replace(holds, count=holds.count - count)
-            self.append(HoldLine(0, count, is_renewed=True))
-
-    def imposed(self, since_ms: int) -> int:
-        """Returns the total of the delivered and renewed holds after `since_ms`, ended or not."""
-        lines = (it for it in (*self.lines, *self.unmatched()) if it.at_ms > since_ms)
-        return sum([it.change for it in lines if it.delivered_ms is not None or it.is_renewed])
+    def renew(self, lines: list[HoldLine], withdrawn: tuple[WithdrawnHolds, ...]) -> None:
+        """Saves `lines`, which have the renewals for `withdrawn` holds."""
+        self.withdrawn = withdrawn
+        self._save(lines)
 
     def inherit(self, line: HoldLine) -> int:
         """Adds the hold of goods that come in. It follows every limit, which would cut it off.
@@ -386,8 +375,8 @@ class HoldLog:
         lines = list(self.lines)
         for index, line in enumerate(lines):
             if _is_release(line) and at_ms in {None, line.at_ms}:
-                ended = min(-line.change, _total(lines[:index]))
-                lines[index] = HoldLine(line.at_ms, -ended)
+                ended = min(-line.change, total(lines[:index]))
+                lines[index] = replace(line, change=-ended)
         if lines != self.lines:
             self._save(lines)
 
@@ -404,72 +393,27 @@ class HoldLog:
         """Returns the total of the firm holds that releases and write-offs have ended."""
         lines = [replace(it, limit=None) for it in _firm(self.lines) if not it.is_renewed]
         placed = sum([it.change for it in lines if it.change > 0])
-        return placed - sum(_returned(lines)) - _total(lines)
+        return placed - sum(_returned(lines)) - total(lines)
 
     def guesses(self) -> list[int]:
         """Returns the times of the lines that the order of arrival may have shaped."""
         return [
             it.at_ms
             for it in (*self.lines, *self.unmatched())
-            if it.caused_by
-            or it.is_renewed
-            or it.limit is not None
-            or it.delivered_ms not in {None, it.at_ms}
+            if it.caused_by or it.limit is not None or it.delivered_ms not in {None, it.at_ms}
         ]
 
     def replayed(
-        self,
-        since_ms: int,
-        arrived: list[HoldLine],
-        causes: Collection[int],
-        level_at: Callable[[int], int],
+        self, since_ms: int, arrived: list[HoldLine], causes: Collection[int]
     ) -> list[HoldLine]:
         """Returns the lines in time order, with the unmatched reports, and without the limits and
         the provisional holds of `causes`. The holds that have `arrived` replace the delivered ones.
-        `level_at` returns the unpacked stock at a time, or -1 if that is unknown. The lines up to
-        `since_ms` stay as they are."""
+        The lines up to `since_ms` stay as they are."""
         reports = [it for it in self.unmatched() if it.delivered_ms is None and it.at_ms > since_ms]
-        stated = (it for it in self._stated(since_ms) if it.caused_by not in causes)
-        lines = [it for it in self.lines if it.at_ms <= since_ms]
-        shown = self._shown(since_ms, reports)
-        # These holds may have ended, unless releases and returns meant other goods.
-        doubted = LOT_MILLIONTHS_MAX if lines else 0
-        # The event that brought the goods of the earlier holds may still be missing.
-        missing = max(_total(lines) - level_at(since_ms), 0) if lines else 0
-        for line in _merged(sorted([*arrived, *stated], key=lambda it: it.at_ms), reports):
-            held, levels = _total(lines), (level_at(line.at_ms - 1), level_at(line.at_ms))
-            stock = max(levels) + missing if min(levels) >= 0 else LOT_MILLIONTHS_MAX
-            if line.returned_to:
-                lines.append(replace(line, passed=min(held, -line.change)))
-            elif line.is_renewed:
-                lines.append(_renewal(line.at_ms, min(line.change, doubted), held, stock))
-            elif _is_release(line):
-                # The release may have been meant for a guess, if there were other goods to mean.
-                meant = min(-line.change, next(shown) - held)
-                lines += [_renewal(line.at_ms, meant, held, stock), line]
-            else:
-                lines.append(line)
-            if line.change < 0:
-                doubted = max(min(held + doubted, stock + line.change) - _total(lines), 0)
-        return [it for it in lines if it.change or it.at_ms <= since_ms]
-
-    def _stated(self, since_ms: int) -> Iterator[HoldLine]:
-        """Yields the lines after `since_ms` that a replay does not work out itself."""
-        for line, following in zip_longest(self.lines, self.lines[1:]):
-            is_at_release = following and _is_release(following) and following.at_ms == line.at_ms
-            is_derived = _is_delivered(line, since_ms) or (line.is_renewed and is_at_release)
-            if line.change and line.at_ms > since_ms and not is_derived:
-                yield line
-
-    def _shown(self, since_ms: int, reports: list[HoldLine]) -> Iterator[int]:
-        """Yields the amount that the member may have seen on hold before each of its releases
-        after `since_ms`."""
-        shown = [self._shown_ms(it.caused_by if it.change else None) for it in self.lines]
-        lines = [replace(it, limit=None) if it.is_renewed else it for it in self.lines]
-        for index, line in enumerate(lines):
-            if _is_release(line) and line.at_ms > since_ms:
-                seen = [it for at, it in enumerate(lines[:index]) if shown[at] <= line.at_ms]
-                yield _total(_merged(seen, [it for it in reports if it.at_ms <= line.at_ms]))
+        later = (it for it in self.lines if it.change and it.at_ms > since_ms)
+        stated = (it for it in later if not (it.caused_by in causes or _is_delivered(it, since_ms)))
+        lines = _merged(sorted([*arrived, *stated], key=lambda it: it.at_ms), reports)
+        return [it for it in self.lines if it.at_ms <= since_ms] + [it for it in lines if it.change]
 
     def rewrite(self, lines: list[HoldLine]) -> None:
         """Saves `replayed` lines. The unmatched reports among them have yet to be matched."""
@@ -488,11 +432,11 @@ class HoldLog:
     def _save(self, lines: list[HoldLine]) -> None:
         if len(lines) > HOLD_LINES_MAX:
             old = lines[: len(lines) - HOLD_LINES_MAX + 1]
-            lines = [HoldLine(old[-1].at_ms, _total(old)), *lines[len(old) :]]
+            lines = [HoldLine(old[-1].at_ms, total(old)), *lines[len(old) :]]
             self.forgotten_ms = max(self.forgotten_ms, old[-1].at_ms)
         self.lines = lines
         HOLD_LOG.put(
-            *self._key, entry=HoldLogEntry(tuple(lines), self.forgotten_ms, self._withdrawn)
+            *self._key, entry=HoldLogEntry(tuple(lines), self.forgotten_ms, self.withdrawn)
         )
 
 
@@ -503,37 +447,17 @@ def shortages(lines: list[HoldLine], levels: dict[int, int]) -> Iterator[int]:
     for at_ms in sorted({*levels, *(it.at_ms for it in lines)}):
         level = levels.get(at_ms, level)
         while rest and rest[-1].at_ms <= at_ms:
-            held = _total([rest.pop()], held)
+            held = total([rest.pop()], held)
         if held > max(level, 0):
             yield at_ms
 
 
-def _own(
-    lines: list[HoldLine], stock_at: Callable[[int], int] = lambda _: LOT_MILLIONTHS_MAX
-) -> int:
-    held = own = placed = 0
+def with_passed(lines: list[HoldLine], since_ms: int) -> Iterator[HoldLine]:
+    """Yields `lines`, with the holds that each return after `since_ms` passes on."""
+    counts = _returned(lines)
     for line in lines:
-        held, added = _total([line], held), max(line.change, 0) * (line.delivered_ms is None)
-        # Otherwise, a sender could pile up holds by withdrawing its own again and again.
-        placed += 0 if line.is_renewed else added
-        own = min(own + added, held, placed)
-        if own and line.change < 0:
-            own = max(min(own, stock_at(line.at_ms)), 0)
-    return own
-
-
-def _without_endings(lines: list[HoldLine], holds: WithdrawnHolds) -> list[HoldLine]:
-    """Returns `lines` without the releases, write-offs and returns that can have meant `holds`."""
-    return [
-        it for it in lines if it.change >= 0 or not holds.since_ms <= it.at_ms <= holds.until_ms
-    ]
-
-
-def _renewal(at_ms: int, count: int, held: int, stock: int) -> HoldLine:
-    """Returns a renewed hold on `count` more than is `held`. What exceeds the `stock` is only cut
-    off by a limit, because a late receipt can still show that there were goods for it."""
-    limit = stock if held + count > stock else None
-    return HoldLine(at_ms, max(count, 0), limit, is_renewed=True)
+        passed = next(counts) if line.returned_to else 0
+        yield replace(line, passed=passed) if line.at_ms > since_ms else line
 
 
 def _is_delivered(line: HoldLine, since_ms: int) -> bool:
@@ -565,9 +489,6 @@ def _cut_off(lines: list[HoldLine], *causes: int) -> int:
     """Returns by how much other holds exceed the limits with `causes`, and the later limits."""
     held, cut, has_begun = 0, 0, False
     for line in lines:
-        if line.is_renewed:
-            held = _total([line], held)
-            continue
         has_begun = has_begun or line.caused_by in causes
         held = held if line.caused_by in causes else max(held + line.change, 0)
         if line.limit is not None and held > line.limit:
@@ -582,27 +503,28 @@ def _firm(lines: list[HoldLine]) -> list[HoldLine]:
 
 
 def _unlimited(lines: list[HoldLine]) -> list[HoldLine]:
-    """Returns `lines` without the limits that can cut off other holds."""
-    return [it if it.is_renewed else replace(it, limit=None) for it in lines]
+    """Returns `lines` without their limits."""
+    return [replace(it, limit=None) for it in lines]
 
 
 def _lost(lines: list[HoldLine]) -> int:
     """Returns how much more would be on hold without the limits, here or in returns."""
     unlimited = _unlimited(lines)
-    return _total(unlimited) - _total(lines) + sum(_returned(unlimited)) - sum(_returned(lines))
+    return total(unlimited) - total(lines) + sum(_returned(unlimited)) - sum(_returned(lines))
 
 
 def _returned(lines: list[HoldLine]) -> Iterator[int]:
     """Yields the amount of holds that each return ends."""
     held = 0
     for line in lines:
-        before, held = held, _total([line], held)
+        before, held = held, total([line], held)
         if line.returned_to:
             yield before - held
 
 
-def _total(lines: Iterable[HoldLine], held: int = 0) -> int:
+def total(lines: Iterable[HoldLine], held: int = 0) -> int:
+    """Returns the amount on hold after `lines`, if `held` was before them."""
     for line in lines:
         limit = LOT_MILLIONTHS_MAX if line.limit is None else line.limit
-        held = min(max(held + line.change, 0), max(limit, held) if line.is_renewed else limit)
+        held = min(max(held + line.change, 0), limit)
     return held

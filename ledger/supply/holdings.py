@@ -466,7 +466,7 @@ class Moves:
                     may_lead = sums.held and at not in self.held_last
                     first = held_first(*at) if held_first and may_lead else 0
                 limit = _limit(request, at, at_ms, staying, cause)
-                gone = self._log_move(log, at, at_ms, limit, held_first=first)
+                gone = self._log_move(log, at, at_ms, limit, first, is_reversal=is_reversal)
                 sums.held = log.held()
                 if gone and target:
                     replaced = [it for it in gone if self._replaces((at[0], target), it)]
@@ -504,7 +504,14 @@ class Moves:
         return 0 if _is_stock(at[1]) else -1 if count < packed else 1
 
     def _log_move(
-        self, log: HoldLog, at: tuple[str, str], at_ms: int, limit: HoldLine, *, held_first: int
+        self,
+        log: HoldLog,
+        at: tuple[str, str],
+        at_ms: int,
+        limit: HoldLine,
+        held_first: int,
+        *,
+        is_reversal: bool,
     ) -> list[HoldLine]:
         """Updates the holds of a (lot, location). Returns those that leave with the goods."""
         since_ms, staying = max(log.last_ms, at_ms), limit.limit or 0
@@ -513,20 +520,18 @@ class Moves:
         if (room := gain + self._explained.get(at, 0)) > 0:
             log.make_room(at_ms, room)
         if report := self._reports.get(at):
-            held, earlier = log.held(), log.lines
+            held = log.held()
             if report.returned_to:
                 taken = log.add_return(report)
             else:
                 taken = log.ended_by(report)
                 log.insert(report)
                 taken = max(taken, held - log.held())
-            # A report that comes with goods is another member's refusal, which is not renewed.
-            log.renew(earlier, staying if gain <= 0 else 0)
         elif (count := min(held_first, log.held(), -gain)) > 0:
             # Provisional holds leave last, or ending them would free the damaged goods.
             gone = log.detach(count - log.firm(), limit)
             if (taken := count - sum([it.change for it in gone])) > 0:
-                log.append(HoldLine(since_ms, -taken))
+                log.append(HoldLine(since_ms, -taken, is_reversal=is_reversal))
         if taken > 0:
             gone.append(HoldLine(max(log.settled_ms, at_ms), taken))
         if at in self._targets:

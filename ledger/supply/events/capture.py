@@ -137,7 +137,6 @@ def _capture(request: Request, action: SupplyCapture) -> None:
         _record(context, reversed_event)
     reviewing.review(context, before)
     returns.conserve_holds(context, before)
-    returns.note_withdrawals(context, before)
     handovers.update_indexes(context)
     follow_held_contents(context, before)
     note_corrections(context)

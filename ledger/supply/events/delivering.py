@@ -23,8 +23,7 @@ from ledger.schema.stock import (
     DeliveryLogEntry,
     HoldLine,
 )
-from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
-from ledger.supply.cards import balance_at
+from ledger.supply.amounts import millionths
 from ledger.supply.delivery_log import (
     oldest_first,
     share_holds,
@@ -297,8 +296,7 @@ class _Deliveries:
             if index in own and (part := min(count, line.held)):
                 shares[index], count = line.held - part, count - part
         if shares:
-            # These goods leave with their holds, so the member ends up with no more usable ones.
-            self._hold_stock(self._member, shares, 0, renews=False)
+            self._hold_stock(self._member, shares, 0, reviews=False)
             self._save()
         return bool(shares)
 
@@ -402,15 +400,14 @@ class _Deliveries:
         return shares, coming
 
     def _hold_stock(
-        self, member: str, shares: dict[int, int], room: int, *, renews: bool = True
+        self, member: str, shares: dict[int, int], room: int, *, reviews: bool = True
     ) -> int:
         """Gives a member's lines the holds `shares`. If its stock is too small for them, up to
-        `room` waits in transit for the next delivery. Returns how much does. `renews` is false if
+        `room` waits in transit for the next delivery. Returns how much does. `reviews` is false if
         goods are about to leave with the holds that this withdraws."""
         context, state, lot, lines = self._context, self._state, self._lot, self._lines
         log, loose = HoldLog(state, lot, member), loose_at(state, lot, member)
-        stock_at = partial(self._stock_at, member)
-        before, own, waiting = log.held(), log.own(stock_at), 0
+        before, waiting = log.held(), 0
         changes = [(share - lines[index].held, index) for index, share in shares.items()]
         shipped = shipping_times(lines, shares)
         for change, index in sorted(it for it in changes if it[0]):
@@ -420,10 +417,6 @@ class _Deliveries:
             log.deliver(lines[index].at_ms, -part)
             lines[index] = replace(lines[index], held=shares[index] - part)
             waiting += part
-        # A release that was meant for a withdrawn hold must not end the member's own instead.
-        # Exports need no such care, because their holds rest on no other member's word.
-        if renews and self._receiver == self._member and (freed := own - log.own(stock_at)) > 0:
-            log.append(HoldLine(0, freed, is_renewed=True))
         if (short := log.held() - loose) > 0:
             log.append(HoldLine(context.at_ms, 0, loose, context.number))
             since_ms = min((lines[it].at_ms for it in shares if lines[it].held), default=NEVER)
@@ -445,18 +438,11 @@ class _Deliveries:
         hold_gone(gone - max(short, 0), context.at_ms)
         # What the limit has cut off comes back if a late event makes room, so it is provisional.
         hold_gone(min(gone, short), context.at_ms, cause=context.number)
-        if total < 0 and renews and context.card(member, lot).draws:
+        if total < 0 and reviews and context.card(member, lot).draws:
             context.review(member, lot, context.now_ms)  # The holds may have kept spare draws.
         if total and member != context.organization:
             context.corrected.setdefault(member, Tally()).amounts.setdefault(lot, abs(total))
         return waiting
-
-    def _stock_at(self, member: str, at_ms: int) -> int:
-        """Returns the most that a member can have had just after `at_ms`."""
-        assert self._state.meter is not None, "only events deliver goods"
-        self._state.meter.spend(1)
-        card = self._context.card(member, self._lot)
-        return balance_at(card, at_ms).stock if at_ms > card.opening.at_ms else LOT_MILLIONTHS_MAX
 
     def _hold_routes(self, coming: Counter[str | None]) -> None:
         state, lot = self._state, self._lot

@@ -8,15 +8,13 @@ a log has summed up, only what follows is replayed. Quantities are in millionths
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
-from functools import cache, partial
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from msgspec.structs import replace
 
 from ledger.schema.goods import EVENT, NEVER
 from ledger.schema.stock import (
-    CORRECTED,
     DELIVERY_LOG,
     HOLD_LOG,
     DeliveryLine,
@@ -24,13 +22,13 @@ from ledger.schema.stock import (
     HoldLine,
 )
 from ledger.state import Overlay
-from ledger.supply.cards import card_of, doubted_ms, unpacked_at, unpacked_levels
+from ledger.supply.cards import card_of, doubted_ms, unpacked_levels
 from ledger.supply.custody import has_quarantined
 from ledger.supply.delivery_log import last_gap, takers_of, with_shares
 from ledger.supply.events.delivering import rewrite_deliveries
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
-from ledger.supply.hold_log import HoldLog, shortages
+from ledger.supply.hold_log import HoldLog, shortages, with_passed
 from ledger.supply.holdings import (
     hold_logs,
     hold_written_off,
@@ -39,9 +37,9 @@ from ledger.supply.holdings import (
     parts_of,
     save_held,
 )
+from ledger.supply.late.renewing import Renewals
 from ledger.supply.late.returns import lots_of, parties_of
 from ledger.supply.quality.verdicts import match_lot, review_freed
-from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS, time_of
 
 _ROUNDS_MAX: Final = 16
@@ -67,10 +65,10 @@ def replay_holds(context: EventContext, before: Overlay) -> None:
         # The search reads every member's holds, which is too much for an everyday event.
         is_due = any(_may_complete(context, before, it, lot) for it in members)
         if is_due and not is_nearly_spent(context.state, context.action):
-            _replay(context, lot, _involved(context, lot, members))
+            _replay(context, before, lot, _involved(context, lot, members))
 
 
-def _replay(context: EventContext, lot: str, logs: dict[str, HoldLog]) -> None:
+def _replay(context: EventContext, before: Overlay, lot: str, logs: dict[str, HoldLog]) -> None:
     guesses = [it for log in logs.values() for it in log.guesses()]
     settled = [it for it in guesses if it + LATE_MS < context.at_ms]
     since_ms = max([0, *settled, *(it.forgotten_ms for it in logs.values())])
@@ -78,7 +76,7 @@ def _replay(context: EventContext, lot: str, logs: dict[str, HoldLog]) -> None:
         if max(guesses, default=0) <= since_ms:
             return
         try:
-            _Replay(context, lot, logs, since_ms).save()
+            _Replay(context, before, lot, logs, since_ms).save()
         except _GapError as gap:
             since_ms = gap.at_ms
         else:
@@ -121,7 +119,12 @@ class _Replay:
     `_GapError`."""
 
     def __init__(
-        self, context: EventContext, lot: str, logs: dict[str, HoldLog], since_ms: int
+        self,
+        context: EventContext,
+        before: Overlay,
+        lot: str,
+        logs: dict[str, HoldLog],
+        since_ms: int,
     ) -> None:
         self._since_ms = since_ms
         self._context = context
@@ -138,7 +141,7 @@ class _Replay:
         self._stocks = {it: HoldLog(self._state, lot, it) for it in members}
         self._others = {it: log for it, log in logs.items() if it not in members}
         self._skip(it.forgotten_ms for it in self._stocks.values())
-        self._levels = {it: self._levels_of(it) for it in members}
+        self._renewals = {it: Renewals(context, before, it, lot) for it in members}
         self._causes = self._find_causes(logs)
         self._holds: dict[str, list[HoldLine]] = {it: [] for it in members}
         self._deliveries = self._logged
@@ -230,27 +233,8 @@ class _Replay:
     def _hold(self, member: str, arrived: list[HoldLine]) -> list[HoldLine]:
         log = self._stocks[member]
         self._spend(len(arrived) + len(log.lines))
-        return log.replayed(self._since_ms, arrived, self._causes, self._levels[member])
-
-    def _levels_of(self, member: str) -> Callable[[int], int]:
-        # Otherwise, a sender could make it seem that a release had no other goods to mean.
-        return (
-            (lambda _: -1) if self._has_lost_goods(member) else cache(partial(self._level, member))
-        )
-
-    def _level(self, member: str, at_ms: int) -> int:
-        card = self._context.card(member, self._lot)
-        self._spend(len(card.lines) // 32)
-        return unpacked_at(card, at_ms)
-
-    def _has_lost_goods(self, member: str) -> bool:
-        """Returns True if another member's late event has ever reduced a member's stock."""
-        context, lot = self._context, self._lot
-        goods = context.corrected.get(member, Tally())
-        change = min(goods.amounts.get(lot, 0), context.net_gains[member, lot])
-        earlier = list(self._state.scan(CORRECTED.prefix_for(member, lot), CORRECTED))
-        self._spend(len(earlier))
-        return (change < 0 and member != context.organization) or any(it.taken for _, it in earlier)
+        lines = log.replayed(self._since_ms, arrived, self._causes)
+        return list(with_passed(self._renewals[member].added_to(lines), self._since_ms))
 
     def _gaps(self) -> Iterator[int]:
         """Yields the times at which the replay misses a hold, or a hold has no goods."""

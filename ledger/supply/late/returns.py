@@ -4,7 +4,6 @@ A return takes its sender's held goods first. In the sender's log, it ends the h
 a release, whenever those arrive. What it ends there is what it carries to its receiver.
 
 If a hold finds no goods, other goods get a provisional hold instead, which is its *surrogate*.
-If one is withdrawn, the log remembers it for the releases and returns that have yet to arrive.
 """
 
 from collections import Counter
@@ -12,8 +11,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from ledger.schema.goods import EVENT, HOLDING
-from ledger.schema.stock import HOLD_LINES_MAX, HOLD_LOG, UNMATCHED, HoldLine, WithdrawnHolds
+from ledger.schema.goods import HOLDING
+from ledger.schema.stock import HOLD_LINES_MAX, HOLD_LOG, UNMATCHED, HoldLine
 from ledger.state import Overlay
 from ledger.supply.amounts import millionths
 from ledger.supply.events.delivering import hold_return, hold_routes_again
@@ -21,6 +20,7 @@ from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import ended, free_at, parts_of, unheld
+from ledger.supply.late.renewing import Renewals
 from ledger.supply.quality.verdicts import match_lot
 from ledger.supply.timeline import LATE_MS
 
@@ -28,10 +28,22 @@ _ROUNDS_MAX: Final = 4
 """How often a return is corrected. False dates can send a hold around in a circle."""
 
 
-def update_returns(context: EventContext) -> None:
+def update_returns(context: EventContext, before: Overlay) -> None:
     """Corrects the holds of the returns that the event makes or precedes, oldest first."""
     for lot in lots_of(context):
-        _Returns(context, lot).update()
+        _Returns(context, before, lot).update()
+
+
+def renew_holds(context: EventContext, before: Overlay, lot: str) -> list[str]:
+    """Corrects the renewals of the members whose holds or stock the event may have changed. Returns
+    those that have had holds withdrawn."""
+    state, prefix = context.state, HOLD_LOG.prefix_for(lot)
+    changed = (it.removeprefix(prefix).decode() for it in state.changed(prefix))
+    members = dict.fromkeys([*parties_of(context), *context.corrected, *changed])
+    found = [it for it in members if HOLD_LOG.get(before, lot, it) and parts_of(it)[0] == it]
+    for member in found:
+        Renewals(context, before, member, lot).save()
+    return [it for it in found if HoldLog(state, lot, it).withdrawn]
 
 
 def parties_of(context: EventContext) -> dict[str, None]:
@@ -67,36 +79,6 @@ def conserve_holds(context: EventContext, before: Overlay) -> None:
                 missing -= count
 
 
-def note_withdrawals(context: EventContext, before: Overlay) -> None:
-    """Notes the holds that the event has withdrawn from a member that did not place them. That
-    member's release of those goods may still be on its way, and must not end its own holds."""
-    state, now_ms = context.state, context.now_ms
-    for key in state.changed(HOLD_LOG.prefix):
-        lot, member = key.removeprefix(HOLD_LOG.prefix).decode().split("\0")
-        if parts_of(member)[0] != member:
-            continue
-        old, log = HoldLog(before, lot, member), HoldLog(state, lot, member)
-        count = old.held() - log.held()
-        imposed = [it for it in old.lines if it.change > 0 and (it.caused_by or it.delivered_ms)]
-        # The ledger does not know which of these holds each release means, so all of them count.
-        times = [_known_ms(state, old, it) for it in imposed]
-        if member == context.organization:  # The rest is what the event itself has released.
-            count = min(count, sum([it.change for it in imposed if it not in log.lines]))
-        elif context.action.declares_error:  # A refusal's hold looks like the member's own.
-            times += [it.at_ms for it in old.lines[:1]]
-        # A release or a limit may already have ended the hold.
-        count = max(count, old.imposed(log.forgotten_ms) - log.imposed(log.forgotten_ms))
-        if count > 0 and times:
-            log.note_withdrawn(WithdrawnHolds(count, min(times), now_ms), now_ms - LATE_MS)
-
-
-def _known_ms(state: Overlay, log: HoldLog, hold: HoldLine) -> int:
-    """Returns the earliest time at which a member can have known of a hold. Only the ledger tells
-    it of a provisional one. A delivery's hold may have been on an earlier receipt at first."""
-    cause = EVENT.get(state, hold.caused_by) if hold.caused_by else None
-    return cause.recorded_ms if cause else min(hold.delivered_ms or hold.at_ms, log.lines[0].at_ms)
-
-
 def _hold_surrogate(context: EventContext, lot: str, count: int, location: str, at_ms: int) -> None:
     """Holds `count` at `location` in place of a hold that has found no goods."""
     goods = context.goods(lot, count)
@@ -120,8 +102,9 @@ def _unmatched(state: Overlay, lot: str, member: str) -> int:
 class _Returns:
     """The returns of one lot that an event concerns."""
 
-    def __init__(self, context: EventContext, lot: str) -> None:
+    def __init__(self, context: EventContext, before: Overlay, lot: str) -> None:
         self._context = context
+        self._before = before
         self._lot = lot
         self._senders = parties_of(context)
 
@@ -130,6 +113,7 @@ class _Returns:
         exports = ended(self._context.organization, "exported")
         if HoldLog(state, self._lot, exports).firm():  # An intake's hold may be waiting for goods.
             hold_routes_again(self._context, exports, self._lot)
+        self._senders |= dict.fromkeys(renew_holds(self._context, self._before, self._lot))
         freed = self._context.trimmed[self._lot]  # Returns may have taken those holds along.
         while stale := [
             (sender, *each)
@@ -155,6 +139,7 @@ class _Returns:
         if lost is not None:
             context.state.meter.spend(HOLD_LINES_MAX)
             self._senders[receiver] = None
+            Renewals(context, self._before, receiver, lot).save()
             match_lot(context, receiver if more < 0 else sender, lot)  # Its holds are fewer now.
         if (kept := more if lost is None else min(lost, more)) > 0:
             room = min(kept, free_at(context.state, lot, sender))

@@ -43,7 +43,7 @@ from ledger.supply.late.recounting import (
     review_moved,
 )
 from ledger.supply.late.replaying import replay_holds
-from ledger.supply.late.returns import update_returns
+from ledger.supply.late.returns import lots_of, renew_holds, update_returns
 from ledger.supply.late.sources import Source, Sources
 from ledger.supply.late.wards import review_returned, review_wards
 from ledger.supply.quality.verdicts import match_reports
@@ -54,23 +54,26 @@ _ROUNDS_MAX: Final = 2 * DRAWS_MAX
 
 def review(context: EventContext, before: Overlay) -> None:
     """Corrects the counts and draws on each card whose past the stored event has changed."""
+    for lot in lots_of(context):  # Otherwise, the corrections could pack damaged goods.
+        renew_holds(context, before, lot)
     close_unopened(context)
     review_moved(context)
     review_returned(context)
     _review_cards(context)
     # A hold that returns bring back must be in place before a provisional one can end.
-    update_returns(context)
+    update_returns(context, before)
     match_reports(context)
-    update_returns(context)
-    _resume(context)
+    update_returns(context, before)
+    _resume(context, before)
     replay_holds(context, before)
-    _resume(context)
+    update_returns(context, before)
+    _resume(context, before)
 
 
-def _resume(context: EventContext) -> None:
+def _resume(context: EventContext, before: Overlay) -> None:
     while context.unreviewed:
         _review_cards(context)
-        update_returns(context)
+        update_returns(context, before)
 
 
 def _review_cards(context: EventContext) -> None:

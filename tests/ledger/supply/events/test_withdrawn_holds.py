@@ -87,6 +87,57 @@ def test_the_unpacking_of_the_damaged_goods_may_arrive_last(
     assert (held(chain), usable(chain, "pharmacy")) == (2, 6)
 
 
+@pytest.mark.parametrize("order", list(permutations(range(3))))
+@pytest.mark.parametrize("ending", ENDINGS[::2])
+@pytest.mark.parametrize(
+    ("kind", "receipt"),
+    [
+        *((it, "P receiving 6") for it in ("refusal", "return", "shipping")),
+        ("refusal", "P receiving 6, P dispensing 4, P receiving 4 returned ward"),
+    ],
+)
+def test_the_receipt_of_the_damaged_goods_may_arrive_last(
+    chain: SupplyHarness, kind: str, receipt: str, ending: str, order: tuple[int, ...]
+) -> None:
+    start = f"H shipping 6 P, {receipt}, P inspecting 2 damaged"
+    *story, end = begin(chain, f"{start}, {WITHDRAWALS[kind]}, {ending}")
+    at = start.count(",")
+    withdrawal = (
+        (chain.declare, story[-1]) if kind == "refusal" else (chain.capture, story.pop(at + 2))
+    )
+    late = [withdrawal, *((chain.capture, it) for it in (end, story.pop(at), story.pop(at - 1)))]
+    assert all(chain.capture(*each).ok for each in story)
+    waiting = [(send, it) for send, it in (late[it] for it in (*order, 3)) if not send(*it).ok]
+    assert all(send(*it).code in {"ok", "supply.not_undoable"} for send, it in waiting)
+    assert held(chain) == 2
+
+
+@pytest.mark.parametrize("order", list(permutations(range(3))))
+@pytest.mark.parametrize("kind", ["return", "shipping"])
+def test_a_third_members_hold_stays_too(
+    chain: SupplyHarness, kind: str, order: tuple[int, ...]
+) -> None:
+    start = "H shipping 2 W, W receiving 2, W shipping 2 damaged P, P receiving 2 from W"
+    story = begin(chain, f"{start}, {WITHDRAWALS[kind]}, {ENDINGS[0]}")
+    late = [story.pop(it) for it in (-1, 5, 3)]
+    assert all(chain.capture(*each).ok for each in [*story, *(late[it] for it in order)])
+    assert (held(chain), usable(chain, "pharmacy")) == (2, 2)
+    found = alerts(chain.state, "pharmacy", chain.timestamp_ms, 99).alerts
+    assert "quarantine" in {it.kind for it in found}
+
+
+@pytest.mark.parametrize("order", list(permutations(range(3))))
+def test_a_later_return_takes_the_renewed_hold(
+    chain: SupplyHarness, order: tuple[int, ...]
+) -> None:
+    *story, receipt = begin(
+        chain, f"{START}, {WITHDRAWALS['return']}, {ENDINGS[0]}, {ENDINGS[2]}, W receiving 2"
+    )
+    late = [story.pop(it) for it in (-1, -1, 4)]
+    assert all(chain.capture(*each).ok for each in [*story, *(late[it] for it in order), receipt])
+    assert (usable(chain, "pharmacy"), usable(chain, "wholesaler")) == (4, 0)
+
+
 def test_a_replay_keeps_a_renewed_hold_whose_receipt_is_missing(chain: SupplyHarness) -> None:
     story = begin(chain, f"{START}, {WITHDRAWALS['return']}, {ENDINGS[0]}")
     assert all(chain.capture(*story[it]).ok for it in (0, 3, 5, 6, 4, 2, 7, 1))
