@@ -415,11 +415,11 @@ class HoldLog:
         lines = _merged(sorted([*arrived, *stated], key=lambda it: it.at_ms), reports)
         return [it for it in self.lines if it.at_ms <= since_ms] + [it for it in lines if it.change]
 
-    def rewrite(self, lines: list[HoldLine]) -> None:
+    def rewrite(self, lines: list[HoldLine], since_ms: int) -> None:
         """Saves `replayed` lines. The unmatched reports among them have yet to be matched."""
         if reports := self.unmatched():
             # Each line stays, so that matching it ends the quarantine that it has caused.
-            left = [it if it.delivered_ms is None else replace(it, change=0) for it in reports]
+            left = [replace(it, change=0) if _is_delivered(it, since_ms) else it for it in reports]
             UNMATCHED.put(*self._key, entry=HoldLogEntry(tuple(left)))
         self._save([it for it in lines if it not in reports])
 

@@ -37,24 +37,32 @@ class Renewals:
         self._old = HoldLog(before, lot, member)
         self._log = HoldLog(context.state, lot, member)
 
-    def save(self) -> None:
-        """Notes what the event has withdrawn so far, and corrects the renewals."""
+    def save(self) -> bool:
+        """Notes what the event has withdrawn so far, and corrects the renewals. Returns True if
+        that changes the log."""
         log = self._log
         withdrawn = self._withdrawn([*log.lines, *log.unmatched()])
         lines = self._renewed(log.lines, withdrawn)
-        if (lines, withdrawn) != (log.lines, log.withdrawn):
+        if is_changed := (lines, withdrawn) != (log.lines, log.withdrawn):
             log.renew(lines, withdrawn)
             save_held(self._context.state, self._lot, self._member, log)
+        return is_changed
 
-    def added_to(self, lines: list[HoldLine]) -> list[HoldLine]:
-        """Returns `lines` with the renewals that they would need if they replaced the log."""
-        return self._renewed(lines, self._withdrawn(lines))
+    def _spend(self, work: int) -> None:
+        assert self._context.state.meter is not None, "only events renew holds"
+        self._context.state.meter.spend(work)
+
+    def added_to(self, lines: list[HoldLine], since_ms: int) -> list[HoldLine]:
+        """Returns `lines`, which are replayed after `since_ms`, with their renewals."""
+        deferred = [it for it in self._log.unmatched() if (it.delivered_ms or 0) <= since_ms]
+        return self._renewed(lines, self._withdrawn(lines + deferred))
 
     def _withdrawn(self, lines: list[HoldLine]) -> tuple[WithdrawnHolds, ...]:
         """Returns all the holds that are withdrawn if the event leaves `lines`."""
         old, new = self._imposed([*self._old.lines, *self._old.unmatched()]), self._imposed(lines)
         lost, gained, found = old - new, new - old, list(self._old.withdrawn)
-        for source, target in product(lost, gained):
+        self._spend(1 + len(lost))
+        for source, target in product(sorted(lost, key=lambda it: bool(it.caused_by)), gained):
             # A hold that has only moved is missing until its new time.
             moved = min(lost[source], gained[target])
             lost[source] -= moved
@@ -117,6 +125,7 @@ class Renewals:
         endings = {it for it in endings if any(_may_mean(it, each) for each in withdrawn)}
         if not endings:
             return lines
+        self._spend(len(lines) * len(withdrawn) // _LINES_PER_WORK)
         return list(_with_renewals(lines, self._rooms(lines), endings, withdrawn))
 
     def _open_ms(self, withdrawn: tuple[WithdrawnHolds, ...]) -> int:
@@ -133,8 +142,7 @@ class Renewals:
         """Returns the most that can be on hold after each line, given the stock at its time, and
         given the stock from then on."""
         state, card = self._context.state, self._context.card(self._member, self._lot)
-        assert state.meter is not None, "only events renew holds"
-        state.meter.spend(1 + (len(lines) + len(card.lines)) // _LINES_PER_WORK)
+        self._spend(1 + len(card.lines) // _LINES_PER_WORK)
         levels = [(0, LOT_MILLIONTHS_MAX)]
         # Otherwise, a sender could make it seem that a release had no other goods to mean.
         if not self._has_lost_goods():
@@ -160,8 +168,7 @@ class Renewals:
         goods = context.corrected.get(member, Tally())
         change = min(goods.amounts.get(lot, 0), context.net_gains[member, lot])
         earlier = list(context.state.scan(CORRECTED.prefix_for(member, lot), CORRECTED))
-        assert context.state.meter is not None, "only events renew holds"
-        context.state.meter.spend(len(earlier))
+        self._spend(len(earlier))
         return (change < 0 and member != context.organization) or any(it.taken for _, it in earlier)
 
 

@@ -234,7 +234,8 @@ class _Replay:
         log = self._stocks[member]
         self._spend(len(arrived) + len(log.lines))
         lines = log.replayed(self._since_ms, arrived, self._causes)
-        return list(with_passed(self._renewals[member].added_to(lines), self._since_ms))
+        lines = self._renewals[member].added_to(lines, self._since_ms)
+        return list(with_passed(lines, self._since_ms))
 
     def _gaps(self) -> Iterator[int]:
         """Yields the times at which the replay misses a hold, or a hold has no goods."""
@@ -304,7 +305,7 @@ class _Replay:
         for member in changed:
             log = self._stocks[member]
             delivered, ended = log.delivered(self._since_ms), log.ended()
-            log.rewrite(self._holds[member])
+            log.rewrite(self._holds[member], self._since_ms)
             save_held(state, lot, member, log)
             hold_written_off(state, lot, member, log.ended() - ended, context.at_ms)
             if log.delivered(self._since_ms) != delivered and member != context.organization:

@@ -29,21 +29,15 @@ _ROUNDS_MAX: Final = 4
 
 
 def update_returns(context: EventContext, before: Overlay) -> None:
-    """Corrects the holds of the returns that the event makes or precedes, oldest first."""
-    for lot in lots_of(context):
-        _Returns(context, before, lot).update()
-
-
-def renew_holds(context: EventContext, before: Overlay, lot: str) -> list[str]:
-    """Corrects the renewals of the members whose holds or stock the event may have changed. Returns
-    those that have had holds withdrawn."""
-    state, prefix = context.state, HOLD_LOG.prefix_for(lot)
-    changed = (it.removeprefix(prefix).decode() for it in state.changed(prefix))
-    members = dict.fromkeys([*parties_of(context), *context.corrected, *changed])
-    found = [it for it in members if HOLD_LOG.get(before, lot, it) and parts_of(it)[0] == it]
-    for member in found:
-        Renewals(context, before, member, lot).save()
-    return [it for it in found if HoldLog(state, lot, it).withdrawn]
+    """Corrects the renewed holds, and then the holds of the returns that the event makes or
+    precedes, oldest first."""
+    changed = {it: list[str]() for it in lots_of(context)}
+    for key in context.state.changed(HOLD_LOG.prefix) if changed else ():
+        lot, location = key.removeprefix(HOLD_LOG.prefix).decode().split("\0")
+        if parts_of(location)[0] == location:
+            changed.setdefault(lot, []).append(location)
+    for lot, members in changed.items():
+        _Returns(context, before, lot).update(members)
 
 
 def parties_of(context: EventContext) -> dict[str, None]:
@@ -108,12 +102,14 @@ class _Returns:
         self._lot = lot
         self._senders = parties_of(context)
 
-    def update(self) -> None:
+    def update(self, changed: list[str]) -> None:
+        """`changed` lists the members whose holds the event has changed."""
         state, rounds = self._context.state, Counter[tuple[str, int]]()
         exports = ended(self._context.organization, "exported")
         if HoldLog(state, self._lot, exports).firm():  # An intake's hold may be waiting for goods.
             hold_routes_again(self._context, exports, self._lot)
-        self._senders |= dict.fromkeys(renew_holds(self._context, self._before, self._lot))
+        for member in dict.fromkeys([*self._senders, *self._context.corrected, *changed]):
+            self._renew(member)
         freed = self._context.trimmed[self._lot]  # Returns may have taken those holds along.
         while stale := [
             (sender, *each)
@@ -124,6 +120,11 @@ class _Returns:
             HoldLog(state, self._lot, sender).note_passed(index, count)
             rounds[sender, index] += 1
             self._pass_on(sender, line, count, is_open=rounds[sender, index] <= _ROUNDS_MAX)
+
+    def _renew(self, member: str) -> None:
+        had_holds = HOLD_LOG.get(self._before, self._lot, member) is not None
+        if had_holds and Renewals(self._context, self._before, member, self._lot).save():
+            self._senders[member] = None
 
     def _pass_on(self, sender: str, line: HoldLine, count: int, *, is_open: bool) -> None:
         """Holds `count` of the return in `line`. What finds no goods stays with the sender."""
@@ -139,7 +140,7 @@ class _Returns:
         if lost is not None:
             context.state.meter.spend(HOLD_LINES_MAX)
             self._senders[receiver] = None
-            Renewals(context, self._before, receiver, lot).save()
+            self._renew(receiver)
             match_lot(context, receiver if more < 0 else sender, lot)  # Its holds are fewer now.
         if (kept := more if lost is None else min(lost, more)) > 0:
             room = min(kept, free_at(context.state, lot, sender))

@@ -43,7 +43,7 @@ from ledger.supply.late.recounting import (
     review_moved,
 )
 from ledger.supply.late.replaying import replay_holds
-from ledger.supply.late.returns import lots_of, renew_holds, update_returns
+from ledger.supply.late.returns import update_returns
 from ledger.supply.late.sources import Source, Sources
 from ledger.supply.late.wards import review_returned, review_wards
 from ledger.supply.quality.verdicts import match_reports
@@ -54,8 +54,6 @@ _ROUNDS_MAX: Final = 2 * DRAWS_MAX
 
 def review(context: EventContext, before: Overlay) -> None:
     """Corrects the counts and draws on each card whose past the stored event has changed."""
-    for lot in lots_of(context):  # Otherwise, the corrections could pack damaged goods.
-        renew_holds(context, before, lot)
     close_unopened(context)
     review_moved(context)
     review_returned(context)
