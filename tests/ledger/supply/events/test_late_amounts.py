@@ -1335,7 +1335,7 @@ EXPORTS = (
 )
 
 
-@pytest.mark.parametrize("seed", [*range(10), 182, 230, 378, 382, 9142, 9434])
+@pytest.mark.parametrize("seed", [*range(10), 182, 230, 378, 382, 458, 9142, 9434])
 def test_false_exports_free_no_held_goods(chain: SupplyHarness, seed: int) -> None:
     check_lies(chain, seed, EXPORTS, EXPORTS[1:3] + EXPORTS[6:8])
 
