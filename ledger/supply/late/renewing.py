@@ -176,6 +176,15 @@ def _is_same_delivery(line: HoldLine, holds: WithdrawnHolds) -> bool:
     return line.delivered_ms is not None and line.delivered_ms == holds.delivered_ms
 
 
+def _may_be_same(line: HoldLine, holds: WithdrawnHolds) -> bool:
+    """Returns True if `line` may hold the very goods whose `holds` were withdrawn. A hold that was
+    on a receipt before its own shipping comes again with a later receipt."""
+    if line.delivered_ms is None or holds.delivered_ms is None:
+        return False
+    is_early = holds.delivered_ms < holds.since_ms <= line.delivered_ms
+    return is_early or _is_same_delivery(line, holds)
+
+
 def _may_mean(line: HoldLine, holds: WithdrawnHolds) -> bool:
     return not line.is_reversal and holds.since_ms <= line.at_ms <= holds.until_ms
 
@@ -198,7 +207,7 @@ def _with_renewals(
                 meant = max(min(unused[index], min(others[index], room) - kept), 0)
                 unused[index] -= meant
                 kept += meant
-            elif line.change > 0 and not _is_same_delivery(line, each):
+            elif line.change > 0 and not _may_be_same(line, each):
                 others[index] += line.change
         if line in endings and kept > held:
             yield HoldLine(line.at_ms, kept - held, is_renewed=True)
