@@ -8,7 +8,7 @@ events does not matter. Quantities are in millionths of the lot's unit.
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from itertools import product
+from itertools import product, takewhile
 from typing import Final
 
 from msgspec.structs import replace
@@ -105,8 +105,9 @@ class Renewals:
         since_ms = hold.at_ms
         if count and hold.caused_by and (cause := EVENT.get(self._context.state, hold.caused_by)):
             since_ms = cause.recorded_ms  # Only the ledger tells a member of a provisional hold.
-            # The releases that have arrived may come from a slow clock.
-            for release in self._log.releases_of(hold):
+            # A release may come from a slow clock, but not one that the log has before the hold.
+            earlier = Counter(takewhile(lambda it: not _has_cause_of(it, hold), self._old.lines))
+            for release in (Counter(self._log.releases_of(hold)) - earlier).elements():
                 shown = self._old.held_at(release.at_ms - 1, *self._old.unmatched())
                 left = total(it for it in lines if it.at_ms < release.at_ms)
                 meant = min(count, -release.change, shown - left)
@@ -170,6 +171,10 @@ class Renewals:
         earlier = list(context.state.scan(CORRECTED.prefix_for(member, lot), CORRECTED))
         self._spend(len(earlier))
         return (change < 0 and member != context.organization) or any(it.taken for _, it in earlier)
+
+
+def _has_cause_of(line: HoldLine, hold: HoldLine) -> bool:
+    return line.change > 0 and line.caused_by == hold.caused_by
 
 
 def _is_same_delivery(line: HoldLine, holds: WithdrawnHolds) -> bool:
