@@ -719,6 +719,8 @@ class Timeline:
         )
 
 
-def long_timeline(state: EntryReader, before: int | None = None) -> Timeline:
+def long_timeline(
+    state: EntryReader, before: int | None = None, reads_max: int | None = None
+) -> Timeline:
     """Returns a timeline that reads far enough to see past a busy logger."""
-    return Timeline(state, before, look_back=_LONG_LOOK_BACK)
+    return Timeline(state, before, _LONG_LOOK_BACK, reads_max)

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from functools import cached_property
 from typing import Final
 
+from chain.errors import Rejected
 from ledger.schema.goods import (
     CONTAINER,
     HELD_BY_MANUFACTURER,
@@ -17,14 +18,18 @@ from ledger.schema.goods import (
     NEVER,
 )
 from ledger.schema.identity import ORGANIZATION
+from ledger.schema.stock import PACKED_AMOUNT
 from ledger.state import Overlay, StateReader, decoded
 from ledger.supply.cards import card_of
 from ledger.supply.custody import container_of, custody_of
+from ledger.supply.events.steps import is_packing
 from ledger.supply.quality.onsets import held_since
-from ledger.supply.timeline import long_timeline
+from ledger.supply.timeline import Move, long_timeline
 
 _IMPOSED: Final = HELD_BY_MANUFACTURER | HELD_BY_REGULATOR | HELD_SUSPECT
 """A custodian has no need to evade its own holds, because it can lift them."""
+_READS_MAX: Final = 100_000
+"""Enough to list a truckload of packs twice."""
 
 
 class Surpluses:
@@ -32,13 +37,13 @@ class Surpluses:
 
     def __init__(self, state: StateReader, subject: str) -> None:
         self._state, self._subject = decoded(state), subject
-        self._timeline = long_timeline(self._state)
-        self._cards_read = 0
+        self._timeline = long_timeline(self._state, reads_max=_READS_MAX)
+        self._other_reads = 0
 
     @property
     def reads(self) -> int:
         """The number of entries that the search has read."""
-        return self._timeline.reads + self._cards_read
+        return self._timeline.reads + self._other_reads
 
     @cached_property
     def since_ms(self) -> int:
@@ -52,13 +57,30 @@ class Surpluses:
         Raises `Rejected` if the containers have too many events or contents to search."""
         cases = dict[str, list[str]]()
         for case in self._cases():
-            for content in container_of(self._state, case).contents:
-                if content.amount is not None:
-                    cases.setdefault(content.item_class, []).append(case)
+            for lot in dict.fromkeys(self._lots(case)):
+                cases.setdefault(lot, []).append(case)
         return {
             lot: [it for it in self._with_surplus(lot) if self._has_had(it, each)]
             for lot, each in cases.items()
         }
+
+    def _lots(self, case: str) -> Iterator[str]:
+        """Yields the lots of the amounts in a case, and of those that a refilling has replaced."""
+        yield from (it.item_class for it in container_of(self._state, case).contents if it.amount)
+        for move in self._refills(case):
+            prefix = PACKED_AMOUNT.prefix_for(case, move.number)
+            for key, _ in self._state.scan(prefix):
+                self._count_read()
+                yield key[len(prefix) :].decode()
+
+    def _refills(self, case: str) -> list[Move]:
+        """Returns the refillings that arrived during the hold. They may be backdated."""
+        return [it for it in self._timeline.refills(case) if it.recorded_ms >= self.since_ms]
+
+    def _count_read(self) -> None:
+        self._other_reads += 1
+        if self.reads > _READS_MAX:
+            raise Rejected("supply.overtaken")
 
     def _cases(self) -> Iterator[str]:
         """Yields the subject if it is a container, and those that have left it with its hold."""
@@ -69,15 +91,20 @@ class Surpluses:
             if not (container and found and found.entry.holds & _IMPOSED):
                 continue
             yield name
+            own = (it for it in self._timeline.events(name).values() if it.parent == name)
+            is_changed = any(not is_packing(it) for it in own) or self._timeline.is_cut(name)
+            is_sealed = not (is_changed or container.opened or container.generation)
+            if is_sealed and name != self._subject:
+                continue
             # A pallet can be refilled while it is on hold.
-            for at_ms in (self.since_ms, NEVER):
+            for at_ms in (self.since_ms, NEVER, *(it.at_ms - 1 for it in self._refills(name))):
                 inner = [it for it in self._timeline.packed_before(name, at_ms) if it not in seen]
                 waiting += inner
                 seen.update(inner)
 
     def _with_surplus(self, lot: str) -> Iterator[str]:
         for member, _ in ORGANIZATION.scan(self._state):
-            self._cards_read += 1
+            self._count_read()
             if card_of(self._state, member.decode(), lot).unverified:
                 yield member.decode()
 

@@ -1701,3 +1701,37 @@ def test_a_surplus_that_may_be_from_a_held_case_raises_an_alert(
     assert [(it.subject, *it.details) for it in unbacked] == [(BAGS, "hospital", ITEMS[case])]
     assert trip.capture("hospital", replace(lie, declaration=digest("wrong"))).ok
     assert told() == []
+
+
+@pytest.mark.parametrize(
+    "packed", ["M packing K 10, M packing P K", "M packing P 9, M packing P 1"]
+)
+def test_refilling_a_held_case_does_not_hide_a_surplus(packed: str) -> None:
+    bought = f"{packed}, M shipping P c H, H receiving P c"
+    trip = Trip(f"{bought}, H stock_taking 14, H shipping P returned, H packing P c")
+    trip.actions[4] = replace(trip.actions[4], disposition="completeness_verified")
+    assert trip.play(range(4)) == []
+    assert trip.submit("regulator-admin", quarantine(ITEMS["P"])).ok
+    assert trip.play(range(4, 7)) == []
+    assert "shipment.unbacked" in trip.alerted("regulator")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("in_cases", [False, True])
+def test_a_held_truckload_raises_no_alert_about_its_custodian(*, in_cases: bool) -> None:
+    trip = Trip("M storing a")
+    pallet, cases = ITEMS["P"], [f"urn:{it}" for it in range(250)]
+
+    def move(action: Any, parent: str, items: list[str]) -> None:
+        event = trip.event("aggregation", action, "other", items, parent=parent)
+        assert trip.capture("manufacturer", event).ok
+
+    for number, case in enumerate(cases):
+        packs = [pack(f"{number}x{it}") for it in range(1 if in_cases else 160)]
+        assert trip.commission("manufacturer", *packs).ok
+        move("ADD", case if in_cases else pallet, packs)
+    if in_cases:
+        move("ADD", pallet, cases)
+    assert trip.submit("regulator-admin", quarantine(pallet)).ok
+    move("DELETE", pallet, [])
+    assert "shipment.corrected" not in trip.alerted("regulator")
