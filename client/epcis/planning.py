@@ -163,8 +163,9 @@ class PlannedEvent(Redacted, frozen=True):
     def outline(self, event: Event) -> SupplyCapture:
         """Returns a partial action for `event`, the parsed form of this planned event. It is enough
         to tell which ledger rule applies and which lot the event concerns. Never raises."""
-        timeless, tag = dataclasses.replace(event, event_time_ms=0), next(iter(self.tags), None)
-        return capture_of(timeless, bytes(32), NO_CONTENT, {}, binding=False, tag=tag)
+        dated = dataclasses.replace(event, event_time_ms=max(event.event_time_ms, 0))
+        tag = next(iter(self.tags), None)
+        return capture_of(dated, bytes(32), NO_CONTENT, {}, binding=False, tag=tag)
 
     def action(
         self,

@@ -84,6 +84,8 @@ RUNNING_BYTES_MAX: Final = 256 << 20
 JOB_BYTES_MIN: Final = 1 << 20
 """The minimum size that a job counts toward the memory limit for all unfinished capture jobs
 (`RUNNING_BYTES_MAX`), so that this limit also caps the number of jobs."""
+_NAME_BYTES: Final = 200
+"""The memory that scans need for each item or lot of a queued job."""
 RETRY_S_MIN: Final = 0.2
 RETRY_S_MAX: Final = 10.0
 TOGETHER_MAX: Final = 56
@@ -141,8 +143,8 @@ class Captures:
                 self.waiting.count_errors(progress)
                 self._schedule(*progress.waiting)
                 continue
-            self._quota.take((job.caller,), _size(job))
-            self.untried[job.id] = await self._queued(job)
+            queued = self.untried[job.id] = await self._queued(job)
+            self._quota.take((job.caller,), _size(job, queued))
             self._queue.put_nowait(job)
 
     async def capture(
@@ -212,13 +214,13 @@ class Captures:
         if earlier := await self._resent(job):
             return earlier
         queued = await self._queued(job)
-        if self._quota.available((caller,)) < _size(job):
+        if self._quota.available((caller,)) < _size(job, queued):
             raise Busy("epcis.jobs_full", "you have too many unfinished capture jobs")
-        self._quota.take((caller,), _size(job))
+        self._quota.take((caller,), _size(job, queued))
         try:
             await self._chain.in_thread(lambda: self._storage.add(job))
         except BaseException:
-            self._quota.give_back((caller,), _size(job))
+            self._quota.give_back((caller,), _size(job, queued))
             raise
         self.untried[job.id] = queued
         self._queue.put_nowait(job)
@@ -303,7 +305,7 @@ class Captures:
             self._schedule(*progress.waiting)
             progress.job = replace(progress.job, to_do=())
             await self._save(progress)
-            self._quota.give_back((job.caller,), _size(job))
+            self._quota.give_back((job.caller,), _size(job, queued))
 
     async def _batch(self, progress: Progress, events: Sequence[PlannedEvent]) -> Batch:
         number, serial_key = next(self._numbers), cache(self._ledger.serial_key)
@@ -675,8 +677,9 @@ def _no_room(event: PlannedEvent | None, *, recorded: bool) -> CaptureFailed:
     return failure
 
 
-def _size(job: Job) -> int:
-    return max(job.size, JOB_BYTES_MIN)
+def _size(job: Job, queued: Queued) -> int:
+    size = max(job.size + _NAME_BYTES * len(queued.pending.events), JOB_BYTES_MIN)
+    return min(size, RUNNING_BYTES_MAX // 2)  # Any valid document must fit into an empty queue.
 
 
 def _error_of(failure: CaptureFailed, events: Sequence[PlannedEvent]) -> JobError:

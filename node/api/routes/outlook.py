@@ -25,6 +25,8 @@ from ledger.supply.timeline import Timeline
 WORK_MAX: Final = 200_000
 """How many pending events one scan may consider. Looking up an item counts as `_ITEM_WORK`."""
 _ITEM_WORK: Final = 50
+_REPEAT_WORK: Final = 4
+"""The work of looking at an item again, as each of a logger's reports requires."""
 _GROUPS_PER_WORK: Final = 16
 _UNUSABLE: Final = (
     "your site has used, shipped or held the goods, or measured them out of range, "
@@ -51,6 +53,7 @@ class Outlook:
         self._meter = Meter(WORK_MAX, _give_up)
         self._timeline = Timeline(self._state)
         self._found: dict[str, list[PendingEvent]] = {}
+        self._custodies: dict[str, Custody | None] = {}
 
     def findings(self, name: str) -> list[Finding]:
         """Returns the reason, if any, not to dispense a known item or lot."""
@@ -80,8 +83,10 @@ class Outlook:
         return list({it.identity: it for it in found}.values())
 
     def _custody(self, item: str) -> Custody | None:
-        self._meter.spend(_ITEM_WORK)
-        return custody_of(self._state, item)
+        self._meter.spend(_REPEAT_WORK if item in self._custodies else _ITEM_WORK)
+        if item not in self._custodies:
+            self._custodies[item] = custody_of(self._state, item)
+        return self._custodies[item]
 
     def _lots(self, found: Custody) -> tuple[str, ...]:
         lots = classes_in(self._state, found.item, found.entry)
@@ -131,7 +136,7 @@ class Outlook:
                 times = {event.at_ms} if event.holds else set()
                 for each in (it for it in event.readings if exceeds(it, limits)):
                     times |= {each.from_ms, *(t for t in packed if each.from_ms < t < each.to_ms)}
-                self._meter.spend(_ITEM_WORK * len(times))
+                self._meter.spend(_REPEAT_WORK * len(times))
                 if any(name in self._timeline.locate(item, it)[1] for it in times):
                     return True
         return False

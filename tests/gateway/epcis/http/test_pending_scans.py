@@ -180,10 +180,37 @@ async def test_a_scan_anticipates_pending_events(
 async def test_too_many_reports_stop_only_the_scans_that_need_them(market: Market) -> None:
     await deliver(market)
     market.harness.b.solo.is_ready = False
-    packs = [names.link(names.pack(PRODUCT, f"X{it}")) for it in range(2_000)]
+    packs = [names.link(names.pack(PRODUCT, f"X{it}")) for it in range(4_000)]
     for step, expected in (("shipping", ""), ("damaged", "kit")):
         for number in range(2):
-            await post(market, [event(step, AT_MS - number) | {"epcList": packs}])
+            await post(market, [event(step, AT_MS - number) | {"epcList": packs[number::2]}])
         assert await refused(market) == expected
     (finding,) = (await read(market, f"verdict?code={PACKS['kit']}"))["findings"]
     assert "too many" in finding["message"]
+
+
+@pytest.mark.slow
+async def test_readings_of_a_tote_concern_only_what_was_inside_at_their_time(
+    market: Market,
+) -> None:
+    await deliver(market)
+    await market.b.captured(*story("packing tote loose,unpacking tote", MADE_MS + 5))
+    market.harness.b.solo.is_ready = False
+    for times in (range(it, it + 1_000) for it in range(AT_MS - 4_000, AT_MS, 1_000)):
+        sent = document(*(event("at20 tote", it) for it in times))
+        headers = {"GS1-Capture-Error-Behaviour": "proceed"}
+        assert (await market.b.post("/capture", sent, headers=headers)).status == 202
+    assert await refused(market) == ""
+    await post(market, [event("at0 tote", MADE_MS + 6)])
+    assert await refused(market) == "loose"
+
+
+@pytest.mark.slow
+async def test_the_items_of_a_queued_job_count_toward_its_callers_memory(market: Market) -> None:
+    market.harness.b.solo.is_ready = False
+    captures = market.harness.b.gateway.supply.captures
+    items = [f"urn:{it}" for it in range(20_000)]
+    sent = document(event("shipping", AT_MS) | {"epcList": items})
+    headers = {"GS1-Capture-Error-Behaviour": "proceed"}
+    assert (await market.b.post("/capture", sent, headers=headers)).status == 202
+    assert captures.usage().used > 150 * len(items)
