@@ -19,7 +19,7 @@ from ledger.state import Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.cards import unpacked_levels
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.hold_log import HoldLog, total
+from ledger.supply.hold_log import HoldLog, shortages, total
 from ledger.supply.holdings import loose_at, save_held
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import LATE_MS
@@ -55,7 +55,9 @@ class Renewals:
     def added_to(self, lines: list[HoldLine], since_ms: int) -> list[HoldLine]:
         """Returns `lines`, which are replayed after `since_ms`, with their renewals."""
         deferred = [it for it in self._log.unmatched() if (it.delivered_ms or 0) <= since_ms]
-        return self._renewed(lines, self._withdrawn(lines + deferred))
+        # A renewal that has left with its goods must find others, or else the replay has a gap.
+        has_left = _cuts_renewal(self._log.lines, since_ms)
+        return self._renewed(lines, self._withdrawn(lines + deferred), must_fit=not has_left)
 
     def _withdrawn(self, lines: list[HoldLine]) -> tuple[WithdrawnHolds, ...]:
         """Returns all the holds that are withdrawn if the event leaves `lines`."""
@@ -118,7 +120,7 @@ class Renewals:
             yield WithdrawnHolds(count, since_ms, until_ms, hold.delivered_ms)
 
     def _renewed(
-        self, lines: list[HoldLine], withdrawn: tuple[WithdrawnHolds, ...]
+        self, lines: list[HoldLine], withdrawn: tuple[WithdrawnHolds, ...], *, must_fit: bool = True
     ) -> list[HoldLine]:
         since_ms = self._open_ms(withdrawn)
         lines = [it for it in lines if not it.is_renewed or it.at_ms < since_ms]
@@ -127,7 +129,9 @@ class Renewals:
         if not endings:
             return lines
         self._spend(len(lines) * len(withdrawn) // _LINES_PER_WORK)
-        return list(_with_renewals(lines, self._rooms(lines), endings, withdrawn))
+        rooms = self._rooms(lines, max(it.at_ms for it in endings))
+        rooms = [(stock, room if must_fit else stock) for stock, room in rooms]
+        return list(_with_renewals(lines, rooms, endings, withdrawn))
 
     def _open_ms(self, withdrawn: tuple[WithdrawnHolds, ...]) -> int:
         """Returns the time before which the event cannot change any renewal."""
@@ -139,18 +143,20 @@ class Renewals:
                 since_ms = min(since_ms, each.since_ms)
         return max(since_ms, self._log.forgotten_ms + 1)
 
-    def _rooms(self, lines: list[HoldLine]) -> list[tuple[int, int]]:
+    def _rooms(self, lines: list[HoldLine], last_ms: int) -> list[tuple[int, int]]:
         """Returns the most that can be on hold after each line, given the stock at its time, and
-        given the stock from then on."""
+        given the stock from then on. Nothing is renewed after `last_ms`."""
         state, card = self._context.state, self._context.card(self._member, self._lot)
         self._spend(1 + len(card.lines) // _LINES_PER_WORK)
         levels = [(0, LOT_MILLIONTHS_MAX)]
-        # Otherwise, a sender could make it seem that a release had no other goods to mean.
-        if not self._has_lost_goods():
-            levels.append((card.opening.at_ms, card.opening.stock - card.opening.packed))
-            levels += unpacked_levels(card).items()
-        rooms, room, next_ms = [], loose_at(state, self._lot, self._member), None
-        for line in reversed(lines):
+        known = {card.opening.at_ms: card.opening.stock - card.opening.packed}
+        known |= unpacked_levels(card)
+        # A sender or a wrong date can make it seem that a release had no other goods to mean.
+        if not (self._has_lost_goods() or any(shortages(lines, known))):
+            levels += known.items()
+        loose = loose_at(state, self._lot, self._member)
+        rooms, room, next_ms = [], loose, None
+        for index, line in reversed(list(enumerate(lines))):
             while levels[-1][0] > line.at_ms:
                 at_ms, level = levels.pop()
                 room = room if at_ms == next_ms else min(room, level)
@@ -159,7 +165,14 @@ class Renewals:
             around = levels[-2:] if levels[-1][0] == line.at_ms else levels[-1:]
             stock = max(it for _, it in around) + min(line.change, 0)
             rooms.append((stock, min(room, stock)))
-            room = max(room if line.limit is None else min(room, line.limit), 0) - line.change
+            # What a limit cuts off has left with its goods, as a provisional hold.
+            is_cut = line.limit is not None and total(lines[index + 1 :], line.limit) <= loose
+            room = LOT_MILLIONTHS_MAX if is_cut else max(room, 0) - line.change
+            is_later = line.at_ms > max(last_ms, card.opening.at_ms)
+            if is_later and line.change < 0 and not line.is_reversal:
+                # A renewal must not grow back when the member releases it.
+                had = known[max(it for it in known if it < line.at_ms)]
+                room = min(room, max(had, known.get(line.at_ms, had)) + loose - known[max(known)])
             next_ms = line.at_ms
         return rooms[::-1]
 
@@ -175,6 +188,16 @@ class Renewals:
 
 def _has_cause_of(line: HoldLine, hold: HoldLine) -> bool:
     return line.change > 0 and line.caused_by == hold.caused_by
+
+
+def _cuts_renewal(lines: list[HoldLine], since_ms: int) -> bool:
+    """Returns True if a limit after `since_ms` takes anything off a renewed hold."""
+    held = others = 0
+    for line in lines:
+        if line.limit is not None and line.at_ms > since_ms and held > max(line.limit, others):
+            return True
+        held, others = total([line], held), others if line.is_renewed else total([line], others)
+    return False
 
 
 def _is_same_delivery(line: HoldLine, holds: WithdrawnHolds) -> bool:

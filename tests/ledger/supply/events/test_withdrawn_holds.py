@@ -6,7 +6,9 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from chain.types import DAY_MS
 from ledger.schema.goods import SupplyCapture
+from ledger.schema.quality import QuarantineLift
 from ledger.state import Overlay, decoded
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.queries.alerts import alerts
@@ -182,3 +184,49 @@ def test_false_dates_and_lagging_releases_free_no_damaged_goods(
     for event in rng.sample(lagging, len(lagging)):
         chain.capture("pharmacy", event)
         assert held(chain) >= 2 or not usable(chain, "pharmacy")
+
+
+@pytest.mark.parametrize("days", [0, 4])
+@pytest.mark.parametrize(
+    ("leaving", "after", "back"),
+    [
+        ("P stock_taking 1", 7, "P stock_taking 6"),
+        ("P dispensing 6", 7, "P receiving 6 returned ward"),
+        ("P shipping 6 W", 1, "P void_shipping 6 W"),
+        ("P shipping 6 W", 1, "W receiving 6"),
+        ("P packing case 4", 3, "P unpacking case"),
+        ("P dispensing 4", 3, "P receiving 4 returned ward"),
+    ],
+)
+def test_a_renewed_hold_outlasts_a_shortage(
+    chain: SupplyHarness, leaving: str, after: int, back: str, days: int
+) -> None:
+    """A count misses the damaged bags, or an event takes them in spite of their hold."""
+    lines = f"{START}, {WITHDRAWALS['return']}, {ENDINGS[0]}, {back}".split(", ")
+    lines.insert(after + 1, leaving)
+    *story, (who, last) = begin(chain, ", ".join(lines))
+    taking, withdrawal = story.pop(after + 1), story.pop(4)
+    taking = taking[0], replace(taking[1], despite_hold=leaving == "P dispensing 6")
+    assert all(chain.capture(*each).ok for each in [*story, withdrawal, taking])
+    chain.pass_time(days * DAY_MS)
+    assert chain.capture(who, replace(last, event_time_ms=chain.timestamp_ms)).ok
+    assert usable(chain, who) == 4
+
+
+@pytest.mark.parametrize("lifts", [False, True])
+def test_ending_a_renewed_hold_makes_no_room_for_more(chain: SupplyHarness, lifts: bool) -> None:
+    start = f"{START.replace('4', '6')}, P packing case 1, {WITHDRAWALS['refusal']}, {ENDINGS[0]}"
+    *story, end, count, (who, release), (_, sighting) = begin(
+        chain, f"{start}, P stock_taking 2, P inspecting 1 conformant, P storing 1"
+    )
+    packing = story.pop(3)
+    assert all(chain.capture(*each).ok for each in story)
+    assert chain.declare(*story[-1]).ok
+    assert all(chain.capture(*each).ok for each in (count, packing, end))
+    assert held(chain)
+    if lifts:
+        assert chain.submit("pharmacy-admin", QuarantineLift(lot(), who)).ok
+    else:
+        assert chain.capture(who, replace(release, event_time_ms=chain.timestamp_ms)).ok
+    assert chain.capture(who, replace(sighting, event_time_ms=chain.timestamp_ms)).ok
+    assert held(chain) == 0
