@@ -163,7 +163,8 @@ class Renewals:
             room = room if line.at_ms == next_ms else min(room, levels[-1][1])
             # The goods that a line releases or takes away are not the ones that stay on hold.
             around = levels[-2:] if levels[-1][0] == line.at_ms else levels[-1:]
-            stock = max(it for _, it in around) + min(line.change, 0)
+            # The goods of a reversed event are no longer on the card.
+            stock = max(it for _, it in around) + (0 if line.is_reversal else min(line.change, 0))
             rooms.append((stock, min(room, stock)))
             # What a limit cuts off has left with its goods, as a provisional hold.
             is_cut = line.limit is not None and total(lines[index + 1 :], line.limit) <= loose
@@ -214,7 +215,9 @@ def _may_be_same(line: HoldLine, holds: WithdrawnHolds) -> bool:
 
 
 def _may_mean(line: HoldLine, holds: WithdrawnHolds) -> bool:
-    return not line.is_reversal and holds.since_ms <= line.at_ms <= holds.until_ms
+    # The reversal of a refusal is the withdrawal itself, but that of a receipt can precede one.
+    is_withdrawal = line.is_reversal and holds.delivered_ms is None
+    return not is_withdrawal and holds.since_ms <= line.at_ms <= holds.until_ms
 
 
 def _with_renewals(

@@ -140,6 +140,19 @@ def test_a_later_return_takes_the_renewed_hold(
     assert (usable(chain, "pharmacy"), usable(chain, "wholesaler")) == (4, 0)
 
 
+@pytest.mark.parametrize("is_reversed_first", [True, False])
+@pytest.mark.parametrize("damaged", [1, 2, 4])
+@pytest.mark.parametrize("kind", ["return", "shipping"])
+def test_a_reversed_receipt_of_withdrawn_goods_ends_no_other_hold(
+    chain: SupplyHarness, kind: str, damaged: int, is_reversed_first: bool
+) -> None:
+    story = begin(chain, f"{START.replace('2', str(damaged))}, {WITHDRAWALS[kind]}")
+    late = [(chain.declare, story[-1]), (chain.capture, story.pop(4))]
+    assert all(chain.capture(*each).ok for each in story)
+    assert all(send(*it).ok for send, it in late[:: 1 if is_reversed_first else -1])
+    assert held(chain) == damaged
+
+
 def test_a_replay_keeps_a_renewed_hold_whose_receipt_is_missing(chain: SupplyHarness) -> None:
     story = begin(chain, f"{START}, {WITHDRAWALS['return']}, {ENDINGS[0]}")
     assert all(chain.capture(*story[it]).ok for it in (0, 3, 5, 6, 4, 2, 7, 1))
