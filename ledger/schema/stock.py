@@ -171,24 +171,35 @@ class HoldLine(Record, frozen=True):
     is_reversal: bool = False
 
 
+class ShownHold(Record, frozen=True):
+    """A release that is dated before `shown_ms` happened before the ledger had the hold that a
+    delivery brought at `delivered_ms`."""
+
+    delivered_ms: Milliseconds
+    shown_ms: Milliseconds
+
+
 class WithdrawnHolds(Record, frozen=True):
     """Holds on `count` millionths that a member did not place, and that ended without its release.
     The member can have known of them from `since_ms` to `until_ms`. `delivered_ms` is the time of
-    the delivery that brought them."""
+    the delivery that brought them, and `shown_ms` is as in `ShownHold`."""
 
     count: Unsigned
     since_ms: Milliseconds
     until_ms: Milliseconds
     delivered_ms: Milliseconds | None = None
+    shown_ms: Milliseconds = 0
 
 
 class HoldLogEntry(Record, frozen=True):
     """Changes in an amount on hold, oldest first. A total may have replaced the lines up to
-    `forgotten_ms`. A release may be meant for the `withdrawn` holds."""
+    `forgotten_ms`. A release may be meant for the `withdrawn` holds. `shown` has an entry for each
+    delivery with a hold among the lines or the unmatched reports."""
 
     lines: Annotated[tuple[HoldLine, ...], Meta(max_length=HOLD_LINES_MAX)]
     forgotten_ms: Milliseconds = 0
     withdrawn: Annotated[tuple[WithdrawnHolds, ...], Meta(max_length=WITHDRAWN_MAX)] = ()
+    shown: Annotated[tuple[ShownHold, ...], Meta(max_length=2 * HOLD_LINES_MAX)] = ()
 
 
 class Balance(Record, frozen=True):

@@ -15,8 +15,7 @@ from ledger.schema.stock import DEPARTURE, LOT_REPORT, DepartureEntry, LotReport
 from ledger.state import EntryScanner, Overlay
 from ledger.supply.custody import lot_of
 from ledger.supply.naming import is_product, wider_class
-from ledger.supply.quality.reports import CLOCK_ERROR_MS
-from ledger.supply.timeline import LATE_MS, time_of
+from ledger.supply.timeline import CLOCK_ERROR_MS, LATE_MS, time_of
 
 
 def note_departure(state: Overlay, sender: str, entry: DepartureEntry) -> None:

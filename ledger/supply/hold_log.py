@@ -10,11 +10,9 @@ hold. That ends when late events show that the member had other goods for the ho
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from itertools import takewhile
-from typing import Final
 
 from msgspec.structs import replace
 
-from chain.types import DAY_MS
 from ledger.schema.goods import EVENT
 from ledger.schema.stock import (
     HOLD_LINES_MAX,
@@ -22,13 +20,12 @@ from ledger.schema.stock import (
     UNMATCHED,
     HoldLine,
     HoldLogEntry,
+    ShownHold,
     WithdrawnHolds,
 )
 from ledger.state import Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
-
-_TIME_ZONE_ERROR_MS: Final = DAY_MS
-"""How much too early a release may be dated, for example because its time zone is wrong."""
+from ledger.supply.timeline import CLOCK_ERROR_MS
 
 
 class HoldLog:
@@ -38,7 +35,7 @@ class HoldLog:
         self._key = state, lot, location
         entry = HOLD_LOG.get(*self._key) or HoldLogEntry(())
         self.lines, self.forgotten_ms = list(entry.lines), entry.forgotten_ms
-        self.withdrawn = entry.withdrawn
+        self.withdrawn, self.shown = entry.withdrawn, entry.shown
 
     @property
     def last_ms(self) -> int:
@@ -113,18 +110,29 @@ class HoldLog:
         the cause of a hold cannot have been meant for that hold."""
         for cause in dict.fromkeys(it.caused_by for it in self.lines[::-1] if it.change):
             if cause is not None:
-                found = self.provisional(self._shown_ms(cause))
+                found = self.provisional(self.shown_ms(HoldLine(0, 0, caused_by=cause)))
                 yield from (it for it in found if it[0].caused_by == cause)
 
     def releases_of(self, hold: HoldLine) -> list[HoldLine]:
         """Returns the releases and write-offs that can mean a provisional hold."""
-        since_ms = max(hold.at_ms, self._shown_ms(hold.caused_by))
+        since_ms = max(hold.at_ms, self.shown_ms(hold))
         return [it for it in self.lines if _is_release(it) and it.at_ms >= since_ms]
 
-    def _shown_ms(self, cause: int | None) -> int:
-        """Returns the earliest date of a release that can be meant for a hold with `cause`."""
-        event = None if cause is None else EVENT.get(self._key[0], cause)
-        return event.recorded_ms - _TIME_ZONE_ERROR_MS if event else 0
+    def shown_ms(self, hold: HoldLine) -> int:
+        """Returns the earliest date of a release that can be meant for a provisional or delivered
+        `hold`. A member knows of such a hold only once the ledger has it."""
+        if hold.caused_by is None:
+            return next(
+                (it.shown_ms for it in self.shown if it.delivered_ms == hold.delivered_ms), 0
+            )
+        event = EVENT.get(self._key[0], hold.caused_by)
+        return event.recorded_ms - CLOCK_ERROR_MS if event else 0
+
+    def shown_from(self, now_ms: int) -> int:
+        """Like `shown_ms`, for a hold that the ledger places at `now_ms`. The releases that the log
+        already has cannot be meant for it, however recent they are."""
+        known = (it.at_ms + 1 for it in self.lines if it.change < 0 and not it.is_reversal)
+        return max([0, now_ms - CLOCK_ERROR_MS, *known])
 
     def reports_after(self, at_ms: int, arrivals: Collection[int] = ()) -> list[HoldLine]:
         """Returns the holds that the custodian's own events placed after `at_ms`, latest first.
@@ -323,9 +331,14 @@ class HoldLog:
         """Adds the member's own report, release or write-off as of its time."""
         self._save(_merged(self.lines, [line]))
 
-    def renew(self, lines: list[HoldLine], withdrawn: tuple[WithdrawnHolds, ...]) -> None:
+    def renew(
+        self,
+        lines: list[HoldLine],
+        withdrawn: tuple[WithdrawnHolds, ...],
+        shown: tuple[ShownHold, ...],
+    ) -> None:
         """Saves `lines`, which have the renewals for `withdrawn` holds."""
-        self.withdrawn = withdrawn
+        self.withdrawn, self.shown = withdrawn, shown
         self._save(lines)
 
     def inherit(self, line: HoldLine) -> int:
@@ -435,9 +448,8 @@ class HoldLog:
             lines = [HoldLine(old[-1].at_ms, total(old)), *lines[len(old) :]]
             self.forgotten_ms = max(self.forgotten_ms, old[-1].at_ms)
         self.lines = lines
-        HOLD_LOG.put(
-            *self._key, entry=HoldLogEntry(tuple(lines), self.forgotten_ms, self.withdrawn)
-        )
+        entry = HoldLogEntry(tuple(lines), self.forgotten_ms, self.withdrawn, self.shown)
+        HOLD_LOG.put(*self._key, entry=entry)
 
 
 def shortages(lines: list[HoldLine], levels: dict[int, int]) -> Iterator[int]:

@@ -6,7 +6,7 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from chain.errors import Rejected
-from chain.types import DAY_MS
+from chain.types import DAY_MS, MINUTE_MS
 from ledger.schema.goods import (
     CONTAINER,
     EMPTIED,
@@ -36,6 +36,8 @@ from ledger.supply.quality.conditions import is_unsellable
 
 LATE_MS: Final = 3 * DAY_MS
 """For how long after an event was recorded an earlier one can still be put before it."""
+CLOCK_ERROR_MS: Final = 10 * MINUTE_MS
+"""By how much the clocks of a member's systems are expected to differ."""
 LOOK_BACK_MAX: Final = 64
 """How many of an item's latest events are put in order."""
 _LONG_LOOK_BACK: Final = 4_096

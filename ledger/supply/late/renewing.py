@@ -14,11 +14,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from ledger.schema.goods import EVENT
-from ledger.schema.stock import CORRECTED, WITHDRAWN_MAX, HoldLine, WithdrawnHolds
+from ledger.schema.stock import CORRECTED, WITHDRAWN_MAX, HoldLine, ShownHold, WithdrawnHolds
 from ledger.state import Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.cards import unpacked_levels
-from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.hold_log import HoldLog, shortages, total
 from ledger.supply.holdings import loose_at, save_held
 from ledger.supply.tallies import Tally
@@ -36,17 +36,35 @@ class Renewals:
         self._lot = lot
         self._old = HoldLog(before, lot, member)
         self._log = HoldLog(context.state, lot, member)
+        self._imposed_before = self._imposed([*self._old.lines, *self._old.unmatched()])
 
     def save(self) -> bool:
         """Notes what the event has withdrawn so far, and corrects the renewals. Returns True if
         that changes the log."""
-        log = self._log
-        withdrawn = self._withdrawn([*log.lines, *log.unmatched()])
-        lines = self._renewed(log.lines, withdrawn)
-        if is_changed := (lines, withdrawn) != (log.lines, log.withdrawn):
-            log.renew(lines, withdrawn)
-            save_held(self._context.state, self._lot, self._member, log)
+        log, context = self._log, self._context
+        placed = [*log.lines, *log.unmatched()]
+        withdrawn, imposed = self._withdrawn(placed), self._imposed(placed)
+        lines, shown = self._renewed(log.lines, withdrawn), self._shown(imposed)
+        # A slow clock can date the release of a hold before that hold, so that it ends another.
+        may_mislead = self._member != context.organization or log.reports_after(-1)
+        if may_mislead and any(it.caused_by for it in self._imposed_before - imposed):
+            alert_corrected(context, self._member, self._lot, is_loss=False)
+        if is_changed := (lines, withdrawn, shown) != (log.lines, log.withdrawn, log.shown):
+            log.renew(lines, withdrawn, shown)
+            save_held(context.state, self._lot, self._member, log)
         return is_changed
+
+    def _shown(self, imposed: Counter[HoldLine]) -> tuple[ShownHold, ...]:
+        """Returns when the member can first have acted on each of the delivered holds."""
+        old, found = self._imposed_before, dict[int, int]()
+        # The holds that the event has ended may be the same as its new ones.
+        moved = map(self._old.shown_ms, old - imposed)
+        new_ms = min([self._log.shown_from(self._context.now_ms), *moved])
+        for hold in +imposed:
+            if (at_ms := hold.delivered_ms) is not None:
+                known_ms = self._old.shown_ms(hold) if old[hold] else new_ms
+                found[at_ms] = min(found.get(at_ms, new_ms), known_ms)
+        return tuple(ShownHold(*it) for it in sorted(found.items()))
 
     def _spend(self, work: int) -> None:
         assert self._context.state.meter is not None, "only events renew holds"
@@ -61,7 +79,7 @@ class Renewals:
 
     def _withdrawn(self, lines: list[HoldLine]) -> tuple[WithdrawnHolds, ...]:
         """Returns all the holds that are withdrawn if the event leaves `lines`."""
-        old, new = self._imposed([*self._old.lines, *self._old.unmatched()]), self._imposed(lines)
+        old, new = self._imposed_before, self._imposed(lines)
         lost, gained, found = old - new, new - old, list(self._old.withdrawn)
         self._spend(1 + len(lost))
         for source, target in product(sorted(lost, key=lambda it: bool(it.caused_by)), gained):
@@ -117,7 +135,8 @@ class Renewals:
                     yield WithdrawnHolds(meant, release.at_ms, release.at_ms)
                     count -= meant
         if count:
-            yield WithdrawnHolds(count, since_ms, until_ms, hold.delivered_ms)
+            shown_ms = 0 if hold.delivered_ms is None else self._old.shown_ms(hold)
+            yield WithdrawnHolds(count, since_ms, until_ms, hold.delivered_ms, shown_ms)
 
     def _renewed(
         self, lines: list[HoldLine], withdrawn: tuple[WithdrawnHolds, ...], *, must_fit: bool = True
@@ -217,7 +236,9 @@ def _may_be_same(line: HoldLine, holds: WithdrawnHolds) -> bool:
 def _may_mean(line: HoldLine, holds: WithdrawnHolds) -> bool:
     # The reversal of a refusal is the withdrawal itself, but that of a receipt can precede one.
     is_withdrawal = line.is_reversal and holds.delivered_ms is None
-    return not is_withdrawal and holds.since_ms <= line.at_ms <= holds.until_ms
+    # A reversal has the date of its wrong event, which does not tell when the member made it.
+    is_unseen = line.at_ms < holds.shown_ms and not line.is_reversal
+    return not (is_withdrawal or is_unseen) and holds.since_ms <= line.at_ms <= holds.until_ms
 
 
 def _with_renewals(

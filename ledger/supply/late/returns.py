@@ -122,8 +122,8 @@ class _Returns:
             self._pass_on(sender, line, count, is_open=rounds[sender, index] <= _ROUNDS_MAX)
 
     def _renew(self, member: str) -> None:
-        had_holds = HOLD_LOG.get(self._before, self._lot, member) is not None
-        if had_holds and Renewals(self._context, self._before, member, self._lot).save():
+        has_holds = HOLD_LOG.get(self._context.state, self._lot, member) is not None
+        if has_holds and Renewals(self._context, self._before, member, self._lot).save():
             self._senders[member] = None
 
     def _pass_on(self, sender: str, line: HoldLine, count: int, *, is_open: bool) -> None:

@@ -43,9 +43,9 @@ from ledger.supply.hold_log import HoldLog
 from ledger.supply.naming import is_class, wider_class
 from ledger.supply.quality.classes import recalls_on
 from ledger.supply.quality.quarantines import BITS
-from ledger.supply.quality.reports import CLOCK_ERROR_MS, Reports
+from ledger.supply.quality.reports import Reports
 from ledger.supply.quality.roles import manufacturer_of_item
-from ledger.supply.timeline import LATE_MS, Timeline, time_of
+from ledger.supply.timeline import CLOCK_ERROR_MS, LATE_MS, Timeline, time_of
 
 _QUARANTINED_MAX: Final = 4
 """How many quarantined items and lots one event can pass. Each of them costs a scan."""

@@ -15,7 +15,6 @@ from operator import attrgetter
 from typing import Final, NamedTuple
 
 from chain.errors import Rejected
-from chain.types import MINUTE_MS
 from ledger.authority import organization_of
 from ledger.schema.goods import NEVER, REMARK, EventEntry
 from ledger.schema.quality import LIFTS, LIFTS_MAX
@@ -25,6 +24,7 @@ from ledger.supply.events.steps import IN_STOCK, rule_of
 from ledger.supply.quality.conditions import is_release
 from ledger.supply.quality.roles import OBSERVER_ROLES
 from ledger.supply.timeline import (
+    CLOCK_ERROR_MS,
     HANDED_OVER,
     LATE_MS,
     READS_MAX,
@@ -36,8 +36,6 @@ from ledger.supply.timeline import (
     time_of,
 )
 
-CLOCK_ERROR_MS: Final = 10 * MINUTE_MS
-"""By how much the clocks of a member's systems are expected to differ."""
 _STEPS_PER_READ: Final = 8
 _LEVELS_MAX: Final = 2 * NESTED_LEVELS_MAX
 _TIME: Final = attrgetter("at_ms")

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from chain.block import OK
-from chain.types import DAY_MS
+from chain.types import DAY_MS, MINUTE_MS
 from ledger.schema.goods import (
     DISPENSING,
     EVENT,
@@ -1089,11 +1089,11 @@ def test_a_return_takes_the_hold_of_a_simultaneous_report(
 @pytest.mark.parametrize(
     ("lies", "own", "left"),
     [
-        ("H holding 2, H inspecting 2 conformant, " * 4, ", P holding 1, P destroying 1", 8),
+        ("H holding 2, H inspecting 2 conformant, " * 4, ", P holding 1, P destroying 1", 9),
         (
             "H holding 2, H inspecting 2 conformant, " * 4,
             ", P holding 1, P shipping 1 returned W",
-            8,
+            9,
         ),
         (
             "H holding 1, " + "H holding 0, " * HOLD_LINES_MAX + "H inspecting 2 conformant, ",
@@ -1581,13 +1581,14 @@ MANY_HOLDS = (
 )
 
 
+@pytest.mark.parametrize("late_ms", [0, 15 * MINUTE_MS], ids=["at once", "backlog"])
 @pytest.mark.parametrize("seed", range(campaign.examples(len(MANY_HOLDS))))
-def test_a_shuffled_history_with_many_holds(chain: SupplyHarness, seed: int) -> None:
+def test_a_shuffled_history_with_many_holds(chain: SupplyHarness, seed: int, late_ms: int) -> None:
     """With more examples, some fail. That measures the limits in docs/late-event-limits.md."""
     random = Random(seed)
     lines, real = history(random, MANY_HOLDS[seed % len(MANY_HOLDS)], 14)
     order = random.sample(range(len(lines)), len(lines))
-    assert not faults(chain, lines, order, real, waits_end=True, late_ms=0), (lines, order)
+    assert not faults(chain, lines, order, real, waits_end=True, late_ms=late_ms), (lines, order)
 
 
 @pytest.mark.parametrize(
@@ -1714,21 +1715,23 @@ def test_a_receivers_voiding_holds_all_of_its_shipments(chain: SupplyHarness) ->
     assert usable(chain, "hospital") == 5
 
 
-@pytest.mark.parametrize("slow_ms", [0, 60_000, DAY_MS // 2])
+@pytest.mark.parametrize(("slow_ms", "is_renewed"), [(0, 1), (9 * MINUTE_MS, 1), (DAY_MS // 2, 0)])
 def test_a_guessed_hold_has_an_alert_until_it_is_released(
-    chain: SupplyHarness, slow_ms: int
+    chain: SupplyHarness, slow_ms: int, is_renewed: int
 ) -> None:
-    """The first release is meant for the guess, although a slow clock dates it before that."""
+    """The first release is meant for the guess, although a slow clock dates it before that. A very
+    slow clock cannot be told from a backlog, so its member is only asked to check its goods."""
     story = begin(
         chain,
         "H packing case 10, H unpacking case 6, H inspecting 2 damaged, H shipping 4 P, "
         "P receiving 4, P inspecting 3 damaged" + ", P inspecting 3 conformant" * 2,
     )
     chain.pass_time(slow_ms)
-    for order, expected in (("0234561", (3, ["quarantine"])), ("7", (4, []))):
+    for order, is_held in (("0234561", is_renewed), ("7", False)):
         assert all(chain.capture(*story[int(at)]).ok for at in order)
-        found = alerts(chain.state, "pharmacy", chain.timestamp_ms, 99).alerts
-        assert (usable(chain, "pharmacy"), [it.kind for it in found]) == expected
+        found = [it.kind for it in alerts(chain.state, "pharmacy", chain.timestamp_ms, 99).alerts]
+        assert usable(chain, "pharmacy") == 4 - is_held
+        assert found == ["quarantine"] * is_held + ["shipment.corrected"]
 
 
 @pytest.mark.parametrize(

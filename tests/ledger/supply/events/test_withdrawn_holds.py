@@ -6,7 +6,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from chain.types import DAY_MS
+from chain.types import DAY_MS, MINUTE_MS
 from ledger.schema.goods import SupplyCapture
 from ledger.schema.quality import QuarantineLift
 from ledger.state import Overlay, decoded
@@ -59,6 +59,55 @@ def test_a_release_of_withdrawn_goods_ends_no_other_hold(
     assert "shipment.corrected" in {it.kind for it in found}
     assert chain.capture(who, replace(release, event_time_ms=chain.timestamp_ms + 1)).ok
     assert held(chain) == 0
+
+
+@pytest.mark.parametrize("place", range(4))
+@pytest.mark.parametrize("ending", ENDINGS)
+@pytest.mark.parametrize("kind", ["return", "shipping"])
+def test_a_backlog_ends_its_own_holds_in_any_order(
+    chain: SupplyHarness, kind: str, ending: str, place: int
+) -> None:
+    """The pharmacy acted well before the ledger had the hospital's hold, so it meant its own."""
+    story = begin(chain, f"{START.replace('4', '6')}, {WITHDRAWALS[kind]}, {ending}")
+    withdrawal = story.pop(4)
+    story.insert(len(story) - place, withdrawal)
+    chain.pass_time(11 * MINUTE_MS)
+    assert all(chain.capture(*each).ok for each in story)
+    assert held(chain) == 0
+
+
+@pytest.mark.parametrize("kind", ["return", "shipping"])
+def test_an_earlier_delivery_does_not_date_a_new_hold(chain: SupplyHarness, kind: str) -> None:
+    earlier = "H shipping 4 damaged P, P receiving 4, P inspecting 2 conformant"
+    story = begin(chain, f"{earlier}, {WITHDRAWALS[kind]}, {ENDINGS[0]}")
+    assert all(chain.capture(*each).ok for each in story[:3])
+    chain.pass_time(11 * MINUTE_MS)
+    assert all(chain.capture(*story[it]).ok for it in (3, 5, 6, 7, 4))
+    assert held(chain) == 0
+
+
+@pytest.mark.parametrize("ending", ENDINGS)
+@pytest.mark.parametrize("kind", ["return", "shipping"])
+def test_a_release_cannot_mean_a_hold_that_arrives_after_it(
+    chain: SupplyHarness, kind: str, ending: str
+) -> None:
+    story = begin(chain, f"{START.replace('4', '6')}, {WITHDRAWALS[kind]}, {ending}")
+    assert all(chain.capture(*story[it]).ok for it in (0, 1, 2, 7, 3, 5, 6, 4))
+    assert held(chain) == 0
+
+
+@pytest.mark.parametrize("slow_ms", [9 * MINUTE_MS, DAY_MS // 2])
+@pytest.mark.parametrize("ending", ENDINGS)
+@pytest.mark.parametrize("kind", ["return", "shipping"])
+def test_a_slow_clock_ends_no_other_hold_unnoticed(
+    chain: SupplyHarness, kind: str, ending: str, slow_ms: int
+) -> None:
+    story = begin(chain, f"{START.replace('4', '6')}, {WITHDRAWALS[kind]}, {ending}")
+    chain.pass_time(slow_ms)
+    assert all(chain.capture(*story[it]).ok for it in (0, 1, 2, 3, 5, 6, 7, 4))
+    found = alerts(chain.state, "pharmacy", chain.timestamp_ms, 99).alerts
+    assert "shipment.corrected" in {it.kind for it in found}
+    assert held(chain) == (2 if slow_ms < 10 * MINUTE_MS else 0)
 
 
 @pytest.mark.parametrize("order", list(permutations(range(3))))
