@@ -191,11 +191,11 @@ def hold_return(
     return _Deliveries(context, sent.returned_to, lot).hold_return(sender, sent, count)
 
 
-def detach_holds(context: EventContext, member: str, lot: str, at_ms: int, count: int) -> bool:
-    """Takes up to `count` of the holds off a member's stock that deliveries have brought, first
-    those that arrived without a receipt at `at_ms`. If there are any, it returns True, and the
-    caller must call `hold_routes_again` once it has put the goods of `at_ms` back on their way."""
-    return _Deliveries(context, member, lot).detach_holds(at_ms, count)
+def detach_holds(context: EventContext, member: str, lot: str) -> bool:
+    """Takes the holds that deliveries have brought off a member's stock. If there are any, it
+    returns True, and the caller must call `hold_routes_again` once it has put goods back on their
+    way. Taking fewer could free no goods, because a limit or a return may have ended those."""
+    return _Deliveries(context, member, lot).detach_holds()
 
 
 def hold_routes_again(context: EventContext, receiver: str, lot: str) -> None:
@@ -288,14 +288,9 @@ class _Deliveries:
         self._save()
         return lost
 
-    def detach_holds(self, at_ms: int, count: int) -> bool:
-        shares = dict[int, int]()
+    def detach_holds(self) -> bool:
         own = takers_of(self._lines, self._receiver)[self._member]
-        # The ledger redates its guesses, and a guess can push a hold onto a receipt.
-        for index, line in sorted(self._nearest(at_ms), key=lambda it: it[1].kind != "implied"):
-            if index in own and (part := min(count, line.held)):
-                shares[index], count = line.held - part, count - part
-        if shares:
+        if shares := {it: 0 for it in own if self._lines[it].held}:
             self._hold_stock(self._member, shares, 0, reviews=False)
             self._save()
         return bool(shares)

@@ -277,7 +277,7 @@ class Arrivals:
         later = underway(card, at_ms)
         if (
             self._returning
-            or context.action.disposition == RETURNED
+            or (context.action.disposition == RETURNED and not self._shipper)
             or sum(later.values()) < wanted
         ):
             return False

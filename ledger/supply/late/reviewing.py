@@ -156,7 +156,7 @@ class _Review:
         is_detached = (
             self._movable(spare) + lost < spare
             and not is_nearly_spent(context.state, context.action)
-            and detach_holds(context, *key, draw.at_ms, spare)
+            and detach_holds(context, *key)
         )
         self._put_back(draw, min(self._movable(spare) + lost, spare))
         if is_detached:
