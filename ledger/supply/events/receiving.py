@@ -629,7 +629,8 @@ def complete_receipts(context: EventContext, member: str, lot: str) -> None:
     for a ward's return, dispensed."""
     for line in filter(attrgetter("awaited"), context.card(member, lot).lines):
         left = line.awaited
-        if line.shipped_ms is None:
+        # A delivery that was assumed at the time of a ward's return gives its line a shipping too.
+        if line.shipped_ms is None or line.awaited <= min(line.dispensed, 0) - line.issued:
             complete_return(context, member, lot, line)
             continue
         for number, shipped_ms, count in _open_amounts(context, member, lot):

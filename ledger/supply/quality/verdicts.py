@@ -191,6 +191,10 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
     earlier = (it for it in lines if it.at_ms <= context.at_ms and not _had_unpacked(card, it))
     if any(it.change <= balance_at(card, it.at_ms).stock for it in earlier):
         return  # That report was about packed goods, and had already quarantined the whole stock.
+    # A container would take the quarantine of an earlier report along to its receiver for good.
+    since_ms = context.at_ms if context.action.receiver else 0
+    if any(it.at_ms <= since_ms for it in lines):
+        return
     held = log.held_at(context.at_ms, *lines)
     wanted = millionths(quantity.amount) if quantity else 0
     had = credit(state, member, lot, card, context.at_ms)
@@ -204,8 +208,7 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
     drawn = _drawn_later(context, lot)
     staying = max(-context.lack(quantity) if quantity else loose_at(state, lot, member) - drawn, 0)
     passed = context.passed_voidings(card)
-    # A container would take the quarantine of an earlier report along to its receiver for good.
-    since_ms = max(card.opening.at_ms, context.at_ms if context.action.receiver else 0)
+    since_ms = max(card.opening.at_ms, since_ms)
     reports = log.reports_after(since_ms, _deferrable(context, lot, log, wanted))
     for line in [it for it in reports if it.at_ms not in passed]:
         if log.held() - log.held_for(passed) > staying and len(lines) < HOLD_LINES_MAX:
