@@ -151,8 +151,7 @@ class _Review:
         context, past, key = self._context, self._past, (self._member, self._lot)
         lowest = past.lowest(past.own_levels, draw.at_ms, past.horizon_ms(draw.at_ms))
         spare = min(lowest, draw.count)
-        # A later count has written these goods off, so they do not come out of the held stock.
-        lost = self._free_loss() if any(draw.at_ms <= it for it in past.counts) else 0
+        lost = self._free_loss(draw)
         is_detached = (
             self._movable(spare) + lost < spare
             and not is_nearly_spent(context.state, context.action)
@@ -174,7 +173,7 @@ class _Review:
             spare = draw.count
         # A late unpacking may have left less in the container than was drawn.
         missing = fillings.missing_at(context, container, self._lot, at_ms)
-        return self._movable(spare, at_ms) + missing
+        return min(self._movable(spare, at_ms) + self._free_loss(draw), max(spare, 0)) + missing
 
     def _put_back(self, draw: Draw, count: int) -> None:
         if count > 0:
@@ -223,10 +222,11 @@ class _Review:
         lost = self._context.state, self._lot, ended(self._member, "decommissioned")
         return free_at(*lost) < loose_at(*lost)
 
-    def _free_loss(self) -> int:
-        """Returns what counts have written off, unless any of that may be on hold."""
-        card = self._past.card
-        if not card.lost or card.barred or self._is_loss_held():
+    def _free_loss(self, draw: Draw) -> int:
+        """Returns what counts have written off since a draw, unless any of that may be on hold.
+        That much of the draw can go back without coming out of the held stock."""
+        card, is_counted = self._past.card, any(draw.at_ms <= it for it in self._past.counts)
+        if not (card.lost and is_counted) or card.barred or self._is_loss_held():
             return 0
         place = ended(self._member, "decommissioned")
         return min(card.lost, loose_at(self._context.state, self._lot, place))
