@@ -3,6 +3,7 @@
 import json
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import filterfalse
 from typing import Final, NamedTuple
 
 from chain.ownership import untagged
@@ -10,7 +11,7 @@ from client.epcis.facts import UNSPECIFIED, is_adverse, ledger_name
 from client.epcis.planning import PlannedEvent
 from ledger.schema.supply_fields import Amount, Reading
 from ledger.supply.events.steps import Rule, is_count, is_on_ward, rule_of
-from ledger.supply.naming import wider_class
+from ledger.supply.naming import is_pack, wider_class
 
 _TAKING: Final = ("finish", "transform", "ship")
 
@@ -38,7 +39,7 @@ class PendingEvent(NamedTuple):
 
 
 class Pending(NamedTuple):
-    """Pending events by the items and lots that they name, and by `device_key` and `report_key`.
+    """Pending events by the items and lots that they name, and by the `_key` functions below.
     Those before the position `start` are done. It never changes, so any thread can read it."""
 
     events: Mapping[str, Sequence[PendingEvent]] = {}
@@ -54,6 +55,12 @@ def report_key(name: str) -> str:
     return f"report {wider_class(name)}"
 
 
+def unknown_key(container: str) -> str:
+    """Returns the key of the reports about a container that have had an attempt. They have held
+    nothing if the ledger does not know it, for example because its first packing waits too."""
+    return f"unknown {container}"
+
+
 def pending_of(
     events: Iterable[PlannedEvent],
     serial_key: Callable[[str], bytes | None],
@@ -64,6 +71,10 @@ def pending_of(
     key that hides a GTIN's serial numbers, if any. Blocking."""
     found = defaultdict[str, list[PendingEvent]](list)
     for position, planned in enumerate(events):
+        is_applied = is_tried and planned.is_report
+        if is_applied and (report := _described(position, planned, serial_key, is_tried=False)):
+            for container in filterfalse(is_pack, report.items):
+                found[unknown_key(container)].append(report)
         if (event := _described(position, planned, serial_key, is_tried=is_tried)) is None:
             continue
         keys = {*event.items, *event.amounts}

@@ -9,7 +9,7 @@ from typing import Final, NoReturn
 
 from chain.errors import Rejected
 from client.models.supply import Finding
-from client.supply.pending import Pending, PendingEvent, device_key, report_key
+from client.supply.pending import Pending, PendingEvent, device_key, report_key, unknown_key
 from ledger.schema.goods import CONTAINER, NEVER
 from ledger.state import Meter, Overlay, StateReader, decoded
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
@@ -119,7 +119,8 @@ class Outlook:
         """Returns the events that name `item`, and the readings of its devices."""
         container = CONTAINER.get(self._state, item)
         logs = self._events(*map(device_key, container.devices)) if container else []
-        return self._events(item) + [
+        unapplied = [] if self._custody(item) else self._events(unknown_key(item))
+        return [*self._events(item), *unapplied] + [
             it._replace(takes=False, holds=False, into=None) for it in logs
         ]
 

@@ -119,6 +119,8 @@ async def tried(market: Market) -> None:
         ("", "dispensing one", "one"),
         ("", "packing case loose 10,packing tote case,shipping tote", "loose bags"),
         ("", "packing case loose 10", ""),
+        ("", "packing case loose 10,damaged case", "loose bags"),
+        ("", "packing case loose 10,packing tote case,at0 tote", "loose bags"),
         ("", "packing kit loose,damaged loose", "kit loose"),
         ("damaged loose", "packing kit loose", "kit loose"),
         ("damaged kit", "packing kit loose", "kit one two loose"),
