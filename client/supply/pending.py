@@ -3,6 +3,7 @@
 import json
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from itertools import filterfalse
 from typing import Final, NamedTuple
 
@@ -19,8 +20,8 @@ _TAKING: Final = ("finish", "transform", "ship")
 class PendingEvent(NamedTuple):
     """The event at `position` in its job. Its copies in other jobs have the same `identity`.
 
-    It `takes` its goods out of the stock, `holds` them, packs them `into` a container, or `counts`
-    them. An amount of None is a count of nothing.
+    It `takes` its goods out of the stock, `holds` them, packs them `into` a container, `counts`
+    them, or `refuses` their delivery. An amount of None is a count of nothing.
     """
 
     identity: tuple[int, tuple[bytes, ...]]
@@ -36,6 +37,7 @@ class PendingEvent(NamedTuple):
     holds: bool
     into: str | None
     counts: bool
+    refuses: bool
 
 
 class Pending(NamedTuple):
@@ -64,18 +66,21 @@ def unknown_key(container: str) -> str:
 def pending_of(
     events: Iterable[PlannedEvent],
     serial_key: Callable[[str], bytes | None],
+    is_own: Callable[[str], bool],
     *,
     is_tried: bool,
 ) -> Pending:
     """Indexes `events`. `is_tried` says that they have had an attempt. `serial_key` returns the
-    key that hides a GTIN's serial numbers, if any. Blocking."""
+    key that hides a GTIN's serial numbers, if any. `is_own` says whether a GLN is the member's.
+    Blocking."""
+    described = partial(_described, serial_key=serial_key, is_own=is_own)
     found = defaultdict[str, list[PendingEvent]](list)
     for position, planned in enumerate(events):
         is_applied = is_tried and planned.is_report
-        if is_applied and (report := _described(position, planned, serial_key, is_tried=False)):
+        if is_applied and (report := described(position, planned, is_tried=False)):
             for container in filterfalse(is_pack, report.items):
                 found[unknown_key(container)].append(report)
-        if (event := _described(position, planned, serial_key, is_tried=is_tried)) is None:
+        if (event := described(position, planned, is_tried=is_tried)) is None:
             continue
         keys = {*event.items, *event.amounts}
         if event.items and (event.holds or event.readings):
@@ -98,6 +103,7 @@ def _described(
     position: int,
     planned: PlannedEvent,
     serial_key: Callable[[str], bytes | None],
+    is_own: Callable[[str], bool],
     *,
     is_tried: bool,
 ) -> PendingEvent | None:
@@ -111,6 +117,8 @@ def _described(
         return None
     is_dose = rule.who == "dispenser"
     takes = (rule.effect in _TAKING or (is_dose and is_tried)) and not (planned.is_intake or counts)
+    receivers = [it.id.gln for it in event.destinations]
+    refuses = rule.effect == "void" and (not receivers or any(map(is_own, filter(None, receivers))))
     named = (event.parent, *event.epcs, *event.children, *event.inputs)
     items = tuple(ledger_name(it, serial_key) for it in named if it)
     into = items[0] if event.parent and rule.effect == "pack" and not planned.is_intake else None
@@ -125,12 +133,11 @@ def _described(
     is_report = not (counts or (is_dose and takes))
     is_report &= not is_tried or (bool(amounts) and rule.effect != "observe")
     holds, readings = is_report and is_adverse(event), outline.readings if is_report else ()
-    if is_tried and not (takes or into):
+    if is_tried and not (takes or into or refuses):
         items = ()
-    if not (takes or holds or readings or into or counts):
+    if not (takes or holds or readings or into or counts or refuses):
         return None
     identity, at_ms = (hash(planned.document), planned.tags[-1:]), event.event_time_ms
     terms = outline.step, outline.disposition
-    return PendingEvent(
-        identity, position, at_ms, rule, terms, items, amounts, readings, takes, holds, into, counts
-    )
+    effects = takes, holds, into, counts, refuses
+    return PendingEvent(identity, position, at_ms, rule, terms, items, amounts, readings, *effects)

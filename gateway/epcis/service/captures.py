@@ -233,7 +233,13 @@ class Captures:
 
     async def _pending(self, events: Sequence[PlannedEvent], *, is_tried: bool = True) -> Pending:
         key = cache(self._ledger.serial_key)
-        return await self._chain.in_thread(lambda: pending_of(events, key, is_tried=is_tried))
+
+        def is_own(gln: str) -> bool:
+            return items.organization_at(self._chain.state, gln) == self._chain.member
+
+        return await self._chain.in_thread(
+            lambda: pending_of(events, key, is_own, is_tried=is_tried)
+        )
 
     async def _read(
         self, caller: bytes, raw: bytes, options: CaptureOptions

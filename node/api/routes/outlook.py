@@ -29,7 +29,7 @@ _REPEAT_WORK: Final = 4
 """The work of looking at an item again, as each of a logger's reports requires."""
 _GROUPS_PER_WORK: Final = 16
 _UNUSABLE: Final = (
-    "your site has used, shipped or held the goods, or measured them out of range, "
+    "your site has used, shipped, refused or held the goods, or measured them out of range, "
     "and that event is waiting"
 )
 _DAMAGED: Final = "your site has reported a delivery as damaged, and that event is still waiting"
@@ -107,7 +107,7 @@ class Outlook:
         names = [item]
         for name in names:
             found, events = self._custody(name), self._about(name)
-            if any(it.takes or _spoils(it, limits) for it in events):
+            if any(it.takes or it.refuses or _spoils(it, limits) for it in events):
                 return True
             around = {it.into for it in events if it.into} - {name}
             if any((it := self._custody(each)) and it.holds for each in around):
@@ -121,7 +121,7 @@ class Outlook:
         logs = self._events(*map(device_key, container.devices)) if container else []
         unapplied = [] if self._custody(item) else self._events(unknown_key(item))
         return [*self._events(item), *unapplied] + [
-            it._replace(takes=False, holds=False, into=None) for it in logs
+            it._replace(takes=False, holds=False, into=None, refuses=False) for it in logs
         ]
 
     def _was_exposed(self, item: str, limits: Limits | None) -> bool:
@@ -224,8 +224,10 @@ class Outlook:
         if counted <= 0 or (left <= 0 and ((needed and held) or self._arrives_damaged(lot))):
             return True
         overlay = Overlay(state)
-        overlay.meter, is_affected = self._meter, needed > 0
-        left += sum(free_at(state, lot, it) for it in routes_to(overlay, lot, self._member))
+        refused = sum(count for it, count in self._amounts(lot) if it.refuses)
+        overlay.meter, is_affected = self._meter, needed + refused > 0
+        routes = routes_to(overlay, lot, self._member)
+        left += max(sum(free_at(state, lot, it) for it in routes) - refused, 0)
         for place in (self._member, incoming(self._member)):
             for item, count in containers_at(overlay, lot, place):
                 if left > 0:

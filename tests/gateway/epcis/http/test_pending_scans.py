@@ -109,6 +109,23 @@ async def tried(market: Market) -> None:
     await async_until(is_done)
 
 
+async def scans(market: Market, pending: list[dict[str, Any]]) -> dict[str, str]:
+    """Returns the refused goods while the events are queued, waiting and captured."""
+    market.harness.b.solo.is_ready = False
+    sent = [events.receiving(B, [LATE], MADE_MS + 5), *pending]
+    for _ in range(2):  # An event that is sent twice counts once.
+        await post(market, sent)
+    found = {"queued": await refused(market)}
+    market.harness.b.solo.is_ready = True
+    await tried(market)
+    found["waiting"] = await refused(market)
+    await market.a.captured(events.shipping(MAKER, [LATE], B, MADE_MS + 1))
+    await market.retried()
+    assert (await read(market, "waiting"))["items"] == []
+    found["captured"] = await refused(market)
+    return found
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("captured", "pending", "expected"),
@@ -163,18 +180,39 @@ async def test_a_scan_anticipates_pending_events(
     for each in story(captured, AT_MS - 90 * MINUTE_MS):
         await post(market, [each])
         await tried(market)
-    market.harness.b.solo.is_ready = False
-    sent = [events.receiving(B, [LATE], MADE_MS + 5), *story(pending, AT_MS - 60 * MINUTE_MS)]
-    for _ in range(2):  # An event that is sent twice counts once.
-        await post(market, sent)
-    found = {"queued": await refused(market)}
-    market.harness.b.solo.is_ready = True
-    await tried(market)
-    found["waiting"] = await refused(market)
-    await market.a.captured(events.shipping(MAKER, [LATE], B, MADE_MS + 1))
-    await market.retried()
-    assert (await read(market, "waiting"))["items"] == []
-    found["captured"] = await refused(market)
+    found = await scans(market, story(pending, AT_MS - 60 * MINUTE_MS))
+    assert found == dict.fromkeys(found, expected)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("captured", "voided", "expected"),
+    [
+        ("", "loose 10", "loose bags"),
+        ("", "kit 9", "kit one"),
+        ("receiving 1", "9", ""),
+    ],
+)
+async def test_a_scan_rejects_a_delivery_whose_refusal_is_pending(
+    market: Market, captured: str, voided: str, expected: str
+) -> None:
+    harness, packs, bags = market.harness, list(PACKS.values()), GOODS["bags"]
+    product = ProductRegister(PRODUCT, None, 0, None, False, None, None)
+    await harness.submit(harness.a.staff["service"], product)
+    sent = [it for it in packs if it != PACKS["one"]]
+    await market.a.captured(
+        events.commissioning(MAKER, [*packs, LATE], "L1", "2041-06-30", MADE_MS),
+        events.making(MAKER, bags, "10", "", "2041-06-30", MADE_MS),
+        events.packing(MAKER, PACKS["kit"], [PACKS["one"]], MADE_MS + 1),
+        events.shipping(MAKER, sent, B, MADE_MS + 2),
+        events.shipping_of_amount(MAKER, bags, "10", "", B, MADE_MS + 2),
+    )
+    for each in story(captured, MADE_MS + 3):
+        await market.b.captured(each)
+    assert await refused(market) == ""
+    goods = event(f"void_shipping {voided}", MADE_MS + 6)
+    voiding = events.shipping(MAKER, [], B, MADE_MS + 6) | goods
+    found = await scans(market, [voiding])
     assert found == dict.fromkeys(found, expected)
 
 
