@@ -4,7 +4,6 @@ import json
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from itertools import filterfalse
 from typing import Final, NamedTuple
 
 from chain.ownership import untagged
@@ -12,7 +11,7 @@ from client.epcis.facts import UNSPECIFIED, is_adverse, ledger_name
 from client.epcis.planning import PlannedEvent
 from ledger.schema.supply_fields import Amount, Reading
 from ledger.supply.events.steps import Rule, is_count, is_on_ward, rule_of
-from ledger.supply.naming import is_pack, wider_class
+from ledger.supply.naming import wider_class
 
 _TAKING: Final = ("finish", "transform", "ship")
 
@@ -57,10 +56,10 @@ def report_key(name: str) -> str:
     return f"report {wider_class(name)}"
 
 
-def unknown_key(container: str) -> str:
-    """Returns the key of the reports about a container that have had an attempt. They have held
-    nothing if the ledger does not know it, for example because its first packing waits too."""
-    return f"unknown {container}"
+def tried_key(item: str) -> str:
+    """Returns the key of the reports about an item that have had an attempt. That did not reach
+    the goods that a pending packing puts into the item."""
+    return f"tried {item}"
 
 
 def pending_of(
@@ -78,8 +77,8 @@ def pending_of(
     for position, planned in enumerate(events):
         is_applied = is_tried and planned.is_report
         if is_applied and (report := described(position, planned, is_tried=False)):
-            for container in filterfalse(is_pack, report.items):
-                found[unknown_key(container)].append(report)
+            for item in report.items:
+                found[tried_key(item)].append(report)
         if (event := described(position, planned, is_tried=is_tried)) is None:
             continue
         keys = {*event.items, *event.amounts}

@@ -9,7 +9,7 @@ from typing import Final, NoReturn
 
 from chain.errors import Rejected
 from client.models.supply import Finding
-from client.supply.pending import Pending, PendingEvent, device_key, report_key, unknown_key
+from client.supply.pending import Pending, PendingEvent, device_key, report_key, tried_key
 from ledger.schema.goods import CONTAINER, NEVER
 from ledger.state import Meter, Overlay, StateReader, decoded
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
@@ -110,17 +110,26 @@ class Outlook:
             if any(it.takes or it.refuses or _spoils(it, limits) for it in events):
                 return True
             around = {it.into for it in events if it.into} - {name}
-            if any((it := self._custody(each)) and it.holds for each in around):
+            if any(self._spoils_new_contents(each, limits) for each in around):
                 return True
             names += around.union(found.containers if found else ()).difference(names)
         return False
+
+    def _spoils_new_contents(self, container: str, limits: Limits | None) -> bool:
+        """Returns whether goods that are packed into `container` will inherit a hold that it has,
+        or get one from a report that has had an attempt."""
+        found = self._custody(container)
+        reports = self._events(*map(tried_key, (container, *(found.containers if found else ()))))
+        return bool(found and found.holds) or any(_spoils(it, limits) for it in reports)
+
+    def _loses_new_contents(self, container: str, limits: Limits | None) -> bool:
+        return self._spoils_new_contents(container, limits) or self._is_lost(container, limits)
 
     def _about(self, item: str) -> list[PendingEvent]:
         """Returns the events that name `item`, and the readings of its devices."""
         container = CONTAINER.get(self._state, item)
         logs = self._events(*map(device_key, container.devices)) if container else []
-        unapplied = [] if self._custody(item) else self._events(unknown_key(item))
-        return [*self._events(item), *unapplied] + [
+        return self._events(item) + [
             it._replace(takes=False, holds=False, into=None, refuses=False) for it in logs
         ]
 
@@ -257,7 +266,7 @@ class Outlook:
             elif event.takes and event.holds and "unknown" not in event.terms:
                 # Unlike a loss, a write-off takes the goods on hold first.
                 needed, held = needed + max(count - held, 0), max(held - count, 0)
-            elif event.takes or (event.into and self._is_lost(event.into, limits)):
+            elif event.takes or (event.into and self._loses_new_contents(event.into, limits)):
                 needed += count
                 ward += count if "dispensing" in event.terms else 0
             elif _spoils(event, limits) and not _is_arrival(event):
