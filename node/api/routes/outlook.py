@@ -216,10 +216,14 @@ class Outlook:
                 yield event, LOT_MILLIONTHS_MAX
 
     def _is_lot_held(self, lot: str) -> bool:
-        """Returns whether reports exceed a lot's unpacked amount, and so may mean any of it."""
-        own = ((it, count) for it, count in self._amounts(lot) if not _is_arrival(it))
+        """Returns whether reports exceed what stays unpacked of a lot, and so may mean any."""
+        own = [(it, count) for it, count in self._amounts(lot) if not _is_arrival(it)]
+        loose = loose_at(self._state, lot, self._member)
         held = sum(count for it, count in own if self._spoils_lots(it, lot))
-        return held > loose_at(self._state, lot, self._member)
+        if packed := sum(n for it, n in own if it.into and not self._spoils_lots(it, lot)):
+            # An attempt has applied a report before the packing, while the goods were unpacked.
+            held += loose - free_at(self._state, lot, self._member)
+        return held > max(loose - packed, 0)
 
     def _arrives_damaged(self, lot: str) -> bool:
         return any(_is_arrival(it) and self._spoils_lots(it, lot) for it in self._events(lot))

@@ -165,6 +165,8 @@ async def scans(market: Market, pending: list[dict[str, Any]]) -> dict[str, str]
         ("packing case 6", "shipping 4", ""),
         ("packing case 6", "shipping case 4", "bags"),
         ("packing case 6,damaged case", "dispensing 4", "bags"),
+        ("", "packing kit 6,damaged 10", "kit bags"),
+        ("", "packing kit 6,damaged 3", ""),
         ("packing kit 6", "damaged 3", ""),
         ("packing kit 6", "damaged 4", "bags"),
         ("packing kit 6", "damaged 10", "kit bags"),
