@@ -889,7 +889,8 @@ class EventContext:
             log = HoldLog(self.state, lot, location)
             # Another member may have ended those holds since, and kept only its own.
             later = (it for it in log.lines if it.at_ms >= self.at_ms and it.change < 0)
-            gone = 0 if member == self.organization else sum([-it.change for it in later])
+            released = sum([-it.change for it in later if not it.is_reversal])
+            gone = 0 if member == self.organization else released
             return max(log.brought_at(self.at_ms, with_reports=may_hold) - gone, 0)
         if action.declares_error:
             is_first = True

@@ -202,6 +202,15 @@ def test_a_reversed_receipt_of_withdrawn_goods_ends_no_other_hold(
     assert held(chain) == damaged
 
 
+def test_each_withdrawn_refusal_takes_its_own_hold_back(chain: SupplyHarness) -> None:
+    lines = [START.replace("4", "6"), *[WITHDRAWALS["refusal"]] * 2, *[ENDINGS[0]] * 2]
+    story = begin(chain, ", ".join(lines))
+    assert all(chain.capture(*each).ok for each in story[:7])
+    assert all(chain.declare(*story[it]).ok for it in (6, 4))
+    assert all(chain.capture(*each).ok for each in story[7:])
+    assert (held(chain), usable(chain, "pharmacy")) == (2, 0)
+
+
 def test_a_replay_keeps_a_renewed_hold_whose_receipt_is_missing(chain: SupplyHarness) -> None:
     story = begin(chain, f"{START}, {WITHDRAWALS['return']}, {ENDINGS[0]}")
     assert all(chain.capture(*story[it]).ok for it in (0, 3, 5, 6, 4, 2, 7, 1))
