@@ -236,6 +236,8 @@ class Outlook:
         # The ledger opens no case or delivery for a dose while unpacked goods are on hold.
         if counted <= 0 or (left <= 0 and ((needed and held) or self._arrives_damaged(lot))):
             return True
+        if any(it.into for it, _ in self._amounts(lot)) and self._is_lot_held(lot):
+            return True  # The reports may mean the packed goods, so they quarantine the lot.
         overlay = Overlay(state)
         refused = sum(count for it, count in self._amounts(lot) if it.refuses)
         overlay.meter, is_affected = self._meter, needed + refused > 0
