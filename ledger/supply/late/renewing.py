@@ -46,8 +46,8 @@ class Renewals:
         withdrawn, imposed = self._withdrawn(placed), self._imposed(placed)
         lines, shown = self._renewed(log.lines, withdrawn), self._shown(imposed)
         # A slow clock can date the release of a hold before that hold, so that it ends another.
-        may_mislead = self._member != context.organization or log.reports_after(-1)
-        if may_mislead and any(it.caused_by for it in self._imposed_before - imposed):
+        may_mislead = self._member != context.organization or +imposed or log.reports_after(-1)
+        if may_mislead and imposed.total() < self._imposed_before.total():
             alert_corrected(context, self._member, self._lot, is_loss=False)
         if is_changed := (lines, withdrawn, shown) != (log.lines, log.withdrawn, log.shown):
             log.renew(lines, withdrawn, shown)
@@ -63,7 +63,9 @@ class Renewals:
         for hold in +imposed:
             if (at_ms := hold.delivered_ms) is not None:
                 known_ms = self._old.shown_ms(hold) if old[hold] else new_ms
-                found[at_ms] = min(found.get(at_ms, new_ms), known_ms)
+                # A sender must not get a later time by withdrawing a hold and placing it again.
+                again = (it.shown_ms for it in self._old.withdrawn if _is_same_delivery(hold, it))
+                found[at_ms] = min(found.get(at_ms, new_ms), known_ms, *again)
         return tuple(ShownHold(*it) for it in sorted(found.items()))
 
     def _spend(self, work: int) -> None:

@@ -202,6 +202,26 @@ def test_a_reversed_receipt_of_withdrawn_goods_ends_no_other_hold(
     assert held(chain) == damaged
 
 
+@pytest.mark.parametrize("ending", ENDINGS)
+def test_a_hold_that_comes_again_was_known_before(chain: SupplyHarness, ending: str) -> None:
+    lies = "H inspecting 2 damaged, H inspecting 2 conformant"
+    story = begin(chain, f"{START}, {lies}, {WITHDRAWALS['return']}, {ending}")
+    assert all(chain.capture(*story[it]).ok for it in (0, 1, 2, 3, 7, 8, 9, 4, 5, 6))
+    assert held(chain) == 2
+
+
+@pytest.mark.parametrize("own", ["P inspecting 2 damaged", "H shipping 2 damaged P, P receiving 2"])
+def test_a_members_own_withdrawal_has_an_alert_too(chain: SupplyHarness, own: str) -> None:
+    """The last release is meant for the hold that came back, and is dated by a slow clock."""
+    trip = "P shipping 2 returned outside, P receiving 2 returned intake"
+    story = begin(chain, f"{START}, {ENDINGS[0]}, {trip}, {own}, {ENDINGS[0]}")
+    chain.pass_time(11 * MINUTE_MS)
+    story.append(story.pop(3))
+    assert all(chain.capture(*each).ok for each in story)
+    found = alerts(chain.state, "pharmacy", chain.timestamp_ms, 99).alerts
+    assert "shipment.corrected" in {it.kind for it in found}
+
+
 def test_each_withdrawn_refusal_takes_its_own_hold_back(chain: SupplyHarness) -> None:
     lines = [START.replace("4", "6"), *[WITHDRAWALS["refusal"]] * 2, *[ENDINGS[0]] * 2]
     story = begin(chain, ", ".join(lines))
