@@ -2,6 +2,7 @@
 
 import json
 import mimetypes
+import os
 import sys
 from argparse import ArgumentParser, Namespace
 from cProfile import Profile
@@ -9,6 +10,7 @@ from importlib import import_module, metadata
 from importlib.machinery import SourceFileLoader
 from multiprocessing import get_context
 from pathlib import Path
+from random import Random
 
 from testnet.bench.cost import budgets
 from testnet.bench.cost.counts import Cost
@@ -20,6 +22,9 @@ _COMPILE = SourceFileLoader.source_to_code.__code__
 
 def main() -> None:
     options = _options()
+    if os.environ.get("PYTHONHASHSEED") != "0":
+        # The order of a set decides how soon a search of it ends. Python sets the seed at startup.
+        os.execve(sys.executable, sys.orig_argv, {**os.environ, "PYTHONHASHSEED": "0"})  # noqa: S606
     bundle = options.bundle and options.bundle.read_bytes()
     costs = _count(bundle, native=not (options.check or options.update))
     for name, cost in costs.items():
@@ -67,6 +72,8 @@ def _count(bundle: bytes | None, *, native: bool) -> dict[str, Cost]:
     # The system's media types and the search for installed packages differ between machines.
     mimetypes.knownfiles = []
     metadata.version("medlock")
+    # IDs and serial numbers decide when the state tree's buckets split, which is expensive.
+    os.urandom = Random(0).randbytes  # type: ignore[assignment]  # noqa: S311
     clock = VirtualClock()
     with clock.installed():  # Before the imports, because some modules keep the clock they find.
         with Profile() as imports:
