@@ -188,12 +188,12 @@ def _defer(context: EventContext, lot: str, quantity: ClassQuantity | None) -> N
     if known is None and (not log.held() or QUARANTINE.get(state, lot, request.author)):
         return
     card, lines = context.card(member, lot), [*(known.lines if known else ())]
-    earlier = (it for it in lines if it.at_ms <= context.at_ms and not _had_unpacked(card, it))
-    if any(it.change <= balance_at(card, it.at_ms).stock for it in earlier):
-        return  # That report was about packed goods, and had already quarantined the whole stock.
     # A container would take the quarantine of an earlier report along to its receiver for good.
     since_ms = context.at_ms if context.action.receiver else 0
-    if any(it.at_ms <= since_ms for it in lines):
+    earlier = (it for it in lines if it.at_ms <= context.at_ms and not _had_unpacked(card, it))
+    # A report about packed goods had already quarantined the whole stock.
+    means_packed = any(it.change <= balance_at(card, it.at_ms).stock for it in earlier)
+    if means_packed or any(it.at_ms <= since_ms for it in lines):
         return
     held = log.held_at(context.at_ms, *lines)
     wanted = millionths(quantity.amount) if quantity else 0

@@ -73,7 +73,7 @@ def _count(bundle: bytes | None, *, native: bool) -> dict[str, Cost]:
     mimetypes.knownfiles = []
     metadata.version("medlock")
     # IDs and serial numbers decide when the state tree's buckets split, which is expensive.
-    os.urandom = Random(0).randbytes  # type: ignore[assignment]  # noqa: S311
+    os.urandom = Random(0).randbytes  # noqa: S311
     clock = VirtualClock()
     with clock.installed():  # Before the imports, because some modules keep the clock they find.
         with Profile() as imports:
