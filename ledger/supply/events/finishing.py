@@ -109,7 +109,8 @@ def use_by_lot(context: EventContext, sign: int) -> None:
     # A late dispensing shows that an administered pack was not one of those dispensed by lot.
     late: Counter[tuple[str, int]] = Counter()
     for item in context.passed if context.rule.status == "dispensed" else ():
-        for move in context.timeline.after(item, context.at_ms)[:1]:
+        later = context.timeline.after(item, context.at_ms)
+        for move in [it for it in later if it.effect != "use"][:1]:
             if move.status == "administered" and (lot := context.known(item).lot):
                 late[lot, move.at_ms] -= sign * PIECE
     context.check_lots(len(late))

@@ -262,6 +262,8 @@ def begin(chain: SupplyHarness, text: str, *, serialized: bool = False) -> Story
         }
         if step == "void_shipping" and "from" in words:
             fields["receiver"] = MEMBERS[who]
+        if "partly" in words:
+            fields["disposition"] = "partially_dispensed"
         if "ward" in words:
             fields["shipper"] = MEMBERS[who]
         if step == "stock_taking":

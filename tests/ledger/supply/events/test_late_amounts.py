@@ -2635,6 +2635,7 @@ def test_a_second_shipping_before_the_receipt_is_unbacked(chain: SupplyHarness) 
         (True, "H dispensing a, H administering 1, H dispensing 1, H administering b", 2),
         (True, "H dispensing 1, H dispensing a, H administering a", 2),
         (True, "H dispensing a, H administering 1, H administering a", 2),
+        (True, "H dispensing a, H administering a partly, H dispensing 1, H administering a", 2),
         (True, "H retail_selling 1, H dispensing 1, H administering 1, H receiving 1 returned", 3),
     ],
 )
