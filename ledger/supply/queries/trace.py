@@ -35,7 +35,7 @@ from ledger.schema.goods import (
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Reading
 from ledger.state import StateReader, decoded
 from ledger.supply.events.event_context import PACKING
-from ledger.supply.events.steps import NESTING, is_export, rule_of
+from ledger.supply.events.steps import NESTING, is_export, is_given, rule_of
 from ledger.supply.histories import latest, numbers_between
 from ledger.supply.naming import names_in
 from ledger.supply.quality.stand_ins import key_of, replaces
@@ -286,6 +286,8 @@ class _Tracer:
     ) -> bool:
         if _is_ended_hold(self.state, subject, number, event):
             return False
+        if _takes_others(self.state, subject, number, event):
+            return False
         if not stays or (stays[-1].emptied and number == stays[-1].end.number):
             return True
         is_named = _remark(self.state, subject, number) not in {"unnamed", "retracted"}
@@ -480,6 +482,14 @@ def _is_ended_hold(state: StateReader, item: str, number: int, event: EventEntry
     # A product's hold can have come from an ingredient.
     numbers = latest(decoded(state), item, entry.history, LOOK_BACK_MAX)
     return len(numbers) < LOOK_BACK_MAX and all(_remark(state, item, n) != "made" for n in numbers)
+
+
+def _takes_others(state: StateReader, item: str, number: int, event: EventEntry) -> bool:
+    """Returns True if an event shipped or gave out other goods, and is in the history of `item`
+    only because the ledger then noticed that another event's hold was missing."""
+    is_shipping = rule_of(event).effect in {"ship", "void"} and not event.reports_problem
+    is_plain = not event.declares_error and event.min_mc is None
+    return is_plain and (is_shipping or is_given(event)) and _remark(state, item, number) == "held"
 
 
 def _is_late_emptying(state: StateReader, number: int, event: EventEntry) -> bool:

@@ -1039,6 +1039,10 @@ HISTORIES = {
     "a case's emptying overtakes a pick and its packing": """
         0 M packing K a b, 1 M packing P c, 4 M packing P K, 3 M destroying b,
         5 M shipping P outside, 2 M unpacking K""",
+    "a pack's shipping arrives after the damage and destruction of the tote that it had left": """
+        0 M packing K a b, 1 M shipping K H, 2 H receiving K, 8 H unpacking K a, 7 H shipping a M,
+        3 M receiving a, 6 H inspecting K damaged, 5 H shipping K returned M,
+        9 M receiving K returned, 4 M destroying K""",
 }
 """Each line starts with its place in the order of arrival."""
 
