@@ -2,7 +2,7 @@
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from typing import Final, NamedTuple
 
 from chain.errors import Rejected
@@ -303,12 +303,24 @@ class Timeline:
                 )
                 last = outer if outer.is_applied and outer.number > last.number else last
             if last is None or last.container is None:
-                return moves[-1] if moves else None, containers
+                return self._ward_of(item, moves) or (moves[-1] if moves else None), containers
             item = last.container
             if emptying := self._emptying_after(last, at_ms):
                 return max(emptying, moves[-1]), containers
             containers.append(item)
         return None, containers
+
+    def _ward_of(self, item: str, moves: list[Move]) -> Move | None:
+        """Returns the dispensing of a container from which the last of an item's `moves`, which are
+        partial doses, have taken it. The item then stays on that ward."""
+        doses = list(takewhile(lambda it: it.rule.is_ward_dose, reversed(moves)))
+        if not doses or self._depth > _CHAIN_MAX:
+            return None
+        self._depth += 1
+        last, _ = self.locate(item, doses[-1].at_ms - 1)
+        self._depth -= 1
+        is_ward = last and (last.status, last.member) == ("dispensed", doses[-1].member)
+        return last if is_ward else None
 
     def locate_with_openings(self, item: str, at_ms: int) -> tuple[Move | None, list[str]]:
         """Like `locate`, but also believes the ledger's guess that an opened case left its pallet.

@@ -131,6 +131,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     refills.rearrange(context)
     settling.settle(context)
     refills.recount_uses(context)
+    refills.recount_doses(context, before)
     write_offs.restore()
     inherited.correct_holds(context, before)
     if context.is_late and not was_late:

@@ -7,7 +7,6 @@ brought back into the consortium. A partially dispensed item stays active until 
 status, but cannot be sold.
 """
 
-from collections import Counter
 from typing import Final
 
 from msgspec.structs import replace
@@ -31,7 +30,6 @@ from ledger.supply.outcomes import own_lot
 from ledger.supply.quality.conditions import terms_of
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.tallies import Tally
-from ledger.supply.usage import PIECE
 
 _HELD: Final = RemarkEntry("held")
 
@@ -106,16 +104,6 @@ def use_by_lot(context: EventContext, sign: int) -> None:
         if not given.units[lot]:
             line = DoseLine(context.action.event_time_ms, **{kind: sign * count})
             note_doses(state, member, lot, line)
-    # A late dispensing shows that an administered pack was not one of those dispensed by lot.
-    late: Counter[tuple[str, int]] = Counter()
-    for item in context.passed if context.rule.status == "dispensed" else ():
-        later = context.timeline.after(item, context.at_ms)
-        for move in [it for it in later if it.effect != "use"][:1]:
-            if move.status == "administered" and (lot := context.known(item).lot):
-                late[lot, move.at_ms] -= sign * PIECE
-    context.check_lots(len(late))
-    for (lot, at_ms), count in late.items():
-        note_doses(state, member, lot, DoseLine(at_ms, named_administered=count))
 
 
 def index_stated(context: EventContext) -> None:

@@ -12,12 +12,20 @@ from msgspec.structs import replace
 from chain.types import DAY_MS
 from ledger.schema.goods import IMPLIED, ITEM, REMARK, ImpliedEntry, RemarkEntry
 from ledger.schema.supply_fields import Status
+from ledger.supply.custody import custody_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.late.relocating import Place, relocate
 from ledger.supply.timeline import LATE_MS, Move
 
 _OPEN_VIAL_MS: Final = 28 * DAY_MS
 """How long an opened multiple-dose vial may be used (USP <797>). A later use suggests a clone."""
+
+
+def is_ward_pack(context: EventContext, item: str) -> bool:
+    """Returns True for a pack on one of the member's wards, packed or not."""
+    found = custody_of(context.state, item)
+    is_own = found and found.entry.lot and found.custodian == context.organization
+    return bool(found and is_own and found.status == "dispensed")
 
 
 def is_fresh(context: EventContext, vial: str) -> bool:

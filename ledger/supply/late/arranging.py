@@ -28,13 +28,13 @@ from ledger.schema.goods import (
 from ledger.schema.stock import DRAWN, Filling
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.amounts import millionths
-from ledger.supply.custody import custody_of, item_of
+from ledger.supply.custody import item_of
 from ledger.supply.events.event_context import FUTURE_MS, EventContext, alert_corrected
 from ledger.supply.events.observing import Observer
 from ledger.supply.events.packing import parent_of
 from ledger.supply.events.picking import custody, is_as_left, pick
 from ledger.supply.events.steps import IN_STOCK, RETURNED, applies_to, is_export, rule_of
-from ledger.supply.events.vials import reopen, takes_remainder
+from ledger.supply.events.vials import is_ward_pack, reopen, takes_remainder
 from ledger.supply.late.draws import drawn_from, is_drawn_later
 from ledger.supply.late.fillings import empty_late, level_at
 from ledger.supply.late.handovers import goods_at
@@ -168,10 +168,7 @@ class Late:
                 self._arrange_storing(item, is_late=is_late)
 
     def _may_have_doses(self, item: str) -> bool:
-        """Returns True for an open vial, or a pack on one of the member's wards, packed or not."""
-        found = custody_of(self._context.state, item)
-        is_own = found and found.entry.lot and found.custodian == self._member
-        return bool(found and is_own and found.status == "dispensed") or self._context.is_open(item)
+        return is_ward_pack(self._context, item) or self._context.is_open(item)
 
     def _releases_used_pack(self, item: str) -> bool:
         """Returns True if the event releases an open vial or a ward's pack that only the member has
@@ -590,7 +587,8 @@ class Late:
         later = self._timeline.after(item, at_ms)
         if self._effect in _RECEIPTS and later and self._timeline.is_only_vouched(item, member):
             return []  # These are the supplier's moves, so one of the clocks is wrong.
-        if self._context.rule.status == "dispensed":
+        is_back = self._is_return and is_ward_pack(self._context, item)
+        if self._context.rule.status == "dispensed" or is_back:
             later = list(dropwhile(lambda it: it.rule.is_ward_dose and it.member == member, later))
         # A use would block the events that have yet to bring the item here.
         is_use = self._context.rule.who == "dispenser"

@@ -4,20 +4,28 @@ A tote that is refilled after its sale or dispensing came back empty, unless a r
 between. Any of these three events can arrive last, and change what the others mean.
 """
 
+from collections import Counter
+
 from msgspec.structs import replace
 
 from ledger.schema.goods import EMPTIED, ITEM, SETTLED, EmptiedEntry, SettledEntry
-from ledger.schema.stock import Filling
+from ledger.schema.stock import DoseLine, Filling
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX
+from ledger.state import Overlay
+from ledger.supply.custody import item_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
 from ledger.supply.events.steps import RETURNED
+from ledger.supply.events.vials import is_ward_pack
+from ledger.supply.holdings import note_doses
 from ledger.supply.late import fillings
 from ledger.supply.late.arranging import Late
 from ledger.supply.late.handovers import add_contents
 from ledger.supply.late.relocating import ITEM_COST, Place, overtaken, relocate
 from ledger.supply.late.settling import settle_item
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Move
+from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Move, Timeline
+from ledger.supply.usage import PIECE
 
 
 def rearrange(context: EventContext) -> None:
@@ -39,6 +47,25 @@ def rearrange(context: EventContext) -> None:
                 _leave_behind(context, tote, ending, refill)
         if is_return and is_returned and tote in context.named():
             _close_again(context, tote)
+            _restock_dosed(context, tote)
+
+
+def _restock_dosed(context: EventContext, case: str, levels: int = NESTED_LEVELS_MAX) -> None:
+    """Restocks the packs that the event returns from a ward inside a case, if their later partial
+    doses have left them on that ward."""
+    timeline, member, at_ms = context.timeline, context.organization, context.at_ms
+    if not levels or context.container(case).ahead_ms <= at_ms:
+        return
+    for item in timeline.contents(case, at_ms, lambda it: bool(it.contains or it.uses)) or ():
+        later = timeline.after(item, at_ms)
+        if later and all(it.rule.is_ward_dose for it in later) and is_ward_pack(context, item):
+            was, _ = context.timeline_before.locate(item, context.now_ms)
+            now, _ = timeline.locate(item, context.now_ms)
+            if was and now and (was.status, now.status) == ("dispensed", "active"):
+                relocate(context, item, Place(member, status="dispensed"), Place(member))
+                settled = SettledEntry(item, member, None, None, rearranged=True)
+                SETTLED.put(context.state, context.number, item, entry=settled)
+        _restock_dosed(context, item, levels - 1)
 
 
 def _close_again(context: EventContext, case: str) -> None:
@@ -82,6 +109,28 @@ def recount_uses(context: EventContext) -> None:
             inside = [it for it in timeline.contents_since(item, context.at_ms) if it not in items]
             items |= dict.fromkeys(inside)
             queue += inside
+
+
+def recount_doses(context: EventContext, before: Overlay) -> None:
+    """Corrects which administered packs count as taken from the stock, and thus as dispensed by lot
+    (`DoseLine`). The stored event may have changed which of them were on a ward."""
+    old, changes = Timeline(before), Counter[tuple[str, str, int]]()
+    for item in dict.fromkeys((*context.unsettled, *context.passed, *context.watched)):
+        if (entry := item_of(context.state, item)) is None or entry.status != "administered":
+            continue
+        dose, _ = context.timeline.since_applied(item)
+        if dose is None or dose.status != "administered" or dose.at_ms < context.at_ms:
+            continue
+        was, real = (it.locate(item, dose.at_ms - 1)[0] for it in (old, context.timeline))
+        assumed = context.before if dose.number == context.number else was.status if was else None
+        if assumed and real and (assumed == "dispensed") != (real.status == "dispensed"):
+            goods, sign = Tally(), -1 if real.status == "dispensed" else 1
+            context.tally(item, entry, goods)
+            for lot, pieces in goods.pieces.items():
+                changes[dose.member, lot, dose.at_ms] += sign * pieces
+    context.check_lots(len(changes))
+    for (member, lot, at_ms), pieces in changes.items():
+        note_doses(context.state, member, lot, DoseLine(at_ms, named_administered=pieces * PIECE))
 
 
 def _old_contents(context: EventContext, tote: str, ending: Move, refill: Move) -> list[str]:

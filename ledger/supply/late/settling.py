@@ -424,6 +424,12 @@ def _destination(context: EventContext, item: str) -> Place | None:
     course, found = course_of(context, item), custody(context, item)
     if course is None or (not found.containers and _is_misdated(context, course.start)):
         return None
+    if course.end.rule.is_ward_dose and not found.containers:
+        ward, _ = context.timeline.locate(item, course.end.at_ms)
+        if ward and ward.status == "dispensed":
+            # The dispensing's own recall entry has the pack already (`Late.add_absent`).
+            is_own = ward.number == context.number
+            return _place_after(ward)._replace(ending=None if is_own else ward)
     last, containers = context.timeline.follow(course.end, context.now_ms)
     if containers:
         name = containers[0]

@@ -2618,6 +2618,9 @@ def test_a_second_shipping_before_the_receipt_is_unbacked(chain: SupplyHarness) 
     assert (chain.capture(*use).code, debtors(chain)) == ("supply.unverified", ["hospital"])
 
 
+WARD_CASE = "H packing case a b, H dispensing case"
+
+
 @pytest.mark.parametrize(
     ("serialized", "text", "left"),
     [
@@ -2636,6 +2639,9 @@ def test_a_second_shipping_before_the_receipt_is_unbacked(chain: SupplyHarness) 
         (True, "H dispensing 1, H dispensing a, H administering a", 2),
         (True, "H dispensing a, H administering 1, H administering a", 2),
         (True, "H dispensing a, H administering a partly, H dispensing 1, H administering a", 2),
+        (True, f"{WARD_CASE}, H administering a partly", 2),
+        (True, f"{WARD_CASE}, H receiving case returned, H administering a partly", 4),
+        (True, f"{WARD_CASE}, H dispensing 1, H administering a, H receiving case returned", 2),
         (True, "H retail_selling 1, H dispensing 1, H administering 1, H receiving 1 returned", 3),
     ],
 )
