@@ -41,6 +41,7 @@ from client.epcis.planning import (
     PlannedEvent,
     disputes,
     in_order,
+    intake_stand_in,
     is_about_goods,
     packing_recording,
     plan,
@@ -398,8 +399,13 @@ async def capture_each(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[O
 
 async def _complete_reports(ledger: Ledger, outcome: Outcome) -> Outcome:
     """Repeats the reports in `outcome` for the items that they have skipped. The ledger applies a
-    report to the member's own items, and the others will be just as damaged when they arrive."""
+    report to the member's own items, and the others will be just as damaged when they arrive.
+    Also applies the reports that an intake could only record."""
     for each in outcome.captured:
+        if each.event.is_intake and each.event.is_report and not each.event.binding:
+            await _commit_parts(
+                ledger, await ledger.in_thread(partial(intake_stand_in, each.event))
+            )
         report, is_report = each, each.event.binding and each.event.is_report
         while is_report and (items := await _skipped(ledger, report)):
             rest = await ledger.in_thread(partial(report_about, report.event, items))

@@ -47,8 +47,8 @@ def as_intake(
     as an intake that the wallet's organization vouches for.
 
     `products` has the product names and codes in the file, by GTIN. Only events that commission,
-    pack, unpack, observe or ship goods can stay binding. The others become recordings. Raises
-    `InvalidDocument` if the file has two expiry dates for one lot.
+    pack, unpack, observe or ship goods can stay binding. The others become recordings, and those
+    that use goods up count as reports. Raises `InvalidDocument` if one lot has two expiry dates.
     """
     found, expiry = [], dict[tuple[str, str], int]()
     for each in planned:
@@ -63,10 +63,12 @@ def as_intake(
                 if dates - {lot.expires_ms}:
                     cause = "an earlier event gives this lot another expiry date"
                     raise _refused(each, "intake.two_expiry_dates", "ilmd", cause)
+        is_spent = rule_of(outline).spends_goods and outline.declaration is None
         found.append(
             replace(
                 each,
                 binding=each.binding and fits_intake(outline),
+                is_report=each.binding and (each.is_report or is_spent),
                 visibility="parties",
                 tags=(),
                 stepwise=True,

@@ -64,10 +64,13 @@ _ABOUT_ONE_ITEM: Final = (
 )
 """The error codes that mean an event was rejected because of a single item or lot in it."""
 _LIMITS: Final = (EVENT_TOO_LARGE, "supply.too_many_")
-_WAITING: Final = (*EARLY, *HOLD_CODES, "return.")
+HELD: Final = ("supply.quarantined", "supply.held_inside")
+"""The rejections that an event can get if it arrives before the release of its goods."""
+_WAITING: Final = (*EARLY, *HELD, "return.")
 """The starts of the codes with which an event, or its whole document, can wait."""
 _KEEPING: Final = ("observe", "receive", "accept", "pack", "unpack")
 """The effects that leave goods with their member, who could use them while the event waits."""
+_AMOUNTS: Final = ("quantityList", "childQuantityList", "inputQuantityList")
 _DISPUTED_MAX: Final = 200
 """The most items in one dispute, which then fits in a transaction under any parameters."""
 _MISDATED: Final = "supply.future_event"
@@ -317,26 +320,40 @@ def _stand_ins(
     event: PlannedEvent, parsed: Event, code: str, now_ms: int
 ) -> tuple[PlannedEvent, ...]:
     """Returns the observation, if any, that applies the report `event` in spite of the rejection
-    `code`. That must concern one item, the event's size or date, or something that it waits for."""
+    `code`, which may concern another event of its document."""
     outline, has_items = event.outline(parsed), bool(_sighting(parsed)["epcList"])
     rule = rule_of(outline)
     details = (*_ABOUT_ONE_ITEM, _MISDATED, BEHIND, _NOT_FOR_DEVICES)
     is_detail = code in details or code.startswith(_LIMITS)
-    is_waiting = code.startswith(_WAITING) and rule.effect in _KEEPING
-    if not (is_detail or is_waiting):
-        return ()
+    is_waiting = event.may_wait and code.startswith(_WAITING) and not is_detail
+    if is_waiting and rule.effect not in _KEEPING:
+        return ()  # The scanner rejects goods that a waiting event takes away.
+    if rule.effect == "transform" and (event.may_wait or not is_detail):
+        return ()  # Its next attempt could not use inputs on hold. Its recording stops scans.
     if code != _MISDATED and _latest_ms(parsed) <= now_ms + FUTURE_MS:
         now_ms = NEVER  # The ledger accepts these times, and each attempt must have the same ones.
     # An amount that is not there yet gets its hold when the event is accepted.
-    is_arrival = rule.who in {"receiver", "sender"} and event.may_wait and code in EARLY
-    is_moved = rule.effect != "observe" and not is_detail
-    amounts = _listed(parsed, "quantityList", "childQuantityList", "inputQuantityList")
-    # A ward's receipt that is no return says that the goods are gone, which holds no others.
-    is_gone = rule.who == "receiver" and is_on_ward(outline) and not parsed.sensor_reports
-    if (is_arrival and parsed.quantities) or ((is_moved or is_gone) and amounts):
+    is_arrival = rule.who in {"receiver", "sender"}
+    is_early = is_arrival and event.may_wait and code in EARLY
+    is_moved = rule.effect != "observe" and (is_waiting or (is_arrival and not is_detail))
+    amounts = _listed(parsed, *_AMOUNTS)
+    # A ward's goods have left the stock, so their hold would fall on others.
+    is_gone = is_on_ward(outline) and not parsed.sensor_reports
+    if (is_early and parsed.quantities) or ((is_moved or is_gone) and amounts):
         # A final rejection must still be able to hold the quantities, so this needs another ID.
         return (_observation(event, parsed, now_ms, "items", {}),) if has_items else ()
     return (_observation(event, parsed, now_ms, "holding", {"quantityList": amounts}),)
+
+
+def intake_stand_in(event: PlannedEvent) -> PlannedEvent:
+    """Returns the observation that applies a supplier's report, which can only be recorded itself.
+    A file must not use up the member's goods, so those that it calls used go on hold instead."""
+    parsed = event.parsed()
+    goods: dict[str, Value] = {"quantityList": _listed(parsed, *_AMOUNTS)}
+    if rule_of(event.outline(parsed)).spends_goods:
+        goods["bizStep"] = "holding"
+    event = replace(event, binding=True, may_wait=False, file=b"", record=None)
+    return _observation(event, parsed, NEVER, "holding", goods)
 
 
 def _is_report(event: Event) -> bool:

@@ -34,6 +34,7 @@ from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.planning import (
     BEHIND,
     EVENT_LIST,
+    HELD,
     CaptureOptions,
     CaptureTooLarge,
     PlannedEvent,
@@ -57,7 +58,6 @@ from gateway.epcis.service.jobs import (
 from gateway.epcis.service.local_ledger import LocalLedger
 from gateway.epcis.service.rejections import Rejections
 from gateway.epcis.service.waiting import (
-    HELD,
     Batch,
     Progress,
     Queued,

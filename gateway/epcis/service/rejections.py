@@ -18,10 +18,9 @@ from chain.block import Result
 from chain.errors import Rejected
 from chain.transaction import BODY, SIGNED
 from client.builder import NONCE_BYTES
-from client.epcis.planning import PlannedEvent
+from client.epcis.planning import HELD, PlannedEvent
 from gateway.core.chain import VALIDITY_MS, Chain
 from gateway.epcis.service.jobs import Job
-from gateway.epcis.service.waiting import HELD
 from ledger.supply.queries.evidence import EARLY, EVIDENCE
 
 _MAY_PASS: Final = (*EARLY, *HELD)

@@ -19,7 +19,7 @@ from client.epcis.events import Event
 from client.epcis.facts import ledger_name
 from client.epcis.identity import event_identity
 from client.epcis.keys import Identifier
-from client.epcis.planning import BEHIND, PlannedEvent
+from client.epcis.planning import BEHIND, HELD, PlannedEvent
 from client.models.supply import WaitingEvent
 from client.supply.pending import Pending
 from gateway.core.chain import Chain
@@ -45,8 +45,8 @@ TURN_FAILURES: Final = 16
 """After this many failed attempts, a caller's woken batches let those of other callers go first."""
 RECHECK_S: Final = 3_600
 """A batch is tried this often even if its fingerprint, which omits histories, stays the same."""
-HELD: Final = ("supply.quarantined", "supply.held_inside")
-"""The rejections that an event can get if it arrives before the release of its goods."""
+_RESERVE: Final = 32
+"""Reports may exceed their caller's share by a 32nd of the limit."""
 _ERROR_BYTES: Final = 1_000
 _ITEM_BYTES: Final = 400
 _WATCH_BYTES: Final = 1_000
@@ -349,7 +349,10 @@ class WaitingEvents:
         return sorted(self._batches, key=lambda each: each.order)
 
     def has_room(self, batch: Batch) -> bool:
-        return batch.is_waiting or self.budget.available((batch.progress.job.caller,)) >= batch.size
+        """Returns whether `batch` may wait. A flood of other events must not displace a report."""
+        reserve = self.budget.total // _RESERVE if batch.reported else 0
+        room = self.budget.available((batch.progress.job.caller,)) + reserve
+        return batch.is_waiting or room >= batch.size
 
     def count_errors(self, progress: Progress) -> None:
         """Charges a job's caller for its errors, which stay in memory for as long as it waits."""

@@ -180,7 +180,7 @@ class Arrivals:
         elif arrival.shipment.receiver != context.organization:
             raise Rejected("supply.not_receiver")
         custodian = arrival.shipment.sender if self._returning else context.organization
-        if custodian != context.organization:
+        if self._is_refused(entry.shipment):
             place_hold(context.state, item, HELD_BY_EVENT)
             entry = context.find(item)
         context.tally(item, entry, arrival.carried)
@@ -492,6 +492,13 @@ class Arrivals:
         number of its shipping event."""
         return [number for number, each in self._arrivals.items() if each.items or each.loose]
 
+    def _is_refused(self, number: int) -> bool:
+        """Returns True if a shipment is voided by its receiver. The member counts as the sender of
+        its own intake, but cannot know more about those goods than any receiver."""
+        context, sender = self._context, self._arrivals[number].shipment.sender
+        is_intake = context.rule.effect == "void" and shipping_of(context.state, number).vouched
+        return self._returning and (sender != context.organization or is_intake)
+
     def _refused_ms(self, number: int) -> int:
         """Returns when the hold on the refused goods of a shipment begins. A marked shipping ends
         earlier holds, so a slow clock must not put this one first. But the refusal may be that of
@@ -517,7 +524,7 @@ class Arrivals:
             custodian = shipment.sender if self._returning else context.organization
             context.moves.carry(arrival.carried, way, custodian)
             context.moves.move_loose(arrival.loose, way, custodian)
-            if custodian != context.organization:
+            if self._is_refused(number):
                 context.moves.report(arrival.loose, custodian, self._refused_ms(number), 1)
             for name in (*arrival.carried.classes(), *arrival.loose.classes()):
                 _pass_on_expiry(context, name, shipment.sender, custodian)

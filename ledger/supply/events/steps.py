@@ -45,6 +45,11 @@ class Rule(NamedTuple):
         return self.effect == "finish" and self.held
 
     @property
+    def spends_goods(self) -> bool:
+        """True if the event gives out, consumes or writes off its goods, or part of each."""
+        return self.effect in {"finish", "use", "transform"}
+
+    @property
     def is_ward_dose(self) -> bool:
         """True for a partial dose that can come from a ward's goods as well as from the stock."""
         return self.effect == "use" and "dispensed" in self.before

@@ -140,7 +140,7 @@ def _was_lifted_since(context: EventContext, item: str) -> bool:
 
 def free_picked(context: EventContext) -> None:
     """Keeps the later hold of a container from rejecting the event that picked items from it."""
-    takes_goods = context.rule.effect in {"ship", "finish", "use", "transform"}
+    takes_goods = context.rule.effect == "ship" or context.rule.spends_goods
     if not (context.unsettled and takes_goods and _may_correct(context)):
         return
     # The disposition `dispensed` counts as a hold, but reports no problem.

@@ -75,8 +75,8 @@ async def rejection_code(market: Market, client: EpcisClient, event: dict[str, A
 
 @pytest.mark.guarantee("G23")
 async def test_a_suppliers_file_is_taken_in_once_and_shown_as_vouched_for(market: Market) -> None:
-    destroying = events.receiving("hospital-b", PACKS, AT_MS + 1) | {"bizStep": "destroying"}
-    file = supplier_file(*outsiders.delivery(PACKS, "hospital-b"), destroying)
+    receiving = events.receiving("hospital-b", PACKS, AT_MS + 1)
+    file = supplier_file(*outsiders.delivery(PACKS, "hospital-b"), receiving)
     file["instanceIdentifier"] = "large" * 60_000
     for _ in range(2):
         job = await take_in(market.b, file)
@@ -97,6 +97,62 @@ async def test_a_suppliers_file_is_taken_in_once_and_shown_as_vouched_for(market
     assert len(events_in(await market.b.get("/events?EQ_bizStep=shipping"))) == 1
     assert events_in(await market.third.get("/events?EQ_bizStep=shipping")) == []
     assert outsiders.SUPPLIER not in json.dumps(events_in(await market.third.get("/events")))
+
+
+BAGS = names.lot(FOREIGN, "L2")
+
+
+def bags(count: int, field: str = "quantityList") -> dict[str, Any]:
+    return {field: [{"epcClass": names.link(BAGS), "quantity": count}]}
+
+
+async def stock(client: EpcisClient) -> list[tuple[int, int, int]]:
+    rows = (await get(client, "/v1/stock"))["rows"]
+    return [(each["usable"], each["held"], each["on_the_way"]) for each in rows]
+
+
+@pytest.mark.parametrize("is_separate", [False, True])
+@pytest.mark.parametrize(
+    "marks",
+    [
+        {"bizStep": "destroying", "action": "DELETE"},
+        {"bizStep": "decommissioning", "disposition": "stolen"},
+        {"bizStep": "retail_selling"},
+        {"bizStep": "dispensing", "disposition": "partially_dispensed"},
+        {"bizStep": "receiving", "disposition": "damaged"},
+        {"type": "TransformationEvent"},
+    ],
+    ids=lambda marks: " ".join(marks.values()),
+)
+async def test_goods_that_a_suppliers_file_uses_up_go_on_hold(
+    market: Market, marks: dict[str, str], is_separate: bool
+) -> None:
+    made = outsiders.made(PACKS), events.making("hospital-b", BAGS, "9", "", "2031-06-30", AT_MS)
+    used = [PACKS[0], names.pack(FOREIGN, "unknown")]
+    ending = events.receiving("hospital-b", used, AT_MS + 1) | bags(2) | marks
+    if "type" in marks:
+        del ending["action"], ending["quantityList"]
+        ending |= {"inputEPCList": ending.pop("epcList"), "outputEPCList": ["urn:mixture"]}
+        ending |= bags(2, "inputQuantityList")
+    for file in ([made, [ending]] if is_separate else [[*made, ending]]) * 2:
+        assert (await take_in(market.b, supplier_file(*file)))["success"]
+    assert await stock(market.b) == [(9, 3, 0)]
+    assert not (await get(market.b, "/v1/supply/verdict", code=PACKS[0]))["dispensable"]
+
+
+async def test_a_suppliers_voided_delivery_is_not_usable(market: Market) -> None:
+    *history, shipping = reversed(outsiders.delivery(PACKS, "hospital-b"))
+    made = events.making("hospital-b", BAGS, "9", "", "2031-06-30", AT_MS)
+    assert (await take_in(market.b, supplier_file(made, *history, shipping | bags(9))))["success"]
+    voiding = events.shipping("hospital-b", [PALLET], "hospital-b", AT_MS + 3) | bags(4)
+    voiding |= {"bizStep": "void_shipping"} | outsiders.party("source", outsiders.SUPPLIER)
+    await market.b.captured(voiding)
+    assert await stock(market.b) == [(0, 7, 5)]
+    await market.b.captured(events.receiving("hospital-b", [], AT_MS + 4) | bags(5))
+    assert await stock(market.b) == [(5, 7, 0)]
+    loss = events.receiving("hospital-b", PACKS, AT_MS + 5) | bags(4)
+    await market.b.captured(loss | {"bizStep": "decommissioning"})
+    assert await stock(market.b) == [(5, 0, 0)]
 
 
 async def test_resending_during_and_after_a_key_rotation_writes_nothing(market: Market) -> None:

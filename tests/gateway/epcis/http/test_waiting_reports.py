@@ -117,6 +117,63 @@ async def test_a_waiting_document_holds_its_damaged_bags_once(market: Market, la
     assert await stock(market) == [(3 + (lacking == "pack"), 2)]
 
 
+# Each row has an event that fails for good, and thereby rolls back the reports in its document.
+FAILING = {
+    "no destination": seen("shipping", 7, LOST),
+    "no patient": seen("dispensing", 3, LOST),
+    "unknown product": events.commissioning(
+        B, [names.pack(names.gtin(7), "1")], "L1", "2041-06-30", MADE_MS + 7
+    ),
+    "taken ID": seen("storing", 7, LOST) | {"eventID": "urn:own:receipt"},
+    "recalled": events.shipping_of_amount(B, OTHER_BAGS, "1", "", THIRD, AT_MS + 5 * MINUTE_MS),
+}
+
+
+@pytest.mark.parametrize("step", ["inspecting", "shipping", "destroying"])
+@pytest.mark.parametrize("failing", FAILING)
+async def test_a_rejected_document_still_holds_what_it_reports(
+    market: Market, failing: str, step: str
+) -> None:
+    await make(market)
+    await market.a.captured(events.shipping(MAKER, [LOST, *THREE], B, MADE_MS + 1))
+    await ship_bags(market, BAGS)
+    receipt = seen("receiving", 2, LOST, *THREE, bags=5) | {"eventID": "urn:own:receipt"}
+    await market.b.captured(receipt)
+    if failing == "recalled":
+        await ship_bags(market, OTHER_BAGS)
+        await market.recall(OTHER_BAGS)
+    report = events.shipping(B, [], MAKER, MADE_MS) | damaged(step, *THREE, bags=2)
+    job = await market.b.capture(report, FAILING[failing])
+    assert [each.get("recorded") for each in job["errors"]] == [True]
+    assert [await findings(market, it) for it in THREE] == [["quarantined"]] * 3
+    assert await stock(market) == [(4, 5)]
+    await market.b.captured(report)
+    assert await stock(market) == [(4, 5 if step == "inspecting" else 0)]
+
+
+async def test_a_transformation_does_not_wait_for_its_own_hold(market: Market) -> None:
+    await make(market)
+    await market.a.captured(events.shipping(MAKER, THREE, B, MADE_MS + 1))
+    mixing = seen("commissioning", 5, LOST, *THREE) | {"disposition": "unavailable"}
+    mixing |= {"type": "TransformationEvent", "inputEPCList": mixing.pop("epcList")}
+    del mixing["action"]
+    assert (await market.b.capture(mixing | {"outputEPCList": ["urn:mixture"]}))["waiting"]
+    assert await findings(market, THREE[0])
+    await market.a.captured(events.shipping(MAKER, [LOST], B, MADE_MS + 1))
+    await market.retried()
+    assert (await read(market.b, "supply/waiting"))["items"] == []
+    assert market.item("urn:mixture").holds
+
+
+async def test_a_flood_leaves_room_for_reports(market: Market) -> None:
+    await make(market)
+    budget = market.b.hospital.gateway.supply.captures.waiting.budget
+    budget.take((market.b.hospital.staff["service"].principal,), budget.total // 2)
+    job = await market.b.capture(seen("receiving", 2, LOST))
+    assert [each["code"] for each in job["errors"]] == ["epcis.waiting_full"]
+    assert (await market.b.capture(damaged("receiving", *THREE)))["waiting"]
+
+
 async def test_a_waiting_document_releases_no_bags(market: Market) -> None:
     await make(market)
     await ship_bags(market, BAGS)
