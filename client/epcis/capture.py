@@ -87,6 +87,11 @@ Waiting = Callable[[str], Sequence[PlannedEvent]]
 
 EVENT_EXISTS: Final = "supply.event_exists"
 CONTESTED: Final = "supply.contested"
+KEEP_CAPTURED: Final = (
+    "When you send the file again, do not change the events that have taken effect, or their IDs, "
+    "because they can count twice. If one is wrong, declare it an error first."
+)
+"""The advice for a document that has failed halfway."""
 _HEAVY: Final = "supply.heavy_event"
 _NOT_ATTACHED: Final = "supply.device_not_attached"
 _UNKNOWN_EVENT: Final = "supply.unknown_event"

@@ -18,6 +18,7 @@ from weakref import WeakValueDictionary
 from msgspec.structs import replace
 
 from client.epcis.capture import (
+    KEEP_CAPTURED,
     CaptureFailed,
     Outcome,
     capture_each,
@@ -558,7 +559,10 @@ class Captures:
             outcome.failure = _no_room(unkept[0].event, recorded=True)
         self.waiting.discard(batch)
         if outcome.failure is not None:
-            progress.job = progress.job.with_error(_error_of(outcome.failure, events))
+            error = _error_of(outcome.failure, events)
+            if outcome.captured:
+                error = replace(error, fix=f"{error.fix} {KEEP_CAPTURED}".lstrip())
+            progress.job = progress.job.with_error(error)
 
     async def _keep_leftover(self, job: Job, leftover: CaptureFailed) -> bool:
         """Lets what a report of `job` has skipped wait in a job of its own, since the report itself

@@ -296,6 +296,7 @@ async def test_an_intake_that_was_refused_halfway_continues(market: Market) -> N
     await market.harness.submit(market.harness.a.staff["service"], product)
     job = await take_in(market.b, file)
     assert [each["code"] for each in job["errors"]] == ["supply.intake_not_allowed"]
+    assert "they can count twice" in job["errors"][0]["fix"]
     assert written(market) == (2, 1)  # The packing is recorded for recalls.
     await market.harness.submit(market.harness.a.staff["service"], replace(product, intake=True))
     await market.settled()
