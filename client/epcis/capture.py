@@ -458,6 +458,10 @@ async def _namesakes(ledger: Ledger, event: PlannedEvent) -> list[EventEntry]:
     return [it.entry for it in found if not it.entry.declares_error]
 
 
+async def _is_taken(ledger: Ledger, event: PlannedEvent) -> bool:
+    return any(each.binding for each in await _namesakes(ledger, event))
+
+
 async def _packing_recording(
     ledger: Ledger, event: PlannedEvent, code: str
 ) -> tuple[PlannedEvent | None, EventEntry | None]:
@@ -493,7 +497,7 @@ async def withdraw_rejected_parts(
     begun, rejected = set[int](), list[PlannedEvent]()
     for each in (it for it in events if it.part_of and it.binding):
         if (await ledger.in_thread(each.parsed)).error_declaration is not None:
-            if any(it.binding for it in await _namesakes(ledger, each)):
+            if await _is_taken(ledger, each):
                 begun.add(each.index)
             elif sum(it.id == each.id for it in events) == 1:  # Or the file has the part itself.
                 rejected.append(each)
@@ -589,6 +593,8 @@ async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str)
             if code in {DIFFERS, _UNKNOWN_EVENT} and await _reverses_nothing(ledger, substitute):
                 continue  # It may just be a bad copy of its event.
             is_stand_in = substitute.binding and substitute.id != event.id
+            if is_stand_in and code == EVENT_EXISTS and await _is_taken(ledger, event):
+                continue  # The event on the chain is probably the same report, and counts already.
             key = await _report_key(ledger, event) if is_stand_in else None
             if await _commit_parts(ledger, structs.replace(substitute, stands_for=key)):
                 recorded = True

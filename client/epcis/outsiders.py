@@ -51,6 +51,7 @@ def as_intake(
     that use goods up count as reports. Raises `InvalidDocument` if one lot has two expiry dates.
     """
     found, expiry = [], dict[tuple[str, str], int]()
+    declared = {it.id for it in planned if b'"errorDeclaration"' in it.document}
     for each in planned:
         event = each.parsed()
         outline, gtins = each.outline(event), products_named(event)
@@ -63,12 +64,15 @@ def as_intake(
                 if dates - {lot.expires_ms}:
                     cause = "an earlier event gives this lot another expiry date"
                     raise _refused(each, "intake.two_expiry_dates", "ilmd", cause)
-        is_spent = rule_of(outline).spends_goods and outline.declaration is None
+        is_report = each.is_report
+        if not fits_intake(outline):
+            has_items = bool(outline.items or outline.parent) and each.id not in declared
+            is_report = has_items and (is_report or rule_of(outline).spends_goods)
         found.append(
             replace(
                 each,
                 binding=each.binding and fits_intake(outline),
-                is_report=each.binding and (each.is_report or is_spent),
+                is_report=each.binding and is_report,
                 visibility="parties",
                 tags=(),
                 stepwise=True,

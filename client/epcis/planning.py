@@ -70,7 +70,8 @@ _WAITING: Final = (*EARLY, *HELD, "return.")
 """The starts of the codes with which an event, or its whole document, can wait."""
 _KEEPING: Final = ("observe", "receive", "accept", "pack", "unpack")
 """The effects that leave goods with their member, who could use them while the event waits."""
-_AMOUNTS: Final = ("quantityList", "childQuantityList", "inputQuantityList")
+_DISPOSED: Final = ("destroyed", "disposed", "inactive", "unknown")
+"""The dispositions of a write-off that say nothing about the condition of its goods."""
 _DISPUTED_MAX: Final = 200
 """The most items in one dispute, which then fits in a transaction under any parameters."""
 _MISDATED: Final = "supply.future_event"
@@ -330,13 +331,18 @@ def _stand_ins(
         return ()  # The scanner rejects goods that a waiting event takes away.
     if rule.effect == "transform" and (event.may_wait or not is_detail):
         return ()  # Its next attempt could not use inputs on hold. Its recording stops scans.
+    terms = {outline.disposition or "", *outline.conditions}.difference(_DISPOSED)
+    has_problem = bool(outline.readings) or any(DISPOSITIONS.get(it) == "hold" for it in terms)
+    if rule.is_write_off and not (is_detail or has_problem):
+        return ()  # No one can scan these goods, and a hold could block their earlier events.
     if code != _MISDATED and _latest_ms(parsed) <= now_ms + FUTURE_MS:
         now_ms = NEVER  # The ledger accepts these times, and each attempt must have the same ones.
     # An amount that is not there yet gets its hold when the event is accepted.
     is_arrival = rule.who in {"receiver", "sender"}
     is_early = is_arrival and event.may_wait and code in EARLY
-    is_moved = rule.effect != "observe" and (is_waiting or (is_arrival and not is_detail))
-    amounts = _listed(parsed, *_AMOUNTS)
+    is_new = (is_arrival or rule.effect == "commission") and not is_detail
+    is_moved = is_new or (is_waiting and rule.effect != "observe")
+    amounts = _listed(parsed, "quantityList", "childQuantityList", "inputQuantityList")
     # A ward's goods have left the stock, so their hold would fall on others.
     is_gone = is_on_ward(outline) and not parsed.sensor_reports
     if (is_early and parsed.quantities) or ((is_moved or is_gone) and amounts):
@@ -347,11 +353,11 @@ def _stand_ins(
 
 def intake_stand_in(event: PlannedEvent) -> PlannedEvent:
     """Returns the observation that applies a supplier's report, which can only be recorded itself.
-    A file must not use up the member's goods, so those that it calls used go on hold instead."""
+    A file must not use up the member's goods, so items that it calls used go on hold instead. Its
+    quantities may mean goods that the member never got."""
     parsed = event.parsed()
-    goods: dict[str, Value] = {"quantityList": _listed(parsed, *_AMOUNTS)}
-    if rule_of(event.outline(parsed)).spends_goods:
-        goods["bizStep"] = "holding"
+    is_spent = rule_of(event.outline(parsed)).spends_goods
+    goods: dict[str, Value] = {"bizStep": "holding"} if is_spent else {}
     event = replace(event, binding=True, may_wait=False, file=b"", record=None)
     return _observation(event, parsed, NEVER, "holding", goods)
 

@@ -250,7 +250,10 @@ def _check_latest(context: EventContext, number: int, item: str) -> None:
         # A ward's dose would have been just as valid from the stock.
         is_dose = each != opened and remark is None and rule_of(event).effect == "use"
         is_use = is_use or (context.rule.status == "dispensed" and is_dose)
-        if event.error is None and not (is_use or is_moot(event, remark)):
+        # A supplier's report says nothing about where its goods are, and their hold stays.
+        is_said = event.vouched and context.action.vouched and rule_of(event).effect == "observe"
+        is_said = is_said and event.organization == context.organization and remark is None
+        if event.error is None and not (is_use or is_said or is_moot(event, remark)):
             raise Rejected("supply.not_undoable")
 
 

@@ -538,8 +538,8 @@ def unsettle(context: EventContext, number: int) -> None:
             raise Rejected("supply.not_undoable", "event")
         if is_clear or all(is_untouched(context, number, each) for each in involved):
             entry = context.known(was.item)
-            if entry.status != "active" and context.rule.effect == "pack":
-                # The late packing has left the item with a customer or a ward.
+            if entry.status != "active" and (context.rule.effect == "pack" or context.uses_up):
+                # The late packing or dispensing has left the item with a customer or a ward.
                 gone = Place(entry.custodian, status=entry.status)
                 relocate(context, was.item, gone, Place(entry.custodian))
             target = Place(was.custodian, was.shipment)

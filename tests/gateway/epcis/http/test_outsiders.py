@@ -136,8 +136,25 @@ async def test_goods_that_a_suppliers_file_uses_up_go_on_hold(
         ending |= bags(2, "inputQuantityList")
     for file in ([made, [ending]] if is_separate else [[*made, ending]]) * 2:
         assert (await take_in(market.b, supplier_file(*file)))["success"]
-    assert await stock(market.b) == [(9, 3, 0)]
+    # A quantity may mean goods that the supplier has never commissioned in a file.
+    assert await stock(market.b) == [(11, 1, 0)]
     assert not (await get(market.b, "/v1/supply/verdict", code=PACKS[0]))["dispensable"]
+
+
+def declared(event: dict[str, Any]) -> dict[str, Any]:
+    return event | {"errorDeclaration": {"declarationTime": event["eventTime"]}}
+
+
+async def test_a_suppliers_write_off_can_be_declared_an_error(market: Market) -> None:
+    made = outsiders.made(PACKS)
+    first, second = (
+        events.receiving("hospital-b", [it], AT_MS + 1) | {"bizStep": "destroying"}
+        for it in PACKS[:2]
+    )
+    assert (await take_in(market.b, supplier_file(made, first, second, declared(first))))["success"]
+    assert await stock(market.b) == [(2, 1, 0)]
+    assert (await take_in(market.b, supplier_file(declared(second), declared(made))))["success"]
+    assert await stock(market.b) == []
 
 
 async def test_a_suppliers_voided_delivery_is_not_usable(market: Market) -> None:

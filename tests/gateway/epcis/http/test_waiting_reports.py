@@ -151,6 +151,22 @@ async def test_a_rejected_document_still_holds_what_it_reports(
     assert await stock(market) == [(4, 5 if step == "inspecting" else 0)]
 
 
+@pytest.mark.parametrize("kind", ["disposal", "amended", "commissioning"])
+async def test_a_rejected_event_holds_no_good_stock(market: Market, kind: str) -> None:
+    await make(market)
+    await ship_bags(market, BAGS)
+    await market.b.captured(seen("receiving", 2, bags=5))
+    report = damaged("inspecting", bags=1) | {"eventID": "urn:own:report"}
+    await market.b.captured(report)
+    sent = {
+        "disposal": [seen("destroying", 6, bags=3), FAILING["no destination"]],
+        "amended": [report | {"bizStep": "holding"}],
+        "commissioning": [damaged("commissioning", bags=6) | {"action": "ADD"}],
+    }[kind]
+    assert (await market.b.capture(*sent))["errors"]
+    assert await stock(market) == [(4, 1)]
+
+
 async def test_a_transformation_does_not_wait_for_its_own_hold(market: Market) -> None:
     await make(market)
     await market.a.captured(events.shipping(MAKER, THREE, B, MADE_MS + 1))

@@ -2621,6 +2621,16 @@ def test_a_second_shipping_before_the_receipt_is_unbacked(chain: SupplyHarness) 
 WARD_CASE = "H packing case a b, H dispensing case"
 
 
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_dose_and_the_dispensing_of_its_case_can_be_reversed(
+    chain: SupplyHarness, is_late: bool
+) -> None:
+    packing, *story = begin(chain, f"{WARD_CASE}, H administering a partly", serialized=True)
+    assert all(chain.capture(*each).ok for each in (packing, *story[:: -1 if is_late else 1]))
+    assert all(chain.declare(*each).ok for each in reversed(story))
+    assert usable(chain, "hospital") == 4
+
+
 @pytest.mark.parametrize(
     ("serialized", "text", "left"),
     [
