@@ -268,8 +268,11 @@ class Reports:
         for ended in (stay, *(it for each in around for it in self._ended_during(each, stay))):
             self._spend(len(nearby) // _STEPS_PER_READ)
             move, part = self._departure(ended), stay._replace(until_ms=ended.until_ms)
+            # A case that leaves its pallet takes its own reports along, and so evades none.
+            inner = around[: around.index(ended.goods) + 1] if ended.goods in around else ()
             for each, report in nearby:
-                if report.since_ms > part.until_ms and report.number not in known:
+                is_later = report.since_ms > part.until_ms and each not in inner
+                if is_later and report.number not in known:
                     # Readings show a problem that began before its report.
                     is_measured = report.event.min_mc is not None and each in around
                     is_measured = is_measured and part == stay

@@ -477,7 +477,7 @@ def _is_ended_hold(state: StateReader, item: str, number: int, event: EventEntry
     if not is_sighting or event.declares_error or event.min_mc is not None:
         return False
     entry = ITEM.get(decoded(state), item) if _remark(state, item, number) == "held" else None
-    if entry is None or entry.holds & HELD_BY_EVENT:
+    if entry is None or (entry.holds & HELD_BY_EVENT and entry.status != "destroyed"):
         return False
     # A product's hold can have come from an ingredient.
     numbers = latest(decoded(state), item, entry.history, LOOK_BACK_MAX)
@@ -501,9 +501,8 @@ def _stayed(state: StateReader, item: str, number: int, event: EventEntry) -> bo
     implied, effect = IMPLIED.get(decoded(state), number, item), rule_of(event).effect
     if implied is not None and implied.packed is not None:
         return False
-    is_placing = effect == "receive" or (effect == "pack" and event.parent != item)
-    if is_placing and _remark(state, item, number) == "held":
-        return True
+    if _remark(state, item, number) == "held" and rule_of(event).status != "destroyed":
+        return True  # As in `Timeline`, only a destruction can still take effect.
     if effect == "pack" and _is_listing(state, item, number):
         return True
     if effect in PACKING:

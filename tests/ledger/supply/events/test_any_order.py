@@ -1043,6 +1043,15 @@ HISTORIES = {
         0 M packing K a b, 1 M shipping K H, 2 H receiving K, 8 H unpacking K a, 7 H shipping a M,
         3 M receiving a, 6 H inspecting K damaged, 5 H shipping K returned M,
         9 M receiving K returned, 4 M destroying K""",
+    "a case's damage overtakes the trip on which a pack was taken out of it": """
+        0 M packing K a b, 2 M packing P K c, 3 M shipping P H, 4 H unpacking P K,
+        5 H unpacking K a, 6 H shipping K returned M, 1 M inspecting K damaged, 7 M destroying K""",
+    "another case's unpacking reveals that a pack was on a damaged pallet": """
+        0 M packing K a b, 1 M packing L c, 4 M packing P K L, 6 M unpacking P L,
+        5 M inspecting P damaged, 2 M unpacking K a, 3 M packing K a""",
+    "a destroyed pack seems to have been in a damaged case": """
+        1 M packing K a b, 3 M shipping a W, 2 M inspecting K damaged, 4 W inspecting a damaged,
+        5 W shipping a returned M, 0 M destroying a""",
 }
 """Each line starts with its place in the order of arrival."""
 
