@@ -303,7 +303,8 @@ class Timeline:
                 )
                 last = outer if outer.is_applied and outer.number > last.number else last
             if last is None or last.container is None:
-                return self._ward_of(item, moves) or (moves[-1] if moves else None), containers
+                ward = self._ward_of(item, moves) if last and last.effect == "use" else None
+                return ward or (moves[-1] if moves else None), containers
             item = last.container
             if emptying := self._emptying_after(last, at_ms):
                 return max(emptying, moves[-1]), containers

@@ -284,14 +284,14 @@ class _Tracer:
     def _belongs(
         self, subject: str, stays: tuple[_Packing, ...], number: int, event: EventEntry
     ) -> bool:
-        if _is_ended_hold(self.state, subject, number, event):
-            return False
-        if _takes_others(self.state, subject, number, event):
+        remark = _remark(self.state, subject, number)
+        if remark == "held" and (
+            _takes_others(event) or _is_ended_hold(self.state, subject, event)
+        ):
             return False
         if not stays or (stays[-1].emptied and number == stays[-1].end.number):
             return True
-        is_named = _remark(self.state, subject, number) not in {"unnamed", "retracted"}
-        return is_named and _concerns_content(event, subject)
+        return remark not in {"unnamed", "retracted"} and _concerns_content(event, subject)
 
     def _packings(
         self, subject: str, history: History, first: int, last: int
@@ -470,13 +470,13 @@ def _remark(state: StateReader, item: str, number: int) -> str | None:
     return None if entry is None else entry.kind
 
 
-def _is_ended_hold(state: StateReader, item: str, number: int, event: EventEntry) -> bool:
-    """Returns True if a container's event is in the history of `item` only to explain a hold that
+def _is_ended_hold(state: StateReader, item: str, event: EventEntry) -> bool:
+    """Returns True if a container's event, which has only put `item` on hold, explains a hold that
     has ended. If the item was inside at the time, its trace lists that event as the container's."""
     is_sighting = rule_of(event).effect in {"observe", "receive", "accept"} and event.parent is None
     if not is_sighting or event.declares_error or event.min_mc is not None:
         return False
-    entry = ITEM.get(decoded(state), item) if _remark(state, item, number) == "held" else None
+    entry = ITEM.get(decoded(state), item)
     if entry is None or (entry.holds & HELD_BY_EVENT and entry.status != "destroyed"):
         return False
     # A product's hold can have come from an ingredient.
@@ -484,12 +484,12 @@ def _is_ended_hold(state: StateReader, item: str, number: int, event: EventEntry
     return len(numbers) < LOOK_BACK_MAX and all(_remark(state, item, n) != "made" for n in numbers)
 
 
-def _takes_others(state: StateReader, item: str, number: int, event: EventEntry) -> bool:
-    """Returns True if an event shipped or gave out other goods, and is in the history of `item`
-    only because the ledger then noticed that another event's hold was missing."""
+def _takes_others(event: EventEntry) -> bool:
+    """Returns True if an event that has only put an item on hold shipped or gave out other goods.
+    The ledger merely noticed then that another event's hold was missing."""
     is_shipping = rule_of(event).effect in {"ship", "void"} and not event.reports_problem
     is_plain = not event.declares_error and event.min_mc is None
-    return is_plain and (is_shipping or is_given(event)) and _remark(state, item, number) == "held"
+    return is_plain and (is_shipping or is_given(event))
 
 
 def _is_late_emptying(state: StateReader, number: int, event: EventEntry) -> bool:
@@ -501,14 +501,15 @@ def _stayed(state: StateReader, item: str, number: int, event: EventEntry) -> bo
     implied, effect = IMPLIED.get(decoded(state), number, item), rule_of(event).effect
     if implied is not None and implied.packed is not None:
         return False
-    if _remark(state, item, number) == "held" and rule_of(event).status != "destroyed":
+    if effect in PACKING and event.parent == item:
+        return effect == "detach"
+    remark = _remark(state, item, number)
+    if remark == "held" and rule_of(event).status != "destroyed":
         return True  # As in `Timeline`, only a destruction can still take effect.
-    if effect == "pack" and _is_listing(state, item, number):
-        return True
     if effect in PACKING:
-        return effect == "detach" and event.parent == item
+        return effect == "pack" and _is_listing(state, item, number)
     is_seen = effect in ("observe", "accept") or event.parent not in (None, item)
-    return is_seen or _remark(state, item, number) == "repeated"
+    return is_seen or remark == "repeated"
 
 
 def _is_listing(state: StateReader, item: str, number: int) -> bool:
