@@ -501,15 +501,14 @@ def _stayed(state: StateReader, item: str, number: int, event: EventEntry) -> bo
     implied, effect = IMPLIED.get(decoded(state), number, item), rule_of(event).effect
     if implied is not None and implied.packed is not None:
         return False
-    if effect in PACKING and event.parent == item:
-        return effect == "detach"
+    if effect in ("observe", "accept") or (effect in PACKING and event.parent == item):
+        return effect not in ("pack", "unpack")
     remark = _remark(state, item, number)
     if remark == "held" and rule_of(event).status != "destroyed":
         return True  # As in `Timeline`, only a destruction can still take effect.
     if effect in PACKING:
         return effect == "pack" and _is_listing(state, item, number)
-    is_seen = effect in ("observe", "accept") or event.parent not in (None, item)
-    return is_seen or remark == "repeated"
+    return event.parent not in (None, item) or remark == "repeated"
 
 
 def _is_listing(state: StateReader, item: str, number: int) -> bool:
