@@ -47,6 +47,7 @@ nav:
           - epcis.md
           - late-events.md
           - late-event-limits.md
+          - outside-partners.md
           - patient-api.md
           - testing-on-medlock.md
       - Patients and staff: [web-app.md]

@@ -542,6 +542,8 @@ def unsettle(context: EventContext, number: int) -> None:
                 # The late packing or dispensing has left the item with a customer or a ward.
                 gone = Place(entry.custodian, status=entry.status)
                 relocate(context, was.item, gone, Place(entry.custodian))
+                if context.uses_up:  # The dose that took it out of its case may be reversed too.
+                    context.unsettled[was.item] = None
             target = Place(was.custodian, was.shipment)
             target = place_in(context, was.packed) if was.packed else target
             move_to(context, was.item, target, shipment=None if was.packed else was.shipment)

@@ -2629,6 +2629,7 @@ def test_a_dose_and_the_dispensing_of_its_case_can_be_reversed(
     assert all(chain.capture(*each).ok for each in (packing, *story[:: -1 if is_late else 1]))
     assert all(chain.declare(*each).ok for each in reversed(story))
     assert usable(chain, "hospital") == 4
+    assert chain.custody(ITEMS["a"]).containers == (ITEMS["case"],)
 
 
 @pytest.mark.parametrize(
