@@ -318,7 +318,8 @@ class DerivedLot(Record, frozen=True):
 class DerivedLots(GoodsReport, frozen=True):
     """The lots (`outcomes`) that were made from the lot or product `id`, or that were packed inside
     it. `cut` is true if the list is truncated. `quantity` is how much of `id` itself was registered
-    on the ledger, not counting lots of cases that only package other products."""
+    on the ledger, not counting lots of cases that only package other products. Like a recall, both
+    include the GTINs that differ from that of `id` only in the indicator digit."""
 
     id: ItemClass
     quantity: tuple[Amount, ...]

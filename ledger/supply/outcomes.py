@@ -11,7 +11,6 @@ count as outcomes of the cases' lot, so that recalling the cases reaches their c
 (`ledger.supply.events.packing.link_packaging`).
 """
 
-from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import Final
 
@@ -28,7 +27,6 @@ from ledger.supply.naming import (
     SOME_PACKS,
     gtin_of,
     is_class,
-    is_product,
     product_name,
 )
 
@@ -86,22 +84,6 @@ def outcomes_of(state: EntryReader, source: str) -> Iterator[str]:
         if is_made:
             yield outcome
         found = next_outcome(state, source, outcome)
-
-
-def all_outcomes(state: EntryReader, item_class: str, limit: int) -> tuple[list[str], bool]:
-    """Returns up to `limit` lots made directly or indirectly from a lot or product, and whether
-    there are more. Only queries use this; recalls have their own resumable traversal."""
-    gtin = gtin_of(item_class)
-    first = whole_product(gtin) if gtin is not None and is_product(item_class) else item_class
-    found, waiting = dict.fromkeys([item_class]), deque([first])
-    while waiting:
-        for outcome in outcomes_of(state, waiting.popleft()):
-            if outcome not in found:
-                if len(found) > limit:
-                    return list(found)[1:], True
-                found[outcome] = None
-                waiting.append(outcome)
-    return list(found)[1:], False
 
 
 def whole_product(gtin: str) -> str:

@@ -6,6 +6,7 @@ levels of its goods, and to all lots made from them. Each member identifies its 
 chain from the opaque patient tags in its dispensing events, and reports only counts.
 """
 
+from collections import deque
 from collections.abc import Iterable, Sequence
 from itertools import islice
 from typing import Final
@@ -40,7 +41,7 @@ from ledger.supply.naming import (
     is_same_trade_item,
     packaging_levels,
 )
-from ledger.supply.outcomes import LINKS_MAX, next_outcome, whole_product
+from ledger.supply.outcomes import LINKS_MAX, next_outcome, outcomes_of, whole_product
 from ledger.supply.overflow import Overflow
 from ledger.supply.quality.classes import RECALLS_PER_MEMBER_MAX, place_recall, recalls_on
 from ledger.supply.quality.holds import lift_hold
@@ -110,12 +111,20 @@ def _name(request: Request, recall: bytes, name: str, field: str) -> None:
     add_recall(state, name, entry.recall_class, recall)
     if is_pack(name):
         add_recall(state, ANY_ITEM, entry.recall_class, recall)
-    for other in packaging_levels(name)[1:]:
-        if _shares_recalls(state, name, other) and (is_product(other) or lot_of(state, other)):
-            _cover(request, other, replace(recalled, sole=False))
+    for other in other_levels(state, name):
+        _cover(request, other, replace(recalled, sole=False))
 
 
-def _shares_recalls(state: Overlay, name: str, other: str) -> bool:
+def other_levels(state: EntryReader, name: str) -> list[str]:
+    """Returns the other packaging levels that a recall of the lot or product `name` covers."""
+    return [
+        other
+        for other in packaging_levels(name)[1:]
+        if _shares_recalls(state, name, other) and (is_product(other) or lot_of(state, other))
+    ]
+
+
+def _shares_recalls(state: EntryReader, name: str, other: str) -> bool:
     """Returns True if a recall of `name` applies to its packaging level `other`. A GTIN that
     belongs to another member is a different product."""
     if product_of(state, name) is None or product_of(state, other) is None:
@@ -249,6 +258,21 @@ def links_of(state: EntryReader, covered: CoveredEntry) -> str:
     if pack is not None and pack.status == "consumed" and next_outcome(state, name) is None:
         return pack.entry.lot + SOME_PACKS  # It was used in bulk, or inside a container.
     return name
+
+
+def all_outcomes(state: EntryReader, scope: Sequence[str], limit: int) -> tuple[list[str], bool]:
+    """Returns up to `limit` of the derived lots that a recall would reach from the packs, lots and
+    products in `scope`, and whether there are more. Unlike `_follow`, it changes nothing."""
+    found, waiting = dict[str, None](), deque(CoveredEntry(name, None) for name in scope)
+    while waiting:
+        source = waiting.popleft()
+        for outcome in outcomes_of(state, links_of(state, source)):
+            if outcome not in found and outcome not in scope:
+                if len(found) == limit:
+                    return list(found), True
+                found[outcome] = None
+                waiting.append(CoveredEntry(outcome, source.item_class))
+    return list(found), False
 
 
 def _marks(state: Overlay, name: str, recall: bytes) -> list[Recalled]:

@@ -11,6 +11,7 @@ import pytest
 
 from client.builder import TransactionBuilder
 from ledger.ids import event_category, organization_owner
+from ledger.supply.naming import packaging_levels
 from testnet.goods import events, names
 from tests.cli.supply_commands import EXPIRES_MS, EXPIRY, LOT, PRODUCT, SupplyCommands
 
@@ -734,6 +735,24 @@ def test_recall_shows_its_reach_and_asks_if_that_is_nothing(
     assert re.search(rf"01/{PRODUCT}/10/INCASE +2 +{cases}", shown.err)
     assert cli.locate(packs[0])["holds"] == ["recalled"]
     assert "packaging" in cli.output("supply", "locate", cases, "--as", "regulator")
+
+
+@pytest.mark.parametrize(("number", "suffix"), [(10_910, ""), (10_911, "/10/SEALED")])
+def test_recall_shows_its_reach_at_other_packaging_levels(
+    cli: SupplyCommands, number: int, suffix: str
+) -> None:
+    each, cases, *_ = (it[3:] for it in packaging_levels(f"01/{names.gtin(number)}"))
+    officer = ("--as", "manufacturer-administrator")
+    for gtin in (each, cases):
+        cli.ok("supply", "product", "register", gtin, *officer)
+    sealed = [names.pack(cases, str(it)) for it in range(3)]
+    cli.capture(
+        "manufacturer", events.commissioning("manufacturer", sealed, "SEALED", EXPIRY, AT_MS)
+    )
+    shown = cli.run("supply", "recall", "open", f"01/{each}{suffix}", "--class", "I", *officer)
+    assert re.search(rf"01/{each}{suffix} +3 ", shown.err)
+    assert "no goods" not in shown.err
+    assert cli.locate(sealed[0])["holds"] == ["recalled"]
 
 
 @pytest.mark.parametrize(

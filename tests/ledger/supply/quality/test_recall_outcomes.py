@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from chain.block import OK, Result
 from ledger.schema.supply_fields import LotFacts
 from ledger.state import DecodedState
-from ledger.supply.outcomes import LINKS_MAX, all_outcomes
+from ledger.supply.outcomes import LINKS_MAX
 from ledger.supply.quality import recalls
 from ledger.supply.queries import quality, recalled
 from ledger.supply.queries.recalled import covered_lots, dispensings
@@ -210,11 +210,27 @@ def test_list_of_derived_lots_respects_its_limit(made: SupplyHarness) -> None:
         assert mix(made, into=pack(name, COLD), name=name, kilograms=1) == OK
     state = DecodedState(made.state)
     everything = {lot(name, COLD) for name in "ABC"}
-    assert set(all_outcomes(state, API, 3)[0]) == everything
-    assert not all_outcomes(state, PRODUCT, 3)[1]
-    found, cut = all_outcomes(state, API, 2)
+    assert set(recalls.all_outcomes(state, [API], 3)[0]) == everything
+    assert not recalls.all_outcomes(state, [PRODUCT], 3)[1]
+    found, cut = recalls.all_outcomes(state, [API], 2)
     assert (len(found), cut) == (2, True)
-    assert all_outcomes(state, lot("A", COLD), 9) == ([], False)
+    assert recalls.all_outcomes(state, [lot("A", COLD)], 9) == ([], False)
+
+
+@pytest.mark.parametrize("name", [PRODUCT, lot(), *(pack(it) for it in "abc"), lot("A", COLD)])
+def test_a_preview_lists_the_lots_that_the_recall_then_covers(
+    chain: SupplyHarness, name: str
+) -> None:
+    case = "urn:example:tote:1"
+    assert chain.commission("manufacturer", *map(pack, "abc")) == OK
+    assert chain.pack("manufacturer", case, pack("b")) == OK
+    assert mix(chain, pack("a"), into=pack("A", COLD), name="A") == OK
+    assert mix(chain, case, into=pack("B", COLD), name="B") == OK
+    assert mix(chain, pack("A", COLD), into=pack("C", COLD), name="C") == OK
+    shown, _ = recalls.all_outcomes(DecodedState(chain.state), [name], 9)
+    assert chain.submit("manufacturer-admin", recall(name)) == OK
+    assert shown == [it.item_class for _, it in recalled.covered(chain.state, RECALL) if it.source]
+    assert shown or name == pack("c")
 
 
 def test_links_per_event_are_limited(chain: SupplyHarness) -> None:
