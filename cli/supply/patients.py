@@ -220,7 +220,7 @@ async def _recorded(
 @click.argument("messages", type=hex_id(MESSAGE_ID_BYTES), nargs=-1, required=True)
 @member_command
 async def dismiss(session: Session, messages: tuple[bytes, ...]) -> None:
-    """Stop all recalls from listing rejected HL7 v2 messages or FHIR writes.
+    """Stop all recalls from listing rejected HL7 v2 messages, FHIR writes or EPCIS requests.
 
     MESSAGES are IDs that `medlock supply recall patients` prints. Dismiss a message only if its
     correction has been stored, or if no patient received any of its goods.

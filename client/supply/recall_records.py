@@ -48,11 +48,11 @@ class AffectedPatient(Redacted, frozen=True):
 
 
 class RejectedMessage(Redacted, frozen=True):
-    """An HL7 v2 message, FHIR write or EPCIS job that was not stored, and may name recalled goods.
+    """An HL7 v2 message, FHIR write or EPCIS request that was not stored, and may name the goods.
 
     For HL7 v2, `sender` is the sender's name and `label` is the control ID (MSH-10). Otherwise,
-    they are the caller's principal ID, and a resource type or capture ID. Both are empty if the
-    gateway has lost its database since.
+    they are the caller's principal ID, and a resource type, a capture ID or `EPCIS request`. Both
+    are empty if the gateway has lost its database since.
     """
 
     id: MessageId

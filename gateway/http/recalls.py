@@ -192,7 +192,7 @@ async def find_recall_records(call: Call) -> AffectedPatients:
     problems=(404,),
 )
 async def dismiss_rejected_message(call: Call) -> web.Response:
-    """Stops all recalls from listing a rejected HL7 v2 message or FHIR write."""
+    """Stops all recalls from listing a rejected HL7 v2 message, FHIR write or EPCIS request."""
     store, message = call.request.app[RESOURCES], call.arguments["id"]
     await store.index_status.wait_until_current()
     if not await store.rejected.dismiss([message]):

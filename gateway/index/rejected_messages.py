@@ -1,5 +1,5 @@
-"""Remembers which goods were named by the HL7 v2 messages and FHIR writes that were not stored, so
-that recalls can point to them. Both are called rejected messages here.
+"""Remembers which goods were named by the HL7 v2 messages, FHIR writes and EPCIS requests that
+were not stored, so that recalls can point to them. All are called rejected messages here.
 
 Nothing about the patient is kept, because the message may have been rejected for naming the wrong
 one. Each search term is a keyed hash in a `gateway.mark`, so it outlives the database.
@@ -35,7 +35,7 @@ _HALF: Final = VALUE_BYTES // 2
 _DISMISSED: Final = bytes(_HALF)
 """Replaces the term in a mark that takes its message off the list."""
 DROPPED_JOB: Final = ("epcis", "dropped")
-"""The term of the EPCIS jobs of blocked callers, which may also have had sales."""
+"""The term of the EPCIS jobs of blocked callers, and of invalid requests with outside sales."""
 Terms = Collection[tuple[str, str]]
 
 

@@ -1,11 +1,14 @@
 """Routes that capture a document as a job, or one event synchronously (EPCIS 2.0 §12.6)."""
 
 import struct
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from typing import Final
 from urllib.parse import quote
 
 from aiohttp import web
 
+from chain.errors import InvalidMessage
 from client.epcis.capture import CaptureFailed
 from client.epcis.document import DOCUMENT_BYTES_MAX, EVENTS_MAX
 from client.epcis.faults import Fault, InvalidDocument
@@ -13,11 +16,12 @@ from client.epcis.planning import CaptureTooLarge
 from client.epcis.xml import NODES_MAX, is_xml
 from client.fhir_json import Value
 from gateway.epcis.model.documents import single_event
-from gateway.epcis.problem import not_found, to_problem
+from gateway.epcis.problem import EpcisProblem, not_found, to_problem
 from gateway.epcis.service.jobs import JOB_ID_BYTES, Job
 from gateway.http.epcis import tokens
 from gateway.http.epcis.context import JSON_TYPES, RequestContext, json_response
 from gateway.http.epcis.lists import per_page
+from gateway.http.epcis.rejections import note_invalid
 from node.api.server.bodies import read_bounded
 from node.api.server.body_memory import HELD
 from node.api.server.problems import Problem
@@ -37,12 +41,12 @@ _NAME: Final = struct.Struct(">QQ")
 
 async def capture(context: RequestContext) -> web.Response:
     """Handles `POST /capture` by creating a job that continues after the response."""
-    behaviour, options = context.behaviour(), context.capture_options()
-    if options.intake:
-        behaviour = "rollback"  # Later events must not ship what an earlier one failed to bring in.
-    raw = await _body(context)
     try:
-        job = await context.supply.captures.accept(context.caller, raw, behaviour, options)
+        async with _document(context) as raw:
+            behaviour, options = context.behaviour(), context.capture_options()
+            if options.intake:  # Later events must not ship what an earlier one failed to bring in.
+                behaviour = "rollback"
+            job = await context.supply.captures.accept(context.caller, raw, behaviour, options)
     except (CaptureFailed, CaptureTooLarge) as error:
         problem = to_problem(error)
         if problem.status == 413:
@@ -91,9 +95,9 @@ async def job(context: RequestContext) -> web.Response:
 async def capture_event(context: RequestContext) -> web.Response:
     """Handles `POST /events` by capturing one event and returning it once it is committed, or its
     job if it has to wait."""
-    options = context.capture_options()
-    raw = await _body(context)
-    result = await context.supply.captures.capture(context.caller, raw, options)
+    async with _document(context) as raw:
+        options = context.capture_options()
+        result = await context.supply.captures.capture(context.caller, raw, options)
     if isinstance(result, Job):
         return _accepted(context, result)
     captured, is_export = result
@@ -104,16 +108,27 @@ async def capture_event(context: RequestContext) -> web.Response:
     return json_response(context, single_event(captured), 201, headers)
 
 
-async def _body(context: RequestContext) -> bytes:
-    """Reads a document to capture, whose format must agree with its media type."""
-    request = context.request
+@asynccontextmanager
+async def _document(context: RequestContext) -> AsyncIterator[bytes]:
+    """Reads a document to capture. If it or a header turns out to be invalid, recalls learn of it
+    first. A sender does not repeat such a request, so it gets 503 instead while they cannot."""
     try:
-        raw = await read_bounded(request, CAPTURE_TYPES, DOCUMENT_BYTES_MAX)
+        raw = await read_bounded(context.request, CAPTURE_TYPES, DOCUMENT_BYTES_MAX)
     except Problem as error:
         if error.status == 413:
             error.headers.update(LIMIT_HEADERS)
             error.fix = "send fewer events per request"
         raise
+    try:
+        _check_format(context.request, raw)
+        yield raw
+    except (InvalidMessage, CaptureTooLarge, EpcisProblem):
+        await note_invalid(context, raw)
+        raise
+
+
+def _check_format(request: web.Request, raw: bytes) -> None:
+    """Checks that the format agrees with the media type, and reserves the memory to parse XML."""
     sent_as = "json" if request.content_type in JSON_TYPES else "xml"
     if is_xml(raw) != (sent_as == "xml"):
         cause = f"the Content-Type says {sent_as.upper()}, but the body has another format"
@@ -121,7 +136,6 @@ async def _body(context: RequestContext) -> bytes:
     if sent_as == "xml":
         nodes = min(raw.count(b"<") + raw.count(b"="), NODES_MAX)
         request[HELD].hold(len(raw) + _XML_NODE_BYTES * nodes)
-    return raw
 
 
 def _after(context: RequestContext) -> tuple[int, bytes] | None:
