@@ -12,6 +12,7 @@ from chain.errors import InvalidMessage
 from client.bundle import objects_at
 from client.epcis.barcode import SEPARATOR
 from client.epcis.keys import SERIAL_CHARS_MAX, check_digit
+from client.fhir_json import Number
 from client.supply.scanned import scan
 from gateway.fhir.names import GOODS_USED, SHARED_DRUG, Resource, part
 
@@ -27,6 +28,9 @@ _SCANNED: Final = re.compile(
 )
 _LOT_EXTENSION: Final = re.compile(r"((lot|batch)[-_]?number|[-_/](lot|batch))$", re.IGNORECASE)
 """R4 has no element for the lot of an administration, so vendors define their own."""
+_EXTENSIONS: Final = tuple(
+    f"{each}extension" for each in ("", "extension.", "batch.", "dosage.", "ingredient.")
+)
 _NEXT_FIELD: Final = re.compile(".(10.|21.|1[17][0-9]{6}|3[07][0-9]{1,8}$)")
 _RUNS_ON: Final = "\u2026"
 """Marks a scanned lot whose end is unknown, because the barcode's next field may be part of it."""
@@ -35,26 +39,24 @@ _LONG_LOT: Final = rf"{_LEADING_GTIN.pattern}(?:1[1357][0-9]{{6}})*10([-0-9A-Za-
 _EXTRA_FIELD: Final = "(?<=.)(?=24[01]..|15[0-9]{6})"
 """The start of a catalog number or best-before date. Many lots, such as `A240315`, look as if they
 had one, so it makes a lot stand only for the text before it, not for every lot."""
-PLACEHOLDERS: Final = frozenset({"na", "none", "notavailable", "notrecorded", "unk", "unknown"})
-"""What staff type into a required field if they do not have the lot or serial number."""
+_PLACEHOLDER: Final = re.compile("0+|9{3,}|xx+|na|nil|none|null|pending|tbd|unk|unknown")
+_LIST: Final = re.compile("[,;~]")
+_LOT_WORDS_MAX: Final = 3
 _CODINGS: Final = tuple(
     f"{each}.coding"
     for each in ("code", "type", "vaccineCode", "medicationCodeableConcept", "usedCode")
 )
-_USED: Final = tuple(
+_RELATED: Final = tuple(
     f"{each}.identifier"
     for each in (
         *("medicationReference", "device", "focalDevice.manipulated", "usedReference"),
         *("productReference", "suspectEntity.instance", "suppliedItem.itemReference"),
         *("procedure.udi", "item.udi", "item.detail.udi", "item.detail.subDetail.udi"),
+        *("parent", "ingredient.itemReference", "ingredient.substanceReference"),
     )
 )
-"""The identifiers in the references to a drug or device that a resource is about."""
-_RELATED: Final = tuple(
-    f"{each}.identifier"
-    for each in ("parent", "ingredient.itemReference", "ingredient.substanceReference")
-)
-"""The identifiers of other goods, to which the resource's own lot does not belong."""
+"""The identifiers in references to drugs and devices. Each is read by itself, because the lot or
+serial number of one product would otherwise rule out another."""
 _RELATED_CODINGS: Final = (
     "productCodeableConcept.coding",
     *(f"{each}.itemCodeableConcept.coding" for each in ("ingredient", "suppliedItem")),
@@ -70,7 +72,7 @@ _PRINTED: Final = re.compile(r"\((10|21)\)([^(]+)")
 _USED_PARTS: Final = ("identifier", "lot", "serial")
 _CONCEPT: Final = "valueCodeableConcept"
 _VALUES: Final = (
-    "valueString",
+    *("valueString", "valueCode", "valueIdentifier.value", "valueInteger", "valueQuantity.value"),
     *(f"{_CONCEPT}.text", f"{_CONCEPT}.coding.code", f"{_CONCEPT}.coding.display"),
 )
 LOINC_LOT, LOINC_UDI = "30959-1", "74711-3"
@@ -119,8 +121,7 @@ def as_used(goods: Goods) -> Resource:
 
 def identifiers_used(resource: Resource) -> Iterator[tuple[str, str]]:
     """Yields (system, value) of the identifiers by which `resource` refers to drugs and devices."""
-    paths = (*_USED, *_RELATED)
-    for _, each in objects_at(resource, (*paths, *(f"contained.{it}" for it in paths))):
+    for _, each in objects_at(resource, (*_RELATED, *(f"contained.{it}" for it in _RELATED))):
         yield from (("".join(_texts(each, "system")), it) for it in _texts(each, "value"))
 
 
@@ -133,33 +134,42 @@ def _combined(
     gtins: list[str], lots: list[str], serials: list[str], barcodes: list[str]
 ) -> Iterator[Goods]:
     # Staff scan a whole barcode into the element for a lot or serial number.
-    typed = {each.strip() for it in lots for each in re.split("[,;]", it)} - {""}
-    for text in (each for it in (*lots, *serials) for each in re.split("[,;]", it)):
+    typed = {each.strip() for it in lots for each in _LIST.split(it)} - {""}
+    for text in (each for it in (*lots, *serials) for each in _LIST.split(it)):
         if is_scanned(text := text.strip()):
             yield from _combined([], [], [], [text])
-    for barcode in barcodes:
-        gtin, lot, serial = _scanned(barcode.replace(" ", ""))
+    scans = {it: _scanned(it.replace(" ", "")) for it in barcodes}
+    if len({_gtin(it)[1:13] for it in (*gtins, *(it[0] for it in scans.values()))} - {""}) > 1:
+        # One product's lot or serial number must not rule out another product.
+        yield from (it for each in scans for it in _combined([], [], [], [each]))
+        scans = {}
+    for barcode, (gtin, lot, serial) in scans.items():
         gtins.append(gtin)
         lots.append(lot)
         serials.append(serial)
-        if gtin and not re.search("[(:\x1d]|<GS>", barcode):
-            # The scanner may have dropped or replaced the separator between two fields.
-            if _NEXT_FIELD.search(serial) or re.search(_EXTRA_FIELD, serial):
-                yield gtin, "", ""
-            if re.search(".[0-9]{2}.", lot) and not lot.endswith(_RUNS_ON):
-                yield gtin, lot + _RUNS_ON, ""
-        if not _gtin(gtin):  # It may be the second of two barcodes, or have a mistyped GTIN.
-            printed = dict(_PRINTED.findall(barcode.replace(" ", "")))
-            if printed:
-                yield "", printed.get("10", ""), printed.get("21", "")
+        yield from _misread(barcode, gtin, lot, serial)
     # Staff and HL7 v2 messages put the lots of a vaccine and its diluent into one element.
-    lots += [it for each in lots for it in re.split("[,;]", each)]
+    lots += [it for each in lots for it in _LIST.split(each)]
     columns = (map(_gtin, gtins), map(str.strip, lots), map(str.strip, serials))
     gtins, lots, serials = (sorted(set(each) - {""}) or [""] for each in columns)
-    lots += [""] if PLACEHOLDERS.issuperset(map(bare, lots)) else ()
+    lots += [""] if any(map(is_placeholder, filter(None, lots))) else ()
     yield from filter(any, product(gtins, lots, serials))
     if len(typed) > 1 and any(gtins):  # The GTIN may be that of only one of them.
         yield from (("", it, "") for it in sorted(typed))
+
+
+def _misread(barcode: str, gtin: str, lot: str, serial: str) -> Iterator[Goods]:
+    """Yields what else a barcode may mean, apart from the fields that were read from it."""
+    if gtin and not re.search("[(:\x1d]|<GS>", barcode):
+        # The scanner may have dropped or replaced the separator between two fields.
+        if _NEXT_FIELD.search(serial) or re.search(_EXTRA_FIELD, serial):
+            yield gtin, "", ""
+        if re.search(".[0-9]{2}.", lot) and not lot.endswith(_RUNS_ON):
+            yield gtin, lot + _RUNS_ON, ""
+    if not _gtin(gtin):  # It may be the second of two barcodes, or have a mistyped GTIN.
+        printed = dict(_PRINTED.findall(barcode.replace(" ", "")))
+        if printed:
+            yield "", printed.get("10", ""), printed.get("21", "")
 
 
 def bare(lot: str) -> str:
@@ -167,14 +177,28 @@ def bare(lot: str) -> str:
     return re.sub(r"[\W_]", "", lot.lower())
 
 
+def bare_lot(lot: str) -> str:
+    """Like `bare`, and without leading zeros, which spreadsheets and numeric fields drop."""
+    return (text := bare(lot)).lstrip("0") or text
+
+
+def is_placeholder(text: str) -> bool:
+    """Returns whether `text` may be what staff type into a required field if they do not have the
+    lot or serial number. Real ones have a digit, or else are one word in capitals."""
+    return bool(_PLACEHOLDER.fullmatch(bare(text))) or not re.search("[0-9]|^[A-Z]+$", text)
+
+
 def readings(lot: str) -> set[str]:
-    """Returns the `bare` lot numbers that typed text, such as `Lot# A-1/B2`, may stand for."""
-    words = re.split(r"[\s/#:+&()\[\]|]+", lot, maxsplit=8)
+    """Returns the `bare_lot` numbers that typed text, such as `Lot# A-1/B2`, may stand for."""
+    words = re.split(r"[\s/#:+&()\[\]|^]+", lot, maxsplit=8)
+    # A lot number can itself have spaces or slashes.
+    runs = product(range(len(words)), range(1, _LOT_WORDS_MAX + 1))
+    words = ["".join(words[start : start + count]) for start, count in runs]
     trimmed = [re.sub(each, "", lot) for each in (_DATED_LOT, _TITLE, _LAST_DATE)]
     trimmed += (lot[: it.start()] for it in re.finditer(_EXTRA_FIELD, lot[:SERIAL_CHARS_MAX]))
     if lot.endswith(_RUNS_ON):  # A field has at least three characters.
         trimmed += (lot[:end] for end in range(min(len(lot) - 3, SERIAL_CHARS_MAX + 1)))
-    return set(map(bare, (lot, unicodedata.normalize("NFKC", lot), *trimmed, *words))) - {""}
+    return set(map(bare_lot, (lot, unicodedata.normalize("NFKC", lot), *trimmed, *words))) - {""}
 
 
 def serial_readings(serial: str) -> set[str]:
@@ -192,13 +216,13 @@ def _stated(resource: Resource) -> Iterator[Goods]:
     for text in _texts(resource, "udiCarrier.carrierAIDC"):
         with suppress(ValueError):  # Only a record that bypassed the gateway has invalid base64.
             barcodes.append(b64decode(text).decode("latin-1"))
-    codes, loose = set[str](), list[str]()
-    for place, each in objects_at(resource, (*_CODINGS, "identifier", *_USED)):
+    codes = set[str]()
+    for _, each in objects_at(resource, (*_CODINGS, "identifier")):
         values, kinds = _texts(each, "code", "value"), _texts(each, "type.coding.code")
         if "SNO" in kinds:
             serials += values
         elif "LOT" in kinds:
-            (lots if place.startswith("identifier") else loose).extend(values)
+            lots += values
         elif "UDI" in kinds or _GTIN_SYSTEM.fullmatch(str(each.get("system"))):
             gtins += values
             barcodes += values
@@ -209,31 +233,31 @@ def _stated(resource: Resource) -> Iterator[Goods]:
     if LOINC_UDI in codes:
         values = _texts(resource, *_VALUES)
         barcodes += values
-        codes.update(it.strip() for each in values for it in re.split("[\n,;~]", each))
+        codes.update(it.strip() for each in values for it in re.split(r"[\n,;~]| (?=\(01\))", each))
     # A retail barcode is only a GTIN. Other digits can look like one, so it must rule nothing out.
     yield from _combined(gtins + ([] if lots or serials else barcodes), lots, serials, barcodes)
-    yield from _loose(resource, loose, codes)
+    yield from _loose(resource, codes)
 
 
-def _loose(resource: Resource, lots: list[str], codes: set[str]) -> Iterator[Goods]:
-    """Yields the `lots`, lot extensions and scanned `codes` whose place does not say what they
-    belong to. Each stands alone, so that it cannot rule out other goods."""
-    for _, each in objects_at(resource, ("extension", "extension.extension", "batch.extension")):
+def _loose(resource: Resource, codes: set[str]) -> Iterator[Goods]:
+    """Yields the lot extensions and scanned `codes`, whose place does not say what they belong to.
+    Each stands alone, so that it cannot rule out other goods."""
+    for _, each in objects_at(resource, _EXTENSIONS):
         if _LOT_EXTENSION.search(str(each.get("url"))):
-            lots += _texts(each, "valueString", "valueIdentifier.value")
-    if lots:
-        yield from _combined([], lots, [], [])
+            yield from _combined([], _texts(each, *_VALUES), [], [])
     for code in sorted(filter(_SCANNED.match, codes)):
         yield from _combined([], [], [], [code])
 
 
 def _texts(element: Resource, *paths: str) -> list[str]:
-    """Returns the strings at the dotted `paths`."""
+    """Returns the strings and numbers at the dotted `paths`."""
     found = []
     for path in paths:
         parent, _, name = path.rpartition(".")
         holders = [each for _, each in objects_at(element, (parent,))] if parent else [element]
-        found += [text.strip() for each in holders if isinstance(text := each.get(name), str)]
+        for value in [each[name] for each in holders if name in each]:
+            text = value.text if isinstance(value, Number) else value
+            found += [text.strip()] if isinstance(text, str) else []
     return found
 
 

@@ -43,18 +43,26 @@ def _codes(segment: Segment, position: int) -> list[tuple[str, str]]:
     return [(segment.value(position, it), segment.value(position, it + 2)) for it in (1, 4, 10)]
 
 
+def _drug_gtins(segment: Segment) -> list[str]:
+    codes = _codes(segment, DRUG_FIELDS[segment.name]) if segment.name in DRUG_FIELDS else []
+    return [code for code, system in codes if system.upper() == "GTIN" and not is_scanned(code)]
+
+
+def with_drug(used: Element, segment: Segment) -> list[Element]:
+    """Returns the `GOODS_USED` extension `used`, and a copy with each GTIN of the segment's drug.
+    The original stays, because the lot may be that of an ingredient."""
+    parts = ({"url": "identifier", "valueString": it} for it in _drug_gtins(segment))
+    return [used, *(used | {"extension": [it, *used["extension"]]} for it in parts)]
+
+
 def coded_goods(segment: Segment) -> Iterator[Element]:
     """Yields a `GOODS_USED` extension for a drug whose code is a barcode or GTIN, and for each
     value of a result that is a lot or barcode. It is for segments that become no resource."""
     name, texts = "identifier", []
     if position := DRUG_FIELDS.get(segment.name):
+        texts = [code for code, _ in _codes(segment, position) if is_scanned(code)]
         # By itself, a GTIN stands for all lots, which is wrong if the segment says which one.
-        is_vague = not has_unread_goods(segment)
-        texts = [
-            code
-            for code, system in _codes(segment, position)
-            if is_scanned(code) or (is_vague and system.upper() == "GTIN")
-        ]
+        texts += [] if has_unread_goods(segment) else _drug_gtins(segment)
     elif segment.name == "OBX" and (name := goods_part(segment)):
         is_withdrawn = segment.value(11) in ("D", "W")
         texts = (

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 
 from client.bundle import objects_at
 from client.fhir_json import Value, canonical
-from gateway.fhir.goods import goods_used
+from gateway.fhir.goods import goods_used, is_placeholder
 from gateway.fhir.names import EXTENSION, Resource, part
 
 DOSE: Final = f"{EXTENSION}dose"
@@ -76,11 +76,12 @@ def _add(doses: list[Dose], new: Dose, sent: Sequence[Dose]) -> bool:
     fits = _corrected(doses, new, sent)
     if len(fits) == 1:
         doses.remove(old := fits[0])
+        is_unknown = all(it and is_placeholder(it) for it in new.lots)
         new = Dose(
             old.order or new.order,
             new.action,
             new.status or old.status,
-            new.lots or old.lots,
+            old.lots if is_unknown and old.lots else new.lots,
             new.goods or old.goods,
         )
     if (new := new._replace(lots=[*filter(None, new.lots)])) not in doses:

@@ -23,6 +23,7 @@ from gateway.hl7v2.devices import (
     goods_part,
     has_unread_goods,
     unread_goods,
+    with_drug,
 )
 from gateway.hl7v2.message import SEGMENTS_MAX, Field, Message, Rejected, Segment
 from gateway.hl7v2.report_context import ReportContext
@@ -224,7 +225,7 @@ def add_other_goods(builder: Builder, message: Message, *, has_results: bool) ->
             # Another dose of a lot is new care, even after an erasure or an acknowledgment.
             key = text if kind == "Device" else key_of(text, dosed)
             elements: Element = {
-                "extension": [used],
+                "extension": [used] if used in named else with_drug(used, segment),
                 "status": "final",
                 "code": {"text": f"{kind} named in a message"},
                 "subject": builder.patient,

@@ -15,6 +15,7 @@ from typing import Final, TypeVar
 from client.bundle import objects_at
 from client.fhir_json import Number, Value, compact
 from gateway.fhir.goods import (
+    LOINC_LOT,
     Goods,
     goods_copied,
     goods_in,
@@ -124,6 +125,11 @@ def recall_terms_of(resource_type: str, resource: dict[str, Value]) -> set[tuple
     return terms - {(HAS_GOODS, "some")}
 
 
+def _is_measurement(result: dict[str, Value]) -> bool:
+    """Returns True if the value of an Observation or its component cannot name goods."""
+    return _MAY_NAME_GOODS.isdisjoint(result) and LOINC_LOT not in f"{result.get('code')}"
+
+
 class Extractor:
     """Builds the index entries of one batch, reading an element only once if it repeats. It holds
     plaintext, so it must not outlive the batch. Dates without a time are interpreted in `zone`."""
@@ -208,10 +214,10 @@ class _Extraction:
     def take_goods(self, resource_type: str, resource: dict[str, Value]) -> None:
         """Collects the goods that a resource of this type can say were used."""
         # Most resources are Observations, which can name goods only in a few elements.
-        is_measurement = resource_type == "Observation" and _MAY_NAME_GOODS.isdisjoint(resource)
+        is_measurement = resource_type == "Observation" and _is_measurement(resource)
         if is_measurement and "component" in resource:
             parts = objects_at(resource, ("component",))
-            is_measurement = all(_MAY_NAME_GOODS.isdisjoint(each) for _, each in parts)
+            is_measurement = all(_is_measurement(each) for _, each in parts)
         if resource_type in GOODS_TYPES:
             if not is_measurement or goods_used(resource):
                 self._take_stated(resource)

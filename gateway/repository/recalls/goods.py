@@ -11,7 +11,7 @@ from chain.errors import InvalidMessage
 from client.epcis.facts import hidden_name
 from client.epcis.keys import from_elements
 from client.supply.recall_records import RecordCaution
-from gateway.fhir.goods import PLACEHOLDERS, Goods, bare, readings, serial_readings
+from gateway.fhir.goods import Goods, bare, bare_lot, is_placeholder, readings, serial_readings
 from gateway.fhir.search.parameters import ANY_GTIN, ANY_SERIAL, LOT_READING, WITHOUT_LOT
 from gateway.fhir.search.text import fold_code
 from ledger.schema.goods import ITEM, PRODUCT
@@ -34,7 +34,7 @@ Cautions = tuple[RecordCaution, ...]
 
 @dataclass(slots=True)
 class _Part:
-    """What is recalled of one product. `bare_lots` and `item_lots` have `bare` lot numbers, and
+    """What is recalled of one product. `bare_lots` and `item_lots` have `bare_lot` numbers, and
     `item_lots` has `""` if the lot of an item is unknown. `bare_lots` also has the lots of kits
     and products that may contain recalled goods, and `is_any_lot` is true if the lot of a kit is
     unknown. If the product only `is_case` of a recalled one, its lots say nothing about other
@@ -89,9 +89,9 @@ class RecalledGoods:
             else:
                 part.items.add(fold_code(name))
                 part.bare_items.add(bare(unquote(name)))
-                part.item_lots.add(bare(self._lot_of(name)))
+                part.item_lots.add(bare_lot(self._lot_of(name)))
         for part in self._parts.values():
-            part.bare_lots.update(map(bare, part.lots))
+            part.bare_lots.update(map(bare_lot, part.lots))
         products = list(map(product_name, self._parts))
         unlabeled = {it for each in products for it in packaging_levels(each)}
         for kits in divide_kits(doubtful_lots(state, recall, set(marked), unmarked), unlabeled):
@@ -104,7 +104,7 @@ class RecalledGoods:
                 part = self._parts.setdefault(gtin, _Part(is_case=True))
                 part.is_case &= kits.are_cases
                 part.is_any_lot |= is_product(name)
-                part.bare_lots.add(bare(_lot_number(name)))
+                part.bare_lots.add(bare_lot(_lot_number(name)))
 
     def terms(self, serials: Serials) -> Iterator[tuple[str, str]]:
         """Yields the (search parameter, code) pairs that find all records that may be affected."""
@@ -161,7 +161,7 @@ class RecalledGoods:
         if part.items and (is_in_lot or may_be_in_lot):
             texts = serial_readings(serial) if item else ()
             meant = {bare(unquote(self._item(gtin, it))) for it in texts}
-            if not item or bare(serial) in {"", *PLACEHOLDERS} or part.bare_items & meant:
+            if not item or is_placeholder(serial) or part.bare_items & meant:
                 return ("serial_unknown",)
         return None
 

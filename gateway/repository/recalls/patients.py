@@ -192,7 +192,7 @@ def recall_alerts(  # noqa: PLR0913 - the gateway binds all but two
 
 
 async def sales_gaps(store: ResourceStore) -> EventGaps:
-    """Warns a recall's list of outside customers about capture jobs that were dropped."""
+    """Warns a recall's list of outside customers about dropped jobs and invalid shipments."""
     try:
         await store.index_status.wait_until_current()
         dropped = await store.chain.in_thread(partial(store.rejected.newest, [DROPPED_JOB], 1))

@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from urllib.parse import quote
 
 import pytest
 
@@ -98,8 +99,12 @@ def noted(**value: Any) -> Any:
     return use("Observation", status="final", code={"text": "Dose"}, component=[part])
 
 
-def extended(name: str) -> Any:
-    lot = {"url": f"https://example.org/{name}", "valueString": "L1"}
+def labeled(barcode: str) -> Any:
+    return {"identifier": {"type": {"coding": [{"code": "UDI"}]}, "value": barcode}}
+
+
+def extended(name: str, **value: Any) -> Any:
+    lot = {"url": f"https://example.org/{name}", **(value or {"valueString": "L1"})}
     return given({"display": "Heparin"}, extension=[lot])
 
 
@@ -119,6 +124,10 @@ BATCH = {"url": "https://example.org/lotNumber", "valueIdentifier": {"value": "L
 LOT_IDENTIFIER = {"type": {"coding": [{"code": "LOT"}]}, "value": "L1"}
 PUBLIC = {"meta": {"tag": [{"system": "urn:medlock:category", "code": "public"}]}}
 SCANNED = b64encode(f"]d201{PRODUCT}10L1\x1d21{SERIAL}".encode()).decode()
+INFUSION = use("MedicationAdministration", medicationCodeableConcept=coded(PRODUCT))
+INFUSION["effectiveDateTime"] = "2023"
+ALONE, FOREIGN = f"(01){PRODUCT}(21){SERIAL}", f"(01){OTHER}(10)Z9(21)Z8"
+CARRIERS = [{"carrierHRF": f"(01){PRODUCT}(10)L2"}, {"carrierHRF": f"(01){OTHER}(10)L1"}]
 NO_PRODUCT, NO_LOT, NO_SERIAL = "product_unknown", "lot_unknown", "serial_unknown"
 NEITHER = f"{NO_PRODUCT} {NO_SERIAL}"
 
@@ -212,6 +221,18 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Headed": ([device(type=coded(PRODUCT), serialNumber=f"SN{SERIAL}")], NO_LOT, "", NO_SERIAL),
     "Pair": ([device(lotNumber="L1", serialNumber=f"7,{SERIAL}")], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Next": ([device(type=coded(PRODUCT), serialNumber=f"{SERIAL}-1")], NO_LOT, "", None),
+    "Pumped": ([INFUSION | {"device": [labeled(FOREIGN)]}], NO_LOT, "", NO_SERIAL),
+    "Sutured": ([use("Procedure", usedReference=[labeled(FOREIGN), labeled(ALONE)])], "", "", ""),
+    "Crossed": ([device(udiCarrier=CARRIERS)], None, "", None),
+    "Twins": ([device(udiCarrier=[{"carrierHRF": it} for it in (ALONE, FOREIGN)])], "", "", ""),
+    "Tilde": ([noted(valueString="L2~L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Code": ([extended("lotNumber", valueCode="L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Undocumented": ([shot("NOT DOCUMENTED", PRODUCT)], NO_LOT, "", NO_SERIAL),
+    "Foreign": ([shot("unbekannt", PRODUCT)], NO_LOT, "", NO_SERIAL),
+    "Zeros": ([shot("0000", PRODUCT)], NO_LOT, "", NO_SERIAL),
+    "Partly": ([shot("L2, ?", PRODUCT)], NO_LOT, "", NO_SERIAL),
+    "Lettered": ([shot("MMLKXD", PRODUCT)], None, "", None),
+    "Dash": ([implant(ALONE, lotNumber="-")], "", "", ""),
     "Flood": ([shot(",".join(map(str, range(300))))], *("partly_indexed",) * 3),
 }
 
@@ -263,6 +284,50 @@ async def test_finds_goods_wherever_a_record_names_them(market: Market, is_hidde
             name: it[column] for name, it in CHARTS.items() if it[column] is not None
         }
         assert unread == 0
+
+
+@pytest.mark.parametrize(
+    "more",
+    [
+        {"device": [labeled(FOREIGN)]},
+        {"usedReference": [{"identifier": {"type": {"coding": [{"code": "SNO"}]}, "value": "7"}}]},
+        {"contained": [device(lotNumber="Z9", type=coded(OTHER))]},
+        {"extension": [as_used((OTHER, "Z9", "Z8"))]},
+    ],
+    ids=lambda it: next(iter(it)),
+)
+def test_another_product_hides_no_goods(more: dict[str, list[Any]]) -> None:
+    for family, (resources, *_) in CHARTS.items():
+        for each in resources:
+            both = each | {name: [*each.get(name, ()), *it] for name, it in more.items()}
+            assert set(goods_in(each)) <= set(goods_in(both)), family
+
+
+async def test_finds_a_lot_however_it_was_typed(market: Market) -> None:
+    typed = {
+        "21A/045": ["21A/045 exp 06/2031", "Lot 21A 045 (left arm)"],
+        "K#9": ["Pfizer K#9"],
+        "EW0182": ["EW 0182 exp 6/31"],
+        "0012345": ["12345"],
+        "77123": ["077123"],
+    }
+    results = ["ST|Z9~0012345", "CWE|0012345~Z9", "NM|0012345", "ST|0012345^Pfizer", "EI|0012345^X"]
+    expected = {lot: {f"{lot}-{at}" for at in range(len(it))} for lot, it in typed.items()}
+    for lot, texts in typed.items():
+        for at, text in enumerate(texts):
+            await write(market, f"{lot}-{at}", shot(text, PRODUCT))
+    await write(market, "Integer", noted(valueInteger=77123))
+    expected["77123"].add("Integer")
+    for at, (kind, each) in enumerate(itertools.product(("ORU^R01", "ADT^A08"), results)):
+        obx = "OBX|1|{}|30959-1^^LN||{}||||||F".format(*each.split("|"))
+        order = [f"OBR|1||{at}|PANEL"] if kind == "ORU^R01" else []
+        data = message(kind, 1, pid(str(at), f"{at}^Al"), *order, obx)
+        await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
+        expected["0012345"].add(str(at))
+    await market.register(PRODUCT)
+    for lot, families in expected.items():
+        recall = await market.recall(f"01/{PRODUCT}/10/{quote(lot, safe='')}")
+        assert set((await listed(market, recall))[0]) == families
 
 
 async def test_follows_references_to_shared_drugs_and_devices(market: Market) -> None:
@@ -640,6 +705,10 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
         "Resent": ("", noting(bad), noting(bad, at=2)),
         "Replaced": ("", noting(bad), noting(good, status="C", at=2)),
         "Retracted": (None, noting(bad), noting(bad, status="W", at=2)),
+        "Placeholder": (NO_LOT, ("RDS^O13", 1, f"RXD|1|{PRODUCT}^^GTIN{'|' * 16}N/A")),
+        "Relabeled": (NO_LOT, ("RAS^O17", 1, f"RXA|0|1|20230201||{PRODUCT}^^GTIN{'|' * 20}RX7")),
+        "Ingredient": (NO_PRODUCT, ("RDS^O13", 1, f"RXD|1|{OTHER}^^GTIN{'|' * 16}L1")),
+        "Forgotten": (NO_PRODUCT, dose("", "L1"), dose("", "UNKNOWN", action="U", at=2)),
         "Wrapped": (NO_PRODUCT, ("RDS^O13", 1, f"ORC|RE|1\nRXD|1|7^Heparin{'|' * 16}L1")),
         "Dispensed": (NO_PRODUCT, ("RDS^O13", 1, "ORC|RE|1", f"RXD|1|7^Heparin{'|' * 16}L1")),
     }
