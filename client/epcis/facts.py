@@ -189,7 +189,9 @@ def _with_ward(action: SupplyCapture) -> SupplyCapture:
     if rule_of(action).effect == "receive" and problems and problems.isdisjoint(_GONE):
         terms |= {action.disposition or RETURNED} - {RETURNED}
         return replace(action, disposition=RETURNED, conditions=tuple(sorted(terms)))
-    return replace(action, conditions=tuple(sorted(terms))) if can_be_on_ward(action) else action
+    is_return = rule_of(action).effect == "receive" and action.disposition == RETURNED
+    is_from_ward = is_return or can_be_on_ward(action)
+    return replace(action, conditions=tuple(sorted(terms))) if is_from_ward else action
 
 
 def _or_unspecified(quantities: tuple[Quantity, ...]) -> tuple[Quantity, ...]:

@@ -49,11 +49,10 @@ def is_canonical(amount: Amount) -> bool:
 
 
 def rounded(mantissa: int, exponent: int, unit: str) -> Amount | None:
-    """Rounds `mantissa` × 10^`exponent` to millionths, half to even. Returns None for 0."""
+    """Rounds `mantissa` × 10^`exponent` down to millionths, so that the parts of a whole, such as
+    three doses of 2/3, never add up to more. Returns None for 0."""
     if exponent >= EXPONENT_MIN:
         return amount_of(mantissa * 10 ** (exponent - EXPONENT_MIN), unit)
     divisor = 10 ** (EXPONENT_MIN - exponent)
-    count, rest = divmod(mantissa, divisor)
-    if 2 * rest > divisor or (2 * rest == divisor and count % 2 == 1):
-        count += 1
-    return amount_of(count, unit)
+    # A sender's floating-point arithmetic can turn 3 into 2.9999999999999996.
+    return amount_of((mantissa + divisor // 1_000) // divisor, unit)

@@ -396,9 +396,9 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Check the identifier, or ask the manufacturer to commission the item.",
         ),
         "supply.unknown_product": Explanation(
-            "No manufacturer has registered this GTIN.",
+            "No manufacturer has registered this GTIN, or a quantity has no GTIN.",
             "Ask the product's manufacturer to register the GTIN. If it is not a member, capture "
-            "your supplier's file as an intake.",
+            "your supplier's file as an intake. List goods without a GTIN as single items.",
         ),
         "supply.unknown_receiver": Explanation(
             "The receiver is not a member.", "Check the id. GET /v1/members lists the members."

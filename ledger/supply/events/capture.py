@@ -160,6 +160,9 @@ def _explained(context: EventContext, rejection: Rejected) -> Rejected:
         # Partners forward the files that they receive. That is harmless, and must not be
         # recorded as evidence of fraud (`ledger.supply.queries.evidence`).
         return Rejected("supply.captured_by_another", "event")
+    if action.declares_error and rejection.code == "supply.not_enough" and not action.may_wait:
+        # A later event has taken the goods, which is no evidence of fraud either.
+        return Rejected("supply.not_undoable", rejection.field)
     return rejection
 
 

@@ -342,7 +342,8 @@ class _Steps:
                 is_late = self._effect != "void" and action.disposition != RETURNED
                 is_late = is_late and receiver != context.organization and self._is_late(found)
                 is_here = is_active and receiver is None and not self._came_back(found)
-                repeats = is_late or is_here
+                is_refusal = self._effect == "void" and action.receiver == context.organization
+                repeats = is_late or (is_here and not is_refusal)
             case "transform":
                 # One vial serves several preparations, and a factory's drum can last for months.
                 is_usable = is_fresh(context, found.item) or not _is_compounding(context)

@@ -5,17 +5,19 @@ between. Any of these three events can arrive last, and change what the others m
 """
 
 from collections import Counter
+from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
 
+from ledger.authority import organization_of
 from ledger.schema.goods import EMPTIED, ITEM, SETTLED, EmptiedEntry, SettledEntry
 from ledger.schema.stock import DoseLine, Filling
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.state import Overlay
 from ledger.supply.custody import item_of
-from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.event_context import DISPENSER_ROLES, EventContext
 from ledger.supply.events.picking import custody
-from ledger.supply.events.steps import RETURNED
+from ledger.supply.events.steps import RETURNED, WARD
 from ledger.supply.events.vials import is_ward_pack
 from ledger.supply.holdings import note_doses
 from ledger.supply.late import fillings
@@ -24,7 +26,7 @@ from ledger.supply.late.handovers import add_contents
 from ledger.supply.late.relocating import ITEM_COST, Place, overtaken, relocate
 from ledger.supply.late.settling import settle_item
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Move, Timeline
+from ledger.supply.timeline import CLOCK_ERROR_MS, LATE_MS, LOOK_BACK_MAX, Move, Timeline
 from ledger.supply.usage import PIECE
 
 
@@ -112,10 +114,15 @@ def recount_uses(context: EventContext) -> None:
 
 
 def recount_doses(context: EventContext, before: Overlay) -> None:
-    """Corrects which administered packs count as taken from the stock, and thus as dispensed by lot
-    (`DoseLine`). The stored event may have changed which of them were on a ward."""
+    """Corrects which packs a ward has named while they were active, so that they count as dispensed
+    by lot (`DoseLine`). The stored event may have changed which of them were on a ward."""
     old, changes = Timeline(before), Counter[tuple[str, str, int]]()
-    for item in dict.fromkeys((*context.unsettled, *context.passed, *context.watched)):
+    late = dict.fromkeys((*context.unsettled, *context.passed, *context.watched))
+    for item, lot in _ward_packs(context, late):
+        for timeline, sign in ((old, -1), (context.timeline, 1)):
+            for move in _identifications(timeline, item, context.at_ms):
+                changes[move.member, lot, move.at_ms] += sign
+    for item in late:
         if (entry := item_of(context.state, item)) is None or entry.status != "administered":
             continue
         dose, _ = context.timeline.since_applied(item)
@@ -128,9 +135,44 @@ def recount_doses(context: EventContext, before: Overlay) -> None:
             context.tally(item, entry, goods)
             for lot, pieces in goods.pieces.items():
                 changes[dose.member, lot, dose.at_ms] += sign * pieces
-    context.check_lots(len(changes))
-    for (member, lot, at_ms), pieces in changes.items():
+    changed = {key: pieces for key, pieces in changes.items() if pieces}
+    context.check_lots(len(changed))
+    for (member, lot, at_ms), pieces in changed.items():
         note_doses(context.state, member, lot, DoseLine(at_ms, named_administered=pieces * PIECE))
+
+
+def _ward_packs(context: EventContext, late: Collection[str]) -> Iterator[tuple[str, str]]:
+    """Yields (pack, lot) for the packs whose `_identifications` the event may have changed."""
+    action, state = context.action, context.state
+    is_from_ward = action.binding and (context.is_on_ward or action.disposition == RETURNED)
+    items = dict.fromkeys((*late, *(context.named() if is_from_ward else ())))
+    if items and organization_of(state, context.organization).role in DISPENSER_ROLES:
+        for item in items:
+            if (entry := item_of(state, item)) is None or not entry.lot or entry.contains:
+                continue
+            # This spares most late events a second reading of the pack's history.
+            if is_from_ward or any(_ward_moves(context.timeline, item, context.at_ms)):
+                yield item, entry.lot
+
+
+def _ward_moves(timeline: Timeline, item: str, since_ms: int) -> Iterator[Move]:
+    """Yields the moves from `since_ms` on that may be a ward's return, write-off or compounding."""
+    for move in timeline.after(item, since_ms - 1):
+        is_used = move.status != "active" and WARD in timeline.events(item)[move.number].conditions
+        if is_used or (move.is_return and not move.is_intake):
+            yield move
+
+
+def _identifications(timeline: Timeline, item: str, since_ms: int) -> Iterator[Move]:
+    """Yields those `_ward_moves` before which the pack seemed to be in stock. It must then have
+    gone to the ward by lot."""
+    for move in _ward_moves(timeline, item, since_ms):
+        last, _ = timeline.locate(item, move.at_ms - 1)
+        if last and (last.holder, last.status) == (move.member, "active") and not last.is_underway:
+            # Two systems may report one return.
+            is_repeat = move.is_return and last.is_return
+            if not is_repeat or move.at_ms > last.at_ms + CLOCK_ERROR_MS:
+                yield move
 
 
 def _old_contents(context: EventContext, tote: str, ending: Move, refill: Move) -> list[str]:

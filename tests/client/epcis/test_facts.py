@@ -169,8 +169,8 @@ def test_associated_individual_assets_are_devices() -> None:
         (200, None, Amount(200, 0, "")),
         (200, "EA", Amount(200, 0, "")),
         (1e3, "H87", Amount(1_000, 0, "")),
-        (0.0000015, "LTR", Amount(2, -6, "LTR")),
-        (0.0000025, "LTR", Amount(2, -6, "LTR")),
+        (0.0000015, "LTR", Amount(1, -6, "LTR")),
+        (2.9999999999999996, "LTR", Amount(3, 0, "LTR")),
     ],
 )
 def test_converts_quantities_to_amounts(number: float, uom: str | None, amount: Amount) -> None:

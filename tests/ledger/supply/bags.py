@@ -12,6 +12,7 @@ from random import Random
 from typing import Any
 
 from ledger.schema.goods import SupplyCapture
+from ledger.supply.events.steps import WARD
 from ledger.supply.quality.conditions import DISPOSITIONS
 from ledger.supply.queries.daily_use import Recent
 from node.api.routes.stock_list import stock_list
@@ -266,6 +267,8 @@ def begin(chain: SupplyHarness, text: str, *, serialized: bool = False) -> Story
             fields["disposition"] = "partially_dispensed"
         if "ward" in words:
             fields["shipper"] = MEMBERS[who]
+        if WARD in words:
+            fields["conditions"] = (WARD,)
         if step == "stock_taking":
             fields["disposition"] = "completeness_verified"
         if step.endswith("packing"):

@@ -2,12 +2,12 @@
 
 import ast
 from collections.abc import Iterator
-from decimal import ROUND_HALF_EVEN, Decimal
+from decimal import Decimal
 from fractions import Fraction
 from pathlib import Path
 from typing import Final
 
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from ledger.schema.supply_fields import Amount
@@ -45,9 +45,10 @@ def test_zero_is_none_and_trailing_zeros_are_not_canonical() -> None:
 
 
 @given(st.integers(0, 10**12), st.integers(-12, 3))
-def test_rounding_is_half_to_even(mantissa: int, exponent: int) -> None:
+@example(29_999_999_999_999_996, -16)
+def test_amounts_round_down_apart_from_floating_point_errors(mantissa: int, exponent: int) -> None:
     exact = Decimal(mantissa).scaleb(exponent)
-    expected = int(exact.quantize(Decimal("0.000001"), ROUND_HALF_EVEN).scaleb(6))
+    expected = int((exact + Decimal("1e-9")).scaleb(6))
     amount = rounded(mantissa, exponent, "LTR")
     assert (0 if amount is None else millionths(amount)) == expected
 

@@ -142,6 +142,8 @@ STORIES = [
     ("dispense 4, receive 4 ward, administer 4", 16),
     ("dispense both, receive both ward, administer pack", 18),
     ("dispense lot, receive lot ward", 19),
+    ("dispense lot, return pack ward", 20),
+    ("dispense lot, destroy pack ward", 19),
     ("fill both, dispense carton, receive carton ward", 18),
     ("assemble both, dispense kit, destroy kit", 17),
     ("assemble 10, dispense kit, destroy kit", 9),
@@ -175,7 +177,7 @@ async def test_a_wards_goods_leave_the_stock_once(
         ("dispense 10, destroy 4 ward, -2, return 10", "", 20, 0),
         ("dispense 10, compound 4 ward, -2, -1", "", 20, 0),
         ("dispense lot, compound lot ward, -2", "", 19, 1),
-        ("dispense 10, destroy 4 ward, -1", "supply.not_enough", 10, 6),
+        ("dispense 10, destroy 4 ward, -1", "supply.not_undoable", 10, 6),
         ("dispense 10, destroy 11 ward", "supply.not_enough", 10, 10),
         ("dispense 10, administer 8, compound 4 ward", "supply.not_enough", 10, 10),
         ("dispense 16, destroy 13 ward, return 8", "supply.not_in_transit", 4, 3),
@@ -239,6 +241,7 @@ async def test_the_last_step_of_a_wards_story(
             ("dispense 10, spoil 4 ward, destroy 4", 10, 0),
             ("dispense 10, spoil 4 ward, receive 4", 14, 4),
             ("dispense both, spoil pack ward", 18, 1),
+            ("dispense lot, spoil pack ward", 19, 1),
             ("fill 10, dispense carton, spoil 4 ward", 10, 4),
             ("fill 10, dispense carton, spoil carton ward", 10, 10),
         ]
@@ -381,3 +384,19 @@ async def test_only_its_receiver_reports_an_explant(market: Market, step: str) -
     assert await tell(market, "install pack, send pack") == ["", ""]
     reply = await market.third.post("/events", document(event(f"{step} pack", 3, THIRD)))
     assert problem(reply)["code"] == "supply.final"
+
+
+@pytest.mark.parametrize("ward", [names.party(B), "urn:epc:id:sgln:4012345.00002.0"])
+async def test_a_ward_returns_usable_goods(market: Market, ward: str) -> None:
+    await deliver(market)
+    await tell(market, "dispense 10")
+    back = event("return 4", 2) | {"sourceList": [{"type": SOURCES["ward"], "source": ward}]}
+    assert (await send(market, back), await stock(market)) == ("", 14)
+
+
+async def test_fractions_of_a_bag_do_not_add_up_to_more(market: Market) -> None:
+    await deliver(market)
+    for second, quantity in enumerate([18, 2 / 3, 2 / 3, 2 / 3], 1):
+        amounts = [{"epcClass": names.link(BAGS), "quantity": quantity}]
+        assert await send(market, event("administer 1", second) | {"quantityList": amounts}) == ""
+    assert await stock(market) == 4

@@ -2618,6 +2618,31 @@ def test_a_second_shipping_before_the_receipt_is_unbacked(chain: SupplyHarness) 
     assert (chain.capture(*use).code, debtors(chain)) == ("supply.unverified", ["hospital"])
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "H shipping 10 P, P receiving 10, P dispensing 1",
+        "H shipping 10 outside, H receiving 4 returned intake",
+    ],
+)
+def test_a_declaration_that_lacks_its_goods_is_not_published(
+    chain: SupplyHarness, text: str
+) -> None:
+    story = begin(chain, text)
+    assert all(chain.capture(*each).ok for each in story)
+    who, wrong = story[-2]
+    assert chain.declare(who, wrong).code == "supply.not_enough"  # Another may be on its way.
+    assert chain.declare(who, replace(wrong, may_wait=False)).code == "supply.not_undoable"
+
+
+def test_a_receiver_cannot_void_a_pack_that_it_has_received(chain: SupplyHarness) -> None:
+    text = "H shipping a P, P receiving a, P void_shipping a from H"
+    *story, voiding = begin(chain, text, serialized=True)
+    assert all(chain.capture(*each).ok for each in story)
+    assert chain.capture(*voiding).code == "supply.not_in_transit"
+
+
+ROUND_TRIP = "H shipping a P, P shipping a H, H receiving a"
 WARD_CASE = "H packing case a b, H dispensing case"
 
 
@@ -2630,6 +2655,20 @@ def test_a_dose_and_the_dispensing_of_its_case_can_be_reversed(
     assert all(chain.declare(*each).ok for each in reversed(story))
     assert usable(chain, "hospital") == 4
     assert chain.custody(ITEMS["a"]).containers == (ITEMS["case"],)
+
+
+@pytest.mark.parametrize("line", ["receiving a returned", "destroying a", "compounding a"])
+@pytest.mark.parametrize("packed", ["a b", "c d"])
+def test_naming_a_pack_that_went_to_a_ward_by_lot_can_be_reversed(
+    chain: SupplyHarness, line: str, packed: str
+) -> None:
+    text = f"H packing case {packed}, H dispensing 2, H {line} ward_stock"
+    packing, issue, (who, last) = begin(chain, text, serialized=True)
+    named = who, replace(last, may_wait=False)
+    assert chain.capture(*packing) == chain.capture(*issue) == chain.capture(*named) == OK
+    assert usable(chain, "hospital") == 2 + ("returned" in line)
+    assert (chain.declare(*named), usable(chain, "hospital")) == (OK, 2)
+    assert (chain.declare(*issue), usable(chain, "hospital")) == (OK, 4)
 
 
 @pytest.mark.parametrize(
@@ -2654,6 +2693,16 @@ def test_a_dose_and_the_dispensing_of_its_case_can_be_reversed(
         (True, f"{WARD_CASE}, H receiving case returned, H administering a partly", 4),
         (True, f"{WARD_CASE}, H dispensing 1, H administering a, H receiving case returned", 2),
         (True, "H retail_selling 1, H dispensing 1, H administering 1, H receiving 1 returned", 3),
+        (True, "H dispensing 4, H receiving a b returned", 2),
+        (True, "H dispensing 1, H receiving a returned, H receiving a returned", 4),
+        (True, "H dispensing 2, H receiving a returned, H receiving a returned", 3),
+        (True, "H dispensing 1, H dispensing a, H receiving a returned", 3),
+        (True, "H dispensing 2, H receiving a returned, H administering 1, H dispensing a", 2),
+        (True, "H dispensing 2, H destroying a ward_stock, H compounding b ward_stock", 2),
+        (True, "H dispensing 1, H dispensing a, H destroying a ward_stock", 2),
+        (True, "H dispensing 2, H compounding a ward_stock, H compounding a ward_stock", 2),
+        (True, "H dispensing 2, H destroying a", 1),
+        (True, f"{ROUND_TRIP}, H dispensing 2, H receiving a returned", 3),
     ],
 )
 def test_every_order_gives_the_true_stock(

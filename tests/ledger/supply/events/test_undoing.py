@@ -257,7 +257,7 @@ def test_moved_amounts_cannot_be_uncommissioned(chain: SupplyHarness) -> None:
     chain.capture("manufacturer", event)
     chain.ship("manufacturer", "rival", quantities=quantities((lot(), 1, 0, "")))
     assert chain.declare("manufacturer", event) == Result(
-        "supply.not_enough", "actions[0].quantities[0].amount"
+        "supply.not_undoable", "actions[0].quantities[0].amount"
     )
 
 
