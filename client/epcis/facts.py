@@ -161,7 +161,7 @@ def capture_of(
     elif quantities and action.step in {"receiving", "accepting"}:
         with suppress(InvalidMessage):  # One receipt can cover several senders' deliveries.
             action = replace(action, shipper=_member_among(event.sources, parties))
-    if any(_known_term(it.type, (), [WARD]) for it in event.sources):
+    if has_ward_source(event):
         action = _with_ward(action)
     is_optional = not binding or is_movement(action) or verdict_of(action) == "hold"
     action = replace(action, readings=_readings(event, is_optional=is_optional))
@@ -179,6 +179,10 @@ def _as_given(added: SupplyCapture) -> SupplyCapture:
     return seen if is_plain and names_patient(seen) and is_given(seen) else added
 
 
+def has_ward_source(event: Event) -> bool:
+    return any(_known_term(it.type, (), [WARD]) for it in event.sources)
+
+
 def _with_ward(action: SupplyCapture) -> SupplyCapture:
     """Marks an event that has a `ward_stock` source. A receipt of unusable goods becomes their
     return, because an EPCIS event has only one disposition, and only the stock can be on hold."""
@@ -189,9 +193,7 @@ def _with_ward(action: SupplyCapture) -> SupplyCapture:
     if rule_of(action).effect == "receive" and problems and problems.isdisjoint(_GONE):
         terms |= {action.disposition or RETURNED} - {RETURNED}
         return replace(action, disposition=RETURNED, conditions=tuple(sorted(terms)))
-    is_return = rule_of(action).effect == "receive" and action.disposition == RETURNED
-    is_from_ward = is_return or can_be_on_ward(action)
-    return replace(action, conditions=tuple(sorted(terms))) if is_from_ward else action
+    return replace(action, conditions=tuple(sorted(terms))) if can_be_on_ward(action) else action
 
 
 def _or_unspecified(quantities: tuple[Quantity, ...]) -> tuple[Quantity, ...]:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
 from client.epcis.events import Event, Typed
-from client.epcis.facts import products_named, receiver_of
+from client.epcis.facts import has_ward_source, products_named, receiver_of
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.master_data import ProductData
 from client.epcis.planning import PlannedEvent
@@ -22,7 +22,7 @@ from ledger.ids import intake_record
 from ledger.schema.goods import ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import QUANTITIES_MAX, Amount
 from ledger.supply.amounts import millionths
-from ledger.supply.events.steps import RETURNED, SURPLUS, WARD, fits_intake, is_export, rule_of
+from ledger.supply.events.steps import RETURNED, SURPLUS, fits_intake, is_export, rule_of
 from ledger.supply.naming import names_in
 
 Exports = Callable[[str], AsyncIterator[tuple[Event | None, Amount | None]]]
@@ -114,7 +114,7 @@ def addressed(
         is_receipt = each.binding and rule.who == "receiver"
         if is_receipt and sources and sources.isdisjoint(parties):
             is_back = rule.effect == "receive" and outline.disposition == RETURNED
-            is_back = is_back and WARD not in outline.conditions  # Its GLN may be unregistered.
+            is_back = is_back and not has_ward_source(event)  # Its GLN may be unregistered.
             found[position] = replace(
                 each, visibility="parties", vouched=is_back, is_from_outside=not is_back
             )

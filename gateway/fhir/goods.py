@@ -39,7 +39,7 @@ _LONG_LOT: Final = rf"{_LEADING_GTIN.pattern}(?:1[1357][0-9]{{6}})*10([-0-9A-Za-
 _EXTRA_FIELD: Final = "(?<=.)(?=24[01]..|15[0-9]{6})"
 """The start of a catalog number or best-before date. Many lots, such as `A240315`, look as if they
 had one, so it makes a lot stand only for the text before it, not for every lot."""
-_PLACEHOLDER: Final = re.compile("0+|9{3,}|xx+|na|nil|none|null|pending|tbd|unk|unknown")
+_PLACEHOLDER: Final = re.compile("0+|9{3,}|xx+|na|nil|none|not[a-z]+|null|pending|tbd|unk|unknown")
 _LIST: Final = re.compile("[,;~]")
 _LOT_WORDS_MAX: Final = 3
 _CODINGS: Final = tuple(
@@ -142,6 +142,7 @@ def _combined(
     if len({_gtin(it)[1:13] for it in (*gtins, *(it[0] for it in scans.values()))} - {""}) > 1:
         # One product's lot or serial number must not rule out another product.
         yield from (it for each in scans for it in _combined([], [], [], [each]))
+        gtins += [gtin for gtin, _, _ in scans.values() if lots or serials]
         scans = {}
     for barcode, (gtin, lot, serial) in scans.items():
         gtins.append(gtin)
@@ -190,10 +191,11 @@ def is_placeholder(text: str) -> bool:
 
 def readings(lot: str) -> set[str]:
     """Returns the `bare_lot` numbers that typed text, such as `Lot# A-1/B2`, may stand for."""
-    words = re.split(r"[\s/#:+&()\[\]|^]+", lot, maxsplit=8)
+    words = re.split(r"[\s/#:+&()\[\]|]+", lot, maxsplit=8)
     # A lot number can itself have spaces or slashes.
     runs = product(range(len(words)), range(1, _LOT_WORDS_MAX + 1))
     words = ["".join(words[start : start + count]) for start, count in runs]
+    words.append(lot.partition("^")[0])  # An HL7 v2 field can have further components.
     trimmed = [re.sub(each, "", lot) for each in (_DATED_LOT, _TITLE, _LAST_DATE)]
     trimmed += (lot[: it.start()] for it in re.finditer(_EXTRA_FIELD, lot[:SERIAL_CHARS_MAX]))
     if lot.endswith(_RUNS_ON):  # A field has at least three characters.

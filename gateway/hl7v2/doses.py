@@ -76,12 +76,13 @@ def _add(doses: list[Dose], new: Dose, sent: Sequence[Dose]) -> bool:
     fits = _corrected(doses, new, sent)
     if len(fits) == 1:
         doses.remove(old := fits[0])
-        is_unknown = all(it and is_placeholder(it) for it in new.lots)
+        # A lot such as UNKNOWN corrects nothing, but a real one can look like that too.
+        kept = old.lots if all(it and is_placeholder(it) for it in new.lots) else ()
         new = Dose(
             old.order or new.order,
             new.action,
             new.status or old.status,
-            old.lots if is_unknown and old.lots else new.lots,
+            [*dict.fromkeys((*kept, *new.lots))],
             new.goods or old.goods,
         )
     if (new := new._replace(lots=[*filter(None, new.lots)])) not in doses:

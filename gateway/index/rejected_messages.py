@@ -17,7 +17,7 @@ from gateway.core.marks import VALUE_BYTES, Marks
 from gateway.database import Primary
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.fhir.search.parameters import USED_IDENTIFIER
-from gateway.index.cleared_recalls import ClearedRecalls
+from gateway.index.cleared_recalls import MATCH_ANY, ClearedRecalls
 from gateway.index.record_index import BATCH_RECORDS_MAX
 from gateway.keys.vault import Vault
 from ledger.ids import SUFFIX_BYTES
@@ -34,6 +34,8 @@ _HALF: Final = VALUE_BYTES // 2
 """A mark has the start of a term's hash, followed by the start of its message's hash."""
 _DISMISSED: Final = bytes(_HALF)
 """Replaces the term in a mark that takes its message off the list."""
+_TERMS_MAX: Final = 2_000
+"""Limits the chain's space for one message. With more terms, it matches any recall."""
 DROPPED_JOB: Final = ("epcis", "dropped")
 """The term of the EPCIS jobs of blocked callers, and of invalid requests with outside sales."""
 Terms = Collection[tuple[str, str]]
@@ -86,7 +88,11 @@ class RejectedMessages:
 
         def values() -> list[bytes]:
             missing = (it for it in new if self._labels.get(it) is None)
-            return [self._hash(term) + it for it in missing for term in new[it].terms]
+            terms = {
+                it: new[it].terms if len(new[it].terms) <= _TERMS_MAX else MATCH_ANY
+                for it in missing
+            }
+            return [self._hash(term) + it for it, each in terms.items() for term in each]
 
         def store_labels(height: int) -> None:
             with self._database.writing():

@@ -26,7 +26,7 @@ from ledger.supply.late.handovers import add_contents
 from ledger.supply.late.relocating import ITEM_COST, Place, overtaken, relocate
 from ledger.supply.late.settling import settle_item
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import CLOCK_ERROR_MS, LATE_MS, LOOK_BACK_MAX, Move, Timeline
+from ledger.supply.timeline import LATE_MS, LOOK_BACK_MAX, Move, Timeline
 from ledger.supply.usage import PIECE
 
 
@@ -165,14 +165,14 @@ def _ward_moves(timeline: Timeline, item: str, since_ms: int) -> Iterator[Move]:
 
 def _identifications(timeline: Timeline, item: str, since_ms: int) -> Iterator[Move]:
     """Yields those `_ward_moves` before which the pack seemed to be in stock. It must then have
-    gone to the ward by lot."""
+    gone to the ward by lot, unless it had just come back, which several events may report."""
     for move in _ward_moves(timeline, item, since_ms):
-        last, _ = timeline.locate(item, move.at_ms - 1)
-        if last and (last.holder, last.status) == (move.member, "active") and not last.is_underway:
-            # Two systems may report one return.
-            is_repeat = move.is_return and last.is_return
-            if not is_repeat or move.at_ms > last.at_ms + CLOCK_ERROR_MS:
-                yield move
+        last, around = timeline.locate(item, move.at_ms - 1)
+        if last is None or last.is_underway or last.is_return or last.effect == "void":
+            continue
+        is_listed = any(move.number in timeline.events(it) for it in around) and move.is_return
+        if (last.holder, last.status) == (move.member, "active") and not is_listed:
+            yield move
 
 
 def _old_contents(context: EventContext, tote: str, ending: Move, refill: Move) -> list[str]:

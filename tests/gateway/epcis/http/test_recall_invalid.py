@@ -59,6 +59,13 @@ CASES: dict[str, tuple[bytes, dict[str, str], str]] = {
     "container": (with_items(PALLET), PATIENT, "lot other"),
     "no goods": (b"{}", PATIENT, "lot other"),
     "many": (with_items(*(f"{LINK}{PRODUCT}/10/{it}" for it in range(2_000))), {}, "lot other"),
+    "many readings": (
+        invalid(
+            DOSE, quantityList=[{"epcClass": f"{LINK}{PRODUCT}/10/a+{it}+b"} for it in range(900)]
+        ),
+        {},
+        "lot other",
+    ),
     "sale": (invalid(events.shipping(B, [PACK], "pharmacy", AT_MS)), {}, "lot other sales"),
     "shipment": (invalid(events.shipping(B, [PACK], THIRD, AT_MS)), {}, ""),
     "intake": (

@@ -228,6 +228,8 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Tilde": ([noted(valueString="L2~L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Code": ([extended("lotNumber", valueCode="L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Undocumented": ([shot("NOT DOCUMENTED", PRODUCT)], NO_LOT, "", NO_SERIAL),
+    "Unrecorded": ([shot("NOTRECORDED", PRODUCT)], NO_LOT, "", NO_SERIAL),
+    "Second": ([device(udiCarrier=CARRIERS, serialNumber=SERIAL)], "", "", ""),
     "Foreign": ([shot("unbekannt", PRODUCT)], NO_LOT, "", NO_SERIAL),
     "Zeros": ([shot("0000", PRODUCT)], NO_LOT, "", NO_SERIAL),
     "Partly": ([shot("L2, ?", PRODUCT)], NO_LOT, "", NO_SERIAL),
@@ -307,6 +309,7 @@ async def test_finds_a_lot_however_it_was_typed(market: Market) -> None:
     typed = {
         "21A/045": ["21A/045 exp 06/2031", "Lot 21A 045 (left arm)"],
         "K#9": ["Pfizer K#9"],
+        "D7": ["Z9^Pfizer Inc^MVX^exp 06/30/2031 + diluent D7 0.5ml"],
         "EW0182": ["EW 0182 exp 6/31"],
         "0012345": ["12345"],
         "77123": ["077123"],
@@ -708,7 +711,6 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
         "Placeholder": (NO_LOT, ("RDS^O13", 1, f"RXD|1|{PRODUCT}^^GTIN{'|' * 16}N/A")),
         "Relabeled": (NO_LOT, ("RAS^O17", 1, f"RXA|0|1|20230201||{PRODUCT}^^GTIN{'|' * 20}RX7")),
         "Ingredient": (NO_PRODUCT, ("RDS^O13", 1, f"RXD|1|{OTHER}^^GTIN{'|' * 16}L1")),
-        "Forgotten": (NO_PRODUCT, dose("", "L1"), dose("", "UNKNOWN", action="U", at=2)),
         "Wrapped": (NO_PRODUCT, ("RDS^O13", 1, f"ORC|RE|1\nRXD|1|7^Heparin{'|' * 16}L1")),
         "Dispensed": (NO_PRODUCT, ("RDS^O13", 1, "ORC|RE|1", f"RXD|1|7^Heparin{'|' * 16}L1")),
     }
@@ -796,6 +798,7 @@ DOSES = [
     ("L1 /RE /RE/D", "L1", False),
     ("L1 /RE/D", "L1", True),
     ("L1 L2//D", "L1", True),
+    ("L1 UNKNOWN//U", "L1 UNKNOWN", False),
     ("L2//D <L1", "L1", False),
     ('L1 ""//A', "L1", False),
     ("L1/CP/A/1+L2/CP/A/2 L2/CP/D/3", "L1", False),
@@ -840,7 +843,7 @@ async def test_only_a_correction_of_its_dose_removes_a_lot(market: Market) -> No
             warned[sent] = "hl7v2.kept_both" in str(warnings)
     await market.register(PRODUCT)
     lots: list[list[str]] = [[] for _ in DOSES]
-    for lot in ("L1", "L2", "L3"):
+    for lot in ("L1", "L2", "L3", "UNKNOWN"):
         for name in (await listed(market, await market.recall(names.lot(PRODUCT, lot))))[0]:
             lots[int(name)].append(lot)
     found = [(it[0], " ".join(lots[row]), warned[it[0]]) for row, it in enumerate(DOSES)]

@@ -2657,6 +2657,19 @@ def test_a_dose_and_the_dispensing_of_its_case_can_be_reversed(
     assert chain.custody(ITEMS["a"]).containers == (ITEMS["case"],)
 
 
+def test_packs_that_return_in_their_case_did_not_go_to_a_ward_by_lot(chain: SupplyHarness) -> None:
+    trip = "H shipping case P, P shipping case H, H receiving case a b returned"
+    story = begin(chain, f"H packing case a b, H dispensing 2, {trip}, {trip}", serialized=True)
+    waiting: Story = []
+    for at in "01345627":
+        waiting.append(story[int(at)])
+        for _ in story:
+            waiting = [each for each in waiting if not chain.capture(*each).ok]
+    assert (waiting, usable(chain, "hospital")) == ([], 2)
+    assert chain.receive("hospital", ITEMS["a"], disposition="returned") == OK
+    assert usable(chain, "hospital") == 2
+
+
 @pytest.mark.parametrize("line", ["receiving a returned", "destroying a", "compounding a"])
 @pytest.mark.parametrize("packed", ["a b", "c d"])
 def test_naming_a_pack_that_went_to_a_ward_by_lot_can_be_reversed(
@@ -2702,6 +2715,8 @@ def test_naming_a_pack_that_went_to_a_ward_by_lot_can_be_reversed(
         (True, "H dispensing 1, H dispensing a, H destroying a ward_stock", 2),
         (True, "H dispensing 2, H compounding a ward_stock, H compounding a ward_stock", 2),
         (True, "H dispensing 2, H destroying a", 1),
+        (True, "H dispensing 2, H receiving a returned, H destroying a ward_stock", 2),
+        (True, "H dispensing 2, H shipping a P, H void_shipping a P, H receiving a returned", 2),
         (True, f"{ROUND_TRIP}, H dispensing 2, H receiving a returned", 3),
     ],
 )
