@@ -23,7 +23,9 @@ _GTIN_SYSTEM: Final = re.compile(
     r"https?://(www\.)?gs1\.org(/gtin)?/?|urn:oid:(2\.51\.1\.1|1\.3\.160)|.*/NamingSystem/gs1(-di)?"
 )
 _LEADING_GTIN: Final = re.compile(r"(?:\]..)?\W?01[)}]? ?([0-9]{14})")
+_LATER_GTIN: Final = r"01\)?([0-9]{14})"
 _SCANNED: Final = re.compile(
+    rf"(?:\]..)?\(?(1[017]|21).*{_LATER_GTIN}|"
     rf"{_LEADING_GTIN.pattern}|urn:epc:|(?:\]..)?(?i:http).*/(01|gtin)/[0-9]{{8}}"
 )
 _LOT_EXTENSION: Final = re.compile(r"((lot|batch)[-_]?number|[-_/](lot|batch))$", re.IGNORECASE)
@@ -75,7 +77,13 @@ _VALUES: Final = (
     *("valueString", "valueCode", "valueIdentifier.value", "valueInteger", "valueQuantity.value"),
     *(f"{_CONCEPT}.text", f"{_CONCEPT}.coding.code", f"{_CONCEPT}.coding.display"),
 )
-LOINC_LOT, LOINC_UDI = "30959-1", "74711-3"
+LOINC_LOT: Final = "30959-1"
+_RESULTS: Final = {
+    LOINC_LOT: "lot",
+    "74711-3": "identifier",
+    "720899": "serial",  # A pacemaker or defibrillator (IEEE 11073-10103).
+    "720962": "serial",  # Its lead.
+}
 _ANY_YEAR: Final = 2_000
 
 
@@ -125,6 +133,12 @@ def identifiers_used(resource: Resource) -> Iterator[tuple[str, str]]:
         yield from (("".join(_texts(each, "system")), it) for it in _texts(each, "value"))
 
 
+def result_part(code: str) -> str:
+    """Returns what the result with this `code` says about goods: `lot`, `serial`, `identifier`, or
+    `""` for any other result. The CDC's messages put a panel's code and `&` before it."""
+    return _RESULTS.get(code.rpartition("&")[2], "")
+
+
 def is_scanned(code: str) -> bool:
     """Returns whether `code` looks like a whole GS1 barcode or URI."""
     return _SCANNED.match(code) is not None
@@ -171,6 +185,9 @@ def _misread(barcode: str, gtin: str, lot: str, serial: str) -> Iterator[Goods]:
         printed = dict(_PRINTED.findall(barcode.replace(" ", "")))
         if printed:
             yield "", printed.get("10", ""), printed.get("21", "")
+    if not gtin:  # Without separators, a field before the GTIN swallows it.
+        later = (_gtin(it[1]) for it in re.finditer(f"(?={_LATER_GTIN})", barcode))
+        yield from ((it, "", "") for it in later if it)
 
 
 def bare(lot: str) -> str:
@@ -230,9 +247,10 @@ def _stated(resource: Resource) -> Iterator[Goods]:
             barcodes += values
         else:
             codes.update(values)
-    if LOINC_LOT in codes:
-        lots += _texts(resource, *_VALUES)
-    if LOINC_UDI in codes:
+    parts = set(map(result_part, codes))
+    for name, found in (("lot", lots), ("serial", serials)):
+        found.extend(_texts(resource, *_VALUES) if name in parts else ())
+    if "identifier" in parts:
         values = _texts(resource, *_VALUES)
         barcodes += values
         codes.update(it.strip() for each in values for it in re.split(r"[\n,;~]| (?=\(01\))", each))
@@ -266,6 +284,7 @@ def _texts(element: Resource, *paths: str) -> list[str]:
 def _scanned(barcode: str) -> Goods:
     """Reads a GS1 barcode or URI. Of a malformed barcode, it reads only a leading GTIN and a lot
     that runs on, and of a link with a malformed query, only the path."""
+    barcode = re.sub(r"(<GS>|\x1d)(?=\([0-9]+\)|\Z)", "", barcode)
     texts = barcode.replace("<GS>", SEPARATOR), re.sub(r"^(\w+://[^?]*).*", r"\1", barcode)
     for text in dict.fromkeys(texts):
         with suppress(InvalidMessage):

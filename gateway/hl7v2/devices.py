@@ -9,7 +9,7 @@ from itertools import islice
 from typing import Final
 
 from chain.transaction import ACTIONS_MAX
-from gateway.fhir.goods import LOINC_LOT, LOINC_UDI, goods_named, is_scanned
+from gateway.fhir.goods import goods_named, is_scanned, result_part
 from gateway.fhir.names import GOODS_USED
 from gateway.fhir.search.extract import recall_tokens
 from gateway.hl7v2.datatypes import Element, identity, words
@@ -21,10 +21,10 @@ LOT_FIELDS: Final = {"RXA": 15, "RXD": 18, "RXG": 19}
 DRUG_FIELDS: Final = {"RXA": 5, "RXC": 2, "RXD": 2, "RXG": 4}
 _REJECTED_CHARACTERS_MAX: Final = 100_000
 """Limits the work on a rejected message, whose sender would otherwise time out and repeat it."""
-_RESULTS: Final = {LOINC_LOT: "lot", LOINC_UDI: "identifier"}
 _DETAILS: Final = {
     "PRT": {"identifier": 16, "lot": 19, "serial": 20},
-    **{name: {"lot": position} for name, position in LOT_FIELDS.items()},
+    # Messages about blood products (BPX, BTX) are rejected, but recalls must know their lots.
+    **{name: {"lot": at} for name, at in {**LOT_FIELDS, "BPX": 10, "BTX": 7}.items()},
 }
 
 
@@ -34,8 +34,8 @@ def has_unread_goods(segment: Segment) -> bool:
 
 
 def goods_part(obx: Segment) -> str:
-    """Returns what a result says about goods: `lot`, `identifier`, or `""` for any other result."""
-    return next((_RESULTS[it] for it, _ in _codes(obx, 3) if it in _RESULTS), "")
+    """Returns the `result_part` of a result's code or one of its alternatives."""
+    return next(filter(None, (result_part(it) for it, _ in _codes(obx, 3))), "")
 
 
 def _codes(segment: Segment, position: int) -> list[tuple[str, str]]:

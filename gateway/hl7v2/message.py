@@ -25,6 +25,7 @@ _FIELDS_MAX: Final = 100
 NULL: Final = '""'
 """The value with which a sender deletes what the receiver has stored for a field."""
 
+_BATCH: Final = re.compile(r"\A(?:[FB]HS[^\r\n]*[\r\n]+)+")
 _HEADER: Final = re.compile(r"MSH([!#-/:-@\[-`{-~])([!#-/:-@\[-`{-~]{4,5}?)\1")
 _SEGMENT_NAME: Final = re.compile(r"[A-Z][A-Z0-9]{2}")
 _MAPPED: Final = (
@@ -225,11 +226,12 @@ def read_header(data: bytes) -> Segment:
     sender and address the acknowledgment.
 
     Each byte is read as one character (Latin-1), so that it can be echoed. If `data` does not start
-    with a header, all fields are empty.
+    with a header, apart from those of a batch, all fields are empty.
     """
     start = (
         _narrowed(data[:HEADER_BYTES_MAX]).removeprefix(codecs.BOM_UTF8).lstrip().decode("latin-1")
     )
+    start = _BATCH.sub("", start)
     if found := _HEADER.match(start):
         # Some senders double the backslash. A fifth encoding character only marks truncation.
         delimiters = found[1] + found[2].replace("\\\\", "\\")[:4]
@@ -265,6 +267,9 @@ def parse(data: bytes, charset: str = "UTF-8") -> Message:
         text = "the character set is unsupported or does not contain a byte of the message; "
         text += "correct MSH-18 or the sender's charset setting, and remove control characters"
         raise Rejected(header.problem("hl7v2.charset", text, 18))
+    if _BATCH.match(content):
+        text = "batches are not supported; send each message in its own frame, without FHS and BHS"
+        raise Rejected(header.problem("hl7v2.malformed", text), Kind.UNSUPPORTED)
     message = Message(list(_segments(_lines(content, delimiters[0]), Encoding(delimiters, codec))))
     if len(message.all("MSH")) > 1 or content.count(f"MSH{delimiters[:3]}") > 1:
         text = "the frame has several MSH segments; send each message in its own frame"

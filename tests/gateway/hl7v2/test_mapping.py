@@ -430,7 +430,10 @@ def test_a_doubtful_time_gets_a_warning(time: str, code: str) -> None:
 
 VALID = frame("ORU^R01", OBR, RESULT)
 REJECTED = {
-    "AR malformed": [b"", b"PID|1", VALID.replace(b"^~", b"^^", 1), VALID.replace(b"|", b"a")],
+    "AR malformed": [
+        *(b"", b"PID|1", VALID.replace(b"^~", b"^^", 1), VALID.replace(b"|", b"a")),
+        b"BHS|^~\\&\r" + VALID,
+    ],
     "AE malformed": [VALID + b"\r" + each for each in (b"second line", b"ADD|0.5", b"DSC|1")],
     "AE charset": [VALID + b"\xe4", VALID + b"\x00", VALID.replace(b"2.5", b"2.5||||||EBCDIC")],
     "AE several_messages": [VALID + joint + VALID for joint in (b"\r", b"\n", b"")],

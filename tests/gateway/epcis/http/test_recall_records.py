@@ -94,8 +94,8 @@ def given(drug: Any, **more: Any) -> Any:
     return use("MedicationAdministration", **more)
 
 
-def noted(**value: Any) -> Any:
-    part = {"code": {"coding": [{"system": "http://loinc.org", "code": "30959-1"}]}, **value}
+def noted(code: str = "30959-1", **value: Any) -> Any:
+    part = {"code": {"coding": [{"code": code}]}, **value}
     return use("Observation", status="final", code={"text": "Dose"}, component=[part])
 
 
@@ -225,6 +225,11 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Sutured": ([use("Procedure", usedReference=[labeled(FOREIGN), labeled(ALONE)])], "", "", ""),
     "Crossed": ([device(udiCarrier=CARRIERS)], None, "", None),
     "Twins": ([device(udiCarrier=[{"carrierHRF": it} for it in (ALONE, FOREIGN)])], "", "", ""),
+    "Compound": ([noted("30955-9&30959-1", valueString="L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Pacemaker": ([noted("720899", valueString=SERIAL)], NO_PRODUCT, NO_PRODUCT, NO_PRODUCT),
+    "Reversed": ([implant(f"10L11740063001{PRODUCT}")], NO_LOT, "", NO_SERIAL),
+    "Backward": ([shot(f"10L11740063001{PRODUCT}")], NO_LOT, "", NO_SERIAL),
+    "Doubled": ([implant(f"(01){PRODUCT}(10)L1<GS>(21){SERIAL}")], "", "", ""),
     "Tilde": ([noted(valueString="L2~L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Code": ([extended("lotNumber", valueCode="L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Undocumented": ([shot("NOT DOCUMENTED", PRODUCT)], NO_LOT, "", NO_SERIAL),
