@@ -6,6 +6,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from statistics import median
 
@@ -15,7 +16,6 @@ from msgspec.structs import replace
 
 from chain.keys import SigningKey
 from chain.transaction import SIGNED, Transaction, sign_transaction
-from client.api import Client
 from client.transport import Request
 from ledger.actions import ACTION
 from simulator.consortium import enroll_action
@@ -23,7 +23,7 @@ from tests.network.delays import NOISE, Meter
 from tests.network.harness import Testnet, in_half_an_hour_ms, running
 from tests.network.overload.flooding_peer import MESSAGES
 from tests.support.randomness import random_bytes
-from tests.support.waiting import async_until
+from tests.support.waiting import TIMEOUT_S, async_until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 FLOODER = "wholesaler"
@@ -70,27 +70,23 @@ async def test_a_flooding_peer_fills_only_its_share_and_does_not_delay_commits(
         async with own.api("hospital-a", "hospital-a-administrator") as api:
             return await meter.commit_delay(api, COMMITS)
 
+    async def is_banned() -> bool:
+        peers = (await api.get_json("/v1/peers"))["peers"]
+        return any(each["member"] == FLOODER and each["banned_s"] for each in peers)
+
+    async def is_full(table: str) -> bool:
+        tables = (await api.get_json("/v1/status"))["tables"]
+        (row,) = [each for each in tables if each["name"] == table]
+        return bool(row["used"] >= 0.9 * row["limit"] / PEERS)
+
     quiet = await commit_delay()
-    assert flooder.stdin is not None
-    for table in MESSAGES:
-        flooder.stdin.write(f"{table}\n")
-        flooder.stdin.flush()
-        async with own.api("hospital-a") as api:
-
-            async def is_full(table: str = table, api: Client = api) -> bool:
-                tables = (await api.get_json("/v1/status"))["tables"]
-                (row,) = [each for each in tables if each["name"] == table]
-                return bool(row["used"] >= 0.9 * row["limit"] / PEERS)
-
-            await async_until(is_full)
-        assert await commit_delay() <= 2 * quiet + NOISE
-    async with own.api("hospital-a") as api:
-
-        async def is_banned() -> bool:
-            peers = (await api.get_json("/v1/peers"))["peers"]
-            return any(each["member"] == FLOODER and each["banned_s"] for each in peers)
-
-        await async_until(is_banned)
+    async with own.api("hospital-a") as api, asyncio.TaskGroup() as tasks:
+        # The ban can come before the last table is full, which then fills only once it has ended.
+        tasks.create_task(async_until(is_banned, poll_s=1, timeout_s=2 * TIMEOUT_S))
+        for table in MESSAGES:
+            print(table, file=flooder.stdin, flush=True)
+            await async_until(partial(is_full, table))
+            assert await commit_delay() <= 2 * quiet + NOISE
 
 
 def useless(network: Testnet, fault: str, count: int) -> list[bytes]:
