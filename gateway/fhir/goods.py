@@ -77,13 +77,14 @@ _VALUES: Final = (
     *("valueString", "valueCode", "valueIdentifier.value", "valueInteger", "valueQuantity.value"),
     *(f"{_CONCEPT}.text", f"{_CONCEPT}.coding.code", f"{_CONCEPT}.coding.display"),
 )
-LOINC_LOT: Final = "30959-1"
 _RESULTS: Final = {
-    LOINC_LOT: "lot",
+    "30959-1": "lot",
     "74711-3": "identifier",
     "720899": "serial",  # A pacemaker or defibrillator (IEEE 11073-10103).
     "720962": "serial",  # Its lead.
 }
+RESULT_CODE: Final = re.compile("|".join(_RESULTS))
+"""Finds the code of a result that names goods."""
 _ANY_YEAR: Final = 2_000
 
 
@@ -153,8 +154,10 @@ def _combined(
         if is_scanned(text := text.strip()):
             yield from _combined([], [], [], [text])
     scans = {it: _scanned(it.replace(" ", "")) for it in barcodes}
-    if len({_gtin(it)[1:13] for it in (*gtins, *(it[0] for it in scans.values()))} - {""}) > 1:
-        # One product's lot or serial number must not rule out another product.
+    products = {_gtin(it)[1:13] for it in (*gtins, *(gtin for gtin, _, _ in scans.values()))}
+    packs = {serial for _, _, serial in scans.values()}
+    if len(products - {""}) > 1 or len(packs - {""}) > 1:
+        # The lot or serial number of one item must not rule out another item.
         yield from (it for each in scans for it in _combined([], [], [], [each]))
         gtins += [gtin for gtin, _, _ in scans.values() if lots or serials]
         scans = {}

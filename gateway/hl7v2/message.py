@@ -225,8 +225,8 @@ def read_header(data: bytes) -> Segment:
     """Returns the header segment (MSH) of a received message, even a malformed one, to identify the
     sender and address the acknowledgment.
 
-    Each byte is read as one character (Latin-1), so that it can be echoed. If `data` does not start
-    with a header, apart from those of a batch, all fields are empty.
+    Each byte is read as one character (Latin-1), so that it can be echoed. The headers of a batch
+    (FHS, BHS) are skipped. If the rest does not start with MSH, all fields are empty.
     """
     start = (
         _narrowed(data[:HEADER_BYTES_MAX]).removeprefix(codecs.BOM_UTF8).lstrip().decode("latin-1")

@@ -15,7 +15,7 @@ from typing import Final, TypeVar
 from client.bundle import objects_at
 from client.fhir_json import Number, Value, compact
 from gateway.fhir.goods import (
-    LOINC_LOT,
+    RESULT_CODE,
     Goods,
     goods_copied,
     goods_in,
@@ -127,7 +127,7 @@ def recall_terms_of(resource_type: str, resource: dict[str, Value]) -> set[tuple
 
 def _is_measurement(result: dict[str, Value]) -> bool:
     """Returns True if the value of an Observation or its component cannot name goods."""
-    return _MAY_NAME_GOODS.isdisjoint(result) and LOINC_LOT not in f"{result.get('code')}"
+    return _MAY_NAME_GOODS.isdisjoint(result) and not RESULT_CODE.search(str(result.get("code")))
 
 
 class Extractor:

@@ -20,6 +20,7 @@ from client.builder import Provision
 from client.crypto.category import Recipient
 from client.endpoints import SUPPLY_ALERTS
 from client.epcis.facts import hidden_serial
+from client.fhir_json import Number
 from gateway.core.failures import FailurePosition
 from gateway.epcis.service.supply import EpcisSettings
 from gateway.fhir.goods import as_used, goods_in
@@ -127,6 +128,7 @@ SCANNED = b64encode(f"]d201{PRODUCT}10L1\x1d21{SERIAL}".encode()).decode()
 INFUSION = use("MedicationAdministration", medicationCodeableConcept=coded(PRODUCT))
 INFUSION["effectiveDateTime"] = "2023"
 ALONE, FOREIGN = f"(01){PRODUCT}(21){SERIAL}", f"(01){OTHER}(10)Z9(21)Z8"
+SISTER = f"(01){PRODUCT}(10)L2(21)S2"
 CARRIERS = [{"carrierHRF": f"(01){PRODUCT}(10)L2"}, {"carrierHRF": f"(01){OTHER}(10)L1"}]
 NO_PRODUCT, NO_LOT, NO_SERIAL = "product_unknown", "lot_unknown", "serial_unknown"
 NEITHER = f"{NO_PRODUCT} {NO_SERIAL}"
@@ -230,6 +232,7 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Reversed": ([implant(f"10L11740063001{PRODUCT}")], NO_LOT, "", NO_SERIAL),
     "Backward": ([shot(f"10L11740063001{PRODUCT}")], NO_LOT, "", NO_SERIAL),
     "Doubled": ([implant(f"(01){PRODUCT}(10)L1<GS>(21){SERIAL}")], "", "", ""),
+    "Paired": ([device(udiCarrier=[{"carrierHRF": it} for it in (ALONE, SISTER)])], "", "", ""),
     "Tilde": ([noted(valueString="L2~L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Code": ([extended("lotNumber", valueCode="L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Undocumented": ([shot("NOT DOCUMENTED", PRODUCT)], NO_LOT, "", NO_SERIAL),
@@ -444,6 +447,12 @@ async def test_a_shared_drugs_description_cannot_be_searched_or_forged(market: M
     for query in (f"gtin={PRODUCT}", "lot=L2", "lot:missing=false"):
         url, scope = f"/MedicationAdministration?{query}", "system/MedicationAdministration.rs"
         assert (await market.harness.b.get(url, who="service", scope=scope)).document["total"] == 0
+
+
+@pytest.mark.parametrize("code", ["30959-1", "30955-9&30959-1", "720899", "720962"])
+def test_a_lot_or_serial_number_may_be_a_number(code: str) -> None:
+    (goods,) = Extractor(UTC).entry(noted(code, valueInteger=Number("77123"))).goods
+    assert "77123" in goods
 
 
 def test_a_repeated_code_does_not_multiply_the_work() -> None:
