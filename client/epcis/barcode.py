@@ -93,7 +93,8 @@ def read_barcode(text: str, this_year: int) -> ElementString:
         raise InvalidMessage(
             "barcode.too_long", "", f"the barcode exceeds {ELEMENT_STRING_CHARS_MAX} characters"
         )
-    return read_fields(_bracketed(text) if text.startswith("(") else _raw(text), this_year)
+    is_bracketed = text.startswith("(", _data_start(text))
+    return read_fields(_bracketed(text) if is_bracketed else _raw(text), this_year)
 
 
 def read_fields(found: _Elements, this_year: int, *, any_lot: bool = False) -> ElementString:
@@ -177,13 +178,18 @@ def _read_minute(digits: str, this_year: int, where: str) -> date:
     return read_date(digits[:6], this_year, where)
 
 
-def _raw(text: str) -> _Elements:
+def _data_start(text: str) -> int:
+    """Returns the offset of the first field, which follows any barcode type and separator."""
     at = 0
     if text.startswith("]"):
         if text[:3] not in _SYMBOLOGIES:
             raise InvalidMessage("barcode.symbology", "at 0", "this is not a GS1 barcode type")
         at = 3
-    at += text.startswith(SEPARATOR, at)
+    return at + text.startswith(SEPARATOR, at)
+
+
+def _raw(text: str) -> _Elements:
+    at = _data_start(text)
     found: _Elements = []
     while at < len(text):
         ai = _known(text[at : at + _AI_DIGITS_MAX])
@@ -204,11 +210,11 @@ def _bracketed(text: str) -> _Elements:
     """Parses the `(01)…(21)…` form of a barcode. Parentheses around an unknown application
     identifier count as data."""
     marks = [mark for mark in _BRACKETED.finditer(text) if str(_known(mark[1])) == mark[0]]
-    if not marks or marks[0].start():
+    if not marks or marks[0].start() != _data_start(text):
         raise InvalidMessage("barcode.unknown_ai", "at 0", "unknown application identifier")
     ends = [mark.start() for mark in marks[1:]] + [len(text)]
     return [
-        (mark[1], text[mark.end() : end].rstrip(" "), mark.start())
+        (mark[1], text[mark.end() : end].strip(f" {SEPARATOR}"), mark.start())
         for mark, end in zip(marks, ends, strict=True)
     ]
 

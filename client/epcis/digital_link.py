@@ -18,6 +18,16 @@ from chain.errors import InvalidMessage
 from client.epcis.keys import KEYS, Identifier, Kind, from_elements
 
 DOMAIN: Final = "https://id.gs1.org/"
+SHORT_NAMES: Final = {
+    "sscc": "00",
+    "gtin": "01",
+    "lot": "10",
+    "exp": "17",
+    "ser": "21",
+    "cpv": "22",
+}
+"""The names that links before version 1.3 could have instead of application identifiers. Labels
+outlive a standard's versions."""
 
 _GS1_HOST: Final = "id.gs1.org"
 _ON_GS1: Final = re.compile(re.escape(DOMAIN[:-1]) + r"(/[^?#\s]*)\Z")
@@ -39,14 +49,14 @@ def parse_link(text: str, where: str = "") -> Identifier | None:
     supported. `where` names the input in errors.
     """
     host, path = _split(text, where)
-    segments = path.split("/")[1:]
+    segments = path.removesuffix("/").split("/")[1:]
     if host == _GS1_HOST:
         return _on_gs1(segments, where)
     start = _start(segments)
     if start is None:
         return None
     try:
-        return parse_path("/".join(segments[start:]), where)
+        return _parse_segments(segments[start:], where)
     except InvalidMessage:
         if segments[start] in _ALWAYS_A_KEY:
             raise
@@ -84,12 +94,17 @@ def _split(text: str, where: str) -> tuple[str, str]:
 def _on_gs1(segments: list[str], where: str) -> Identifier:
     if len(segments) == 1 and _COMPRESSED.match(segments[0]):
         raise _compressed(where)
-    return parse_path("/".join(segments), where)
+    return _parse_segments(segments, where)
+
+
+def _parse_segments(segments: list[str], where: str) -> Identifier:
+    named = (it if at % 2 else SHORT_NAMES.get(it, it) for at, it in enumerate(segments))
+    return parse_path("/".join(named), where)
 
 
 def _start(segments: list[str]) -> int | None:
     for at, (ai, value) in enumerate(pairwise(segments)):
-        if ai in KEYS and _LEADING_DIGITS.match(value):
+        if SHORT_NAMES.get(ai, ai) in KEYS and _LEADING_DIGITS.match(value):
             return at
     return None
 

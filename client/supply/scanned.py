@@ -7,6 +7,7 @@ from urllib.parse import unquote, urlsplit
 
 from chain.errors import InvalidMessage
 from client.epcis.barcode import SEPARATOR, read_barcode, read_fields
+from client.epcis.digital_link import SHORT_NAMES
 from client.epcis.facts import day_after_ms
 from client.epcis.identifiers import Identifier, Kind, parse_identifier
 from client.epcis.keys import from_elements
@@ -17,9 +18,13 @@ _HIDDEN: Final = re.compile(r"01/([0-9]{14})/21/(~[A-Za-z0-9_-]{22})\Z")
 _PATH: Final = re.compile(r"[0-9]{2,4}/")
 """Matches the start of an identifier in path form, such as the `01/` of `01/GTIN/21/SERIAL`."""
 
+_SPELLED_SEPARATOR: Final = "<GS>"
+"""What scanners that act as keyboards are often set to type instead of the separator."""
+
 _GOODS: Final = (Kind.GTIN, Kind.LGTIN, Kind.SGTIN)
-_ATTRIBUTE: Final = r"(?:^|[&;])(10|17|7003)=([^&;]+)"
-"""Matches a lot or an expiry date in the query of a Digital Link."""
+_ATTRIBUTE: Final = r"(?:^|[&;])(10|17|7003|lot|exp(?==[0-9]{6}\b))=([^&;]+)"
+"""Matches a lot or an expiry date in the query of a Digital Link. A longer `exp` is usually the
+time at which a signed URL expires."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,21 +62,22 @@ def scan(text: str, this_year: int, where: str = "") -> Scanned:
         product = from_elements([("01", hidden[1])], where)
         return Scanned(Identifier(Kind.SGTIN, text, product.key, hidden[2]), None, None)
     fields = []
-    if not _is_barcode(text):
+    barcode = text.replace(_SPELLED_SEPARATOR, SEPARATOR)
+    if not _is_barcode(barcode):
         found = parse_identifier(text, where)
         is_link = found.kind in _GOODS and text.lower().startswith("http")
         attributes = re.findall(_ATTRIBUTE, urlsplit(text).query) if is_link else ()
         if not attributes:
             return Scanned(found, found.lot or None, None)
         path = ("01", found.gtin), ("21", found.serial), ("10", found.lot)
-        query = ((ai, unquote(value)) for ai, value in attributes)
+        query = ((SHORT_NAMES.get(ai, ai), unquote(value)) for ai, value in attributes)
         # Not joined into a barcode's text, because a value may itself contain `(21)`.
         fields = [(ai, value, 0) for ai, value in (*path, *query) if value]
     try:
         read = (
             read_fields(fields, this_year, any_lot=True)
             if fields
-            else read_barcode(text, this_year)
+            else read_barcode(barcode, this_year)
         )
     except InvalidMessage as error:
         place = f"{where} {error.field}".strip()
