@@ -96,6 +96,9 @@ def _corrected(doses: list[Dose], new: Dose, sent: Sequence[Dose]) -> list[Dose]
     if not ordered and new.action not in ("U", "D"):
         return []
     live = [it for it in ordered or doses if it.action != "D"]
+    if new.order and not (ordered or new.is_given or new.lots or new.goods):
+        # Nothing connects it to a lot that was given under another order number.
+        live = [it for it in live if not (it.order and it.is_given and (it.lots or it.goods))]
     fits = [it for it in live if it.includes(new)]
     if not fits:  # Another lot is a correction, unless the message has more RXAs for that dose.
         is_alone = sum(it.order == new.order or not ordered for it in sent) == 1

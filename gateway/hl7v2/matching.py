@@ -12,10 +12,12 @@ from typing import Final
 
 from chain.types import DAY_MS
 from client.bundle import objects_at
+from gateway.fhir.goods import goods_in, is_placeholder
 from gateway.fhir.identity import to_record
 from gateway.fhir.names import KEY_SYSTEM, Resource
 from gateway.fhir.search.entry import Entry, Token
 from gateway.fhir.search.extract import Extractor
+from gateway.fhir.search.text import fold_code
 from gateway.hl7v2.identity import Known, is_own, own_records, pseudonyms
 from gateway.hl7v2.message import Problem, Rejected
 from gateway.hl7v2.resources import PENDING, SERIES, UNNAMED, Converted, is_older, keys_of, value_of
@@ -33,6 +35,11 @@ OTHER_DRUG: Final = Problem(
     UNCLEAR.code,
     "the stored order with this number has another drug, which may have replaced this one; if the "
     "patient takes both, send this one with its own order number",
+)
+OTHER_GOODS: Final = Problem(
+    UNCLEAR.code,
+    "the stored result has another lot, barcode or serial number; if that is wrong, send this one "
+    "with the status C (OBX-11), and if the patient has both, give each its own sub-ID (OBX-4)",
 )
 KEPT_BOTH: Final = Problem(
     "hl7v2.kept_both",
@@ -287,15 +294,26 @@ def is_same_fact(sent: Converted, stored: Resource, zone: tzinfo) -> bool:
         is_open = is_earlier or stored.get("status") == "active"
         return has_key or fact.amends or is_open or not _is_bare(old)
     is_timed = any(name.startswith("effective") for name in stored)
+    are_final = changes.get("status") == stored.get("status") == "final"
+    if are_final and value_of(changes):
+        # A second implant must not replace the one that a recall may have to find.
+        kept, lost = map(_goods_in_value, (stored, changes) if is_earlier else (changes, stored))
+        if not lost <= kept:
+            raise Rejected(OTHER_GOODS)
     if fact.numbers.keys() == {"PLAC"} and stored.get("status") not in PENDING:
         # Only the collection time tells the draws of a standing order apart.
-        are_final = changes.get("status") == stored.get("status") == "final"
         may_repeat = is_bare and are_final and value_of(changes) not in ({}, value_of(stored))
         if may_repeat or (fact.amends and is_bare == is_timed and "result" not in changes):
             raise Rejected(UNCLEAR)
     if is_bare and is_timed and changes.get("status") == "registered":
         return is_earlier or stored.get("status") == "registered"
     return True
+
+
+def _goods_in_value(result: Resource) -> set[str]:
+    """Returns the GTINs, lots and serial numbers that are the value of an Observation."""
+    stated = goods_in({"code": result.get("code"), **value_of(result)})
+    return {fold_code(it) for goods in stated for it in goods if not is_placeholder(it)}
 
 
 def _has_other_number(sent: Converted, stored: Resource) -> bool:

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from client.bundle import objects_at
 from client.fhir_json import Value, canonical
+from gateway.fhir.goods import goods_used
 from gateway.fhir.invariants import violations
 from gateway.fhir.names import EVENT_TIME, EXTENSION, GOODS_USED, KEY_SYSTEM, PARENT, Resource
 from gateway.hl7v2.doses import DOSE, Dose, with_doses
@@ -209,6 +210,9 @@ def apply(
     changes = resolved(converted.changes, {**references, **known})
     if converted.readings and len(listed := _list(before.get("result"))) >= LISTED_MAX:
         changes["result"] = _bounded(converted, listed, _list(changes.get("result")), references)
+    if converted.type == "Observation" and "extension" in changes and not converted.fact.amends:
+        # Only a correction removes a device that a recall may have to find.
+        changes["extension"] = _union([*goods_used(before)], changes["extension"])
     is_late = is_older(converted, before)
     if converted.fact.doses:
         changes, _ = with_doses(changes, converted.fact.doses, before, is_late=is_late)

@@ -30,6 +30,10 @@ def obx(value: str, hour: int = 0, status: str = "F") -> str:
     return f"OBX|1|ST|K^^LN||{value}||||||{status}|||{at(60 * hour) if hour else ''}"
 
 
+def lot(hour: int, value: str, status: str = "F") -> bytes:
+    return report(hour, obr(8), obx(value, 0, status).replace("K^^LN", "30959-1^^LN"))
+
+
 def report(hour: int, *segments: str, person: str = pid()) -> bytes:
     return message("ORU^R01", 60 * hour, person, *segments)
 
@@ -101,6 +105,13 @@ CASES: dict[str, tuple[Any, ...]] = {
     "missed draw": ([SINGLE, report(12, obr(9, "X"))], "a", BOTH),
     "any draw": ([*DRAWS, report(9, obr(0, "X", "P1|"))], UNCLEAR),
     "untimed draws": ([report(it, obr(numbers="P1|"), obx(f"k{it}")) for it in (1, 2)], UNCLEAR),
+    "second lot": ([lot(11, "L1"), lot(12, "L2")], UNCLEAR),
+    "second lot, late": ([lot(12, "L2"), lot(11, "L1")], UNCLEAR),
+    "added lot": ([lot(11, "L1"), lot(12, "L1,L2")], "L1,L2"),
+    "added lot, late": ([lot(12, "L1,L2"), lot(11, "L1")], "L1,L2"),
+    "corrected lot": ([lot(11, "L1"), lot(12, "L2", "C"), lot(11, "L1")], "L2:corrected"),
+    "final lot": ([lot(11, "L1", "P"), lot(12, "L2")], "L2"),
+    "lot supplied": ([lot(11, "pending"), lot(12, "L2")], "L2"),
     "reused number": ([*REUSED, order(3, "DC", "a")], "a:stopped b"),
     "either drug": ([*REUSED, order(3, "DC")], UNCLEAR),
     "other drug": ([REUSED[0], order(3, "DC", "b")], UNCLEAR),
