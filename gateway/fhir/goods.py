@@ -10,7 +10,6 @@ from typing import Final, TypeAlias
 
 from chain.errors import InvalidMessage
 from client.bundle import objects_at
-from client.epcis.barcode import SEPARATOR
 from client.epcis.keys import SERIAL_CHARS_MAX, check_digit
 from client.fhir_json import Number
 from client.supply.scanned import scan
@@ -287,9 +286,8 @@ def _texts(element: Resource, *paths: str) -> list[str]:
 def _scanned(barcode: str) -> Goods:
     """Reads a GS1 barcode or URI. Of a malformed barcode, it reads only a leading GTIN and a lot
     that runs on, and of a link with a malformed query, only the path."""
-    barcode = re.sub(r"(<GS>|\x1d)(?=\([0-9]+\)|\Z)", "", barcode)
-    texts = barcode.replace("<GS>", SEPARATOR), re.sub(r"^(\w+://[^?]*).*", r"\1", barcode)
-    for text in dict.fromkeys(texts):
+    barcode = re.sub(r"(<GS>|\x1d)\Z", "", barcode)
+    for text in dict.fromkeys((barcode, re.sub(r"^(\w+://[^?]*).*", r"\1", barcode))):
         with suppress(InvalidMessage):
             read = scan(text, _ANY_YEAR)
             return read.identifier.gtin, read.lot or "", read.identifier.serial

@@ -38,7 +38,6 @@ from gateway.fhir.search.extract import Extractor, identifier_token
 from gateway.fhir.search.index import SearchItem
 from gateway.fhir.search.parameters import HAS_GOODS, USED_IDENTIFIER, parameters_of
 from gateway.fhir.search.ranges import zone_fingerprint
-from gateway.fhir.supported import USING_TYPES
 from gateway.index import visibility
 from gateway.index.inventory import Inventory
 from gateway.index.record_index_view import View
@@ -240,7 +239,7 @@ class RecordIndex:
         identifiers. A missing system matches any. Does not check permissions."""
         keys = self._index.keys
         for system, value in entry.tokens.get("identifier", ()):
-            wanted = [keys.value(kind, USED_IDENTIFIER, value) for kind in USING_TYPES]
+            wanted = [keys.value("", USED_IDENTIFIER, value)]
             with self._database.reading() as rows:
                 for record, use in self._index.with_terms(rows, wanted):
                     used = use.tokens.get(USED_IDENTIFIER, ())

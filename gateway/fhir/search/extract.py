@@ -38,6 +38,7 @@ from gateway.fhir.search.entry import (
 from gateway.fhir.search.parameters import (
     ANY_GTIN,
     ANY_SERIAL,
+    CONTAINS_USE,
     FORMER_NUMBER,
     GOODS,
     HAS_GOODS,
@@ -59,7 +60,7 @@ from gateway.fhir.search.ranges import (
 )
 from gateway.fhir.search.references import read_reference
 from gateway.fhir.search.text import TEXT_CHARACTERS_MAX, fold, fold_code, soundex_codes
-from gateway.fhir.supported import GOODS_TYPES, TRAILS
+from gateway.fhir.supported import DRUG_TYPES, GOODS_TYPES, TRAILS, USING_TYPES
 from ledger.ids import owner_of
 
 _T = TypeVar("_T")
@@ -79,6 +80,7 @@ _VALUES_CUT: Final = (VALUES_MAX, 64, 16, 4, 1, 0)
 _NAME_CHARACTERS_MAX: Final = 64
 _NAME_PARTS: Final = ("family", "given", "prefix", "suffix", "text")
 _ADDRESS_PARTS: Final = ("text", "line", "city", "district", "state", "postalCode", "country")
+_DOSE_TYPES: Final = USING_TYPES - {"Device", *DRUG_TYPES}
 _MAY_NAME_GOODS: Final = frozenset({"contained", "valueCodeableConcept", "valueString"})
 
 SECURITY_CONTEXT: Final = "securityContext"
@@ -123,6 +125,21 @@ def recall_terms_of(resource_type: str, resource: dict[str, Value]) -> set[tuple
     names = (*recall_tokens(()), HAS_GOODS, USED_IDENTIFIER) if found.tokens else ()
     terms = {(name, code) for name in names for _, code in found.tokens.get(name, ())}
     return terms - {(HAS_GOODS, "some")}
+
+
+def contains_use(resource: dict[str, Value]) -> bool:
+    """Returns whether a resource that is not an order contains one that says goods were used. A
+    contained drug or device says nothing by itself."""
+    return "intent" not in resource and not _DOSE_TYPES.isdisjoint(_contained_types(resource))
+
+
+def is_use(entry: Entry) -> bool:
+    """Returns whether a record's references to drugs and devices mean that they were used."""
+    return entry.type in USING_TYPES or CONTAINS_USE in entry.tokens
+
+
+def _contained_types(resource: dict[str, Value]) -> set[str]:
+    return {_text(it.get("resourceType")) for _, it in objects_at(resource, ("contained",))}
 
 
 def _is_measurement(result: dict[str, Value]) -> bool:
@@ -275,6 +292,11 @@ class _Extraction:
             **recall_tokens(self.goods),
             USED_IDENTIFIER: set(sorted(named)[: self.values_max]),
         }
+        if contains_use(resource):
+            tokens[CONTAINS_USE] = {("", "true")}
+        # Staff type the lots of implants. Scanned doses are far too many to check in every alert.
+        if "Device" in (resource.get("resourceType"), *_contained_types(resource)):
+            tokens[WITHOUT_LOT] |= {("", gtin) for gtin, _, serial in self.goods if gtin and serial}
         # A search must not reveal a shared Medication to a caller who may not read it.
         for goods in self.goods[: len(stated)]:
             for name, token in goods_tokens(goods):

@@ -18,7 +18,7 @@ from gateway.database import Derived
 from gateway.fhir.identity import RECORD_BYTES
 from gateway.fhir.search.entry import Entry, Reference, Token
 from gateway.fhir.search.extract import REMEMBERED_MAX
-from gateway.fhir.search.parameters import RECALLED, parameters_of
+from gateway.fhir.search.parameters import RECALLED, USED_IDENTIFIER, parameters_of
 from gateway.fhir.search.references import RECORD_HEX, URN_UUID
 from gateway.fhir.search.text import TEXT_CHARACTERS_MAX, fold, name_endings
 from gateway.index.search.overlaps import BASES, FAMILIES, without_repeats
@@ -29,7 +29,7 @@ CURSOR: Final = "records"
 CURSORS: Final = (CURSOR, FIRST_LIVE)
 SCHEMA: Final = Derived(
     "search",
-    10,  # Increment this whenever the rules that extract search values from resources change.
+    11,  # Increment this whenever the rules that extract search values from resources change.
     (
         # `has` is one digit per search parameter of the type. It is NULL if the record is not
         # searchable: deleted, amended since it was indexed, or not a FHIR resource.
@@ -308,7 +308,8 @@ class RowBuilder:
         keys = self._keys
         terms: set[Values] = {(keys.type(entry.type), 0)}
         for name, tokens in (without_repeats(entry.type, entry.tokens) | entry.identifiers).items():
-            terms |= self._codes("" if name.startswith(RECALLED) else entry.type, name, tokens)
+            is_for_recalls = name.startswith((RECALLED, USED_IDENTIFIER))
+            terms |= self._codes("" if is_for_recalls else entry.type, name, tokens)
             if (entry.type, name) in BASES:
                 # A search by code system would otherwise have to skip most rows as duplicates.
                 repeated = entry.tokens.get(BASES[entry.type, name], ())

@@ -24,9 +24,9 @@ from gateway.database import DatabaseProblem
 from gateway.fhir.goods import Goods
 from gateway.fhir.names import Resource
 from gateway.fhir.search.entry import Entry
-from gateway.fhir.search.extract import goods_tokens
+from gateway.fhir.search.extract import goods_tokens, is_use
 from gateway.fhir.search.parameters import WITHOUT_GTIN
-from gateway.fhir.supported import DRUG_TYPES, USING_TYPES
+from gateway.fhir.supported import DRUG_TYPES
 from gateway.index.cleared_recalls import MATCH_ANY, ClearedRecalls, Input
 from gateway.index.record_index import RecordIndex
 from gateway.index.rejected_messages import (
@@ -294,11 +294,12 @@ def _matches(
             names = (identifier_term(it) for _, it in entry.tokens.get("identifier", ()))
             references[match.record] = (record_term(match.record), *names)
             users = index.referring_to(match.record)
-            uses = [(match.used_by(it, use), use) for it, use in users if use.type in USING_TYPES]
+            uses = [(match.used_by(it, use), use) for it, use in users if is_use(use)]
             pending += uses
             # Other batches may have the same identifier.
             unsure = match._replace(cautions=_doubted(match.cautions))
-            pending[:0] = [(unsure.used_by(it, use), use) for it, use in index.naming(entry)]
+            users = index.naming(entry)
+            pending[:0] = [(unsure.used_by(it, use), use) for it, use in users if is_use(use)]
         is_given = _NOT_GIVEN.isdisjoint(code for _, code in entry.tokens.get("status", ()))
         if is_given and not (is_drug and uses):
             found.append(match)

@@ -19,7 +19,7 @@ from gateway.fhir.identity import to_record
 from gateway.fhir.names import Resource
 from gateway.fhir.patches import patch_in
 from gateway.fhir.references import REFERENCE_LENGTH_MAX
-from gateway.fhir.search.extract import VALUES_MAX, recall_terms_of
+from gateway.fhir.search.extract import VALUES_MAX, contains_use, recall_terms_of
 from gateway.fhir.supported import DRUG_TYPES, GOODS_TYPES, SUPPORTED, USING_TYPES
 from gateway.index.cleared_recalls import MATCH_ANY
 from gateway.index.rejected_messages import Note, identifier_term, record_term
@@ -156,7 +156,8 @@ def _as_resource(patch: Value, url: str) -> Resource:
 
 
 def _references(write: _Write) -> set[str]:
-    members = _members(write.resource) if write.type in USING_TYPES else ()
+    is_use = write.type in USING_TYPES or contains_use(write.resource)
+    members = _members(write.resource) if is_use else ()
     return {it for name, it in members if name == "reference" and isinstance(it, str)}
 
 
