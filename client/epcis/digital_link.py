@@ -25,6 +25,7 @@ SHORT_NAMES: Final = {
     "exp": "17",
     "ser": "21",
     "cpv": "22",
+    "expdt": "7003",
 }
 """The names that links before version 1.3 could have instead of application identifiers. Labels
 outlive a standard's versions."""

@@ -22,7 +22,7 @@ _SPELLED_SEPARATOR: Final = "<GS>"
 """What scanners that act as keyboards are often set to type instead of the separator."""
 
 _GOODS: Final = (Kind.GTIN, Kind.LGTIN, Kind.SGTIN)
-_ATTRIBUTE: Final = r"(?:^|[&;])(10|17|7003|lot|exp(?==[0-9]{6}\b))=([^&;]+)"
+_ATTRIBUTE: Final = r"(?:^|[&;])(10|17|7003|lot|expdt|exp(?==[0-9]{6}\b))=([^&;]+)"
 """Matches a lot or an expiry date in the query of a Digital Link. A longer `exp` is usually the
 time at which a signed URL expires."""
 

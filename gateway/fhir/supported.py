@@ -105,6 +105,8 @@ USING_TYPES: Final = DRUG_TYPES | {
     *("MedicationStatement", "Procedure", "SupplyDelivery"),
 }
 """The types whose reference to a drug or device means that it was used, and not merely ordered."""
+NOT_GIVEN: Final = frozenset({"cancelled", "declined", "entered-in-error", "not-done"})
+"""The statuses with which those types say that it was not used after all."""
 GOODS_TYPES: Final = USING_TYPES | {"Bundle", "Observation"}
 """The types in which goods are indexed."""
 

@@ -20,7 +20,16 @@ from gateway.fhir.search.extract import Extractor
 from gateway.fhir.search.text import fold_code
 from gateway.hl7v2.identity import Known, is_own, own_records, pseudonyms
 from gateway.hl7v2.message import Problem, Rejected
-from gateway.hl7v2.resources import PENDING, SERIES, UNNAMED, Converted, is_older, keys_of, value_of
+from gateway.hl7v2.resources import (
+    CORRECTED,
+    PENDING,
+    SERIES,
+    UNNAMED,
+    Converted,
+    is_older,
+    keys_of,
+    value_of,
+)
 from gateway.repository.store import ResourceStore
 from ledger.ids import owner_of
 from node.backend import Busy
@@ -294,20 +303,27 @@ def is_same_fact(sent: Converted, stored: Resource, zone: tzinfo) -> bool:
         is_open = is_earlier or stored.get("status") == "active"
         return has_key or fact.amends or is_open or not _is_bare(old)
     is_timed = any(name.startswith("effective") for name in stored)
-    are_final = changes.get("status") == stored.get("status") == "final"
-    if are_final and value_of(changes):
-        # A second implant must not replace the one that a recall may have to find.
-        kept, lost = map(_goods_in_value, (stored, changes) if is_earlier else (changes, stored))
-        if not lost <= kept:
-            raise Rejected(OTHER_GOODS)
+    if value_of(changes) and _loses_goods(sent, stored):
+        raise Rejected(OTHER_GOODS)
     if fact.numbers.keys() == {"PLAC"} and stored.get("status") not in PENDING:
         # Only the collection time tells the draws of a standing order apart.
+        are_final = changes.get("status") == stored.get("status") == "final"
         may_repeat = is_bare and are_final and value_of(changes) not in ({}, value_of(stored))
         if may_repeat or (fact.amends and is_bare == is_timed and "result" not in changes):
             raise Rejected(UNCLEAR)
     if is_bare and is_timed and changes.get("status") == "registered":
         return is_earlier or stored.get("status") == "registered"
     return True
+
+
+def _loses_goods(sent: Converted, stored: Resource) -> bool:
+    """Returns whether one of two results would replace the goods that the other names, without
+    correcting it. They could be two implants, and a recall has to find both."""
+    old, new = (sent.changes, stored) if is_older(sent, stored) else (stored, sent.changes)
+    before, after = old.get("status"), new.get("status")
+    if after in CORRECTED or before in _WITHDRAWN or (before in PENDING and after == "final"):
+        return False
+    return not _goods_in_value(old) <= _goods_in_value(new)
 
 
 def _goods_in_value(result: Resource) -> set[str]:

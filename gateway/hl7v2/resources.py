@@ -29,6 +29,8 @@ LISTED_MAX: Final = 50
 """The number of results beyond which later messages add no readings to a report's list."""
 UNNAMED: Final = "Unnamed"
 PENDING: Final = ("registered", "partial", "preliminary")
+CORRECTED: Final = ("amended", "corrected", "cancelled", "entered-in-error")
+"""The statuses of a result which say that its earlier content was wrong."""
 _ENDED: Final = ("stopped", "cancelled", "finished", "superseded", "entered-in-error")
 _CHOICES: Final = ("value", "deceased", "occurrence", "effective", "medication", "onset")
 _FILING: Final = (
@@ -210,10 +212,13 @@ def apply(
     changes = resolved(converted.changes, {**references, **known})
     if converted.readings and len(listed := _list(before.get("result"))) >= LISTED_MAX:
         changes["result"] = _bounded(converted, listed, _list(changes.get("result")), references)
-    if converted.type == "Observation" and "extension" in changes and not converted.fact.amends:
-        # Only a correction removes a device that a recall may have to find.
-        changes["extension"] = _union([*goods_used(before)], changes["extension"])
     is_late = is_older(converted, before)
+    additions: Resource = {"result": changes["result"]} if "result" in changes else {}
+    # Only a correction removes a device that a recall may have to find.
+    has_devices = converted.type == "Observation" and goods_used(changes)
+    if has_devices and (before if is_late else changes).get("status") not in CORRECTED:
+        changes["extension"] = _union([*goods_used(before)], changes["extension"])
+        additions["extension"] = changes["extension"]
     if converted.fact.doses:
         changes, _ = with_doses(changes, converted.fact.doses, before, is_late=is_late)
         if is_late and changes and (after := _merged(converted, before, changes)) != before:
@@ -223,13 +228,8 @@ def apply(
         return {converted.placeholder: after} if after != before else {}
     lacks_content = "content" in before and not _body(before["content"])
     if is_late and not lacks_content and not _addenda(changes.get("content")):
-        # A late report can add a result that no other message had, which the report must list.
-        results = _union(before.get("result"), changes.get("result"))
-        return (
-            {converted.placeholder: {**before, "result": results}}
-            if (results != _list(before.get("result")))
-            else {}
-        )
+        after = _with_additions(before, additions)
+        return {converted.placeholder: after} if after != before else {}
     after = _merged(converted, before, changes)
     if is_late:  # A late message supplies the content, but not its outdated status.
         after |= {name: each for name, each in before.items() if name not in ("content", "meta")}
@@ -241,6 +241,12 @@ def apply(
     new = {name: each for name, each in converted.binaries.items() if name not in known}
     binaries = {name: resolved(each, references) for name, each in new.items()}
     return {converted.placeholder: after if is_late else stamped(converted, after), **binaries}
+
+
+def _with_additions(stored: Resource, additions: Resource) -> Resource:
+    """Returns `stored` with the results and devices of a late message that no other one had."""
+    found = {name: _union(stored.get(name), each) for name, each in additions.items()}
+    return stored | {name: each for name, each in found.items() if each}
 
 
 def _bounded(

@@ -60,7 +60,7 @@ from gateway.fhir.search.ranges import (
 )
 from gateway.fhir.search.references import read_reference
 from gateway.fhir.search.text import TEXT_CHARACTERS_MAX, fold, fold_code, soundex_codes
-from gateway.fhir.supported import DRUG_TYPES, GOODS_TYPES, TRAILS, USING_TYPES
+from gateway.fhir.supported import DRUG_TYPES, GOODS_TYPES, NOT_GIVEN, TRAILS, USING_TYPES
 from ledger.ids import owner_of
 
 _T = TypeVar("_T")
@@ -128,18 +128,13 @@ def recall_terms_of(resource_type: str, resource: dict[str, Value]) -> set[tuple
 
 
 def contains_use(resource: dict[str, Value]) -> bool:
-    """Returns whether a resource that is not an order contains one that says goods were used. A
-    contained drug or device says nothing by itself."""
-    return "intent" not in resource and not _DOSE_TYPES.isdisjoint(_contained_types(resource))
-
-
-def is_use(entry: Entry) -> bool:
-    """Returns whether a record's references to drugs and devices mean that they were used."""
-    return entry.type in USING_TYPES or CONTAINS_USE in entry.tokens
-
-
-def _contained_types(resource: dict[str, Value]) -> set[str]:
-    return {_text(it.get("resourceType")) for _, it in objects_at(resource, ("contained",))}
+    """Returns whether a resource has another inside that says goods were used, although it is
+    neither an order nor says so itself. A drug or device inside says nothing."""
+    if "intent" in resource or _text(resource.get("resourceType")) in USING_TYPES:
+        return False
+    inner = (it for _, it in objects_at(resource, ("contained",)))
+    given = (it for it in inner if _text(it.get("status")) not in NOT_GIVEN)
+    return any(_text(it.get("resourceType")) in _DOSE_TYPES for it in given)
 
 
 def _is_measurement(result: dict[str, Value]) -> bool:
@@ -294,9 +289,6 @@ class _Extraction:
         }
         if contains_use(resource):
             tokens[CONTAINS_USE] = {("", "true")}
-        # Staff type the lots of implants. Scanned doses are far too many to check in every alert.
-        if "Device" in (resource.get("resourceType"), *_contained_types(resource)):
-            tokens[WITHOUT_LOT] |= {("", gtin) for gtin, _, serial in self.goods if gtin and serial}
         # A search must not reveal a shared Medication to a caller who may not read it.
         for goods in self.goods[: len(stated)]:
             for name, token in goods_tokens(goods):

@@ -150,13 +150,11 @@ class RecalledGoods:
     def _match(self, gtin: str, goods: Goods) -> Cautions | None:
         stated, lot, serial = goods
         part, item = self._parts[gtin], self._item(gtin, serial)
-        known_lot = self._lot_of(item)
-        lot = fold_code(lot) or known_lot
+        lot = fold_code(lot) or self._lot_of(item)
         if (stated and part.is_whole) or lot in part.lots or fold_code(item) in part.items:
             return ()
         may_match = part.is_any_lot or (part.bare_lots and not lot)
-        # If the record and the ledger disagree about an item's lot, either may be right.
-        if (stated and may_match) or (readings(lot) | readings(known_lot)) & part.bare_lots:
+        if (stated and may_match) or readings(lot) & part.bare_lots:
             return ("lot_unknown",)
         is_in_lot = readings(lot) & part.item_lots
         may_be_in_lot = stated and (not lot or "" in part.item_lots)

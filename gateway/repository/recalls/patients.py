@@ -24,9 +24,9 @@ from gateway.database import DatabaseProblem
 from gateway.fhir.goods import Goods
 from gateway.fhir.names import Resource
 from gateway.fhir.search.entry import Entry
-from gateway.fhir.search.extract import goods_tokens, is_use
-from gateway.fhir.search.parameters import WITHOUT_GTIN
-from gateway.fhir.supported import DRUG_TYPES
+from gateway.fhir.search.extract import goods_tokens
+from gateway.fhir.search.parameters import CONTAINS_USE, WITHOUT_GTIN
+from gateway.fhir.supported import DRUG_TYPES, NOT_GIVEN, USING_TYPES
 from gateway.index.cleared_recalls import MATCH_ANY, ClearedRecalls, Input
 from gateway.index.record_index import RecordIndex
 from gateway.index.rejected_messages import (
@@ -55,7 +55,6 @@ from ledger.supply.queries.given import Kits, RecordedPackings
 from ledger.supply.queries.recalled import Dispensing
 from node.backend import Busy
 
-_NOT_GIVEN: Final = frozenset({"cancelled", "declined", "entered-in-error", "not-done"})
 _PLACE_DIGITS: Final = 32
 """A page token is a place in the list, followed by a keyed hash of the list up to that place."""
 
@@ -293,17 +292,27 @@ def _matches(
         if is_drug or entry.type == "Device":
             names = (identifier_term(it) for _, it in entry.tokens.get("identifier", ()))
             references[match.record] = (record_term(match.record), *names)
-            users = index.referring_to(match.record)
-            uses = [(match.used_by(it, use), use) for it, use in users if is_use(use)]
+            users = list(index.referring_to(match.record))
+            uses = [(match.used_by(it, use), use) for it, use in users if use.type in USING_TYPES]
             pending += uses
-            # Other batches may have the same identifier.
+            # Other batches may have the same identifier, and another part of a record than the dose
+            # inside it may have the reference.
             unsure = match._replace(cautions=_doubted(match.cautions))
-            users = index.naming(entry)
-            pending[:0] = [(unsure.used_by(it, use), use) for it, use in users if is_use(use)]
-        is_given = _NOT_GIVEN.isdisjoint(code for _, code in entry.tokens.get("status", ()))
+            named = [
+                it for it in index.naming(entry) if it[1].type in USING_TYPES or _is_around(it)
+            ]
+            named += filter(_is_around, users)
+            pending[:0] = [(unsure.used_by(it, use), use) for it, use in named]
+        statuses = (code for _, code in entry.tokens.get("status", ()))
+        is_given = CONTAINS_USE in entry.tokens or NOT_GIVEN.isdisjoint(statuses)
         if is_given and not (is_drug and uses):
             found.append(match)
     return sorted(found), references
+
+
+def _is_around(found: tuple[bytes, Entry]) -> bool:
+    """Returns whether a record has a dose or procedure inside it."""
+    return CONTAINS_USE in found[1].tokens
 
 
 def _is_stated(goods: Goods, entry: Entry) -> bool:

@@ -45,7 +45,7 @@ def test_ledger_name_is_unchanged(name: str) -> None:
         "0109521141012345212017<GS>1727063010L7",
         "<GS>0109521141012345212017<GS>1727063010L7",
         "https://example.com/gtin/09521141012345/lot/L7/ser/2017?exp=270630",
-        "https://id.gs1.org/gtin/09521141012345/ser/2017/?lot=L7&17=270630",
+        "https://id.gs1.org/gtin/09521141012345/ser/2017/?lot=L7&expdt=2706301200",
         "https://example.com/01/09521141012345/10/L7/21/2017/?17=270630",
         "https://id.gs1.org/01/09521141012345/10/L7/21/2017?17=270600",
         "https://example.com/01/9521141012345/21/2017?linkType=all&10=L%37&17=270630#top",

@@ -110,6 +110,8 @@ CASES: dict[str, tuple[Any, ...]] = {
     "added lot": ([lot(11, "L1"), lot(12, "L1,L2")], "L1,L2"),
     "added lot, late": ([lot(12, "L1,L2"), lot(11, "L1")], "L1,L2"),
     "corrected lot": ([lot(11, "L1"), lot(12, "L2", "C"), lot(11, "L1")], "L2:corrected"),
+    "second lot, no status": ([lot(11, "L1", ""), lot(12, "L2", "")], UNCLEAR),
+    "second lot, preliminary": ([lot(11, "L1", "P"), lot(12, "L2", "P")], UNCLEAR),
     "final lot": ([lot(11, "L1", "P"), lot(12, "L2")], "L2"),
     "lot supplied": ([lot(11, "pending"), lot(12, "L2")], "L2"),
     "reused number": ([*REUSED, order(3, "DC", "a")], "a:stopped b"),

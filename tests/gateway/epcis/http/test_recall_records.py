@@ -243,19 +243,7 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Partly": ([shot("L2, ?", PRODUCT)], NO_LOT, "", NO_SERIAL),
     "Lettered": ([shot("MMLKXD", PRODUCT)], None, "", None),
     "Dash": ([implant(ALONE, lotNumber="-")], "", "", ""),
-    "Slip": ([device(type=coded(PRODUCT), lotNumber="L7", serialNumber=SERIAL)], NO_LOT, "", ""),
-    "Blunder": (
-        [device(lotNumber="L7", serialNumber=SERIAL)],
-        *(f"{NO_PRODUCT} {NO_LOT}", f"{NO_PRODUCT} {NO_LOT}", NO_PRODUCT),
-    ),
-    "Newer": ([device(type=coded(PRODUCT), lotNumber="L7", serialNumber="S7")], None, "", None),
     "Worded": ([implant(f"https://example.com/gtin/{PRODUCT}/lot/L1/")], "", "", NO_SERIAL),
-    "Visited": (
-        [DRUG, around("DiagnosticReport", given(FIRST), status="final")],
-        "",
-        "",
-        NO_SERIAL,
-    ),
     "Flood": ([shot(",".join(map(str, range(300))))], *("partly_indexed",) * 3),
 }
 
@@ -509,6 +497,8 @@ async def test_follows_references_that_have_only_an_identifier(market: Market) -
         "Used": (True, use("Procedure", usedReference=[named("powder")])),
         "Part": (True, device(parent=pump)),
         "Reported": (True, around("DiagnosticReport", given(drug), status="final")),
+        "Canceled": (True, DRUG, around("DiagnosticReport", given(FIRST), status="cancelled")),
+        "Skipped": (False, around("Observation", given(drug, status="not-done"), status="final")),
         "Planned": (False, around("ServiceRequest", given(drug), intent="plan")),
         "Analyzed": (False, noted(valueString="x") | {"device": pump}),
         "Harmed": (True, suspected | {"suspectEntity": [{"instance": drug}]}),
@@ -531,7 +521,7 @@ async def test_follows_references_that_have_only_an_identifier(market: Market) -
         await write(market, family, *resources)
     found, _ = await listed(market, await recalled_lot(market))
     assert set(found) == {family for family, it in charts.items() if it[0]}
-    assert all(NO_LOT in record["cautions"] for (record,) in found.values())
+    assert all(any(NO_LOT in it["cautions"] for it in records) for records in found.values())
 
 
 async def test_finds_the_lots_in_hl7_messages_and_follows_merges(market: Market) -> None:
@@ -706,6 +696,9 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
         "Crossed": (None, result(f"{good}~(01){OTHER}(10)L1")),
         "Finalized": ("", result(bad, status="P"), result("", at=2)),
         "Exchanged": ("", result("", prt + bad), result("", prt + good, at=2)),
+        "Overtaken": ("", result("", prt + good, at=2), result("", prt + bad)),
+        "Confirmed": ("", result("", prt + bad), result("", prt + good, status="U", at=2)),
+        "Outdated": (None, result("", prt + good, status="C", at=2), result("", prt + bad)),
         "Amended": (None, result("", prt + bad), result("", prt + good, status="C", at=2)),
         "Misfiled": (None, result("", prt + bad), result("", status="W", at=2)),
         "Second": ("", result("", prt + good, prt + bad)),
