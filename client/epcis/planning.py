@@ -20,7 +20,7 @@ from chain.genesis import MEMBERS_MAX
 from chain.types import Hash, MemberId, Milliseconds, RecordId, Unsigned
 from client.epcis.digital_link import DOMAIN
 from client.epcis.document import DOCUMENT_BYTES_MAX, parse_document
-from client.epcis.events import Event, EventType
+from client.epcis.events import Event, EventType, Quantity
 from client.epcis.facts import capture_of, is_adverse
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.identifiers import parse_identifier
@@ -219,7 +219,9 @@ def plan(
     """
     found: dict[tuple[str, bytes], PlannedEvent] = {}
     size = 0
+    received = {it.quantities for it in events if it.biz_step == "receiving" and it.quantities}
     for index, event in in_order(events):
+        binding = options.binding and not _confirms_receipt(event, received)
         declaration = canonical(event.raw.get("errorDeclaration"))
         stepwise = is_divided(event)
         division = (divisions or {}).get(index, Division())
@@ -237,13 +239,13 @@ def plan(
                 index,
                 event_id,
                 document,
-                options.binding,
+                binding,
                 options.visibility,
                 (NO_PATIENT,) if options.no_patient else (),
                 stepwise=stepwise,
                 due_ms=options.due_ms,
                 place=event.place,
-                may_wait=options.binding and not options.final,
+                may_wait=binding and not options.final,
                 is_intake=options.intake,
                 is_report=_is_report(event),
                 readers=division.readers,
@@ -259,6 +261,14 @@ def plan(
                 cause = "another event in the document has the same ID"
                 raise InvalidDocument((Fault("epcis.repeated_event_id", pointer, cause),))
     return tuple(found.values())
+
+
+def _confirms_receipt(event: Event, received: Collection[tuple[Quantity, ...]]) -> bool:
+    """Returns whether `event` only accepts quantities that its document reports as `received` too.
+    The ledger could not tell it from the receipt of another delivery."""
+    is_plain = not (event.epcs or event.sensor_reports or is_adverse(event))
+    is_repeat = event.biz_step == "accepting" and event.quantities in received
+    return is_repeat and is_plain and event.action != "DELETE"
 
 
 def _whole_id(event: Event, patient: str | None, wallet: Wallet) -> str:
@@ -515,7 +525,8 @@ def in_order(events: Sequence[Event]) -> Iterator[tuple[int, Event]]:
     An error declaration repeats the time of the event that it corrects, so it is not sorted: it
     stays in place, and the events before and after it are sorted separately. If it is listed after
     one of its corrective events, it moves ahead of that, along with its own event. The corrective
-    event could otherwise wait for it forever.
+    event could otherwise wait for it forever. Declarations that are listed oldest first, as in a
+    copy of the wrong document, are reversed, because later events depend on earlier ones.
     """
     first = {event.event_id: index for index, event in reversed(list(enumerate(events)))}
     limits: dict[str, int] = {}
@@ -531,4 +542,7 @@ def in_order(events: Sequence[Event]) -> Iterator[tuple[int, Event]]:
     listed = sorted(enumerate(events), key=place)
     runs = groupby(listed, lambda each: each[1].error_declaration is None)
     for is_sortable, run in runs:
-        yield from sorted(run, key=lambda each: each[1].event_time_ms) if is_sortable else run
+        given = list(run)
+        timed = sorted(given, key=lambda each: each[1].event_time_ms)
+        is_oldest_first = given == timed and given[0][1].event_time_ms < given[-1][1].event_time_ms
+        yield from timed if is_sortable else given[::-1] if is_oldest_first else given

@@ -263,13 +263,13 @@ class _Commissioner:
         lot = self._open(item_class, f"{field}.item_class")
         if lot.unit not in {None, amount.unit}:
             raise Rejected("supply.unit_differs", f"{field}.amount.unit")
-        if self._context.action.vouched:
-            rest = amount_of(vouching.take_exported_amount(self._context, quantity), amount.unit)
-            if rest is None:
-                return
-            if error := vouching.refusal(self._context, item_class, f"{field}.item_class"):
+        context = self._context
+        # Goods that can be new count as new. Otherwise, each purchase would cancel earlier sales.
+        error = vouching.refusal(context, item_class, f"{field}.item_class")
+        if context.action.vouched and error:
+            if vouching.take_exported_amount(context, quantity):
                 raise error
-            amount = rest
+            return
         self._loose.add_amount(item_class, amount)
         total = self._loose.amounts[item_class]
         if lot.amount is not None:

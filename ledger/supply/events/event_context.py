@@ -73,6 +73,7 @@ from ledger.supply.debts import Debts
 from ledger.supply.events.facts import whole_of
 from ledger.supply.events.metering import reject_excess
 from ledger.supply.events.steps import (
+    LOST,
     RETURNED,
     Rule,
     applies_to,
@@ -898,7 +899,7 @@ class EventContext:
             # A marked receipt holds its own goods, and the sender may mean others.
             is_first = self.verdict != "hold"
         elif member != location:
-            is_loss = action.disposition == "unknown" and self.rule.effect == "finish"
+            is_loss = action.disposition in LOST and self.rule.effect == "finish"
             is_first = not (is_loss or action.despite_hold)
         else:
             was_held = bool(HoldLog(self.state, lot, location).held_at(self.at_ms))

@@ -14,10 +14,12 @@ from ledger.schema.goods import HOLDING, SHIPMENT, ItemEntry
 from ledger.schema.stock import UNMATCHED, HoldLine
 from ledger.supply.amounts import millionths
 from ledger.supply.cards import balance_at
-from ledger.supply.custody import custody_of
+from ledger.supply.custody import custody_of, lot_of
 from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.steps import is_transport
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import has_goods, loose_at, routes_from
+from ledger.supply.lineage import has_had
 from ledger.supply.quality.cold_chain import is_outside, measured
 from ledger.supply.quality.losses import Losses
 from ledger.supply.quality.roles import OBSERVER_ROLES, may_hold
@@ -95,6 +97,8 @@ def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally
         card, at_ms = context.card(context.organization, quantity.item_class), context.at_ms
         if context.rule.is_ward_dose:  # A ward's dose comes from its own goods first.
             wanted = max(wanted - balance_at(card, at_ms).ward, 0)
+        if there < wanted and not context.is_report and _is_party(context, quantity.item_class):
+            continue
         if there < wanted and context.is_report:
             report = HoldLine(at_ms, wanted)
             had_them = can_hold(context, context.organization, quantity.item_class, report)
@@ -108,6 +112,14 @@ def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally
         if there - held < wanted:
             raise Rejected("supply.quarantined", f"quantities[{index}].amount")
     return amounts
+
+
+def _is_party(context: EventContext, lot: str) -> bool:
+    """Returns True if an event reports on a transport of goods that its member may have sent or be
+    about to receive. Those are not in its stock, and may have arrived before the report."""
+    state, member = context.state, context.organization
+    is_known = is_transport(context.action) and lot_of(state, lot) is not None
+    return is_known and (has_goods(state, lot, member) or has_had(state, member, lot))
 
 
 def _reported(context: EventContext, lot: str) -> int:

@@ -178,6 +178,9 @@ IN_STOCK: Final = ("picking", "stocking", "storing")
 RETURNED: Final = "returned"
 """The EPCIS disposition (condition of goods) for returns, which may ship despite a quality hold."""
 
+LOST: Final = ("stolen", "unknown")
+"""The dispositions of a write-off that does not say which goods of a lot are missing."""
+
 SURPLUS: Final = "mismatch_quantity"
 """The persistent disposition with which a return takes back goods that were found again."""
 WARD: Final = "ward_stock"
@@ -249,8 +252,12 @@ def fits_intake(event: SupplyCapture) -> bool:
 
 def is_movement(action: SupplyCapture) -> bool:
     """Returns True if an event changes its goods or reports a step of their transport."""
-    rule = rule_of(action)
-    return rule.effect != "observe" or (rule.who == "party" and action.step != "sensor_reporting")
+    return rule_of(action).effect != "observe" or is_transport(action)
+
+
+def is_transport(action: SupplyCapture) -> bool:
+    """Returns True if an event reports a step of its goods' transport, such as `arriving`."""
+    return rule_of(action).who == "party" and action.step != "sensor_reporting"
 
 
 def keeps_packed(effect: Effect, status: Status) -> bool:

@@ -29,7 +29,7 @@ from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.events.steps import RETURNED, fits_intake
 from ledger.supply.holdings import ended, parts_of
 from ledger.supply.naming import is_under
-from ledger.supply.packed_amounts import note_change
+from ledger.supply.packed_amounts import containers_at, note_change
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.quality.suspects import is_held_as_suspect, mark_suspect
 from ledger.supply.tallies import Tally
@@ -162,30 +162,59 @@ def break_up(context: EventContext, item: str, member: str, status: Status) -> N
         context.settle()  # The same event may take those goods in.
 
 
+def open_ended(
+    context: EventContext,
+    lot: str,
+    source: str,
+    wanted: int,
+    spared: str = "",
+    *,
+    only_plain: bool = False,
+) -> None:
+    """Opens containers at `source`, other than `spared`, until `wanted` millionths of a lot are
+    unpacked there. `source` is the location of a member's dispensed or exported goods. `only_plain`
+    spares those that have items or are inside others, because a late dispensing could not undo
+    their opening."""
+    member, _, status = parts_of(source)
+    opened, (_, loose) = list[str](), context.moves.after(context.state, lot, source)
+    for item, count in containers_at(context.state, lot, source) if loose < wanted else ():
+        found = custody_of(context.state, item)
+        is_free = found is not None and found.status == status and not found.holds
+        if found and only_plain and (found.containers or context.container(item).children):
+            continue
+        if found and is_free and spared not in (item, *found.containers):
+            opened += (*reversed(found.containers), item)
+            if (loose := loose + count) >= wanted:
+                break
+    for item in opened:
+        break_up(context, item, member, status)
+
+
 def exported(context: EventContext, quantity: ClassQuantity) -> Iterator[tuple[str, int]]:
-    """Yields each exporter of unpacked goods like `quantity`, and their amount in millionths."""
+    """Yields the location of each member's exports of goods like `quantity`, and their amount in
+    millionths, packed or not."""
     prefix, unit = HOLDING.prefix_for(quantity.item_class), quantity.amount.unit
     for key, holding in context.state.scan(prefix, HOLDING):
-        exporter, _, status = parts_of(key[len(prefix) :].decode("ascii"))
-        if status == "exported" and holding.amount is not None and holding.amount.unit == unit:
-            packed = 0 if holding.packed is None else millionths(holding.packed)
-            yield exporter, millionths(holding.amount) - packed
+        source = key[len(prefix) :].decode("ascii")
+        if parts_of(source)[2] == "exported" and holding.amount and holding.amount.unit == unit:
+            yield source, millionths(holding.amount)
 
 
 def take_exported_amount(context: EventContext, quantity: ClassQuantity) -> int:
-    """Matches `quantity`, which arrives from outside the consortium, with unpacked goods of its lot
-    that members shipped out earlier, and moves those into stock. Returns the unmatched rest, in
-    millionths of a unit."""
-    item_class, unit = quantity.item_class, quantity.amount.unit
-    left = millionths(quantity.amount)
-    for exporter, count in exported(context, quantity):
-        amount = amount_of(min(left, count), unit)
-        if amount is not None:
+    """Matches `quantity`, which arrives from outside the consortium, with goods of its lot that
+    members shipped out earlier, and moves those into stock. It opens their containers last.
+    Returns the unmatched rest, in millionths of a unit."""
+    lot, left = quantity.item_class, millionths(quantity.amount)
+    sources = [source for source, _ in exported(context, quantity)]
+    for may_open, source in [(may, it) for may in (False, True) for it in sources]:
+        open_ended(context, lot, source, left if may_open else 0)
+        count = min(left, context.moves.after(context.state, lot, source)[1])
+        if amount := amount_of(count, quantity.amount.unit):
             goods = Tally()
-            goods.add_amount(item_class, amount)
-            context.moves.move_loose(goods, ended(exporter, "exported"), context.organization)
+            goods.add_amount(lot, amount)
+            context.moves.move_loose(goods, source, context.organization)
             count_vouched(context, goods)
-            left -= millionths(amount)
+            left -= count
             context.before = "exported"
     return left
 

@@ -39,7 +39,7 @@ from ledger.schema.stock import (
     HoldLogEntry,
     LotReportEntry,
 )
-from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
+from ledger.schema.supply_fields import ENDS, NESTED_LEVELS_MAX, ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.cards import (
     balance_at,
@@ -59,7 +59,7 @@ from ledger.supply.events.delivering import (
     receivers_since,
 )
 from ledger.supply.events.event_context import EventContext, alert_corrected
-from ledger.supply.events.steps import is_export, rule_of
+from ledger.supply.events.steps import IN_STOCK, is_export, is_transport, rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import (
     ended,
@@ -87,6 +87,10 @@ from ledger.supply.tallies import Tally
 from ledger.supply.timeline import HANDED_OVER, LATE_MS, Timeline, events_of, long_timeline, time_of
 
 _SIGHTINGS: Final = ("observe", "receive", "accept")
+_ROUTINE: Final = (*IN_STOCK, "cycle_counting", "reserving", "sensor_reporting", "stock_taking")
+"""The business steps of observations that are not a decision about the goods' quality."""
+_UNDERWAY: Final = ("departing", "transporting")
+"""The business steps whose goods have left the shelves."""
 Leaving = dict[str, tuple[int, int | None]]
 """By lot, when the hold on goods from quarantined stock begins, and its cause if provisional."""
 
@@ -134,6 +138,8 @@ def _await_goods(context: EventContext, quantity: ClassQuantity) -> None:
     known, lot = UNMATCHED.get(state, name, context.organization), lot_of(state, name)
     is_open = known is not None or QUARANTINE.get(state, name, context.request.author) is None
     is_loose = context.rule.effect == "observe" and context.action.parent is None
+    # The goods on the shelves must never be taken for those of a delivery.
+    is_loose = is_loose and not _is_shipped(context, name)
     if is_open and is_loose and lot and lot.amount and lot.unit == quantity.amount.unit:
         count = min(millionths(quantity.amount), LOT_MILLIONTHS_MAX)
         line = HoldLine(context.at_ms, count, caused_by=context.number)
@@ -432,8 +438,8 @@ def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
     is_loose = effect in {"observe", "finish"} and context.action.parent is None
     if context.is_on_ward or not (is_loose or effect == "pack"):
         return False
-    if context.lack(quantity) <= 0:
-        return effect == "observe" and _means_packed(context, name, wanted)
+    if (is_shipped := _is_shipped(context, name)) or context.lack(quantity) <= 0:
+        return is_shipped or (effect == "observe" and _means_packed(context, name, wanted))
     holdings = holdings_of(state, name, member)
     if effect == "observe":
         report = HoldLine(context.at_ms, wanted)
@@ -441,6 +447,16 @@ def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
         return had_any and not can_hold(context, member, name, report)
     total = sum([millionths(each.amount) for each in holdings if each.amount is not None])
     return wanted <= total and not _can_take(context, quantity)
+
+
+def _is_shipped(context: EventContext, lot: str) -> bool:
+    """Returns True if an event reports on the transport of a lot that its member has shipped, and
+    that is or was recently on its way."""
+    member = context.organization
+    if context.action.step not in _UNDERWAY or not is_transport(context.action):
+        return False
+    recent = receivers_since(context, member, lot, 0, loose=True)
+    return bool(routes_from(context.state, lot, member)) or any(recent)
 
 
 def _means_packed(context: EventContext, lot: str, count: int) -> bool:
@@ -696,10 +712,10 @@ def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: boo
         location = in_transit(location, receiver) if receiver else ended(location, "exported")
     amounts = Tally()
     for each in action.output_quantities if effect == "transform" else action.quantities:
-        if _is_affected(context, each.item_class, lots):
+        is_meant = holds or not _may_mean_others(context, each)
+        if is_meant and _is_affected(context, each.item_class, lots):
             amounts.add_amount(each.item_class, each.amount)
     if not holds:
-        amounts.add(context.received_packed.contents(), -1)  # Other goods must keep their holds.
         _release(context, amounts)
     elif lots:
         for lot, count in amounts.amounts.items():
@@ -707,6 +723,20 @@ def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: boo
     else:
         _hold_own(context, amounts)
     context.settle()
+
+
+def _may_mean_others(context: EventContext, quantity: ClassQuantity) -> bool:
+    """Returns True if an event that calls `quantity` usable may mean goods that are not on hold.
+    Many systems say that with every step, such as each receipt."""
+    action = context.action
+    if is_transport(action):
+        return True
+    is_decision = action.disposition == "conformant" or action.step not in _ROUTINE
+    is_decision = is_decision or any(it.startswith(ENDS) for it in action.conditions)
+    if context.rule.effect == "observe" and is_decision:
+        return False
+    card = context.card(context.organization, quantity.item_class)
+    return millionths(quantity.amount) < balance_at(card, context.at_ms).stock
 
 
 def _hold_own(context: EventContext, amounts: Tally) -> None:

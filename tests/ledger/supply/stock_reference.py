@@ -92,7 +92,7 @@ class StockReference:
     def _sources(self, who: str, event: SupplyCapture, lot: str) -> list[Place | None]:
         """Returns where an amount comes from, in order. None stands for new goods."""
         if event.step == "commissioning":
-            return [*((each, "exported") for each in sorted(ROLES) if event.vouched), None]
+            return [None]  # The histories take in only goods whose manufacturer is not a member.
         if event.step == "void_shipping":
             return [at for at, it in self._sent if (at, it) == ((who, f"to {event.receiver}"), lot)]
         if event.step != "receiving":

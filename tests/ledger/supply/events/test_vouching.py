@@ -283,7 +283,9 @@ def test_taking_in_its_own_export_does_not_widen_a_members_recall(chain: SupplyH
 
 
 def test_repeated_intakes_of_an_export_do_not_overflow(chain: SupplyHarness) -> None:
-    most = {"quantities": quantities((LOT_1, LOT_AMOUNT_MAX * 10**6 - 1, -6, "KGM"))}
+    most = {"quantities": quantities((lot(), LOT_AMOUNT_MAX * 10**6 - 1, -6, "KGM"))}
+    assert chain.commission("manufacturer", **most).ok
+    assert chain.ship("manufacturer", None, **most).ok
     for _ in range(3):
         assert vouch(chain, "wholesaler", **most).ok
         assert chain.ship("wholesaler", None, **most).ok

@@ -1,0 +1,168 @@
+"""Everyday events about goods without serial numbers leave the stock as it really is."""
+
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+
+from client.epcis.keys import check_digit
+from testnet.goods import events, names
+from tests.gateway.epcis.epcis_client import document
+from tests.gateway.epcis.http.market import PRODUCT, THIRD, B, Market
+from tests.gateway.epcis.http.test_stock_corrections import attempts, read, stock
+
+SUPPLIER, CUSTOMER, IMPORT = (
+    it + check_digit(it) for it in ("952987600001", "952987700001", "0952987600110")
+)
+PARTIES = {
+    **{name: names.party(it) for name, it in zip("MHW", ("manufacturer", B, THIRD), strict=True)},
+    "supplier": names.link(f"417/{SUPPLIER}"),
+    "customer": names.link(f"417/{CUSTOMER}"),
+}
+CONTAINERS = {name: names.sscc(it) for it, name in enumerate(("case", "tote", "pallet"), 1)}
+ALARM = {"type": "Temperature", "value": 30, "uom": "CEL", "exception": "ALARM_CONDITION"}
+
+
+def event(line: str, gtin: str, at_ms: int) -> dict[str, Any]:
+    """Returns the event for a line such as `H receiving 5 damaged <M`, where `<` marks the source
+    and `>` the destination. A letter from `a` to `d` is a pack, and `+` marks a persistent term."""
+    who, step, *words = line.split()
+    found = events.receiving(B, [], at_ms) | {"bizStep": step, "epcList": []}
+    found.pop("disposition", None)
+    for word in words:
+        if word.isdigit():
+            lot = names.link(names.lot(gtin, "L1"))
+            found["quantityList"] = [{"epcClass": lot, "quantity": int(word)}]
+        elif word in CONTAINERS or word in "abcd":
+            found["epcList"].append(names.link(CONTAINERS.get(word) or names.pack(gtin, word)))
+        elif word[0] in "<>":
+            side = "source" if word[0] == "<" else "destination"
+            found[f"{side}List"] = [{"type": "possessing_party", side: PARTIES[word[1:]]}]
+        elif word[0] == "+":
+            found["persistentDisposition"] = {"set": [word[1:]]}
+        elif word == "alarm":
+            found["sensorElementList"] = [{"sensorReport": [ALARM]}]
+        else:
+            found["disposition"] = word
+    if step == "commissioning":
+        facts = {"cbvmda:lotNumber": "L1", "cbvmda:itemExpirationDate": "2031-06-30"}
+        found |= {"action": "ADD", "ilmd": facts}
+    if step == "packing":
+        parent, *children = found.pop("epcList")
+        found |= {"type": "AggregationEvent", "action": "ADD", "parentID": parent}
+        found |= {"childEPCs": children, "childQuantityList": found.pop("quantityList", [])}
+    return found | {"eventID": f"urn:example:{who}:{at_ms}"}
+
+
+async def play(market: Market, story: str) -> AsyncIterator[str]:
+    """Captures the documents in `story`, and yields the code of each rejection. `;` joins the
+    events of one document. `buys` is a supplier's file with its receipt, and `undo` declares the
+    document with that position an error."""
+    gtin, sent = IMPORT if story.split()[1] == "buys" else PRODUCT, list[Any]()
+    await market.register(PRODUCT)
+    for text in story.split(", "):
+        who, step, amount, *_ = text.split()
+        client, headers = {"M": market.a, "H": market.b, "W": market.third}[who], {}
+        lines = text.split("; ")
+        if step in {"buys", "announces"}:
+            lines = [f"{who} commissioning {amount}", f"{who} shipping {amount} <supplier >{who}"]
+            headers = {"Medlock-Intake": "true"}
+        elif step == "dispensing":
+            headers = {"Medlock-No-Patient": "true"}
+        await market.pass_time(900)
+        now_ms = int(market.harness.clock.now_s * 1_000) - 60_000
+        listed = [event(it, gtin, now_ms + at) for at, it in enumerate(lines) if step != "undo"]
+        if step == "undo":
+            wrong = {"errorDeclaration": {"declarationTime": "2024-01-01T00:00:00Z"}}
+            listed, headers = [it | wrong for it in sent[int(amount)][0]], sent[int(amount)][1]
+        sent.append((listed, headers))
+        receipt = [event(f"{who} receiving {amount} <supplier", gtin, now_ms + 9)]
+        for each, its in (sent[-1], *([(receipt, {})] if step == "buys" else ())):
+            reply = await client.post("/capture", document(*each), headers=its)
+            assert reply.status == 202, reply.body
+            for error in (await client.finished(reply.headers["Location"]))["errors"]:
+                yield error["code"]
+
+
+SENT = "M commissioning 500, M shipping 50 >H"
+DAMAGED = f"{SENT}, H receiving 50, H inspecting 50 damaged, M shipping 50 >H"
+SOLD = "M commissioning 500, M packing case 100, M packing tote 100"
+PACKS = "M commissioning a b c d, M shipping a b c d >H, H receiving a b c d"
+# Each row has a story, and a member's usable, held and announced stock.
+STORIES: dict[str, tuple[str, str, tuple[int, int, int]]] = {
+    "good delivery": (f"{DAMAGED}, H receiving 50 sellable_not_accessible", "H", (50, 50, 0)),
+    "accepted delivery": (f"{DAMAGED}, H accepting 50 conformant", "H", (50, 50, 0)),
+    "put away": (f"{DAMAGED}, H receiving 50, H storing 50 available", "H", (50, 50, 0)),
+    "picked": (f"{DAMAGED}, H receiving 50, H picking 10 available", "H", (50, 50, 0)),
+    "on its way": (f"{DAMAGED}, H arriving 50 available", "H", (0, 50, 50)),
+    "released": (f"{DAMAGED}, H receiving 50, H inspecting 10 conformant", "H", (60, 40, 0)),
+    "shelved again": (f"{DAMAGED}, H receiving 50, H storing 10 conformant", "H", (60, 40, 0)),
+    "all restocked": (f"{DAMAGED}, H stocking 50 sellable_accessible", "H", (50, 0, 50)),
+    "new batch": (
+        "M commissioning 50, M inspecting 50 damaged, M commissioning 50 available",
+        *("M", (50, 50, 0)),
+    ),
+    "theft": (f"{DAMAGED}, H receiving 50, H decommissioning 5 stolen", "H", (45, 50, 0)),
+    "warm truck": (f"{SENT}, M transporting 50 alarm, H receiving 50", "H", (0, 50, 0)),
+    "warm truck, more sent": (
+        f"{SENT}, M transporting 50 alarm, M storing 1, H receiving 50",
+        *("H", (0, 50, 0)),
+    ),
+    "warm shelf": (f"{SENT}, M sensor_reporting 50 alarm, H receiving 50", "H", (50, 0, 0)),
+    "dock": (f"{SENT}, H arriving 50; H unloading 50; H receiving 50", "H", (50, 0, 0)),
+    "gate": ("M commissioning 50, M shipping 50 >H, M departing 50", "H", (0, 0, 50)),
+    "checked in": (f"{SENT}, H receiving 50; H accepting 50", "H", (50, 0, 0)),
+    "checked in, more sent": (
+        f"{SENT}, M shipping 50 >H, H receiving 50; H accepting 50",
+        *("H", (50, 0, 50)),
+    ),
+    "second purchase": (
+        "W buys 100, W shipping 30 >customer, W buys 100, W receiving 30 returned <customer",
+        *("W", (200, 0, 0)),
+    ),
+    "canceled sale": ("W buys 100, W shipping 30 >customer, H buys 20, W undo 1", "W", (100, 0, 0)),
+    "stranger's hold": ("W buys 100, W shipping 30 damaged >supplier, H buys 30", "H", (30, 0, 0)),
+    "wrong file": ("H buys 5, H announces 100, H undo 1", "H", (5, 0, 0)),
+    "from a sold case": (f"{SOLD}, M shipping case >supplier, H buys 30", "H", (30, 0, 0)),
+    "from a sold pallet": (
+        f"{SOLD}, M packing pallet case tote, M shipping pallet >supplier, H buys 130, H buys 70",
+        *("H", (200, 0, 0)),
+    ),
+    "part of a case back": (
+        f"{SOLD}, M shipping case >customer, M receiving 20 returned <customer",
+        *("M", (420, 0, 0)),
+    ),
+    "back damaged": (
+        f"{SOLD}, M shipping 40 >customer, M receiving 10 returned +damaged <customer",
+        *("M", (460, 10, 0)),
+    ),
+    "unused packs": (f"{PACKS}, H dispensing 2, H shipping a b >W", "H", (0, 0, 0)),
+}
+
+
+@pytest.mark.parametrize("name", STORIES)
+async def test_the_stock_matches_reality(market: Market, name: str) -> None:
+    story, who, expected = STORIES[name]
+    assert [it async for it in play(market, story)] == []
+    assert await stock({"M": market.a, "H": market.b, "W": market.third}[who]) == expected
+    assert await attempts(market) == []
+
+
+@pytest.mark.parametrize(
+    ("story", "code"),
+    [
+        (f"{PACKS}, H dispensing 2, H shipping a b c >W", "supply.not_enough"),
+        (f"{PACKS}, H dispensing 4, H shipping a >customer", "supply.not_enough"),
+        (f"{SENT}, W arriving 50", "supply.not_enough"),
+        (f"{SOLD}, M shipping case >supplier, H announces 101", "supply.not_manufacturer"),
+    ],
+)
+async def test_rejects_goods_that_are_not_there(market: Market, story: str, code: str) -> None:
+    assert [it async for it in play(market, story)] == [code]
+
+
+async def test_a_case_that_was_assumed_open_needs_a_count(market: Market) -> None:
+    story = f"{SOLD}, M shipping case >supplier, H buys 30, M receiving case returned <supplier"
+    assert [it async for it in play(market, story)] == []
+    alerts = (await read(market.a, "/v1/supply/alerts"))["alerts"]
+    assert "stock.uncertain" in [it["kind"] for it in alerts]
