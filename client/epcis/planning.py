@@ -6,7 +6,7 @@ if the ledger rejects them. The module does no I/O.
 
 import dataclasses
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import groupby
@@ -20,7 +20,7 @@ from chain.genesis import MEMBERS_MAX
 from chain.types import Hash, MemberId, Milliseconds, RecordId, Unsigned
 from client.epcis.digital_link import DOMAIN
 from client.epcis.document import DOCUMENT_BYTES_MAX, parse_document
-from client.epcis.events import Event, EventType, Quantity
+from client.epcis.events import Event, EventType
 from client.epcis.facts import capture_of, is_adverse
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.identifiers import parse_identifier
@@ -35,7 +35,7 @@ from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
 from ledger.schema.goods import NEVER, EventContent, ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, QUANTITIES_MAX, DispenseTag
 from ledger.supply.events.event_context import FUTURE_MS
-from ledger.supply.events.steps import is_given, is_on_ward, is_packing, rule_of
+from ledger.supply.events.steps import RETURNED, is_given, is_on_ward, is_packing, rule_of
 from ledger.supply.quality.conditions import DISPOSITIONS
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.queries.evidence import EARLY
@@ -219,9 +219,10 @@ def plan(
     """
     found: dict[tuple[str, bytes], PlannedEvent] = {}
     size = 0
-    received = {it.quantities for it in events if it.biz_step == "receiving" and it.quantities}
+    received = {_delivery(it, "receiving") for it in events} - {None}
     for index, event in in_order(events):
-        binding = options.binding and not _confirms_receipt(event, received)
+        # The ledger could not tell the acceptance of a delivery from the receipt of another one.
+        binding = options.binding and _delivery(event, "accepting") not in received
         declaration = canonical(event.raw.get("errorDeclaration"))
         stepwise = is_divided(event)
         division = (divisions or {}).get(index, Division())
@@ -263,12 +264,14 @@ def plan(
     return tuple(found.values())
 
 
-def _confirms_receipt(event: Event, received: Collection[tuple[Quantity, ...]]) -> bool:
-    """Returns whether `event` only accepts quantities that its document reports as `received` too.
-    The ledger could not tell it from the receipt of another delivery."""
-    is_plain = not (event.epcs or event.sensor_reports or is_adverse(event))
-    is_repeat = event.biz_step == "accepting" and event.quantities in received
-    return is_repeat and is_plain and event.action != "DELETE"
+def _delivery(event: Event, step: str) -> Hashable:
+    """Returns what the events about one delivery of quantities have in common. Returns None unless
+    `event` has this business `step`, and says nothing else about the goods."""
+    says_more = event.epcs or event.sensor_reports or event.disposition == RETURNED
+    is_plain = event.action != "DELETE" and not (says_more or is_adverse(event))
+    if not (is_plain and event.biz_step == step and event.quantities):
+        return None
+    return event.quantities, event.sources, event.error_declaration is None
 
 
 def _whole_id(event: Event, patient: str | None, wallet: Wallet) -> str:

@@ -143,6 +143,8 @@ def uncommission(
     if context.action.vouched:
         vouching.count_vouched(context, pieces, -1)
         vouching.count_vouched(context, loose, -1)
+        for item_class, count in loose.amounts.items():
+            vouching.count_unboxed(context, item_class, -count)
     context.moves.carry(pieces, context.organization, NOWHERE)
     context.moves.move_loose(loose, context.organization, NOWHERE)
     return lots
@@ -263,13 +265,17 @@ class _Commissioner:
         lot = self._open(item_class, f"{field}.item_class")
         if lot.unit not in {None, amount.unit}:
             raise Rejected("supply.unit_differs", f"{field}.amount.unit")
-        context = self._context
+        context, where = self._context, f"{field}.item_class"
         # Goods that can be new count as new. Otherwise, each purchase would cancel earlier sales.
-        error = vouching.refusal(context, item_class, f"{field}.item_class")
-        if context.action.vouched and error:
-            if vouching.take_exported_amount(context, quantity):
+        if context.action.vouched and (error := vouching.refusal(context, item_class, where)):
+            if vouching.shortfall(context, quantity) > 0:
                 raise error
-            return
+            rest = amount_of(vouching.take_exported_amount(context, quantity), amount.unit)
+            if rest is None:
+                return
+            # Opening a container by guess would change what its exporter gets back with it.
+            vouching.count_unboxed(context, item_class, millionths(rest))
+            amount = rest
         self._loose.add_amount(item_class, amount)
         total = self._loose.amounts[item_class]
         if lot.amount is not None:

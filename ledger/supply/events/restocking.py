@@ -11,17 +11,18 @@ from msgspec.structs import replace
 
 from ledger.authority import organization_of
 from ledger.schema.goods import EXPORT_RETURN, DispensingEntry, ItemEntry
-from ledger.schema.stock import FILLINGS, CardLine, DoseLine
+from ledger.schema.stock import CardLine, DoseLine
 from ledger.schema.supply_fields import Status
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.cards import balance_at, dispensed_after
+from ledger.supply.custody import custody_of
 from ledger.supply.events.delivering import note_arrival
 from ledger.supply.events.event_context import DISPENSER_ROLES, EventContext
 from ledger.supply.events.steps import RETURNED, SURPLUS, WARD
-from ledger.supply.events.vouching import open_ended
+from ledger.supply.events.vouching import break_up
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import ask_for_count, doses_at, ended, note_doses
-from ledger.supply.packed_amounts import update_index
+from ledger.supply.holdings import doses_at, ended, note_doses
+from ledger.supply.packed_amounts import containers_at, update_index
 from ledger.supply.tallies import Tally
 
 _RETURNED_FROM: Final[tuple[Status, ...]] = ("dispensed", "decommissioned")
@@ -66,14 +67,6 @@ class Restock:
         context = self._context
         context.tally(item, entry, self._carried.setdefault(entry.status, Tally()))
         self.sources[entry.status] = None
-        # A quantity that came back earlier may have been from another container than this one.
-        prefix = FILLINGS.prefix_for(item)
-        is_sold = entry.contains and entry.status == "exported"
-        for key, log in list(context.state.scan(prefix, FILLINGS)) if is_sold else ():
-            if log.lines and log.lines[-1].status == "exported":
-                ask_for_count(
-                    context.state, context.organization, key[len(prefix) :].decode(), context.at_ms
-                )
         uses = entry.uses + (entry.status == "dispensed")
         context.write(item, replace(entry, status="active", uses=uses))
 
@@ -101,22 +94,19 @@ class Restock:
 
     def free(self, lot: str, status: Status, wanted: int) -> int:
         """Returns how much of the `wanted` amount can come back from the goods with `status`. Opens
-        containers as needed, since a ward or a customer returns what is left of a case."""
+        dispensed containers as needed, since a ward returns what is left of a case."""
         context, member = self._context, self._context.organization
         source = ended(member, status)
         there, loose = context.moves.after(context.state, lot, source)
         if status == "decommissioned" and self.may_be_shipped and context.action.may_wait:
             loose -= context.card(member, lot).lost  # Late events may yet explain a count's loss.
-        if status == "exported" and context.action.vouched and loose < wanted <= there:
-            open_ended(context, lot, source, wanted)
-            _, loose = context.moves.after(context.state, lot, source)
         if status != "dispensed":
             return max(min(wanted, loose), 0)
         card, at_ms = context.card(member, lot), context.action.event_time_ms
         later = dispensed_after(card, at_ms) if self.may_await_dispensing else 0
         wanted = min(wanted, there - later - balance_at(card, at_ms).drawn)
         if wanted > 0:
-            open_ended(context, lot, source, wanted + later, only_plain=self.may_await_dispensing)
+            open_dispensed(context, lot, wanted + later, only_plain=self.may_await_dispensing)
         return max(min(wanted, context.moves.after(context.state, lot, source)[1]), 0)
 
     def close(self) -> None:
@@ -139,11 +129,33 @@ def complete_return(context: EventContext, member: str, lot: str, line: CardLine
     source = ended(member, "dispensed")
     wanted = min(line.awaited, balance_at(context.card(member, lot), line.at_ms).ward)
     update_index(context.state)  # The event itself may have dispensed a container.
-    open_ended(context, lot, source, wanted)
+    open_dispensed(context, lot, wanted)
     if part := min(wanted, context.moves.after(context.state, lot, source)[1]):
         context.moves.move_loose(context.goods(lot, part), source, member)
         context.note(member, lot, CardLine(line.at_ms, awaited=-part))
         context.settle(line.at_ms, is_correction=True)
+
+
+def open_dispensed(
+    context: EventContext, lot: str, wanted: int, spared: str = "", *, only_plain: bool = False
+) -> None:
+    """Opens containers that the member has dispensed, other than `spared`, until `wanted`
+    millionths of a lot are unpacked on its wards. `only_plain` spares those that have items or are
+    inside others, because a late dispensing could not undo their opening."""
+    member, opened = context.organization, list[str]()
+    source = ended(member, "dispensed")
+    _, loose = context.moves.after(context.state, lot, source)
+    for item, count in containers_at(context.state, lot, source) if loose < wanted else ():
+        found = custody_of(context.state, item)
+        is_free = found is not None and found.status == "dispensed" and not found.holds
+        if found and only_plain and (found.containers or context.container(item).children):
+            continue
+        if found and is_free and spared not in (item, *found.containers):
+            opened += (*reversed(found.containers), item)
+            if (loose := loose + count) >= wanted:
+                break
+    for item in opened:
+        break_up(context, item, member, "dispensed")
 
 
 def reverse_restock(context: EventContext, before: Status) -> None:

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from chain.types import DAY_MS
 from ledger.schema.goods import (
-    HOLDING,
     SHIPMENT,
     SHIPMENT_FROM,
     SHIPMENT_LOOSE,
@@ -41,7 +40,7 @@ from ledger.supply.dispensings import add_dispensing
 from ledger.supply.events.delivering import note_reversal, note_shipping
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.finishing import finish_all
-from ledger.supply.holdings import ask_for_count, in_transit, routes_to
+from ledger.supply.holdings import ask_for_count, in_transit
 from ledger.supply.quality.roles import classes_in
 from ledger.supply.tallies import Tally
 
@@ -56,7 +55,6 @@ def ship(context: EventContext) -> None:
     receiver = context.action.receiver
     if receiver is None:
         sold = finish_all(context, "exported")
-        _check_unused(context, sold)
         add_dispensing(context, sold)
         has_items = context.action.items or context.action.parent
         note_departures(context, sold.classes() if has_items else (), sold.classes())
@@ -77,25 +75,12 @@ def ship(context: EventContext) -> None:
         context.write(item, replace(entry, shipment=context.number))
 
     context.each_subject(send)
-    _check_unused(context, carried)
     loose = context.amounts(check_held=not may_be_held)
     way = in_transit(context.organization, receiver)
     context.moves.carry(carried, context.organization, way)
     context.moves.move_loose(loose, context.organization, way)
     note_shipping(context, receiver, loose)
     _open(context, receiver, count, carried, loose)
-
-
-def _check_unused(context: EventContext, sent: Tally) -> None:
-    """Rejects a shipping of more packs than the member has left after those that it gave by lot.
-    Their serial numbers are still active, so they could otherwise be sold again."""
-    state, member = context.state, context.organization
-    for lot, count in sent.pieces.items():
-        if (holding := HOLDING.get(state, lot, member)) and holding.unnamed:
-            # The doses may have come from a delivery whose receipt is not reported.
-            ways = (HOLDING.get(state, lot, it) for it in routes_to(state, lot, member))
-            if count > holding.pieces - holding.unnamed + sum([it.pieces for it in ways if it]):
-                raise Rejected("supply.not_enough", "items")
 
 
 def note_departures(context: EventContext, carried: Iterable[str], loose: Iterable[str]) -> None:

@@ -15,8 +15,10 @@ from ledger.schema.goods import (
     EMPTIED,
     HOLDING,
     PRODUCT,
+    UNBOXED,
     VOUCHED,
     EmptiedEntry,
+    NumberEntry,
     ProductEntry,
     ProductLabel,
     Vouch,
@@ -27,9 +29,9 @@ from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.custody import Custody, custody_of, lot_of, product_of
 from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.events.steps import RETURNED, fits_intake
-from ledger.supply.holdings import ended, parts_of
+from ledger.supply.holdings import amount_at, ended, parts_of
 from ledger.supply.naming import is_under
-from ledger.supply.packed_amounts import containers_at, note_change
+from ledger.supply.packed_amounts import note_change
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.quality.suspects import is_held_as_suspect, mark_suspect
 from ledger.supply.tallies import Tally
@@ -162,59 +164,48 @@ def break_up(context: EventContext, item: str, member: str, status: Status) -> N
         context.settle()  # The same event may take those goods in.
 
 
-def open_ended(
-    context: EventContext,
-    lot: str,
-    source: str,
-    wanted: int,
-    spared: str = "",
-    *,
-    only_plain: bool = False,
-) -> None:
-    """Opens containers at `source`, other than `spared`, until `wanted` millionths of a lot are
-    unpacked there. `source` is the location of a member's dispensed or exported goods. `only_plain`
-    spares those that have items or are inside others, because a late dispensing could not undo
-    their opening."""
-    member, _, status = parts_of(source)
-    opened, (_, loose) = list[str](), context.moves.after(context.state, lot, source)
-    for item, count in containers_at(context.state, lot, source) if loose < wanted else ():
-        found = custody_of(context.state, item)
-        is_free = found is not None and found.status == status and not found.holds
-        if found and only_plain and (found.containers or context.container(item).children):
-            continue
-        if found and is_free and spared not in (item, *found.containers):
-            opened += (*reversed(found.containers), item)
-            if (loose := loose + count) >= wanted:
-                break
-    for item in opened:
-        break_up(context, item, member, status)
+def shortfall(context: EventContext, quantity: ClassQuantity) -> int:
+    """Returns by how many millionths `quantity` exceeds the exports that have not come back."""
+    state, lot = context.state, quantity.item_class
+    sold = sum(
+        [amount_at(state, lot, ended(it, "exported")) for it, _ in _exported(context, quantity)]
+    )
+    unboxed = sum([it.number for _, it in state.scan(UNBOXED.prefix_for(lot), UNBOXED)])
+    return millionths(quantity.amount) - max(sold - unboxed, 0)
 
 
-def exported(context: EventContext, quantity: ClassQuantity) -> Iterator[tuple[str, int]]:
-    """Yields the location of each member's exports of goods like `quantity`, and their amount in
-    millionths, packed or not."""
+def count_unboxed(context: EventContext, lot: str, change: int) -> None:
+    """Changes what the event's organization has taken in out of exported containers."""
+    known = UNBOXED.get(context.state, lot, context.organization)
+    total = (known.number if known else 0) + change
+    entry = NumberEntry(total) if total > 0 else None
+    UNBOXED.put(context.state, lot, context.organization, entry=entry)
+
+
+def _exported(context: EventContext, quantity: ClassQuantity) -> Iterator[tuple[str, int]]:
+    """Yields each exporter of unpacked goods like `quantity`, and their amount in millionths."""
     prefix, unit = HOLDING.prefix_for(quantity.item_class), quantity.amount.unit
     for key, holding in context.state.scan(prefix, HOLDING):
-        source = key[len(prefix) :].decode("ascii")
-        if parts_of(source)[2] == "exported" and holding.amount and holding.amount.unit == unit:
-            yield source, millionths(holding.amount)
+        exporter, _, status = parts_of(key[len(prefix) :].decode("ascii"))
+        if status == "exported" and holding.amount is not None and holding.amount.unit == unit:
+            packed = 0 if holding.packed is None else millionths(holding.packed)
+            yield exporter, millionths(holding.amount) - packed
 
 
 def take_exported_amount(context: EventContext, quantity: ClassQuantity) -> int:
-    """Matches `quantity`, which arrives from outside the consortium, with goods of its lot that
-    members shipped out earlier, and moves those into stock. It opens their containers last.
-    Returns the unmatched rest, in millionths of a unit."""
-    lot, left = quantity.item_class, millionths(quantity.amount)
-    sources = [source for source, _ in exported(context, quantity)]
-    for may_open, source in [(may, it) for may in (False, True) for it in sources]:
-        open_ended(context, lot, source, left if may_open else 0)
-        count = min(left, context.moves.after(context.state, lot, source)[1])
-        if amount := amount_of(count, quantity.amount.unit):
+    """Matches `quantity`, which arrives from outside the consortium, with unpacked goods of its lot
+    that members shipped out earlier, and moves those into stock. Returns the unmatched rest, in
+    millionths of a unit."""
+    item_class, unit = quantity.item_class, quantity.amount.unit
+    left = millionths(quantity.amount)
+    for exporter, count in _exported(context, quantity):
+        amount = amount_of(min(left, count), unit)
+        if amount is not None:
             goods = Tally()
-            goods.add_amount(lot, amount)
-            context.moves.move_loose(goods, source, context.organization)
+            goods.add_amount(item_class, amount)
+            context.moves.move_loose(goods, ended(exporter, "exported"), context.organization)
             count_vouched(context, goods)
-            left -= count
+            left -= millionths(amount)
             context.before = "exported"
     return left
 

@@ -33,7 +33,7 @@ from ledger.supply.cards import past_stock
 from ledger.supply.custody import has_quarantined
 from ledger.supply.events.event_context import EMPTY, EventContext
 from ledger.supply.events.picking import custody
-from ledger.supply.events.vouching import open_ended
+from ledger.supply.events.restocking import open_dispensed
 from ledger.supply.holdings import ask_for_count, ended, free_at, loose_at
 from ledger.supply.late.relocating import (
     LOT_COST,
@@ -312,7 +312,7 @@ def _leave(
     new, line = pair
     if (line.member, line.status) == (context.organization, "dispensed"):
         # What the ward has returned came from another container.
-        open_ended(context, lot, ended(context.organization, "dispensed"), -gain, spared=container)
+        open_dispensed(context, lot, -gain, spared=container)
     ending = ending_of(context, container, line.status, line.at_ms)
     leave_at(context, Place(line.member, status=line.status, ending=ending), new.member, lot, gain)
 

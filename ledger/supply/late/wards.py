@@ -17,8 +17,8 @@ from ledger.supply.cards import balance_at, dispensed_after, with_line
 from ledger.supply.custody import Custody
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody
+from ledger.supply.events.restocking import open_dispensed
 from ledger.supply.events.steps import RETURNED, WARD
-from ledger.supply.events.vouching import open_ended
 from ledger.supply.holdings import ask_for_count, ended, free_at, loose_at, routes_to
 from ledger.supply.late import fillings
 from ledger.supply.late.draws import is_changeable
@@ -210,7 +210,7 @@ class _Wards:
         if count <= 0 or not (is_open or is_changeable(context, stay.case)):
             return
         update_index(context.state)  # The event itself may have dispensed a container.
-        open_ended(context, lot, ended(context.organization, "dispensed"), count, spared=stay.case)
+        open_dispensed(context, lot, count, spared=stay.case)
         context.settle(stay.back_ms, is_correction=True)
         short, key = count - free_at(context.state, lot, self._place), (context.state, lot, member)
         # Goods that a later return gives up would lose their hold inside the case.

@@ -59,9 +59,10 @@ from ledger.supply.events.delivering import (
     receivers_since,
 )
 from ledger.supply.events.event_context import EventContext, alert_corrected
-from ledger.supply.events.steps import IN_STOCK, is_export, is_transport, rule_of
+from ledger.supply.events.steps import is_export, is_transport, rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import (
+    amount_at,
     ended,
     has_goods,
     hold_logs,
@@ -87,8 +88,8 @@ from ledger.supply.tallies import Tally
 from ledger.supply.timeline import HANDED_OVER, LATE_MS, Timeline, events_of, long_timeline, time_of
 
 _SIGHTINGS: Final = ("observe", "receive", "accept")
-_ROUTINE: Final = (*IN_STOCK, "cycle_counting", "reserving", "sensor_reporting", "stock_taking")
-"""The business steps of observations that are not a decision about the goods' quality."""
+_DECIDING: Final = ("inspecting", "other", "repairing")
+"""The business steps that can be a decision about quality. `other` stands for any custom one."""
 _UNDERWAY: Final = ("departing", "transporting")
 """The business steps whose goods have left the shelves."""
 Leaving = dict[str, tuple[int, int | None]]
@@ -139,7 +140,7 @@ def _await_goods(context: EventContext, quantity: ClassQuantity) -> None:
     is_open = known is not None or QUARANTINE.get(state, name, context.request.author) is None
     is_loose = context.rule.effect == "observe" and context.action.parent is None
     # The goods on the shelves must never be taken for those of a delivery.
-    is_loose = is_loose and not _is_shipped(context, name)
+    is_loose = is_loose and not _is_shipped(context, quantity)
     if is_open and is_loose and lot and lot.amount and lot.unit == quantity.amount.unit:
         count = min(millionths(quantity.amount), LOT_MILLIONTHS_MAX)
         line = HoldLine(context.at_ms, count, caused_by=context.number)
@@ -438,7 +439,7 @@ def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
     is_loose = effect in {"observe", "finish"} and context.action.parent is None
     if context.is_on_ward or not (is_loose or effect == "pack"):
         return False
-    if (is_shipped := _is_shipped(context, name)) or context.lack(quantity) <= 0:
+    if (is_shipped := _is_shipped(context, quantity)) or context.lack(quantity) <= 0:
         return is_shipped or (effect == "observe" and _means_packed(context, name, wanted))
     holdings = holdings_of(state, name, member)
     if effect == "observe":
@@ -449,14 +450,16 @@ def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
     return wanted <= total and not _can_take(context, quantity)
 
 
-def _is_shipped(context: EventContext, lot: str) -> bool:
-    """Returns True if an event reports on the transport of a lot that its member has shipped, and
-    that is or was recently on its way."""
-    member = context.organization
+def _is_shipped(context: EventContext, quantity: ClassQuantity) -> bool:
+    """Returns True if an event reports on the transport of a quantity that its member has on its
+    way to others, or had recently shipped by then."""
+    state, member, lot = context.state, context.organization, quantity.item_class
     if context.action.step not in _UNDERWAY or not is_transport(context.action):
         return False
-    recent = receivers_since(context, member, lot, 0, loose=True)
-    return bool(routes_from(context.state, lot, member)) or any(recent)
+    underway = sum([amount_at(state, lot, it) for it in routes_from(state, lot, member)])
+    receivers = receivers_since(context, member, lot, 0, loose=True)
+    sent = sum([context.sent_before(lot, it) for it in receivers])
+    return millionths(quantity.amount) <= max(underway, sent)
 
 
 def _means_packed(context: EventContext, lot: str, count: int) -> bool:
@@ -703,8 +706,9 @@ def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: boo
     if action.parent is not None or effect in {"finish", "use"}:
         # The amounts are either used up, or in a container whose verdict they inherit.
         return
-    if effect == "void" and action.shipper not in {None, location}:
-        return  # The goods went back to the other member.
+    is_sent_back = effect == "void" and action.shipper not in {None, location}
+    if is_sent_back or not (holds or _is_decision(context)):
+        return
     if effect == "ship":
         receiver = action.receiver
         if not (holds and lots):
@@ -712,8 +716,7 @@ def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: boo
         location = in_transit(location, receiver) if receiver else ended(location, "exported")
     amounts = Tally()
     for each in action.output_quantities if effect == "transform" else action.quantities:
-        is_meant = holds or not _may_mean_others(context, each)
-        if is_meant and _is_affected(context, each.item_class, lots):
+        if _is_affected(context, each.item_class, lots):
             amounts.add_amount(each.item_class, each.amount)
     if not holds:
         _release(context, amounts)
@@ -725,18 +728,13 @@ def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: boo
     context.settle()
 
 
-def _may_mean_others(context: EventContext, quantity: ClassQuantity) -> bool:
-    """Returns True if an event that calls `quantity` usable may mean goods that are not on hold.
-    Many systems say that with every step, such as each receipt."""
+def _is_decision(context: EventContext) -> bool:
+    """Returns True if an event that calls a quantity usable means the goods that are on hold. Many
+    systems say that with every step, such as each receipt, whatever else they have of the lot."""
     action = context.action
-    if is_transport(action):
-        return True
-    is_decision = action.disposition == "conformant" or action.step not in _ROUTINE
-    is_decision = is_decision or any(it.startswith(ENDS) for it in action.conditions)
-    if context.rule.effect == "observe" and is_decision:
-        return False
-    card = context.card(context.organization, quantity.item_class)
-    return millionths(quantity.amount) < balance_at(card, context.at_ms).stock
+    is_explicit = action.disposition == "conformant" or action.step in _DECIDING
+    is_explicit = is_explicit or any(it.startswith(ENDS) for it in action.conditions)
+    return is_explicit and context.rule.effect == "observe" and not is_transport(action)
 
 
 def _hold_own(context: EventContext, amounts: Tally) -> None:

@@ -22,7 +22,6 @@ PIECES_ALONE: Final = {
     ("node/api/routes/supply.py", "_dispensed_items"),
     ("ledger/supply/holdings.py", "_count_unnamed"),
     ("ledger/supply/events/event_context.py", "_note_named_doses"),
-    ("ledger/supply/events/shipping.py", "_check_unused"),
     ("ledger/supply/late/refills.py", "recount_doses"),
 }
 """The functions that may read pieces without amounts, because they only add or name them, or deal

@@ -151,3 +151,18 @@ class Market:
 
 def commissioning(pack: str = PACK) -> dict[str, Any]:
     return events.commissioning("manufacturer", [pack], "L1", "2031-06-30", AT_MS)
+
+
+async def read(client: EpcisClient, path: str, **query: str) -> Any:
+    reply = await client.get(client.hospital.runner.url + path, params=query)
+    assert reply.status == 200, reply.body
+    return reply.document
+
+
+async def stock(client: EpcisClient) -> tuple[float, ...]:
+    rows = (await read(client, "/v1/stock"))["rows"]
+    return tuple(sum(row[name] for row in rows) for name in ("usable", "held", "on_the_way"))
+
+
+async def attempts(market: Market) -> list[str]:
+    return [each["kind"] for each in (await read(market.b, "/v1/supply/alerts"))["attempts"]]

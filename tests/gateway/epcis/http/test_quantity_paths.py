@@ -8,8 +8,7 @@ import pytest
 from client.epcis.keys import check_digit
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import document
-from tests.gateway.epcis.http.market import PRODUCT, THIRD, B, Market
-from tests.gateway.epcis.http.test_stock_corrections import attempts, read, stock
+from tests.gateway.epcis.http.market import PRODUCT, THIRD, B, Market, attempts, stock
 
 SUPPLIER, CUSTOMER, IMPORT = (
     it + check_digit(it) for it in ("952987600001", "952987700001", "0952987600110")
@@ -25,7 +24,7 @@ ALARM = {"type": "Temperature", "value": 30, "uom": "CEL", "exception": "ALARM_C
 
 def event(line: str, gtin: str, at_ms: int) -> dict[str, Any]:
     """Returns the event for a line such as `H receiving 5 damaged <M`, where `<` marks the source
-    and `>` the destination. A letter from `a` to `d` is a pack, and `+` marks a persistent term."""
+    and `>` the destination. `+` marks a persistent term."""
     who, step, *words = line.split()
     found = events.receiving(B, [], at_ms) | {"bizStep": step, "epcList": []}
     found.pop("disposition", None)
@@ -33,8 +32,8 @@ def event(line: str, gtin: str, at_ms: int) -> dict[str, Any]:
         if word.isdigit():
             lot = names.link(names.lot(gtin, "L1"))
             found["quantityList"] = [{"epcClass": lot, "quantity": int(word)}]
-        elif word in CONTAINERS or word in "abcd":
-            found["epcList"].append(names.link(CONTAINERS.get(word) or names.pack(gtin, word)))
+        elif word in CONTAINERS:
+            found["epcList"].append(names.link(CONTAINERS[word]))
         elif word[0] in "<>":
             side = "source" if word[0] == "<" else "destination"
             found[f"{side}List"] = [{"type": "possessing_party", side: PARTIES[word[1:]]}]
@@ -87,7 +86,6 @@ async def play(market: Market, story: str) -> AsyncIterator[str]:
 SENT = "M commissioning 500, M shipping 50 >H"
 DAMAGED = f"{SENT}, H receiving 50, H inspecting 50 damaged, M shipping 50 >H"
 SOLD = "M commissioning 500, M packing case 100, M packing tote 100"
-PACKS = "M commissioning a b c d, M shipping a b c d >H, H receiving a b c d"
 # Each row has a story, and a member's usable, held and announced stock.
 STORIES: dict[str, tuple[str, str, tuple[int, int, int]]] = {
     "good delivery": (f"{DAMAGED}, H receiving 50 sellable_not_accessible", "H", (50, 50, 0)),
@@ -97,7 +95,7 @@ STORIES: dict[str, tuple[str, str, tuple[int, int, int]]] = {
     "on its way": (f"{DAMAGED}, H arriving 50 available", "H", (0, 50, 50)),
     "released": (f"{DAMAGED}, H receiving 50, H inspecting 10 conformant", "H", (60, 40, 0)),
     "shelved again": (f"{DAMAGED}, H receiving 50, H storing 10 conformant", "H", (60, 40, 0)),
-    "all restocked": (f"{DAMAGED}, H stocking 50 sellable_accessible", "H", (50, 0, 50)),
+    "counted": (f"{DAMAGED}, H cycle_counting 50 sellable_accessible", "H", (0, 50, 50)),
     "new batch": (
         "M commissioning 50, M inspecting 50 damaged, M commissioning 50 available",
         *("M", (50, 50, 0)),
@@ -108,6 +106,14 @@ STORIES: dict[str, tuple[str, str, tuple[int, int, int]]] = {
         f"{SENT}, M transporting 50 alarm, M storing 1, H receiving 50",
         *("H", (0, 50, 0)),
     ),
+    "warm truck, marked usable": (
+        f"{SENT}, M transporting 50 alarm, H receiving 50 sellable_accessible",
+        *("H", (0, 50, 0)),
+    ),
+    "dropped trolley": (
+        f"{SENT}, H receiving 50, H shipping 1 >W, W receiving 1, H transporting 2 damaged",
+        *("H", (47, 2, 0)),
+    ),
     "warm shelf": (f"{SENT}, M sensor_reporting 50 alarm, H receiving 50", "H", (50, 0, 0)),
     "dock": (f"{SENT}, H arriving 50; H unloading 50; H receiving 50", "H", (50, 0, 0)),
     "gate": ("M commissioning 50, M shipping 50 >H, M departing 50", "H", (0, 0, 50)),
@@ -115,6 +121,13 @@ STORIES: dict[str, tuple[str, str, tuple[int, int, int]]] = {
     "checked in, more sent": (
         f"{SENT}, M shipping 50 >H, H receiving 50; H accepting 50",
         *("H", (50, 0, 50)),
+    ),
+    "accepted beside a return": (
+        (
+            f"{SENT}, H receiving 50, H dispensing 50, M shipping 50 >H, "
+            "H receiving 50 returned; H accepting 50"
+        ),
+        *("H", (100, 0, 0)),
     ),
     "second purchase": (
         "W buys 100, W shipping 30 >customer, W buys 100, W receiving 30 returned <customer",
@@ -128,15 +141,28 @@ STORIES: dict[str, tuple[str, str, tuple[int, int, int]]] = {
         f"{SOLD}, M packing pallet case tote, M shipping pallet >supplier, H buys 130, H buys 70",
         *("H", (200, 0, 0)),
     ),
+    "another's intake": (
+        (
+            f"{SOLD}, M packing pallet case tote, M shipping pallet >supplier, H buys 1, "
+            "M receiving pallet returned <supplier"
+        ),
+        *("M", (500, 0, 0)),
+    ),
+    "corrected file": (
+        f"{SOLD}, M shipping case >supplier, H announces 100, H undo 4, H buys 90",
+        *("H", (90, 0, 0)),
+    ),
     "part of a case back": (
-        f"{SOLD}, M shipping case >customer, M receiving 20 returned <customer",
+        (
+            f"{SOLD}, M shipping case >customer, M receiving case returned <customer, "
+            "M shipping 80 >customer"
+        ),
         *("M", (420, 0, 0)),
     ),
     "back damaged": (
         f"{SOLD}, M shipping 40 >customer, M receiving 10 returned +damaged <customer",
         *("M", (460, 10, 0)),
     ),
-    "unused packs": (f"{PACKS}, H dispensing 2, H shipping a b >W", "H", (0, 0, 0)),
 }
 
 
@@ -151,18 +177,13 @@ async def test_the_stock_matches_reality(market: Market, name: str) -> None:
 @pytest.mark.parametrize(
     ("story", "code"),
     [
-        (f"{PACKS}, H dispensing 2, H shipping a b c >W", "supply.not_enough"),
-        (f"{PACKS}, H dispensing 4, H shipping a >customer", "supply.not_enough"),
         (f"{SENT}, W arriving 50", "supply.not_enough"),
         (f"{SOLD}, M shipping case >supplier, H announces 101", "supply.not_manufacturer"),
+        (
+            f"{SOLD}, M shipping case >supplier, H buys 60, H announces 41",
+            "supply.not_manufacturer",
+        ),
     ],
 )
 async def test_rejects_goods_that_are_not_there(market: Market, story: str, code: str) -> None:
     assert [it async for it in play(market, story)] == [code]
-
-
-async def test_a_case_that_was_assumed_open_needs_a_count(market: Market) -> None:
-    story = f"{SOLD}, M shipping case >supplier, H buys 30, M receiving case returned <supplier"
-    assert [it async for it in play(market, story)] == []
-    alerts = (await read(market.a, "/v1/supply/alerts"))["alerts"]
-    assert "stock.uncertain" in [it["kind"] for it in alerts]

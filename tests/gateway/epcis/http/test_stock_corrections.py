@@ -9,7 +9,7 @@ from ledger.schema.goods import LotAmend
 from ledger.schema.quality import QuarantinePlace
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import EpcisClient, document, problem
-from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, B, Market
+from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, B, Market, attempts, read, stock
 
 Event = dict[str, Any]
 LOT, EXPIRY = names.lot(PRODUCT, "L1"), "2031-06-30"
@@ -41,21 +41,6 @@ async def send(client: EpcisClient, event: Event, **headers: str) -> str:
     is_given = event["bizStep"].endswith(("dispensing", "selling", "administering"))
     reply = await client.post("/events", document(event), headers=WARD if is_given else headers)
     return "" if reply.status == 201 else str(problem(reply)["code"])
-
-
-async def read(client: EpcisClient, path: str, **query: str) -> Any:
-    reply = await client.get(client.hospital.runner.url + path, params=query)
-    assert reply.status == 200, reply.body
-    return reply.document
-
-
-async def stock(client: EpcisClient) -> tuple[float, ...]:
-    rows = (await read(client, "/v1/stock"))["rows"]
-    return tuple(sum(row[name] for row in rows) for name in ("usable", "held", "on_the_way"))
-
-
-async def attempts(market: Market) -> list[str]:
-    return [each["kind"] for each in (await read(market.b, "/v1/supply/alerts"))["attempts"]]
 
 
 async def ship_bags(market: Market, lot: str = LOT) -> Event:
