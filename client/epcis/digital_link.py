@@ -19,7 +19,6 @@ from client.epcis.keys import KEYS, Identifier, Kind, from_elements
 
 DOMAIN: Final = "https://id.gs1.org/"
 SHORT_NAMES: Final = {
-    "sscc": "00",
     "gtin": "01",
     "lot": "10",
     "exp": "17",
@@ -27,8 +26,8 @@ SHORT_NAMES: Final = {
     "cpv": "22",
     "expdt": "7003",
 }
-"""The names that links before version 1.3 could have instead of application identifiers. Labels
-outlive a standard's versions."""
+"""The names that a trade item's link could have instead of application identifiers before version
+1.3. Labels outlive a standard's versions."""
 
 _GS1_HOST: Final = "id.gs1.org"
 _ON_GS1: Final = re.compile(re.escape(DOMAIN[:-1]) + r"(/[^?#\s]*)\Z")
@@ -50,16 +49,21 @@ def parse_link(text: str, where: str = "") -> Identifier | None:
     supported. `where` names the input in errors.
     """
     host, path = _split(text, where)
-    segments = path.removesuffix("/").split("/")[1:]
+    segments = written = path.split("/")[1 : -1 if path[-1:] == "/" else None]
+    first = written.index("gtin") if "gtin" in written[:-1] else None
+    if first is not None and _LEADING_DIGITS.match(written[first + 1]):
+        segments = [
+            it if (at - first) % 2 else SHORT_NAMES.get(it, it) for at, it in enumerate(written)
+        ]
     if host == _GS1_HOST:
         return _on_gs1(segments, where)
     start = _start(segments)
     if start is None:
         return None
     try:
-        return _parse_segments(segments[start:], where)
+        return parse_path("/".join(segments[start:]), where)
     except InvalidMessage:
-        if segments[start] in _ALWAYS_A_KEY:
+        if written[start] in _ALWAYS_A_KEY:
             raise
         return None
 
@@ -95,17 +99,12 @@ def _split(text: str, where: str) -> tuple[str, str]:
 def _on_gs1(segments: list[str], where: str) -> Identifier:
     if len(segments) == 1 and _COMPRESSED.match(segments[0]):
         raise _compressed(where)
-    return _parse_segments(segments, where)
-
-
-def _parse_segments(segments: list[str], where: str) -> Identifier:
-    named = (it if at % 2 else SHORT_NAMES.get(it, it) for at, it in enumerate(segments))
-    return parse_path("/".join(named), where)
+    return parse_path("/".join(segments), where)
 
 
 def _start(segments: list[str]) -> int | None:
     for at, (ai, value) in enumerate(pairwise(segments)):
-        if SHORT_NAMES.get(ai, ai) in KEYS and _LEADING_DIGITS.match(value):
+        if ai in KEYS and _LEADING_DIGITS.match(value):
             return at
     return None
 

@@ -6,7 +6,7 @@ if the ledger rejects them. The module does no I/O.
 
 import dataclasses
 from collections import Counter
-from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import groupby
@@ -35,7 +35,7 @@ from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
 from ledger.schema.goods import NEVER, EventContent, ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, QUANTITIES_MAX, DispenseTag
 from ledger.supply.events.event_context import FUTURE_MS
-from ledger.supply.events.steps import RETURNED, is_given, is_on_ward, is_packing, rule_of
+from ledger.supply.events.steps import is_given, is_on_ward, is_packing, rule_of
 from ledger.supply.quality.conditions import DISPOSITIONS
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.queries.evidence import EARLY
@@ -219,10 +219,7 @@ def plan(
     """
     found: dict[tuple[str, bytes], PlannedEvent] = {}
     size = 0
-    received = {_delivery(it, "receiving") for it in events} - {None}
     for index, event in in_order(events):
-        # The ledger could not tell the acceptance of a delivery from the receipt of another one.
-        binding = options.binding and _delivery(event, "accepting") not in received
         declaration = canonical(event.raw.get("errorDeclaration"))
         stepwise = is_divided(event)
         division = (divisions or {}).get(index, Division())
@@ -240,13 +237,13 @@ def plan(
                 index,
                 event_id,
                 document,
-                binding,
+                options.binding,
                 options.visibility,
                 (NO_PATIENT,) if options.no_patient else (),
                 stepwise=stepwise,
                 due_ms=options.due_ms,
                 place=event.place,
-                may_wait=binding and not options.final,
+                may_wait=options.binding and not options.final,
                 is_intake=options.intake,
                 is_report=_is_report(event),
                 readers=division.readers,
@@ -262,16 +259,6 @@ def plan(
                 cause = "another event in the document has the same ID"
                 raise InvalidDocument((Fault("epcis.repeated_event_id", pointer, cause),))
     return tuple(found.values())
-
-
-def _delivery(event: Event, step: str) -> Hashable:
-    """Returns what the events about one delivery of quantities have in common. Returns None unless
-    `event` has this business `step`, and says nothing else about the goods."""
-    says_more = event.epcs or event.sensor_reports or event.disposition == RETURNED
-    is_plain = event.action != "DELETE" and not (says_more or is_adverse(event))
-    if not (is_plain and event.biz_step == step and event.quantities):
-        return None
-    return event.quantities, event.sources, event.error_declaration is None
 
 
 def _whole_id(event: Event, patient: str | None, wallet: Wallet) -> str:

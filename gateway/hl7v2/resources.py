@@ -216,7 +216,8 @@ def apply(
     additions: Resource = {"result": changes["result"]} if "result" in changes else {}
     # Only a correction removes a device that a recall may have to find.
     has_devices = converted.type == "Observation" and goods_used(changes)
-    if has_devices and (before if is_late else changes).get("status") not in CORRECTED:
+    latest = before if is_late else changes
+    if has_devices and not (latest.get("status") in CORRECTED and goods_used(latest)):
         changes["extension"] = _union([*goods_used(before)], changes["extension"])
         additions["extension"] = changes["extension"]
     if converted.fact.doses:

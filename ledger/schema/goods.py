@@ -907,9 +907,6 @@ EXPORT_RETURN: Final = Table(
 """Events in which a customer outside the consortium returned goods without serial numbers."""
 VOUCHED: Final = Table("vouched/", Content, terminated("class") + text("member"))
 """The quantity of a lot that each member has brought in from outside the consortium."""
-UNBOXED: Final = Table("unboxed/", NumberEntry, terminated("class") + text("member"))
-"""The millionths of a lot that each member has taken in as new goods, although they must have come
-out of exported containers. They still count as exported too, because no event says out of which."""
 OWN_EXPIRY: Final = Table("own-expiry/", NumberEntry, terminated("class") + text("member"))
 """When a member's goods of a lot from outside the consortium expire, if intakes disagree."""
 CLAIM: Final = Table("claim/", ClaimEntry, terminated("member") + binary("facts"))

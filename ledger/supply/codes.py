@@ -300,6 +300,10 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Ask the sender to void the shipment. If you are its receiver, name your own GLN as "
             "the destination.",
         ),
+        "supply.sold_in_cases": Explanation(
+            "The intake has a quantity that left the consortium in cases, and does not say which.",
+            "Ask your supplier for the cases' numbers, and commission those earlier in the file.",
+        ),
         "supply.not_sold": Explanation(
             "The intake has goods that you or another member already have, and have not shipped "
             "out of the consortium.",

@@ -22,7 +22,7 @@ from ledger.schema.goods import (
     ClaimEntry,
     NumberEntry,
 )
-from ledger.schema.supply_fields import RIVALS_MAX
+from ledger.schema.supply_fields import RIVALS_MAX, ClassQuantity
 from ledger.state import Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.custody import Custody, claim_on, custody_of, gtin_of, lot_of
@@ -80,7 +80,7 @@ def check_sold(context: EventContext) -> None:
         context.at("parent", check, action.parent)
     context.each(action.items, "items", check)
     for index, each in enumerate(action.quantities if is_commissioning else ()):
-        if vouching.refusal(context, each.item_class) and vouching.shortfall(context, each) > 0:
+        if vouching.refusal(context, each.item_class) and _shortfall(context, each) > 0:
             raise Rejected("supply.not_sold", f"quantities[{index}].amount")
 
 
@@ -123,11 +123,7 @@ def _claim_goods(context: EventContext, lacking: dict[str, str]) -> Tally:
     context.each(context.action.items, "items", partial(_claim_item, context, goods))
     for index, quantity in enumerate(context.action.quantities):
         error = vouching.refusal(context, quantity.item_class, f"quantities[{index}].item_class")
-        if (
-            error
-            and quantity.item_class not in lacking
-            and vouching.shortfall(context, quantity) > 0
-        ):
+        if error and quantity.item_class not in lacking and _shortfall(context, quantity) > 0:
             raise error
         if millionths(quantity.amount) > LOT_MILLIONTHS_MAX:
             raise Rejected("supply.amount_too_large", "quantities")
@@ -153,6 +149,11 @@ def _claim_item(context: EventContext, goods: Tally, item: str) -> None:
         goods.count(class_of(gtin, context.action.lot))
 
 
+def _shortfall(context: EventContext, quantity: ClassQuantity) -> int:
+    """Returns by how many millionths `quantity` exceeds the exports that have not come back."""
+    return millionths(quantity.amount) - sum(it for _, it in vouching.exported(context, quantity))
+
+
 def _spoiled_lots(context: EventContext) -> Iterator[tuple[str, str]]:
     """Yields each lot of a commissioning that other members took in with another unit, or
     whose exports they used up, and each of those members."""
@@ -170,7 +171,7 @@ def _spoiled_lots(context: EventContext) -> Iterator[tuple[str, str]]:
         has_other_unit = quantity is not None and lot.unit not in {None, quantity.amount.unit}
         if vouching.refusal(context, name):
             used = sum(millionths(it.amount) for it in taken.values() if it.amount)
-            is_spoiled = quantity is not None and 0 < vouching.shortfall(context, quantity) <= used
+            is_spoiled = quantity is not None and 0 < _shortfall(context, quantity) <= used
         else:
             is_spoiled = has_other_unit
         if is_spoiled:

@@ -143,8 +143,6 @@ def uncommission(
     if context.action.vouched:
         vouching.count_vouched(context, pieces, -1)
         vouching.count_vouched(context, loose, -1)
-        for item_class, count in loose.amounts.items():
-            vouching.count_unboxed(context, item_class, -count)
     context.moves.carry(pieces, context.organization, NOWHERE)
     context.moves.move_loose(loose, context.organization, NOWHERE)
     return lots
@@ -268,14 +266,10 @@ class _Commissioner:
         context, where = self._context, f"{field}.item_class"
         # Goods that can be new count as new. Otherwise, each purchase would cancel earlier sales.
         if context.action.vouched and (error := vouching.refusal(context, item_class, where)):
-            if vouching.shortfall(context, quantity) > 0:
-                raise error
-            rest = amount_of(vouching.take_exported_amount(context, quantity), amount.unit)
-            if rest is None:
-                return
-            # Opening a container by guess would change what its exporter gets back with it.
-            vouching.count_unboxed(context, item_class, millionths(rest))
-            amount = rest
+            if rest := vouching.take_exported_amount(context, quantity):
+                is_packed = rest <= vouching.exported_in_cases(context, quantity)
+                raise Rejected("supply.sold_in_cases", where) if is_packed else error
+            return
         self._loose.add_amount(item_class, amount)
         total = self._loose.amounts[item_class]
         if lot.amount is not None:

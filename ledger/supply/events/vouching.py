@@ -15,10 +15,8 @@ from ledger.schema.goods import (
     EMPTIED,
     HOLDING,
     PRODUCT,
-    UNBOXED,
     VOUCHED,
     EmptiedEntry,
-    NumberEntry,
     ProductEntry,
     ProductLabel,
     Vouch,
@@ -164,25 +162,7 @@ def break_up(context: EventContext, item: str, member: str, status: Status) -> N
         context.settle()  # The same event may take those goods in.
 
 
-def shortfall(context: EventContext, quantity: ClassQuantity) -> int:
-    """Returns by how many millionths `quantity` exceeds the exports that have not come back."""
-    state, lot = context.state, quantity.item_class
-    sold = sum(
-        [amount_at(state, lot, ended(it, "exported")) for it, _ in _exported(context, quantity)]
-    )
-    unboxed = sum([it.number for _, it in state.scan(UNBOXED.prefix_for(lot), UNBOXED)])
-    return millionths(quantity.amount) - max(sold - unboxed, 0)
-
-
-def count_unboxed(context: EventContext, lot: str, change: int) -> None:
-    """Changes what the event's organization has taken in out of exported containers."""
-    known = UNBOXED.get(context.state, lot, context.organization)
-    total = (known.number if known else 0) + change
-    entry = NumberEntry(total) if total > 0 else None
-    UNBOXED.put(context.state, lot, context.organization, entry=entry)
-
-
-def _exported(context: EventContext, quantity: ClassQuantity) -> Iterator[tuple[str, int]]:
+def exported(context: EventContext, quantity: ClassQuantity) -> Iterator[tuple[str, int]]:
     """Yields each exporter of unpacked goods like `quantity`, and their amount in millionths."""
     prefix, unit = HOLDING.prefix_for(quantity.item_class), quantity.amount.unit
     for key, holding in context.state.scan(prefix, HOLDING):
@@ -192,13 +172,20 @@ def _exported(context: EventContext, quantity: ClassQuantity) -> Iterator[tuple[
             yield exporter, millionths(holding.amount) - packed
 
 
+def exported_in_cases(context: EventContext, quantity: ClassQuantity) -> int:
+    """Returns the millionths of goods like `quantity` that members have exported in containers."""
+    state, lot = context.state, quantity.item_class
+    found = exported(context, quantity)
+    return sum([amount_at(state, lot, ended(it, "exported")) - loose for it, loose in found])
+
+
 def take_exported_amount(context: EventContext, quantity: ClassQuantity) -> int:
     """Matches `quantity`, which arrives from outside the consortium, with unpacked goods of its lot
     that members shipped out earlier, and moves those into stock. Returns the unmatched rest, in
     millionths of a unit."""
     item_class, unit = quantity.item_class, quantity.amount.unit
     left = millionths(quantity.amount)
-    for exporter, count in _exported(context, quantity):
+    for exporter, count in exported(context, quantity):
         amount = amount_of(min(left, count), unit)
         if amount is not None:
             goods = Tally()

@@ -62,7 +62,6 @@ from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.steps import is_export, is_transport, rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import (
-    amount_at,
     ended,
     has_goods,
     hold_logs,
@@ -73,6 +72,7 @@ from ledger.supply.holdings import (
     parts_of,
     routes_from,
     save_held,
+    unheld,
     within_reach,
 )
 from ledger.supply.naming import is_class, names_in
@@ -452,14 +452,13 @@ def _is_unmatched(context: EventContext, quantity: ClassQuantity) -> bool:
 
 def _is_shipped(context: EventContext, quantity: ClassQuantity) -> bool:
     """Returns True if an event reports on the transport of a quantity that its member has on its
-    way to others, or had recently shipped by then."""
-    state, member, lot = context.state, context.organization, quantity.item_class
+    way to other members, and that is not on hold yet."""
+    state, lot = context.state, quantity.item_class
     if context.action.step not in _UNDERWAY or not is_transport(context.action):
         return False
-    underway = sum([amount_at(state, lot, it) for it in routes_from(state, lot, member)])
-    receivers = receivers_since(context, member, lot, 0, loose=True)
-    sent = sum([context.sent_before(lot, it) for it in receivers])
-    return millionths(quantity.amount) <= max(underway, sent)
+    usable = unheld(state, lot)
+    routes = routes_from(state, lot, context.organization)
+    return millionths(quantity.amount) <= sum([usable[it] for it in routes])
 
 
 def _means_packed(context: EventContext, lot: str, count: int) -> bool:

@@ -71,6 +71,8 @@ def test_code_without_expiry_has_none() -> None:
         ("https://id.gs1.org/01/09521141012345/21/A?10=L%201", "A", "L 1"),
         ("01/09521141012345/21/A?10=L7", "A?10=L7", None),
         ("https://example.com/gtin/09521141012345/lot/ser/ser/lot", "lot", "ser"),
+        ("https://example.com/01/09521141012345/10/gtin/21/lot", "lot", "gtin"),
+        ("https://id.gs1.org/01/09521141012345/21/gtin", "gtin", None),
         ("01/09521141012345/21/A%3CGS%3E", "A<GS>", None),
     ],
 )

@@ -55,16 +55,17 @@ def event(line: str, gtin: str, at_ms: int) -> dict[str, Any]:
 
 async def play(market: Market, story: str) -> AsyncIterator[str]:
     """Captures the documents in `story`, and yields the code of each rejection. `;` joins the
-    events of one document. `buys` is a supplier's file with its receipt, and `undo` declares the
-    document with that position an error."""
+    events of one document. `announces` is a supplier's file, `buys` adds its receipt, and
+    `undo` declares the document with that position an error."""
     gtin, sent = IMPORT if story.split()[1] == "buys" else PRODUCT, list[Any]()
     await market.register(PRODUCT)
     for text in story.split(", "):
-        who, step, amount, *_ = text.split()
+        who, step, amount, *cases = text.split()
         client, headers = {"M": market.a, "H": market.b, "W": market.third}[who], {}
         lines = text.split("; ")
         if step in {"buys", "announces"}:
-            lines = [f"{who} commissioning {amount}", f"{who} shipping {amount} <supplier >{who}"]
+            lines = [f"{who} commissioning {it}" for it in (*cases, amount)]
+            lines.append(f"{who} shipping {amount} <supplier >{who}")
             headers = {"Medlock-Intake": "true"}
         elif step == "dispensing":
             headers = {"Medlock-No-Patient": "true"}
@@ -111,24 +112,12 @@ STORIES: dict[str, tuple[str, str, tuple[int, int, int]]] = {
         *("H", (0, 50, 0)),
     ),
     "dropped trolley": (
-        f"{SENT}, H receiving 50, H shipping 1 >W, W receiving 1, H transporting 2 damaged",
-        *("H", (47, 2, 0)),
+        f"{SENT}, H receiving 50, H shipping 10 >W, W receiving 10, H transporting 2 damaged",
+        *("H", (38, 2, 0)),
     ),
     "warm shelf": (f"{SENT}, M sensor_reporting 50 alarm, H receiving 50", "H", (50, 0, 0)),
     "dock": (f"{SENT}, H arriving 50; H unloading 50; H receiving 50", "H", (50, 0, 0)),
     "gate": ("M commissioning 50, M shipping 50 >H, M departing 50", "H", (0, 0, 50)),
-    "checked in": (f"{SENT}, H receiving 50; H accepting 50", "H", (50, 0, 0)),
-    "checked in, more sent": (
-        f"{SENT}, M shipping 50 >H, H receiving 50; H accepting 50",
-        *("H", (50, 0, 50)),
-    ),
-    "accepted beside a return": (
-        (
-            f"{SENT}, H receiving 50, H dispensing 50, M shipping 50 >H, "
-            "H receiving 50 returned; H accepting 50"
-        ),
-        *("H", (100, 0, 0)),
-    ),
     "second purchase": (
         "W buys 100, W shipping 30 >customer, W buys 100, W receiving 30 returned <customer",
         *("W", (200, 0, 0)),
@@ -136,21 +125,9 @@ STORIES: dict[str, tuple[str, str, tuple[int, int, int]]] = {
     "canceled sale": ("W buys 100, W shipping 30 >customer, H buys 20, W undo 1", "W", (100, 0, 0)),
     "stranger's hold": ("W buys 100, W shipping 30 damaged >supplier, H buys 30", "H", (30, 0, 0)),
     "wrong file": ("H buys 5, H announces 100, H undo 1", "H", (5, 0, 0)),
-    "from a sold case": (f"{SOLD}, M shipping case >supplier, H buys 30", "H", (30, 0, 0)),
-    "from a sold pallet": (
-        f"{SOLD}, M packing pallet case tote, M shipping pallet >supplier, H buys 130, H buys 70",
-        *("H", (200, 0, 0)),
-    ),
-    "another's intake": (
-        (
-            f"{SOLD}, M packing pallet case tote, M shipping pallet >supplier, H buys 1, "
-            "M receiving pallet returned <supplier"
-        ),
-        *("M", (500, 0, 0)),
-    ),
-    "corrected file": (
-        f"{SOLD}, M shipping case >supplier, H announces 100, H undo 4, H buys 90",
-        *("H", (90, 0, 0)),
+    "from a named case": (
+        f"{SOLD}, M shipping case >supplier, H announces 30 case",
+        *("H", (0, 0, 30)),
     ),
     "part of a case back": (
         (
@@ -175,15 +152,15 @@ async def test_the_stock_matches_reality(market: Market, name: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("story", "code"),
+    ("story", "code", "published"),
     [
-        (f"{SENT}, W arriving 50", "supply.not_enough"),
-        (f"{SOLD}, M shipping case >supplier, H announces 101", "supply.not_manufacturer"),
-        (
-            f"{SOLD}, M shipping case >supplier, H buys 60, H announces 41",
-            "supply.not_manufacturer",
-        ),
+        (f"{SENT}, W arriving 50", "supply.not_enough", 0),
+        (f"{SOLD}, M shipping case >supplier, H announces 100", "supply.sold_in_cases", 0),
+        (f"{SOLD}, M shipping case >supplier, H announces 101", "supply.not_manufacturer", 1),
     ],
 )
-async def test_rejects_goods_that_are_not_there(market: Market, story: str, code: str) -> None:
+async def test_rejects_unexplained_goods(
+    market: Market, story: str, code: str, published: int
+) -> None:
     assert [it async for it in play(market, story)] == [code]
+    assert len(await attempts(market)) == published

@@ -699,6 +699,7 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
         "Overtaken": ("", result("", prt + good, at=2), result("", prt + bad)),
         "Confirmed": ("", result("", prt + bad), result("", prt + good, status="U", at=2)),
         "Outdated": (None, result("", prt + good, status="C", at=2), result("", prt + bad)),
+        "Reworded": ("", result("", status="C", at=2), result("", prt + bad)),
         "Amended": (None, result("", prt + bad), result("", prt + good, status="C", at=2)),
         "Misfiled": (None, result("", prt + bad), result("", status="W", at=2)),
         "Second": ("", result("", prt + good, prt + bad)),
