@@ -282,6 +282,17 @@ def test_taking_in_its_own_export_does_not_widen_a_members_recall(chain: SupplyH
     assert chain.dispense("hospital", **some(1)).ok
 
 
+def test_an_intake_must_name_the_cases_that_its_quantity_left_in(chain: SupplyHarness) -> None:
+    sold, more = (quantities((lot(), it, 0, "")) for it in (10, 11))
+    assert chain.commission("manufacturer", quantities=more).ok
+    assert chain.pack("manufacturer", "urn:case", quantities=sold).ok
+    assert chain.ship("manufacturer", None, "urn:case").ok
+    assert vouch(chain, "wholesaler", quantities=sold).code == "supply.sold_in_cases"
+    assert vouch(chain, "wholesaler", quantities=more).code == "supply.not_manufacturer"
+    assert vouch(chain, "wholesaler", "urn:case").ok
+    assert vouch(chain, "wholesaler", quantities=sold).ok
+
+
 def test_repeated_intakes_of_an_export_do_not_overflow(chain: SupplyHarness) -> None:
     most = {"quantities": quantities((lot(), LOT_AMOUNT_MAX * 10**6 - 1, -6, "KGM"))}
     assert chain.commission("manufacturer", **most).ok
