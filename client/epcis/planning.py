@@ -533,6 +533,9 @@ def in_order(events: Sequence[Event]) -> Iterator[tuple[int, Event]]:
     runs = groupby(listed, lambda each: each[1].error_declaration is None)
     for is_sortable, run in runs:
         given = list(run)
-        timed = sorted(given, key=lambda each: each[1].event_time_ms)
-        is_oldest_first = given == timed and given[0][1].event_time_ms < given[-1][1].event_time_ms
-        yield from timed if is_sortable else given[::-1] if is_oldest_first else given
+        times = [event.event_time_ms for _, event in given]
+        if is_sortable:
+            given.sort(key=lambda each: each[1].event_time_ms)
+        elif times == sorted(times) and times[0] < times[-1]:
+            given.reverse()
+        yield from given

@@ -128,8 +128,8 @@ def recall_terms_of(resource_type: str, resource: dict[str, Value]) -> set[tuple
 
 
 def contains_use(resource: dict[str, Value]) -> bool:
-    """Returns whether a resource has another inside that says goods were used, although it is
-    neither an order nor says so itself. A drug or device inside says nothing."""
+    """Returns whether a resource such as an Encounter contains a dose or procedure that took
+    place. It returns False for orders, and for `USING_TYPES`, which count without that."""
     if "intent" in resource or _text(resource.get("resourceType")) in USING_TYPES:
         return False
     inner = (it for _, it in objects_at(resource, ("contained",)))

@@ -295,24 +295,19 @@ def _matches(
             users = list(index.referring_to(match.record))
             uses = [(match.used_by(it, use), use) for it, use in users if use.type in USING_TYPES]
             pending += uses
-            # Other batches may have the same identifier, and another part of a record than the dose
-            # inside it may have the reference.
+            # These are only possible matches. Other batches may have the same identifier, and the
+            # reference may be outside the dose that a record contains.
             unsure = match._replace(cautions=_doubted(match.cautions))
-            named = [
-                it for it in index.naming(entry) if it[1].type in USING_TYPES or _is_around(it)
+            pending[:0] = [
+                (unsure.used_by(it, use), use)
+                for it, use in (*index.naming(entry), *users)
+                if use.type in USING_TYPES or CONTAINS_USE in use.tokens
             ]
-            named += filter(_is_around, users)
-            pending[:0] = [(unsure.used_by(it, use), use) for it, use in named]
         statuses = (code for _, code in entry.tokens.get("status", ()))
         is_given = CONTAINS_USE in entry.tokens or NOT_GIVEN.isdisjoint(statuses)
         if is_given and not (is_drug and uses):
             found.append(match)
     return sorted(found), references
-
-
-def _is_around(found: tuple[bytes, Entry]) -> bool:
-    """Returns whether a record has a dose or procedure inside it."""
-    return CONTAINS_USE in found[1].tokens
 
 
 def _is_stated(goods: Goods, entry: Entry) -> bool:

@@ -24,7 +24,7 @@ from ledger.supply.quality.cold_chain import is_outside, measured
 from ledger.supply.quality.losses import Losses
 from ledger.supply.quality.roles import OBSERVER_ROLES, may_hold
 from ledger.supply.quality.suspects import mark_suspect
-from ledger.supply.quality.verdicts import can_hold, may_be_gone
+from ledger.supply.quality.verdicts import can_hold, may_be_gone, releases_amounts
 from ledger.supply.tallies import Tally
 
 
@@ -97,7 +97,11 @@ def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally
         card, at_ms = context.card(context.organization, quantity.item_class), context.at_ms
         if context.rule.is_ward_dose:  # A ward's dose comes from its own goods first.
             wanted = max(wanted - balance_at(card, at_ms).ward, 0)
-        if there < wanted and not context.is_report and _is_party(context, quantity.item_class):
+        if (
+            there < wanted
+            and not context.is_report
+            and _may_be_in_transit(context, quantity.item_class)
+        ):
             continue
         if there < wanted and context.is_report:
             report = HoldLine(at_ms, wanted)
@@ -114,7 +118,7 @@ def observe_amounts(context: EventContext, *, check_held: bool = False) -> Tally
     return amounts
 
 
-def _is_party(context: EventContext, lot: str) -> bool:
+def _may_be_in_transit(context: EventContext, lot: str) -> bool:
     """Returns True if an event reports on a transport of goods that its member may have sent or be
     about to receive. Those are not in its stock, and may have arrived before the report."""
     state, member = context.state, context.organization
@@ -126,7 +130,7 @@ def _reported(context: EventContext, lot: str) -> int:
     """Returns how much a release can mean of the earlier reports that still await their goods. The
     events that bring those goods may be waiting for this release."""
     known = UNMATCHED.get(context.state, lot, context.organization)
-    lines = known.lines if known and context.verdict == "release" else ()
+    lines = known.lines if known and releases_amounts(context) else ()
     return sum([it.change for it in lines if it.at_ms < context.at_ms])
 
 
@@ -134,7 +138,7 @@ def _refusable(context: EventContext, lot: str) -> int:
     """Returns how much of what the member has shipped a late release can mean. Its refusal may be
     waiting for the next shipping, which waits for this release of the goods that are back."""
     state, member = context.state, context.organization
-    is_late = context.verdict == "release" and context.precedes(member, lot)
+    is_late = releases_amounts(context) and context.precedes(member, lot)
     if not (is_late and HoldLog(state, lot, member).held_at(context.at_ms)):
         return 0
     return sum([loose_at(state, lot, it) for it in routes_from(state, lot, member)])

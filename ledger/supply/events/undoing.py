@@ -52,6 +52,7 @@ from ledger.supply.histories import numbers_between
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.late.arranging import Late
 from ledger.supply.late.settling import events_since, is_moot, unsettle
+from ledger.supply.quality.verdicts import releases_amounts
 from ledger.supply.timeline import LOOK_BACK_MAX, Move, is_effective, time_of
 
 UNDO_MS: Final = 30 * DAY_MS
@@ -100,7 +101,7 @@ def _restore_holds(context: EventContext, quantity: ClassQuantity, entry: EventE
     if entry.despite_hold:
         log.summarize()  # Raising the event's limit later would count the returning holds twice.
     before = log.held()
-    if context.verdict == "release" and not entry.from_device:
+    if releases_amounts(context) and not entry.from_device:
         log.withdraw_release(at_ms, millionths(quantity.amount))
     elif context.returned_to:
         sent = HoldLine(at_ms, -millionths(quantity.amount), returned_to=context.returned_to)

@@ -90,8 +90,6 @@ from ledger.supply.timeline import HANDED_OVER, LATE_MS, Timeline, events_of, lo
 _SIGHTINGS: Final = ("observe", "receive", "accept")
 _DECIDING: Final = ("inspecting", "other", "repairing")
 """The business steps that can be a decision about quality. `other` stands for any custom one."""
-_UNDERWAY: Final = ("departing", "transporting")
-"""The business steps whose goods have left the shelves."""
 Leaving = dict[str, tuple[int, int | None]]
 """By lot, when the hold on goods from quarantined stock begins, and its cause if provisional."""
 
@@ -139,7 +137,7 @@ def _await_goods(context: EventContext, quantity: ClassQuantity) -> None:
     known, lot = UNMATCHED.get(state, name, context.organization), lot_of(state, name)
     is_open = known is not None or QUARANTINE.get(state, name, context.request.author) is None
     is_loose = context.rule.effect == "observe" and context.action.parent is None
-    # The goods on the shelves must never be taken for those of a delivery.
+    # Matching a report about a delivery would hold the sender's remaining stock instead.
     is_loose = is_loose and not _is_shipped(context, quantity)
     if is_open and is_loose and lot and lot.amount and lot.unit == quantity.amount.unit:
         count = min(millionths(quantity.amount), LOT_MILLIONTHS_MAX)
@@ -454,7 +452,7 @@ def _is_shipped(context: EventContext, quantity: ClassQuantity) -> bool:
     """Returns True if an event reports on the transport of a quantity that its member has on its
     way to other members, and that is not on hold yet."""
     state, lot = context.state, quantity.item_class
-    if context.action.step not in _UNDERWAY or not is_transport(context.action):
+    if not is_transport(context.action):
         return False
     usable = unheld(state, lot)
     routes = routes_from(state, lot, context.organization)
@@ -705,8 +703,8 @@ def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: boo
     if action.parent is not None or effect in {"finish", "use"}:
         # The amounts are either used up, or in a container whose verdict they inherit.
         return
-    is_sent_back = effect == "void" and action.shipper not in {None, location}
-    if is_sent_back or not (holds or _is_decision(context)):
+    is_back_with_sender = effect == "void" and action.shipper not in {None, location}
+    if is_back_with_sender or not (holds or releases_amounts(context)):
         return
     if effect == "ship":
         receiver = action.receiver
@@ -727,13 +725,14 @@ def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: boo
     context.settle()
 
 
-def _is_decision(context: EventContext) -> bool:
-    """Returns True if an event that calls a quantity usable means the goods that are on hold. Many
-    systems say that with every step, such as each receipt, whatever else they have of the lot."""
+def releases_amounts(context: EventContext) -> bool:
+    """Returns True if an event lifts the hold on its quantities. Many systems call goods sellable
+    in every receipt or pick, which says nothing about other goods of the lot that are on hold."""
     action = context.action
-    is_explicit = action.disposition == "conformant" or action.step in _DECIDING
-    is_explicit = is_explicit or any(it.startswith(ENDS) for it in action.conditions)
-    return is_explicit and context.rule.effect == "observe" and not is_transport(action)
+    if context.verdict != "release" or context.rule.effect != "observe" or is_transport(action):
+        return False
+    ends_condition = any(it.startswith(ENDS) for it in action.conditions)
+    return ends_condition or action.disposition == "conformant" or action.step in _DECIDING
 
 
 def _hold_own(context: EventContext, amounts: Tally) -> None:

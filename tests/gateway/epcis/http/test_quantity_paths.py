@@ -67,8 +67,6 @@ async def play(market: Market, story: str) -> AsyncIterator[str]:
             lines = [f"{who} commissioning {it}" for it in (*cases, amount)]
             lines.append(f"{who} shipping {amount} <supplier >{who}")
             headers = {"Medlock-Intake": "true"}
-        elif step == "dispensing":
-            headers = {"Medlock-No-Patient": "true"}
         await market.pass_time(900)
         now_ms = int(market.harness.clock.now_s * 1_000) - 60_000
         listed = [event(it, gtin, now_ms + at) for at, it in enumerate(lines) if step != "undo"]
@@ -102,7 +100,10 @@ STORIES: dict[str, tuple[str, str, tuple[int, int, int]]] = {
         *("M", (50, 50, 0)),
     ),
     "theft": (f"{DAMAGED}, H receiving 50, H decommissioning 5 stolen", "H", (45, 50, 0)),
-    "warm truck": (f"{SENT}, M transporting 50 alarm, H receiving 50", "H", (0, 50, 0)),
+    **{
+        f"warm {step}": (f"{SENT}, M {step} 50 alarm, H receiving 50", "H", (0, 50, 0))
+        for step in ("loading", "departing", "transporting", "arriving", "unloading")
+    },
     "warm truck, more sent": (
         f"{SENT}, M transporting 50 alarm, M storing 1, H receiving 50",
         *("H", (0, 50, 0)),

@@ -497,7 +497,6 @@ async def test_follows_references_that_have_only_an_identifier(market: Market) -
         "Used": (True, use("Procedure", usedReference=[named("powder")])),
         "Part": (True, device(parent=pump)),
         "Reported": (True, around("DiagnosticReport", given(drug), status="final")),
-        "Canceled": (True, DRUG, around("DiagnosticReport", given(FIRST), status="cancelled")),
         "Skipped": (False, around("Observation", given(drug, status="not-done"), status="final")),
         "Planned": (False, around("ServiceRequest", given(drug), intent="plan")),
         "Analyzed": (False, noted(valueString="x") | {"device": pump}),
@@ -521,7 +520,15 @@ async def test_follows_references_that_have_only_an_identifier(market: Market) -
         await write(market, family, *resources)
     found, _ = await listed(market, await recalled_lot(market))
     assert set(found) == {family for family, it in charts.items() if it[0]}
-    assert all(any(NO_LOT in it["cautions"] for it in records) for records in found.values())
+    assert all(NO_LOT in record["cautions"] for (record,) in found.values())
+
+
+async def test_a_dose_counts_even_in_a_canceled_report(market: Market) -> None:
+    report = around("DiagnosticReport", given(FIRST), status="cancelled")
+    await write(market, "Ames", DRUG, report)
+    found, _ = await listed(market, await recalled_lot(market))
+    cautions = {it["reference"].partition("/")[0]: it["cautions"] for it in found["Ames"]}
+    assert cautions == {"Medication": [], "DiagnosticReport": [NO_LOT]}
 
 
 async def test_finds_the_lots_in_hl7_messages_and_follows_merges(market: Market) -> None:
