@@ -112,7 +112,8 @@ class DepartureEntry(Record, frozen=True):
 
 class LotReportEntry(Record, frozen=True):
     """A member's `event` that reports a problem with unidentified goods of a lot or product. It may
-    mean what was shipped from `since_ms` on, including unpacked amounts if `loose` is true."""
+    mean what was shipped from `since_ms` on, including unpacked amounts if `loose` is true. A
+    report about a transport also means all that was on its way between then and `underway_ms`."""
 
     name: Item
     member: MemberId
@@ -120,6 +121,7 @@ class LotReportEntry(Record, frozen=True):
     since_ms: Milliseconds
     recorded_ms: Milliseconds
     loose: bool
+    underway_ms: Milliseconds | None
 
 
 class DeliveryLine(Record, frozen=True):

@@ -14,6 +14,7 @@ from ledger.schema.goods import EVENT, SHIPMENT
 from ledger.schema.stock import DEPARTURE, LOT_REPORT, DepartureEntry, LotReportEntry
 from ledger.state import EntryScanner, Overlay
 from ledger.supply.custody import lot_of
+from ledger.supply.events.steps import is_transport
 from ledger.supply.naming import is_product, wider_class
 from ledger.supply.timeline import CLOCK_ERROR_MS, LATE_MS, time_of
 
@@ -50,7 +51,7 @@ def report_key(
 
 def forget_report(state: Overlay, name: str, member: str, number: int) -> None:
     """Ends the alerts of a report that has turned out to mean unpacked goods in stock."""
-    if event := EVENT.get(state, number):
+    if (event := EVENT.get(state, number)) and not is_transport(event):
         LOT_REPORT.put(state, *report_key(name, member, number, event.recorded_ms), entry=None)
 
 
@@ -80,6 +81,7 @@ class Search:
         # The search starts at the reporter, and takes each receiver once, at its earliest delivery.
         waiting = [(min(it.since_ms for it in reports), False, last.name, last.member)]
         followed, checked = set[tuple[bool, str, str]](), 0
+        underway_ms = max(it.underway_ms or 0 for it in reports)
         while waiting:
             since_ms, is_onward, name, sender = heappop(waiting)
             if (is_onward, name, sender) in followed:
@@ -91,9 +93,10 @@ class Search:
                 checked += 1
                 if not since_ms - before <= sent.at_ms <= last.recorded_ms + after:
                     continue
-                if not may_mean(state, sent, name, loose=loose or is_onward):
+                is_meant = is_onward or _was_underway(state, sent, since_ms, underway_ms)
+                if not may_mean(state, sent, name, loose=loose or is_meant):
                     continue
-                if not (is_onward or _has_escaped(state, sent, since_ms, last)):
+                if not (is_meant or _has_escaped(state, sent, since_ms, last)):
                     continue
                 if sent.receiver is None:
                     exported[sent.lot, sender] = None
@@ -125,6 +128,14 @@ class Search:
             self._arrived[sent.event] = not is_open
         lot = lot_of(self._state, sent.lot)
         return self._arrived[sent.event] or lot is None or lot.amount is not None
+
+
+def _was_underway(state: EntryScanner, sent: DepartureEntry, from_ms: int, to_ms: int) -> bool:
+    """Returns True if goods of a shipping were on their way to a member during a period."""
+    if sent.at_ms > to_ms or (shipment := SHIPMENT.get(state, sent.event)) is None:
+        return False
+    receipts = (EVENT.get(state, it) for it in shipment.received)
+    return bool(shipment.open) or any(it and time_of(it) >= from_ms for it in receipts)
 
 
 def _has_escaped(

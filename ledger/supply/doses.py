@@ -12,6 +12,7 @@ from msgspec.structs import astuple
 
 from ledger.schema.stock import DOSE_LINES_MAX, DoseLine, Doses, UnnamedEntry
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
+from ledger.supply.usage import PIECE
 
 NO_DOSES: Final = UnnamedEntry(Doses(0, 0, 0, 0, 0, 0), ())
 
@@ -34,6 +35,12 @@ def doses_of(opening: Doses, lines: Iterable[DoseLine]) -> Doses:
         matched += drawn + named_drawn - refuted
         added += line.administered + line.consumed
     return Doses(*map(_bounded, (issued, added, ward, named_ward, sold, matched)))
+
+
+def given_by_lot(entry: UnnamedEntry) -> int:
+    """Returns how many whole packs have left the stock although their serial numbers are active."""
+    doses = doses_of(entry.opening, entry.lines)
+    return max(doses.issued + doses.added - doses.matched, 0) // PIECE
 
 
 def with_doses(entry: UnnamedEntry, new: DoseLine) -> UnnamedEntry:

@@ -31,8 +31,9 @@ from ledger.schema.supply_fields import Status
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.blocked import count_blocked
-from ledger.supply.doses import NO_DOSES, doses_of, is_too_late, with_doses
+from ledger.supply.doses import NO_DOSES, doses_of, given_by_lot, is_too_late, with_doses
 from ledger.supply.hold_log import HoldLog
+from ledger.supply.inquiries import contradiction_kinds, open_inquiry
 from ledger.supply.lineage import add_sources
 from ledger.supply.naming import is_product
 from ledger.supply.tallies import Tally
@@ -245,23 +246,28 @@ def doses_at(state: EntryReader, member: str, lot: str) -> Doses:
     return doses_of(known.opening, known.lines)
 
 
-def note_doses(state: Overlay, member: str, lot: str, line: DoseLine) -> None:
+def note_doses(request: Request, member: str, lot: str, line: DoseLine) -> None:
     """Adds a `line` to a member's reports about a serialized lot, and updates its stock figure."""
+    state = request.state
     known = UNNAMED.get(state, member, lot) or NO_DOSES
     if is_too_late(known, line):
         ask_for_count(state, member, lot, known.lines[0].at_ms)
     UNNAMED.put(state, member, lot, entry=with_doses(known, line))
-    _count_unnamed(state, member, lot)
+    _count_unnamed(request, member, lot)
 
 
-def _count_unnamed(state: Overlay, member: str, lot: str) -> None:
-    """Takes the packs that a member gave by lot out of its stock figure. Ignores other places."""
-    known = UNNAMED.get(state, member, lot) if _is_stock(member) else None
-    if known and (holding := HOLDING.get(state, lot, member)):
-        doses = doses_of(known.opening, known.lines)
-        unnamed = min(max(doses.issued + doses.added - doses.matched, 0) // PIECE, holding.pieces)
-        if unnamed != holding.unnamed:
-            put_holding(state, lot, member, replace(holding, unnamed=unnamed))
+def _count_unnamed(request: Request, member: str, lot: str) -> None:
+    """Takes the packs that a member gave by lot out of its stock figure. If it has too few, others
+    may have got copies of them, so alerts check the lot. Ignores other places."""
+    state = request.state
+    if not _is_stock(member) or (known := UNNAMED.get(state, member, lot)) is None:
+        return
+    given, holding = given_by_lot(known), HOLDING.get(state, lot, member)
+    unnamed = min(given, holding.pieces if holding else 0)
+    if holding and unnamed != holding.unnamed:
+        put_holding(state, lot, member, replace(holding, unnamed=unnamed))
+    if unnamed < given:
+        open_inquiry(state, contradiction_kinds(request.block.timestamp_ms)[0], lot)
 
 
 class Moves:
@@ -486,7 +492,7 @@ class Moves:
                 amount_of(held, unit),
             )
             put_holding(state, *at, after if sums.pieces or sums.count else None)
-            _count_unnamed(state, at[1], at[0])
+            _count_unnamed(request, at[1], at[0])
         for (lot, member), count in (+outdated).items():
             hold_written_off(state, lot, member, count, at_ms)
         for member, contents, sign in self._blocked:

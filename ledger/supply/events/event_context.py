@@ -670,7 +670,7 @@ class EventContext:
             self.note(ending.member, lot, CardLine(ending.at_ms, dispensed=sign * count))
         for lot, pieces in tally.pieces.items():
             doses = {"named_sold" if is_sold else "named_dispensed": sign * pieces * PIECE}
-            note_doses(self.state, ending.member, lot, DoseLine(ending.at_ms, **doses))
+            note_doses(self.request, ending.member, lot, DoseLine(ending.at_ms, **doses))
 
     def review(self, member: str, lot: str, since_ms: int) -> None:
         """Has a card checked after the event (`ledger.supply.late.reviewing`)."""
@@ -872,7 +872,7 @@ class EventContext:
             line = DoseLine(at_ms, named_dispensed=change, named_administered=direct)
             if self.action.step == "retail_selling":
                 line = DoseLine(at_ms, named_sold=change)
-            note_doses(self.state, self.organization, lot, line)
+            note_doses(self.request, self.organization, lot, line)
 
     def held_first(self, lot: str, location: str) -> int:
         """Returns the most held goods that the event takes from `location` before any others. A

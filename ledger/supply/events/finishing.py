@@ -96,14 +96,14 @@ def by_lot(context: EventContext) -> Tally:
 def use_by_lot(context: EventContext, sign: int) -> None:
     """Adds packs that the event dispenses without serial numbers to those that have left the
     stock, or subtracts them if `sign` is -1."""
-    state, member, given = context.state, context.organization, by_lot(context)
+    given = by_lot(context)
     kind = "sold" if context.action.step == "retail_selling" else context.rule.status
     if context.is_on_ward:
         kind = "administered"  # Like a dose, the ingredient may have been dispensed already.
     for lot, count in given.amounts.items():
         if not given.units[lot]:
             line = DoseLine(context.action.event_time_ms, **{kind: sign * count})
-            note_doses(state, member, lot, line)
+            note_doses(context.request, context.organization, lot, line)
 
 
 def index_stated(context: EventContext) -> None:

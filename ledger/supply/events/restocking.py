@@ -185,10 +185,10 @@ def return_by_lot(context: EventContext) -> None:
         return
     for quantity in action.quantities if action.parent is None else ():
         lot, count = quantity.item_class, millionths(quantity.amount)
-        key, at_ms = (context.state, context.organization, lot), action.event_time_ms
+        key, at_ms = (context.organization, lot), action.event_time_ms
         if action.declares_error:
             if lot in context.skipped:
-                note_doses(*key, DoseLine(at_ms, dispensed=count))
-        elif count <= doses_at(*key).issued and not quantity.amount.unit:
-            note_doses(*key, DoseLine(at_ms, dispensed=-count))
+                note_doses(context.request, *key, DoseLine(at_ms, dispensed=count))
+        elif count <= doses_at(context.state, *key).issued and not quantity.amount.unit:
+            note_doses(context.request, *key, DoseLine(at_ms, dispensed=-count))
             context.skipped[lot] = None

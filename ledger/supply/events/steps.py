@@ -255,7 +255,7 @@ def is_movement(action: SupplyCapture) -> bool:
     return rule_of(action).effect != "observe" or is_transport(action)
 
 
-def is_transport(action: SupplyCapture) -> bool:
+def is_transport(action: SupplyCapture | EventEntry) -> bool:
     """Returns True if an event reports a step of its goods' transport, such as `arriving`."""
     return rule_of(action).who == "party" and action.step != "sensor_reporting"
 

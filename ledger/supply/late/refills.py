@@ -138,7 +138,7 @@ def recount_doses(context: EventContext, before: Overlay) -> None:
     changed = {key: pieces for key, pieces in changes.items() if pieces}
     context.check_lots(len(changed))
     for (member, lot, at_ms), pieces in changed.items():
-        note_doses(context.state, member, lot, DoseLine(at_ms, named_administered=pieces * PIECE))
+        note_doses(context.request, member, lot, DoseLine(at_ms, named_administered=pieces * PIECE))
 
 
 def _ward_packs(context: EventContext, late: Collection[str]) -> Iterator[tuple[str, str]]:

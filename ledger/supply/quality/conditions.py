@@ -118,6 +118,8 @@ ALERTS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
     }
 )
 
+_DECIDING: Final = ("inspecting", "other", "repairing")
+"""The business steps that can be a decision about quality. `other` stands for any custom one."""
 _OPPOSITE: Final[Mapping[Verdict | None, Verdict | None]] = MappingProxyType(
     {"hold": "release", "release": "hold", None: None}
 )
@@ -125,9 +127,15 @@ _OPPOSITE: Final[Mapping[Verdict | None, Verdict | None]] = MappingProxyType(
 
 def verdict_of(event: SupplyCapture | EventEntry) -> Verdict | None:
     """Returns "hold" or "release" if an event places or lifts a quality hold, or else None."""
-    found = dict(_terms(event)).values()
-    releases = "release" in found and not event.from_device
-    return "hold" if "hold" in found else "release" if releases else None
+    found = dict(_terms(event))
+    verdicts = found.values()
+    if "hold" in verdicts:
+        return "hold"
+    if "release" not in verdicts or event.from_device:
+        return None
+    # Many systems call goods sellable in every receipt or pick, without knowing of any hold.
+    is_ended = any(term.startswith(ENDS) for term, verdict in found.items() if verdict)
+    return "release" if is_ended or "conformant" in found or event.step in _DECIDING else None
 
 
 def is_unsellable(event: SupplyCapture | EventEntry) -> bool:

@@ -39,7 +39,7 @@ from ledger.schema.stock import (
     HoldLogEntry,
     LotReportEntry,
 )
-from ledger.schema.supply_fields import ENDS, NESTED_LEVELS_MAX, ClassQuantity
+from ledger.schema.supply_fields import NESTED_LEVELS_MAX, ClassQuantity
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.cards import (
     balance_at,
@@ -88,8 +88,6 @@ from ledger.supply.tallies import Tally
 from ledger.supply.timeline import HANDED_OVER, LATE_MS, Timeline, events_of, long_timeline, time_of
 
 _SIGHTINGS: Final = ("observe", "receive", "accept")
-_DECIDING: Final = ("inspecting", "other", "repairing")
-"""The business steps that can be a decision about quality. `other` stands for any custom one."""
 Leaving = dict[str, tuple[int, int | None]]
 """By lot, when the hold on goods from quarantined stock begins, and its cause if provisional."""
 
@@ -104,11 +102,13 @@ def hold_unmatched(context: EventContext) -> None:
     manual = [each for each in action.readings if each.device is None]
     if context.verdict != "hold" and not any(is_outside_for_lots(context, it) for it in manual):
         return
-    for quantity in [each for each in action.quantities if _is_unmatched(context, each)]:
+    unmatched = [each for each in action.quantities if _is_unmatched(context, each)]
+    for quantity in action.quantities if is_transport(action) else unmatched:
+        _note_report(context, quantity)
+    for quantity in unmatched:
         name = quantity.item_class
         context.unmatched.append(name)
         _await_goods(context, quantity)
-        _note_report(context, quantity)
         if QUARANTINE.get(context.state, name, request.author) is None:
             impose(request, name, "custodian", adverse_term(action) or "temperature", None)
         if (lot := lot_of(context.state, name)) is not None:
@@ -120,7 +120,8 @@ def _note_report(context: EventContext, quantity: ClassQuantity) -> None:
     """Notes a report, so that alerts can follow its goods (`ledger.supply.departures`)."""
     name, member, now_ms = quantity.item_class, context.organization, context.now_ms
     since_ms, loose = max(context.found_ms, now_ms - LATE_MS), not _is_logged(context, quantity)
-    entry = LotReportEntry(name, member, context.number, since_ms, now_ms, loose)
+    underway_ms = context.at_ms if is_transport(context.action) else None
+    entry = LotReportEntry(name, member, context.number, since_ms, now_ms, loose, underway_ms)
     LOT_REPORT.put(context.state, *report_key(name, member, context.number, now_ms), entry=entry)
 
 
@@ -477,8 +478,11 @@ def may_be_gone(context: EventContext, quantity: ClassQuantity) -> bool:
     had = balance_at(context.card(member, name), context.at_ms).stock
     used = sum([millionths(it.amount) for it in found if it.amount])
     is_used = any(it.pieces for it in found) or 0 < had <= used
-    loose = not _is_logged(context, quantity)
-    return is_used or any(receivers_since(context, member, name, context.found_ms, loose=loose))
+    # The goods of a report about a transport were shipped before the problem began.
+    is_underway = is_transport(context.action)
+    since_ms = 0 if is_underway else context.found_ms
+    loose = is_underway or not _is_logged(context, quantity)
+    return is_used or any(receivers_since(context, member, name, since_ms, loose=loose))
 
 
 def _can_take(context: EventContext, quantity: ClassQuantity) -> bool:
@@ -726,13 +730,10 @@ def _apply_to_amounts(context: EventContext, lots: Leaving | None, *, holds: boo
 
 
 def releases_amounts(context: EventContext) -> bool:
-    """Returns True if an event lifts the hold on its quantities. Many systems call goods sellable
-    in every receipt or pick, which says nothing about other goods of the lot that are on hold."""
-    action = context.action
-    if context.verdict != "release" or context.rule.effect != "observe" or is_transport(action):
-        return False
-    ends_condition = any(it.startswith(ENDS) for it in action.conditions)
-    return ends_condition or action.disposition == "conformant" or action.step in _DECIDING
+    """Returns True if an event lifts the hold on its quantities. Approving new or moving goods
+    says nothing about other goods of the lot that are on hold."""
+    is_at_rest = context.rule.effect == "observe" and not is_transport(context.action)
+    return context.verdict == "release" and is_at_rest
 
 
 def _hold_own(context: EventContext, amounts: Tally) -> None:

@@ -25,6 +25,7 @@ from ledger.schema.goods import (
     DISPENSING,
     EVENT,
     EXPORT,
+    HOLDING,
     REGISTERED,
     SHIPMENT,
     SHIPMENT_FROM,
@@ -53,6 +54,7 @@ from ledger.schema.stock import (
     DEBTS,
     LOT_REPORT,
     RECOUNT,
+    UNNAMED,
     CardEntry,
     Debt,
     Draw,
@@ -70,7 +72,8 @@ from ledger.supply.cards import (
 )
 from ledger.supply.contradictions import members_at_odds
 from ledger.supply.custody import custody_of, lot_for
-from ledger.supply.departures import Reach, Search
+from ledger.supply.departures import Reach, Search, departures, may_mean
+from ledger.supply.doses import given_by_lot
 from ledger.supply.events.receiving import shipping_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import parts_of
@@ -174,7 +177,8 @@ SupplyAlertKind = Literal[
   details end with an item, the member shipped or used it, and no events lead to its next use.
   With two members, their reports of that item contradict each other. A receiver is listed with a
   sender if its receipt contradicts that sender's voiding. If the item is a container on hold, the
-  member has an unverified surplus that may have come out of it.
+  member has an unverified surplus that may have come out of it. Packs that a member has given by
+  lot count as used, and that alert lasts for at least 30 days after its last movement of the lot.
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
 - `quarantine`: without details, the ledger had to guess how much of the lot to hold
@@ -463,6 +467,8 @@ def _contradictions(view: View, after: bytes) -> Found:
     for item in _contradicted(view, after.removeprefix(CONTRADICTION.prefix)):
         # Entries are never deleted, so skip those whose alerts have ended.
         prefix, start = CONTRADICTION.prefix_for(item), CONTRADICTION.prefix_for(item, since_ms)
+        if is_class(item) and prefix > after:
+            yield from _overdrafts(view, item, prefix)
         for key, raw in state.scan(prefix, max(after, start)):
             timeline = long_timeline(state)
             alert = _of_contradiction(view, timeline, CONTRADICTION.decode(raw))
@@ -472,6 +478,30 @@ def _contradictions(view: View, after: bytes) -> Found:
             yield from [(last, ())] * timeline.reads
             if alert:
                 break
+
+
+def _overdrafts(view: View, lot: str, key: bytes) -> Found:
+    """Yields, under `key`, the alerts about members that have shipped packs of a lot although, by
+    their own reports, they have given out more of it than they got."""
+    state, result, read = ScannedState(view.state), [], 0
+    maker, rows = manufacturer_of_class(state, lot), list(inventory_of(view.state, lot))
+    for name, _ in ORGANIZATION.scan(view.state):
+        if (known := UNNAMED.get(state, member := name.decode(), lot)) is None:
+            continue
+        holding = HOLDING.get(state, lot, member)
+        inbound = sum([it.pieces for it in rows if it.receiver == member])
+        if given_by_lot(known) <= (holding.pieces if holding else 0) + inbound:
+            continue
+        shipped = list(departures(state, member, lot, 0))
+        sent, read = (
+            [it for it in shipped if may_mean(state, it, lot, loose=False)],
+            read + len(shipped),
+        )
+        parties = {member, maker, *(it.receiver for it in sent)}
+        if sent and (view.member in parties or _is_regulator(view)):
+            result.append(SupplyAlert("shipment.unbacked", lot, sent[-1].at_ms, (member,)))
+    yield key, tuple(result)
+    yield from [(key, ())] * read  # The search counts toward the page's limit.
 
 
 def _contradicted(view: View, after: bytes) -> Iterator[str]:

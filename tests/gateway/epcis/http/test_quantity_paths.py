@@ -1,14 +1,16 @@
 """Everyday events about goods without serial numbers leave the stock as it really is."""
 
 from collections.abc import AsyncIterator
+from itertools import permutations
 from typing import Any
 
 import pytest
 
 from client.epcis.keys import check_digit
+from gateway.epcis.service.supply import EpcisSettings
 from testnet.goods import events, names
-from tests.gateway.epcis.epcis_client import document
-from tests.gateway.epcis.http.market import PRODUCT, THIRD, B, Market, attempts, stock
+from tests.gateway.epcis.epcis_client import EpcisClient, document
+from tests.gateway.epcis.http.market import PRODUCT, THIRD, A, B, Market, attempts, read, stock
 
 SUPPLIER, CUSTOMER, IMPORT = (
     it + check_digit(it) for it in ("952987600001", "952987700001", "0952987600110")
@@ -24,7 +26,7 @@ ALARM = {"type": "Temperature", "value": 30, "uom": "CEL", "exception": "ALARM_C
 
 def event(line: str, gtin: str, at_ms: int) -> dict[str, Any]:
     """Returns the event for a line such as `H receiving 5 damaged <M`, where `<` marks the source
-    and `>` the destination. `+` marks a persistent term."""
+    and `>` the destination. `+` marks a persistent term, and `#ab` the packs `a` and `b`."""
     who, step, *words = line.split()
     found = events.receiving(B, [], at_ms) | {"bizStep": step, "epcList": []}
     found.pop("disposition", None)
@@ -32,6 +34,8 @@ def event(line: str, gtin: str, at_ms: int) -> dict[str, Any]:
         if word.isdigit():
             lot = names.link(names.lot(gtin, "L1"))
             found["quantityList"] = [{"epcClass": lot, "quantity": int(word)}]
+        elif word[0] == "#":
+            found["epcList"] += [names.link(names.pack(gtin, it)) for it in word[1:]]
         elif word in CONTAINERS:
             found["epcList"].append(names.link(CONTAINERS[word]))
         elif word[0] in "<>":
@@ -63,6 +67,8 @@ async def play(market: Market, story: str) -> AsyncIterator[str]:
         who, step, amount, *cases = text.split()
         client, headers = {"M": market.a, "H": market.b, "W": market.third}[who], {}
         lines = text.split("; ")
+        if "dispensing" in text:
+            headers = {"Medlock-Patient": "4711"}
         if step in {"buys", "announces"}:
             lines = [f"{who} commissioning {it}" for it in (*cases, amount)]
             lines.append(f"{who} shipping {amount} <supplier >{who}")
@@ -84,6 +90,8 @@ async def play(market: Market, story: str) -> AsyncIterator[str]:
 
 SENT = "M commissioning 500, M shipping 50 >H"
 DAMAGED = f"{SENT}, H receiving 50, H inspecting 50 damaged, M shipping 50 >H"
+PACKS = "M commissioning #abcde, M shipping #abcd >H"
+BROKEN = f"{PACKS}, M transporting #a damaged"
 SOLD = "M commissioning 500, M packing case 100, M packing tote 100"
 # Each row has a story, and a member's usable, held and announced stock.
 STORIES: dict[str, tuple[str, str, tuple[int, int, int]]] = {
@@ -95,6 +103,17 @@ STORIES: dict[str, tuple[str, str, tuple[int, int, int]]] = {
     "released": (f"{DAMAGED}, H receiving 50, H inspecting 10 conformant", "H", (60, 40, 0)),
     "shelved again": (f"{DAMAGED}, H receiving 50, H storing 10 conformant", "H", (60, 40, 0)),
     "counted": (f"{DAMAGED}, H cycle_counting 50 sellable_accessible", "H", (0, 50, 50)),
+    "pack received": (f"{BROKEN}, H receiving #abcd sellable_not_accessible", "H", (3, 1, 0)),
+    **{
+        f"pack {step} {term}": (f"{BROKEN}, H receiving #abcd, H {step} #ab {term}", "H", expected)
+        for step, term, expected in (
+            ("stocking", "sellable_accessible", (3, 1, 0)),
+            ("picking", "available", (3, 1, 0)),
+            ("cycle_counting", "+available", (3, 1, 0)),
+            ("inspecting", "sellable_accessible", (4, 0, 0)),
+            ("stocking", "conformant", (4, 0, 0)),
+        )
+    },
     "new batch": (
         "M commissioning 50, M inspecting 50 damaged, M commissioning 50 available",
         *("M", (50, 50, 0)),
@@ -165,3 +184,71 @@ async def test_rejects_unexplained_goods(
 ) -> None:
     assert [it async for it in play(market, story)] == [code]
     assert len(await attempts(market)) == published
+
+
+async def alerted(client: EpcisClient, kind: str) -> list[list[str]]:
+    found = (await read(client, "/v1/supply/alerts"))["alerts"]
+    return [it["details"] for it in found if it["kind"] == kind]
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize("made", [70, 500])
+@pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)
+async def test_a_warm_truck_reaches_its_receiver_in_any_order(
+    market: Market, order: tuple[int, ...], made: int
+) -> None:
+    before = f"M commissioning {made}, M shipping 20 >W, W receiving 20"
+    assert [it async for it in play(market, before)] == []
+    await market.pass_time(7_200)
+    start_ms = int(market.harness.clock.now_s * 1_000) - 3_600_000
+    trip = ["M shipping 50 >H", "M transporting 50 alarm", "H receiving 50"]
+    for at in order:
+        client = market.b if trip[at][0] == "H" else market.a
+        job = await client.capture(event(trip[at], PRODUCT, start_ms + at * 900_000))
+        assert job["success"] or (at == 2 and job["running"]), job
+        await market.retried()
+    await market.pass_grace_period()
+    assert sum(await stock(market.b)) == 50
+    assert await alerted(market.b, "shipment.corrected") == [[A]]
+    assert await alerted(market.third, "shipment.corrected") == []
+    assert await attempts(market) == []
+
+
+@pytest.mark.parametrize(
+    ("story", "is_unbacked"),
+    [
+        ("H dispensing 4, H shipping #ab >W", True),
+        ("H shipping #ab >W, W receiving #ab, H dispensing 3", True),
+        ("H dispensing 3, H shipping #ab >customer", True),
+        ("H dispensing 2, H shipping #ab >W", False),
+        ("H dispensing 6", False),
+        ("H dispensing 4, H receiving 2 returned, H shipping #ab >W", False),
+        ("H dispensing 4, H shipping #ab >W, H receiving 2 returned", False),
+        ("H dispensing 4, H shipping #ab >W, H undo 3", False),
+        ("H shipping #ab >W, M shipping #e >H, H dispensing 3", False),
+    ],
+)
+async def test_packs_that_were_given_by_lot_cannot_be_shipped_unnoticed(
+    market: Market, story: str, is_unbacked: bool
+) -> None:
+    assert [it async for it in play(market, f"{PACKS}, H receiving #abcd, {story}")] == []
+    for client, is_party in ((market.a, True), (market.b, True), (market.third, ">W" in story)):
+        expected = [[B]] if is_unbacked and is_party else []
+        assert await alerted(client, "shipment.unbacked") == expected
+
+
+@pytest.mark.parametrize(
+    ("file", "listed"),
+    [
+        ("H receiving #abcd; H stocking #abcd; H dispensing #a", "a"),
+        ("H arriving #abcd; H accepting #abcd; H dispensing #a; H cycle_counting #bcd", "a"),
+        ("H receiving #abcd; H dispensing #a; H urn:example:implanting #b", "ab"),
+    ],
+)
+async def test_the_patient_of_a_file_does_not_get_its_whole_delivery(
+    market: Market, file: str, listed: str
+) -> None:
+    assert [it async for it in play(market, f"{PACKS}, {file}")] == []
+    for serial in "abcd":
+        found = await market.patients(await market.recall(names.pack(PRODUCT, serial)), ["4711"])
+        assert len(found) == (serial in listed)
