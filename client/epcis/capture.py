@@ -16,7 +16,7 @@ from typing import Final, NamedTuple, Protocol, TypeVar
 from msgspec import msgpack, structs
 
 from chain.codec import Codec
-from chain.errors import InvalidMessage, MedlockError, Rejected
+from chain.errors import InvalidMessage, Kind, MedlockError, Rejected
 from chain.genesis import Parameters
 from client.builder import TransactionBuilder
 from client.committed_events import only_event
@@ -92,6 +92,7 @@ KEEP_CAPTURED: Final = (
     "because they can count twice. If one is wrong, declare it an error first."
 )
 """The advice for a document that has failed halfway."""
+WITHDRAWN: Final = "epcis.withdrawn"
 _HEAVY: Final = "supply.heavy_event"
 _NOT_ATTACHED: Final = "supply.device_not_attached"
 _UNKNOWN_EVENT: Final = "supply.unknown_event"
@@ -117,11 +118,12 @@ class Stored(NamedTuple):
 
 class Captured(NamedTuple):
     """An event that is on the chain under the ledger `key`. If it `is_new`, this capture put it
-    there."""
+    there. If it `is_withdrawn`, an error declaration has ended its effect for good."""
 
     event: PlannedEvent
     key: bytes
     is_new: bool
+    is_withdrawn: bool = False
 
 
 class Ledger(Protocol):
@@ -196,6 +198,18 @@ class CaptureFailed(MedlockError):  # noqa: N818 - named after the condition, li
         if self.event.is_intake:
             return self.code == "supply.not_sold"
         return self.code in {*EARLY, BEHIND} or self.code.startswith("return.")
+
+
+class Withdrawn(MedlockError):  # noqa: N818 - named after the condition, like `Rejected`
+    """An event was sent again after its error declaration, along with some `others`."""
+
+    kind = Kind.CONFLICT
+
+    def __init__(self, others: int) -> None:
+        cause = "the event has been declared an error, so sending it again has no effect"
+        cause += f"; the same applies to {others} more" if others else ""
+        fix = "if the event did happen, send it with a new eventID"
+        super().__init__(WITHDRAWN, cause, fix, "eventID")
 
 
 @dataclass(slots=True)
@@ -370,7 +384,42 @@ async def capture_events(ledger: Ledger, events: Sequence[PlannedEvent]) -> Outc
         outcome.failure = await _explained(ledger, failure)
     if first.record is not None and await ledger.has_record(first.record):
         outcome.record = first.record
-    return await _complete_reports(ledger, outcome)
+    return await _complete_reports(ledger, await _report_repeats(ledger, outcome))
+
+
+async def _report_repeats(ledger: Ledger, outcome: Outcome) -> Outcome:
+    """Rejects the withdrawn events in `outcome`, unless their own document withdraws them. They do
+    not stop the other events, because a file is sent again as a whole after a restore. Their sender
+    may mean that they did happen, so recalls find them until it repeats their declaration too."""
+    withdrawn, recorded = dict[int, PlannedEvent](), False
+    for event in (it.event for it in outcome.captured if it.is_withdrawn):
+        if not event.is_declared:
+            withdrawn[event.index] = event
+            recorded |= await _record_repeat(ledger, event)
+    for each in outcome.captured:
+        if each.event.declares_error and not each.is_new:
+            await _record_repeat(ledger, each.event)
+    if withdrawn and outcome.failure is None:
+        outcome.failure = CaptureFailed(Withdrawn(len(withdrawn) - 1), withdrawn[min(withdrawn)])
+        outcome.failure.recorded = recorded
+        outcome.captured = [it for it in outcome.captured if it.event.index not in withdrawn]
+    return outcome
+
+
+async def _record_repeat(ledger: Ledger, event: PlannedEvent) -> bool:
+    """Records a withdrawn event under another ID, or withdraws that recording if `event` is its
+    error declaration. Returns whether the event concerns recalls, and that has succeeded."""
+    packing, _ = await _packing_recording(ledger, event, "")
+    recording = packing or await _fallback(ledger, event)
+    if recording is None or await _reverses_nothing(ledger, recording):
+        return False
+    return await _commit_parts(ledger, recording)
+
+
+async def _fallback(ledger: Ledger, event: PlannedEvent) -> PlannedEvent | None:
+    """Returns the recording of `event` under a derived ID, if recalls need one."""
+    options = await _recordings(ledger, event, DIFFERS)
+    return options[-1] if options and not options[-1].binding else None
 
 
 async def _explained(ledger: Ledger, failure: CaptureFailed) -> CaptureFailed:
@@ -399,14 +448,15 @@ async def capture_each(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[O
         if failure.event and failure.event.id == events[len(outcome.captured)].id:
             failure.recorded = await _substitute(ledger, [failure.event], failure.code)
             stopped.append(Outcome(failure=failure))
-    return [await _complete_reports(ledger, Outcome([it])) for it in outcome.captured] + stopped
+    done = [await _report_repeats(ledger, Outcome([it])) for it in outcome.captured]
+    return [await _complete_reports(ledger, it) for it in done] + stopped
 
 
 async def _complete_reports(ledger: Ledger, outcome: Outcome) -> Outcome:
     """Repeats the reports in `outcome` for the items that they have skipped. The ledger applies a
     report to the member's own items, and the others will be just as damaged when they arrive.
     Also applies the reports that an intake could only record."""
-    for each in outcome.captured:
+    for each in (it for it in outcome.captured if not it.is_withdrawn):
         if each.event.is_intake and each.event.is_report and not each.event.binding:
             await _commit_parts(
                 ledger, await ledger.in_thread(partial(intake_stand_in, each.event))
@@ -481,7 +531,7 @@ async def withdraw_packings(ledger: Ledger, events: Sequence[PlannedEvent]) -> b
     whether there were any."""
     withdrawn = False
     for event in events:
-        if (await ledger.in_thread(event.parsed)).error_declaration is not None:
+        if event.declares_error:
             declaration, entry = await _packing_recording(ledger, event, "")
             if declaration and entry:
                 declaration = structs.replace(declaration, vouched=entry.vouched)
@@ -496,7 +546,7 @@ async def withdraw_rejected_parts(
     Withdraws the recordings of the parts that never took effect, and returns the other events."""
     begun, rejected = set[int](), list[PlannedEvent]()
     for each in (it for it in events if it.part_of and it.binding):
-        if (await ledger.in_thread(each.parsed)).error_declaration is not None:
+        if each.declares_error:
             if await _is_taken(ledger, each):
                 begun.add(each.index)
             elif sum(it.id == each.id for it in events) == 1:  # Or the file has the part itself.
@@ -611,15 +661,15 @@ async def _recordings(ledger: Ledger, event: PlannedEvent, code: str) -> Sequenc
 async def withdrawal_of(ledger: Ledger, declaration: PlannedEvent) -> PlannedEvent:
     """Returns the recording that withdraws the recorded event of an error `declaration`. If another
     event had taken its ID, that event was recorded under a derived one."""
-    for derived in (await _recordings(ledger, declaration, DIFFERS))[1:]:
-        if not await _reverses_nothing(ledger, derived):
-            return derived
+    derived = await _fallback(ledger, declaration)
+    if derived and not await _reverses_nothing(ledger, derived):
+        return derived
     return structs.replace(declaration, binding=False)
 
 
 async def _reverses_nothing(ledger: Ledger, recording: PlannedEvent) -> bool:
     """Returns whether `recording` is an error declaration whose ID no recorded event has."""
-    if (await ledger.in_thread(recording.parsed)).error_declaration is None:
+    if not recording.declares_error:
         return False
     return all(each.binding for each in await _namesakes(ledger, recording))
 
@@ -640,7 +690,7 @@ async def _record_packings(ledger: Ledger, events: Sequence[PlannedEvent], code:
     unless one is rejected."""
     packings: list[PlannedEvent] = []
     for event in events:
-        if event.binding and (await ledger.in_thread(event.parsed)).error_declaration is None:
+        if event.binding and not event.declares_error:
             recording, entry = await _packing_recording(ledger, event, code)
             if recording and entry is None and not await is_captured(ledger, [event]):
                 packings.append(recording)
@@ -661,7 +711,7 @@ async def _commit_parts(ledger: Ledger, substitute: PlannedEvent) -> bool:
         with suppress(CaptureFailed):  # The caller reports the original failure.
             committed += await _commit(ledger, [part])
     await _complete_reports(ledger, Outcome(committed))  # The original event waits for the rest.
-    return bool(committed)
+    return any(not it.is_withdrawn for it in committed)
 
 
 async def _commit(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[Captured]:
@@ -765,7 +815,18 @@ async def _missing(ledger: Ledger, pending: Sequence[_Pending]) -> list[_Pending
                 if gln in each.parties and (party := await ledger.value(PARTY.key(gln), PARTY)):
                     each.addressed_ms = max(each.addressed_ms, party.registered_ms)
             await ledger.in_thread(partial(_match, each, found))
+            if each.captured is None and each.planned.binding and not each.planned.declares_error:
+                each.captured = await _withdrawn_fallback(ledger, each.planned)
     return [each for each in pending if each.captured is None]
+
+
+async def _withdrawn_fallback(ledger: Ledger, event: PlannedEvent) -> Captured | None:
+    """Like `_match_withdrawal`, for an event that was recorded under a derived ID."""
+    derived = await _fallback(ledger, event)
+    for entry in await _namesakes(ledger, derived) if derived else ():
+        if entry.error is not None:
+            return Captured(event, entry.event, is_new=False, is_withdrawn=True)
+    return None
 
 
 def _match(each: _Pending, found: Sequence[Stored]) -> None:
@@ -784,8 +845,29 @@ def _match(each: _Pending, found: Sequence[Stored]) -> None:
             continue
         if difference := _difference(each, entry, document):
             raise CaptureFailed(Rejected(EVENT_EXISTS, "eventID", difference), event)
-        each.captured = Captured(event, entry.event, is_new=False)
+        is_withdrawn = entry.error is not None and not entry.declares_error
+        each.captured = Captured(event, entry.event, is_new=False, is_withdrawn=is_withdrawn)
         return
+    if event.binding and each.corrects is None:
+        _match_withdrawal(each, found)
+
+
+def _match_withdrawal(each: _Pending, found: Sequence[Stored]) -> None:
+    """Finds the recordings which show that a binding event was withdrawn before it took effect. If
+    it could start over, the result would depend on when its goods arrive, and a repeat of its
+    declaration would look like a new one."""
+    event, is_declaration = each.planned, each.planned.declares_error
+    own = event_identity(event.document)._replace(declaration=b"")
+    for entry, document in found:
+        has_ended = entry.declares_error or (entry.error is not None and not is_declaration)
+        is_same_patient = not (entry.tag or event.tags) or entry.tag in event.tags
+        if entry.binding or document is None or not (has_ended and is_same_patient):
+            continue
+        if event_identity(document)._replace(declaration=b"") == own:
+            stored = structs.replace(event, binding=False) if is_declaration else event
+            each.captured = Captured(
+                stored, entry.event, is_new=False, is_withdrawn=not is_declaration
+            )
 
 
 def _difference(each: _Pending, entry: EventEntry, document: bytes | None) -> str:

@@ -51,7 +51,6 @@ def as_intake(
     that use goods up count as reports. Raises `InvalidDocument` if one lot has two expiry dates.
     """
     found, expiry = [], dict[tuple[str, str], int]()
-    declared = {it.id for it in planned if b'"errorDeclaration"' in it.document}
     for each in planned:
         event = each.parsed()
         outline, gtins = each.outline(event), products_named(event)
@@ -66,7 +65,7 @@ def as_intake(
                     raise _refused(each, "intake.two_expiry_dates", "ilmd", cause)
         is_report = each.is_report
         if not fits_intake(outline):
-            has_items = bool(outline.items or outline.parent) and each.id not in declared
+            has_items = bool(outline.items or outline.parent) and not each.is_declared
             is_report = has_items and (is_report or rule_of(outline).spends_goods)
         found.append(
             replace(

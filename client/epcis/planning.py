@@ -133,7 +133,8 @@ class PlannedEvent(Redacted, frozen=True):
     an intake carries the supplier's original `file` and the ID of the `record` that will store it.
     An event `is_report` if it has temperatures, or says that its goods are unusable. A part
     has the `readers` of its whole event, so that it can be found without knowing its goods.
-    All parts of an event have the same `part_of`, in every attempt.
+    All parts of an event have the same `part_of`, in every attempt. An event `is_declared` if its
+    document also has its error declaration.
     """
 
     index: Unsigned
@@ -162,6 +163,8 @@ class PlannedEvent(Redacted, frozen=True):
     readers: Annotated[tuple[MemberId, ...], Meta(max_length=MEMBERS_MAX)] = ()
     part_of: str = ""
     from_device: bool = False
+    declares_error: bool = False
+    is_declared: bool = False
 
     @property
     def label(self) -> str:
@@ -266,6 +269,7 @@ def plan(
                 is_report=_is_report(event),
                 readers=division.readers,
                 part_of=part_of,
+                declares_error=event.error_declaration is not None,
             )
             if patient is not None:
                 each = replace(each, tags=tags_of(wallet, patient, event_id))
@@ -274,7 +278,9 @@ def plan(
                 pointer = each.pointer("eventID")
                 cause = "another event in the document has the same ID"
                 raise InvalidDocument((Fault("epcis.repeated_event_id", pointer, cause),))
-    return tuple(found.values())
+    planned = found.values()
+    declared = {it.id for it in planned if it.declares_error}
+    return tuple([replace(it, is_declared=True) if it.id in declared else it for it in planned])
 
 
 def _is_about_stock(event: Event) -> bool:
@@ -421,7 +427,11 @@ def packing_recording(event: PlannedEvent, code: str, withdrawn: int) -> Planned
     # The event's patient tags would match nobody under this ID.
     recording = PlannedEvent(event.index, event_id, document, False, event.visibility, ())
     return replace(
-        recording, vouched=event.vouched, was_refused=True, from_device=event.from_device
+        recording,
+        vouched=event.vouched,
+        was_refused=True,
+        from_device=event.from_device,
+        declares_error=event.declares_error,
     )
 
 

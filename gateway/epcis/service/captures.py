@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from client.epcis.capture import (
     KEEP_CAPTURED,
+    WITHDRAWN,
     CaptureFailed,
     Outcome,
     capture_each,
@@ -171,7 +172,7 @@ class Captures:
                 return await self._keep(batch)
         if outcome.failure is not None:
             raise outcome.failure
-        event, key, _ = outcome.captured[0]
+        event, key, *_ = outcome.captured[0]
         ours = (self._chain.member, key, event.binding)
         for each in await self._events.existing(event.id, [key]):
             if (each.entry.organization, each.entry.event, each.entry.binding) == ours:
@@ -647,11 +648,13 @@ class Captures:
                 if event is None or event in batch.events:
                     continue
                 if await is_captured(self._ledger, [event]):
+                    self._wake_now([other])  # The event may have been withdrawn from another job.
                     continue
                 recording = await withdrawal_of(self._ledger, declaration)
                 batch.events = [recording if it == declaration else it for it in batch.events]
+                # This comes first, because a new attempt would stop at the recording.
+                await withdraw_packings(self._ledger, [declaration])
                 if (await self._attempt(batch.progress.job, [recording])).failure is None:
-                    await withdraw_packings(self._ledger, [declaration])
                     await self._drop(other.progress, event)
 
     async def _drop(self, progress: Progress, event: PlannedEvent) -> None:
@@ -720,7 +723,7 @@ _BLOCKED: Final = JobError(
 )
 _WITHDRAWN: Final = JobError(
     "ValidationException",
-    "epcis.withdrawn",
+    WITHDRAWN,
     "Event withdrawn",
     "the event was declared an error while it was waiting",
     409,

@@ -478,7 +478,7 @@ async def test_a_late_report_yields_to_a_later_release(
     market: Market, step: str, minutes: int, *, is_usable: bool
 ) -> None:
     at_ms = await deliver(market)
-    release = finding(ONE, "sellable_accessible", at_ms + minutes * MINUTE_MS) | {"bizStep": step}
+    release = finding(ONE, "conformant", at_ms + minutes * MINUTE_MS) | {"bizStep": step}
     await market.b.captured(release)
     await market.b.captured(finding(ONE, "damaged", at_ms))
     assert await stock(market.b) == [(2, 0) if is_usable else (1, 1)]
