@@ -74,7 +74,7 @@ from ledger.schema.goods import (
 from ledger.schema.identity import ORGANIZATION_KEY
 from ledger.schema.supply_fields import NAMES_MAX, Amount
 from ledger.supply.events.facts import facts_of
-from ledger.supply.events.steps import rule_of
+from ledger.supply.events.steps import is_given, rule_of
 from ledger.supply.naming import subjects_at
 from ledger.supply.quality import stand_ins
 from ledger.supply.queries.evidence import EARLY
@@ -118,7 +118,7 @@ class Stored(NamedTuple):
 
 class Captured(NamedTuple):
     """An event that is on the chain under the ledger `key`. If it `is_new`, this capture put it
-    there. If it `is_withdrawn`, an error declaration has ended its effect for good."""
+    there. If it `is_withdrawn`, it is a dose that an error declaration has ended for good."""
 
     event: PlannedEvent
     key: bytes
@@ -201,14 +201,14 @@ class CaptureFailed(MedlockError):  # noqa: N818 - named after the condition, li
 
 
 class Withdrawn(MedlockError):  # noqa: N818 - named after the condition, like `Rejected`
-    """An event was sent again after its error declaration, along with some `others`."""
+    """A dose was sent again after its error declaration, along with some `others`."""
 
     kind = Kind.CONFLICT
 
     def __init__(self, others: int) -> None:
         cause = "the event has been declared an error, so sending it again has no effect"
         cause += f"; the same applies to {others} more" if others else ""
-        fix = "if the event did happen, send it with a new eventID"
+        fix = "If the goods were given out after all, send the event with a new eventID."
         super().__init__(WITHDRAWN, cause, fix, "eventID")
 
 
@@ -384,36 +384,19 @@ async def capture_events(ledger: Ledger, events: Sequence[PlannedEvent]) -> Outc
         outcome.failure = await _explained(ledger, failure)
     if first.record is not None and await ledger.has_record(first.record):
         outcome.record = first.record
-    return await _complete_reports(ledger, await _report_repeats(ledger, outcome))
+    return await _complete_reports(ledger, _report_withdrawn(outcome))
 
 
-async def _report_repeats(ledger: Ledger, outcome: Outcome) -> Outcome:
-    """Rejects the withdrawn events in `outcome`, unless their own document withdraws them. They do
-    not stop the other events, because a file is sent again as a whole after a restore. Their sender
-    may mean that they did happen, so recalls find them until it repeats their declaration too."""
-    withdrawn, recorded = dict[int, PlannedEvent](), False
-    for event in (it.event for it in outcome.captured if it.is_withdrawn):
-        if not event.is_declared:
-            withdrawn[event.index] = event
-            recorded |= await _record_repeat(ledger, event)
-    for each in outcome.captured:
-        if each.event.declares_error and not each.is_new:
-            await _record_repeat(ledger, each.event)
+def _report_withdrawn(outcome: Outcome) -> Outcome:
+    """Rejects the withdrawn doses in `outcome`, unless their own document withdraws them, because
+    their sender may mean that they were given after all. They do not stop the other events, since a
+    file is sent again as a whole after a restore."""
+    ended = (it.event for it in outcome.captured if it.is_withdrawn)
+    withdrawn = {it.index: it for it in ended if not it.is_declared}
     if withdrawn and outcome.failure is None:
         outcome.failure = CaptureFailed(Withdrawn(len(withdrawn) - 1), withdrawn[min(withdrawn)])
-        outcome.failure.recorded = recorded
         outcome.captured = [it for it in outcome.captured if it.event.index not in withdrawn]
     return outcome
-
-
-async def _record_repeat(ledger: Ledger, event: PlannedEvent) -> bool:
-    """Records a withdrawn event under another ID, or withdraws that recording if `event` is its
-    error declaration. Returns whether the event concerns recalls, and that has succeeded."""
-    packing, _ = await _packing_recording(ledger, event, "")
-    recording = packing or await _fallback(ledger, event)
-    if recording is None or await _reverses_nothing(ledger, recording):
-        return False
-    return await _commit_parts(ledger, recording)
 
 
 async def _fallback(ledger: Ledger, event: PlannedEvent) -> PlannedEvent | None:
@@ -448,7 +431,7 @@ async def capture_each(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[O
         if failure.event and failure.event.id == events[len(outcome.captured)].id:
             failure.recorded = await _substitute(ledger, [failure.event], failure.code)
             stopped.append(Outcome(failure=failure))
-    done = [await _report_repeats(ledger, Outcome([it])) for it in outcome.captured]
+    done = (_report_withdrawn(Outcome([it])) for it in outcome.captured)
     return [await _complete_reports(ledger, it) for it in done] + stopped
 
 
@@ -711,7 +694,7 @@ async def _commit_parts(ledger: Ledger, substitute: PlannedEvent) -> bool:
         with suppress(CaptureFailed):  # The caller reports the original failure.
             committed += await _commit(ledger, [part])
     await _complete_reports(ledger, Outcome(committed))  # The original event waits for the rest.
-    return any(not it.is_withdrawn for it in committed)
+    return bool(committed)
 
 
 async def _commit(ledger: Ledger, events: Sequence[PlannedEvent]) -> list[Captured]:
@@ -815,18 +798,34 @@ async def _missing(ledger: Ledger, pending: Sequence[_Pending]) -> list[_Pending
                 if gln in each.parties and (party := await ledger.value(PARTY.key(gln), PARTY)):
                     each.addressed_ms = max(each.addressed_ms, party.registered_ms)
             await ledger.in_thread(partial(_match, each, found))
-            if each.captured is None and each.planned.binding and not each.planned.declares_error:
-                each.captured = await _withdrawn_fallback(ledger, each.planned)
+            if each.captured is None and each.corrects is None and each.planned.binding:
+                each.captured = await _withdrawn_dose(ledger, each, found)
     return [each for each in pending if each.captured is None]
 
 
-async def _withdrawn_fallback(ledger: Ledger, event: PlannedEvent) -> Captured | None:
-    """Like `_match_withdrawal`, for an event that was recorded under a derived ID."""
-    derived = await _fallback(ledger, event)
-    for entry in await _namesakes(ledger, derived) if derived else ():
-        if entry.error is not None:
-            return Captured(event, entry.event, is_new=False, is_withdrawn=True)
-    return None
+async def _withdrawn_dose(
+    ledger: Ledger, each: _Pending, found: Sequence[Stored]
+) -> Captured | None:
+    """Finds the recording which shows that a dose, or the one that a declaration corrects, was
+    withdrawn before it took effect. Such a dose cannot start over, because it could not be recorded
+    again, and a repeat of its declaration would look like a new one."""
+    event = each.planned
+    if event.part_of or not is_given(await ledger.in_thread(partial(event.outline, each.event))):
+        return None  # The unchanged parts of a corrected event must still take effect.
+    recording = structs.replace(event, binding=False) if event.declares_error else event
+
+    def is_ended(entry: EventEntry, document: bytes | None) -> bool:
+        if entry.binding or entry.error is None or entry.declares_error != event.declares_error:
+            return False
+        is_copy = document is not None and is_same(event.document, document)
+        return is_copy and entry.tag in event.tags
+
+    ended = await ledger.in_thread(lambda: [it.entry for it in found if is_ended(*it)])
+    if not (ended or event.declares_error) and (derived := await _fallback(ledger, event)):
+        ended = [it for it in await _namesakes(ledger, derived) if it.error is not None]
+    if not ended:
+        return None
+    return Captured(recording, ended[0].event, is_new=False, is_withdrawn=not event.declares_error)
 
 
 def _match(each: _Pending, found: Sequence[Stored]) -> None:
@@ -845,29 +844,9 @@ def _match(each: _Pending, found: Sequence[Stored]) -> None:
             continue
         if difference := _difference(each, entry, document):
             raise CaptureFailed(Rejected(EVENT_EXISTS, "eventID", difference), event)
-        is_withdrawn = entry.error is not None and not entry.declares_error
+        is_withdrawn = entry.error is not None and not entry.declares_error and is_given(entry)
         each.captured = Captured(event, entry.event, is_new=False, is_withdrawn=is_withdrawn)
         return
-    if event.binding and each.corrects is None:
-        _match_withdrawal(each, found)
-
-
-def _match_withdrawal(each: _Pending, found: Sequence[Stored]) -> None:
-    """Finds the recordings which show that a binding event was withdrawn before it took effect. If
-    it could start over, the result would depend on when its goods arrive, and a repeat of its
-    declaration would look like a new one."""
-    event, is_declaration = each.planned, each.planned.declares_error
-    own = event_identity(event.document)._replace(declaration=b"")
-    for entry, document in found:
-        has_ended = entry.declares_error or (entry.error is not None and not is_declaration)
-        is_same_patient = not (entry.tag or event.tags) or entry.tag in event.tags
-        if entry.binding or document is None or not (has_ended and is_same_patient):
-            continue
-        if event_identity(document)._replace(declaration=b"") == own:
-            stored = structs.replace(event, binding=False) if is_declaration else event
-            each.captured = Captured(
-                stored, entry.event, is_new=False, is_withdrawn=not is_declaration
-            )
 
 
 def _difference(each: _Pending, entry: EventEntry, document: bytes | None) -> str:

@@ -21,7 +21,7 @@ from chain.types import Hash, MemberId, Milliseconds, RecordId, Unsigned
 from client.epcis.digital_link import DOMAIN
 from client.epcis.document import DOCUMENT_BYTES_MAX, parse_document
 from client.epcis.events import Event, EventType
-from client.epcis.facts import capture_of, is_adverse, step_of
+from client.epcis.facts import capture_of, is_adverse
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.identifiers import parse_identifier
 from client.epcis.identity import event_identity, is_same
@@ -35,15 +35,7 @@ from client.wallets.wallet import PRIVATE_KEYS_MAX, Wallet
 from ledger.schema.goods import NEVER, EventContent, ProductLabel, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, QUANTITIES_MAX, DispenseTag
 from ledger.supply.events.event_context import FUTURE_MS
-from ledger.supply.events.steps import (
-    ADMINISTERING,
-    PARTIALLY_DISPENSED,
-    RETURNED,
-    is_given,
-    is_on_ward,
-    is_packing,
-    rule_of,
-)
+from ledger.supply.events.steps import is_given, is_on_ward, is_packing, rule_of
 from ledger.supply.quality.conditions import DISPOSITIONS
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.queries.evidence import EARLY
@@ -82,13 +74,6 @@ _DISPOSED: Final = ("destroyed", "disposed", "inactive", "unknown")
 """The dispositions of a write-off that say nothing about the condition of its goods."""
 _DISPUTED_MAX: Final = 200
 """The most items in one dispute, which then fits in a transaction under any parameters."""
-_STOCKING: Final = (
-    *("accepting", "arriving", "cycle_counting", "receiving", "stock_taking", "stocking"),
-    *("storing", "unloading", "unpacking"),
-)
-"""The business steps that concern a whole delivery or shelf."""
-_GIVING: Final = (ADMINISTERING, "dispensing", "installing", "retail_selling")
-_OF_PATIENTS: Final = ("dispensed", PARTIALLY_DISPENSED, "retail_sold", RETURNED)
 _MISDATED: Final = "supply.future_event"
 _MEASURED: Final = ("type", "value", "minValue", "maxValue", "meanValue", "uom")
 
@@ -237,14 +222,11 @@ def plan(
     """
     found: dict[tuple[str, bytes], PlannedEvent] = {}
     size = 0
-    # The patient who gets one pack of a delivery must not be notified about all of it.
-    has_dose = options.patient is not None and any(step_of(it.biz_step) in _GIVING for it in events)
     for index, event in in_order(events):
-        patient = None if has_dose and _is_about_stock(event) else options.patient
         declaration = canonical(event.raw.get("errorDeclaration"))
         stepwise = is_divided(event)
         division = (divisions or {}).get(index, Division())
-        part_of = _whole_id(event, patient, wallet) if stepwise else ""
+        part_of = _whole_id(event, options.patient, wallet) if stepwise else ""
         for event_id, document in parts_of(event, division):
             size += len(document)
             if size > PLAN_BYTES_MAX:  # A large context is copied into every event.
@@ -271,9 +253,11 @@ def plan(
                 part_of=part_of,
                 declares_error=event.error_declaration is not None,
             )
-            if patient is not None:
-                each = replace(each, tags=tags_of(wallet, patient, event_id))
-                each = replace(each, fallback_tags=tags_of(wallet, patient, _fallback_id(each)))
+            if options.patient is not None:
+                each = replace(each, tags=tags_of(wallet, options.patient, event_id))
+                each = replace(
+                    each, fallback_tags=tags_of(wallet, options.patient, _fallback_id(each))
+                )
             if not is_same(found.setdefault((event_id, declaration), each).document, document):
                 pointer = each.pointer("eventID")
                 cause = "another event in the document has the same ID"
@@ -281,13 +265,6 @@ def plan(
     planned = found.values()
     declared = {it.id for it in planned if it.declares_error}
     return tuple([replace(it, is_declared=True) if it.id in declared else it for it in planned])
-
-
-def _is_about_stock(event: Event) -> bool:
-    """Returns True if an event only takes in, shelves or counts goods. Any disposition that a
-    patient's goods could have, such as `returned` or `dispensed`, makes it more than that."""
-    is_plain = event.type is not EventType.TRANSFORMATION and event.disposition not in _OF_PATIENTS
-    return is_plain and step_of(event.biz_step) in _STOCKING
 
 
 def _whole_id(event: Event, patient: str | None, wallet: Wallet) -> str:

@@ -652,9 +652,8 @@ class Captures:
                     continue
                 recording = await withdrawal_of(self._ledger, declaration)
                 batch.events = [recording if it == declaration else it for it in batch.events]
-                # This comes first, because a new attempt would stop at the recording.
-                await withdraw_packings(self._ledger, [declaration])
                 if (await self._attempt(batch.progress.job, [recording])).failure is None:
+                    await withdraw_packings(self._ledger, [declaration])
                     await self._drop(other.progress, event)
 
     async def _drop(self, progress: Progress, event: PlannedEvent) -> None:

@@ -7,6 +7,7 @@ causes are found through the member's goods (docs/performance.md, "What alerts r
 """
 
 from bisect import bisect
+from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import cached_property, partial
 from heapq import merge
@@ -484,20 +485,19 @@ def _overdrafts(view: View, lot: str, key: bytes) -> Found:
     """Yields, under `key`, the alerts about members that have shipped packs of a lot although, by
     their own reports, they have given out more of it than they got."""
     state, result, read = ScannedState(view.state), [], 0
-    maker, rows = manufacturer_of_class(state, lot), list(inventory_of(view.state, lot))
+    prefix, kept = HOLDING.prefix_for(lot), Counter[str]()
+    for place, holding in state.scan(prefix, HOLDING):
+        holder, receiver, status = parts_of(place[len(prefix) :].decode())
+        # A pack that its member has used up by serial number may be one that it gave by lot.
+        kept[receiver or holder] += 0 if status == "exported" else holding.pieces
     for name, _ in ORGANIZATION.scan(view.state):
-        if (known := UNNAMED.get(state, member := name.decode(), lot)) is None:
-            continue
-        holding = HOLDING.get(state, lot, member)
-        inbound = sum([it.pieces for it in rows if it.receiver == member])
-        if given_by_lot(known) <= (holding.pieces if holding else 0) + inbound:
+        known = UNNAMED.get(state, member := name.decode(), lot)
+        if known is None or given_by_lot(known) <= kept[member]:
             continue
         shipped = list(departures(state, member, lot, 0))
-        sent, read = (
-            [it for it in shipped if may_mean(state, it, lot, loose=False)],
-            read + len(shipped),
-        )
-        parties = {member, maker, *(it.receiver for it in sent)}
+        read += len(shipped)
+        sent = [it for it in shipped if may_mean(state, it, lot, loose=False)]
+        parties = {member, manufacturer_of_class(state, lot), *(it.receiver for it in sent)}
         if sent and (view.member in parties or _is_regulator(view)):
             result.append(SupplyAlert("shipment.unbacked", lot, sent[-1].at_ms, (member,)))
     yield key, tuple(result)

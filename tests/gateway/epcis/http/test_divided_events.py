@@ -188,10 +188,8 @@ async def test_has_the_result_of_the_whole_event(market: Market, story: str, pal
             results.append([*goods.result(), *await goods.traces()])
         tip = market.harness.solo.store.tip()
         client, event = sent[0]
-        is_withdrawn = story.split()[1] == "undo"
-        assert await errors(client, event) == ["epcis.withdrawn"] * is_withdrawn
-        # Recalls must find the customer of a sale that is reported again.
-        assert (market.harness.solo.store.tip() != tip) == story.startswith("export undo")
+        assert not await errors(client, event)
+        assert market.harness.solo.store.tip() == tip
         return results
 
     whole, divided = [await play(Goods(market, pallets, it)) for it in (False, True)]

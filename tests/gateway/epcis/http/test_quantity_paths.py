@@ -67,7 +67,7 @@ async def play(market: Market, story: str) -> AsyncIterator[str]:
         who, step, amount, *cases = text.split()
         client, headers = {"M": market.a, "H": market.b, "W": market.third}[who], {}
         lines = text.split("; ")
-        if "dispensing" in text:
+        if step == "dispensing":
             headers = {"Medlock-Patient": "4711"}
         if step in {"buys", "announces"}:
             lines = [f"{who} commissioning {it}" for it in (*cases, amount)]
@@ -222,6 +222,8 @@ async def test_a_warm_truck_reaches_its_receiver_in_any_order(
         ("H dispensing 3, H shipping #ab >customer", True),
         ("H dispensing 2, H shipping #ab >W", False),
         ("H dispensing 6", False),
+        ("H shipping #cd >W, H dispensing 2, H decommissioning #ab", False),
+        ("H shipping #cd >W, H dispensing 3, H decommissioning #ab", True),
         ("H dispensing 4, H receiving 2 returned, H shipping #ab >W", False),
         ("H dispensing 4, H shipping #ab >W, H receiving 2 returned", False),
         ("H dispensing 4, H shipping #ab >W, H undo 3", False),
@@ -235,20 +237,3 @@ async def test_packs_that_were_given_by_lot_cannot_be_shipped_unnoticed(
     for client, is_party in ((market.a, True), (market.b, True), (market.third, ">W" in story)):
         expected = [[B]] if is_unbacked and is_party else []
         assert await alerted(client, "shipment.unbacked") == expected
-
-
-@pytest.mark.parametrize(
-    ("file", "listed"),
-    [
-        ("H receiving #abcd; H stocking #abcd; H dispensing #a", "a"),
-        ("H arriving #abcd; H accepting #abcd; H dispensing #a; H cycle_counting #bcd", "a"),
-        ("H receiving #abcd; H dispensing #a; H urn:example:implanting #b", "ab"),
-    ],
-)
-async def test_the_patient_of_a_file_does_not_get_its_whole_delivery(
-    market: Market, file: str, listed: str
-) -> None:
-    assert [it async for it in play(market, f"{PACKS}, {file}")] == []
-    for serial in "abcd":
-        found = await market.patients(await market.recall(names.pack(PRODUCT, serial)), ["4711"])
-        assert len(found) == (serial in listed)

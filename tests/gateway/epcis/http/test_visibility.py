@@ -98,9 +98,9 @@ async def test_event_of_an_earlier_epoch_can_be_declared_erroneous(
     await market.harness.submit(market.harness.b.staff["administrator"], OrganizationRekey(new, 0))
     wrong = shipment(2, errorDeclaration={"declarationTime": "2023-11-14T22:13:20Z"})
     with no_warnings(caplog):
-        for each, status in ((wrong, 201), (wrong, 201), (shipment(2), 409)):
+        for each in (wrong, wrong, shipment(2)):
             reply = await market.a.post("/events", document(each), headers=PARTIES)
-            assert reply.status == status, reply.body
+            assert reply.status == 201, reply.body
         await market.settled()
     assert (market.entry(2).error, market.entry(3).content.epoch, market.entry(4)) == (3, 1, None)
 

@@ -432,7 +432,6 @@ async def test_a_declaration_withdraws_only_its_patients_dose(
         assert reply.status == 201, reply.body
         assert await errors(market, jobs.pop(patient)) == ["epcis.withdrawn"]
         assert (await give(market, patient, dose)).document["code"] == "epcis.withdrawn"
-        await give(market, patient, dose | DECLARED)
     assert await market.patients(recall, patients) == []
 
 
@@ -881,45 +880,40 @@ async def test_resending_after_a_restore_doubles_nothing(
 
 
 @pytest.mark.parametrize("shipped_after", range(4))
-@pytest.mark.parametrize("step", ["dispensing", "receiving"])
-async def test_a_withdrawn_event_stays_withdrawn_whenever_its_goods_arrive(
-    market: Market, step: str, shipped_after: int
+async def test_a_withdrawn_dose_stays_withdrawn_whenever_its_goods_arrive(
+    market: Market, shipped_after: int
 ) -> None:
     await make(market)
-    event = given(ONE) if step == "dispensing" else events.receiving(B, [ONE], AT_MS + 2)
-    headers = {"Medlock-Patient": "Ann"} if step == "dispensing" else {}
+    dose = given(ONE)
     # The second round is what a sender repeats after a restore.
-    for at, sent in enumerate([event, event | DECLARED, event] * 2):
+    for at, sent in enumerate([dose, dose | DECLARED, dose] * 2):
         if at == shipped_after:
             await ship(market, ONE)
             await market.retried()
-        reply = await market.b.post("/events", document(sent), headers=headers)
-        if at and sent is event:
+        reply = await give(market, "Ann", sent)
+        if at and sent is dose:
             assert (reply.status, reply.document["code"]) == (409, "epcis.withdrawn")
         else:
             assert reply.status == (201 if at or not shipped_after else 202), reply.body
     await market.pass_grace_period()
-    assert (market.item(ONE).status, await published(market)) == ("active", [])
-    assert (await market.b.capture(event | {"eventID": "urn:example:new"}, **headers))["success"]
+    assert (await findings(market, ONE), await published(market)) == ([], [])
+    assert (await give(market, "Ann", dose | {"eventID": "urn:example:new"})).status == 201
+    (row,) = await market.patients(await market.recall(LOT), ["Ann"])
+    assert (row["patient"], row["dispensing"]["cautions"]) == ("Ann", [])
 
 
-@pytest.mark.parametrize("is_shipped", [False, True])
-async def test_a_recall_lists_a_withdrawn_dose_that_is_sent_again(
-    market: Market, *, is_shipped: bool
-) -> None:
+async def test_a_declaration_withdraws_a_dose_from_all_jobs(market: Market) -> None:
     await make(market)
-    await ship(market, ONE if is_shipped else TWO)
-    await give(market, "Ann", given(ONE))
-    await give(market, "Ann", given(ONE) | DECLARED)
-    recall = await market.recall(LOT)
-    for change, listed in (({}, ["Ann"]), ({}, ["Ann"]), (DECLARED, [])):
-        reply = await give(market, "Ann", given(ONE) | change)
-        assert reply.document.get("recorded", False) == bool(listed)
-        assert [it["patient"] for it in await market.patients(recall, ["Ann"])] == listed
+    for other in (TWO, THREE):
+        await market.b.capture(given(ONE), given(other), **{"Medlock-Patient": "Ann"})
+    assert (await give(market, "Ann", given(ONE) | DECLARED)).status == 201
+    await ship(market, *PACKS)
+    await market.retried()
+    assert [await findings(market, it) for it in PACKS] == [[], ["dispensed"], ["dispensed"]]
 
 
 @pytest.mark.parametrize("behavior", ["rollback", "proceed"])
-async def test_a_withdrawn_event_does_not_stop_its_file(market: Market, behavior: str) -> None:
+async def test_a_withdrawn_dose_does_not_stop_its_file(market: Market, behavior: str) -> None:
     await make(market)
     send = partial(market.b.capture, behaviour=behavior, **{"Medlock-Patient": "Ann"})
     await send(given(ONE))
