@@ -7,7 +7,7 @@ event pays for the search.
 
 from collections.abc import Iterator
 from heapq import heappop, heappush
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from chain.types import DAY_MS
 from ledger.schema.goods import EVENT, SHIPMENT
@@ -17,6 +17,9 @@ from ledger.supply.custody import lot_of
 from ledger.supply.events.steps import is_transport
 from ledger.supply.naming import is_product, wider_class
 from ledger.supply.timeline import CLOCK_ERROR_MS, LATE_MS, time_of
+
+TRIP_MS: Final = 60 * DAY_MS
+"""How long before a report about a transport its goods may have been shipped."""
 
 
 def note_departure(state: Overlay, sender: str, entry: DepartureEntry) -> None:
@@ -70,7 +73,7 @@ class Search:
 
     def __init__(self, state: EntryScanner, product: str, day: int) -> None:
         self._state, self._product, self._day_ms = state, product, day * DAY_MS
-        self._sent = dict[str, dict[str, list[DepartureEntry]]]()
+        self._sent = dict[tuple[str, int], dict[str, list[DepartureEntry]]]()
         self._arrived = dict[int, bool]()
         self.read = 0
 
@@ -89,7 +92,8 @@ class Search:
             followed.add((is_onward, name, sender))
             # A receiver needs time to act on its alert, but must not pass it on for weeks.
             before, after = (CLOCK_ERROR_MS, LATE_MS) if is_onward else (LATE_MS, CLOCK_ERROR_MS)
-            for sent in self._sent_by(sender).get(name, ()):
+            before = TRIP_MS if underway_ms and not is_onward else before
+            for sent in self._sent_by(sender, max(before, LATE_MS)).get(name, ()):
                 checked += 1
                 if not since_ms - before <= sent.at_ms <= last.recorded_ms + after:
                     continue
@@ -106,18 +110,19 @@ class Search:
                     heappush(waiting, (max(sent.at_ms, since_ms), True, sent.lot, sent.receiver))
         return Reach(list(received), list(exported), checked)
 
-    def _sent_by(self, sender: str) -> dict[str, list[DepartureEntry]]:
-        """Returns the shippings that the day's reports may mean, under their lots and product."""
-        if sender not in self._sent:
-            found = self._sent[sender] = {}
-            since_ms = max(self._day_ms - 2 * LATE_MS, 0)
+    def _sent_by(self, sender: str, before_ms: int) -> dict[str, list[DepartureEntry]]:
+        """Returns the shippings that the day's reports may mean, under their lots and product. The
+        oldest were `before_ms` earlier than the problem."""
+        if (key := (sender, before_ms)) not in self._sent:
+            found = self._sent[key] = {}
+            since_ms = max(self._day_ms - LATE_MS - before_ms, 0)
             for sent in departures(self._state, sender, self._product, since_ms):
                 if sent.at_ms > self._day_ms + DAY_MS + LATE_MS:
                     break
                 self.read += 1
                 for name in dict.fromkeys((sent.lot, self._product)):
                     found.setdefault(name, []).append(sent)
-        return self._sent[sender]
+        return self._sent[key]
 
     def _may_have_arrived(self, sent: DepartureEntry) -> bool:
         """Returns False for packs that their receiver has not touched. Shipping them on would imply

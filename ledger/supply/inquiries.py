@@ -1,9 +1,10 @@
 """Files the goods that have open *inquiries*, so that alerts can start from a member's own goods.
 
-An inquiry is a suspect report, an excursion, a quarantine, a claim or a contradiction.
-Its goods are filed under the members that it names, and under a lot that their custodian must have
-too. Moving goods therefore changes nothing here, unless they have no lot. Only alerts read the
-index, and they check each inquiry that they find.
+An inquiry is a suspect report, an excursion, a quarantine, a claim or a contradiction. A lot has a
+contradiction if a member has given out more of it by lot than it has left. An inquiry's goods are
+filed under the members that it names, and under a lot that their custodian must have too. Moving
+goods therefore changes nothing here, unless they have no lot. Only alerts read the index, and they
+check each inquiry that they find.
 """
 
 from typing import Final

@@ -147,12 +147,13 @@ def has_only_returns(context: EventContext, sender: str, receiver: str, lot: str
 
 
 def receivers_since(
-    context: EventContext, sender: str, name: str, since_ms: int, *, loose: bool
+    context: EventContext, sender: str, name: str, since_ms: int, *, loose: bool, trip_ms: int = 0
 ) -> Iterator[str]:
     """Yields each member to which `sender` has shipped packs or containers of the lot or product
-    `name`, from `since_ms` on and in the last three days. With `loose`, unpacked amounts count too.
-    If there are too many shippings to search, the last member is the sender."""
-    state, since_ms = context.state, max(since_ms, context.now_ms - LATE_MS)
+    `name`, from `since_ms` on and in the last three days, or up to `trip_ms` before that. With
+    `loose`, unpacked amounts count too. If there are too many shippings to search, the last member
+    is the sender."""
+    state, since_ms = context.state, max(max(since_ms, context.now_ms - LATE_MS) - trip_ms, 0)
     found = set[str]()
     assert state.meter is not None, "only events search shippings"
     for sent in departures(state, sender, name, since_ms):

@@ -292,6 +292,17 @@ def changed_contents(
     return tally.contents()
 
 
+def _is_spent_on_ward(context: EventContext, place: Place) -> bool:
+    """Returns True if the event uses up goods that were already on its member's wards at `place`.
+    They leave that place only for a moment, which is no sign of a copy."""
+    rule, ending = context.rule, place.ending
+    is_spent = (
+        rule.status != "active" and place.status == "dispensed" and "dispensed" in rule.before
+    )
+    is_own = place.custodian == context.organization and not context.action.declares_error
+    return is_spent and is_own and ending is not None and ending.at_ms < context.at_ms
+
+
 def _count(context: EventContext, place: Place, goods: Tally, sign: int, items: int = 1) -> None:
     """Adds `goods` to the shipment or ending at `place`, or subtracts them if `sign` is -1."""
     state, moved = context.state, goods.contents()
@@ -304,7 +315,7 @@ def _count(context: EventContext, place: Place, goods: Tally, sign: int, items: 
         context.corrected.setdefault(it.receiver, Tally()).add(moved, sign)
         it = replace(it, shipped=changed(it.shipped, moved), open=changed(it.open, moved))
         write_shipment(state, place.shipment, replace(it, items=it.items + sign * items))
-    if place.ending or place.status == "destroyed":
+    if (place.ending or place.status == "destroyed") and not _is_spent_on_ward(context, place):
         context.revived[place.custodian].add(moved, -sign)
     if place.ending is not None:
         context.hand_over(place.ending, moved, sign)

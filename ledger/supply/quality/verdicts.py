@@ -51,7 +51,7 @@ from ledger.supply.cards import (
 )
 from ledger.supply.custody import custody_of, has_quarantined, item_of, lot_of
 from ledger.supply.debts import pledge
-from ledger.supply.departures import forget_report, report_key
+from ledger.supply.departures import TRIP_MS, forget_report, report_key
 from ledger.supply.events.delivering import (
     has_only_returns,
     held_intakes,
@@ -478,11 +478,12 @@ def may_be_gone(context: EventContext, quantity: ClassQuantity) -> bool:
     had = balance_at(context.card(member, name), context.at_ms).stock
     used = sum([millionths(it.amount) for it in found if it.amount])
     is_used = any(it.pieces for it in found) or 0 < had <= used
-    # The goods of a report about a transport were shipped before the problem began.
-    is_underway = is_transport(context.action)
-    since_ms = 0 if is_underway else context.found_ms
-    loose = is_underway or not _is_logged(context, quantity)
-    return is_used or any(receivers_since(context, member, name, since_ms, loose=loose))
+    trip_ms = TRIP_MS if is_transport(context.action) else 0
+    loose = bool(trip_ms) or not _is_logged(context, quantity)
+    receivers = receivers_since(
+        context, member, name, context.found_ms, loose=loose, trip_ms=trip_ms
+    )
+    return is_used or any(receivers)
 
 
 def _can_take(context: EventContext, quantity: ClassQuantity) -> bool:

@@ -237,3 +237,13 @@ async def test_packs_that_were_given_by_lot_cannot_be_shipped_unnoticed(
     for client, is_party in ((market.a, True), (market.b, True), (market.third, ">W" in story)):
         expected = [[B]] if is_unbacked and is_party else []
         assert await alerted(client, "shipment.unbacked") == expected
+
+
+@pytest.mark.parametrize("made", [50, 500])
+async def test_a_warm_container_ship_reaches_its_receiver(market: Market, made: int) -> None:
+    assert [it async for it in play(market, f"M commissioning {made}, M shipping 50 >H")] == []
+    await market.pass_time(20 * 86_400)
+    now_ms = int(market.harness.clock.now_s * 1_000)
+    await market.b.captured(event("H receiving 50", PRODUCT, now_ms - 900_000))
+    await market.a.captured(event("M transporting 50 alarm", PRODUCT, now_ms - 1_800_000))
+    assert await alerted(market.b, "shipment.corrected") == [[A]]

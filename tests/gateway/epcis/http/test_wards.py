@@ -319,3 +319,17 @@ async def test_a_ward_can_discard_a_pack_that_seems_to_be_in_a_later_case(
     assert market.item(pack).status == ("consumed" if "compound" in history else "destroyed"), order
     (row,) = (await read(market, "stock"))["rows"]
     assert (row["usable"] + row["on_the_way"], row["held"]) == (1, 0), order
+
+
+@with_grace_period
+@pytest.mark.parametrize("step", ["administer", "compound", "destroy"])
+async def test_a_lagging_ward_raises_no_alert_about_its_tote(market: Market, step: str) -> None:
+    await deliver(market)
+    for second, pack in ((1, PACKS[0]), (4, PACKS[1])):
+        assert await send(market, event("pack", pack, second)) == ""
+        assert await send(market, event("dispense", CARTON, second + 1)) == ""
+    assert await send(market, event(step, PACKS[0], 3)) == ""
+    await market.pass_grace_period()
+    assert market.item(PACKS[0]).status != "active"
+    page = await read(market, "supply/alerts")
+    assert (page["alerts"], page["attempts"]) == ([], [])
