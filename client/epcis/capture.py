@@ -201,7 +201,7 @@ class CaptureFailed(MedlockError):  # noqa: N818 - named after the condition, li
 
 
 class Withdrawn(MedlockError):  # noqa: N818 - named after the condition, like `Rejected`
-    """A dose was sent again after its error declaration, along with some `others`."""
+    """A dose was sent again after its error declaration. `others` counts further such doses."""
 
     kind = Kind.CONFLICT
 
@@ -388,9 +388,9 @@ async def capture_events(ledger: Ledger, events: Sequence[PlannedEvent]) -> Outc
 
 
 def _report_withdrawn(outcome: Outcome) -> Outcome:
-    """Rejects the withdrawn doses in `outcome`, unless their own document withdraws them, because
-    their sender may mean that they were given after all. They do not stop the other events, since a
-    file is sent again as a whole after a restore."""
+    """Reports the withdrawn doses in `outcome` as errors, because their sender may mean that they
+    were given after all. It skips a dose whose document also has the declaration. The other events
+    take effect, because a file is sent again as a whole after a restore."""
     ended = (it.event for it in outcome.captured if it.is_withdrawn)
     withdrawn = {it.index: it for it in ended if not it.is_declared}
     if withdrawn and outcome.failure is None:
@@ -806,12 +806,14 @@ async def _missing(ledger: Ledger, pending: Sequence[_Pending]) -> list[_Pending
 async def _withdrawn_dose(
     ledger: Ledger, each: _Pending, found: Sequence[Stored]
 ) -> Captured | None:
-    """Finds the recording which shows that a dose, or the one that a declaration corrects, was
-    withdrawn before it took effect. Such a dose cannot start over, because it could not be recorded
-    again, and a repeat of its declaration would look like a new one."""
+    """Recognizes the repeat of a dose that was withdrawn before it took effect, or of its error
+    declaration. Such a dose must not start over. It could not be recorded again, and a repeated
+    declaration would reverse it."""
     event = each.planned
-    if event.part_of or not is_given(await ledger.in_thread(partial(event.outline, each.event))):
+    if event.part_of:
         return None  # The unchanged parts of a corrected event must still take effect.
+    if not is_given(await ledger.in_thread(partial(event.outline, each.event))):
+        return None
     recording = structs.replace(event, binding=False) if event.declares_error else event
 
     def is_ended(entry: EventEntry, document: bytes | None) -> bool:

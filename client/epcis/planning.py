@@ -304,7 +304,7 @@ def recordings(
     is_mixed = parsed.type is EventType.TRANSFORMATION
     if not (is_dose or is_sold or is_mixed or set(event.tags) - {NO_PATIENT}):
         return observed
-    if parsed.error_declaration is not None and code not in {"supply.unknown_event", DIFFERS}:
+    if event.declares_error and code not in {"supply.unknown_event", DIFFERS}:
         return ()  # The event that this error declaration corrects is not a recording.
     untagged = (NO_PATIENT,) if is_dose else ()
     recording = replace(event, binding=False, tags=event.tags or untagged)
@@ -418,10 +418,9 @@ def disputes(event: PlannedEvent, code: str) -> list[PlannedEvent]:
     only if one did, and then holds those items as suspect."""
     if event.may_wait or event.vouched or not event.binding or code not in EARLY:
         return []
-    parsed = event.parsed()
-    if parsed.error_declaration is not None:
+    if event.declares_error:
         return []
-    seen, base_id, found = _sighting(parsed), _fallback_id(event), []
+    seen, base_id, found = _sighting(event.parsed()), _fallback_id(event), []
     items = cast("list[Value]", seen["epcList"])
     for start in range(0, len(items), _DISPUTED_MAX):
         event_id = derived_id(base_id, f"dispute {start}")

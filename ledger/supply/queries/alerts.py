@@ -178,8 +178,8 @@ SupplyAlertKind = Literal[
   details end with an item, the member shipped or used it, and no events lead to its next use.
   With two members, their reports of that item contradict each other. A receiver is listed with a
   sender if its receipt contradicts that sender's voiding. If the item is a container on hold, the
-  member has an unverified surplus that may have come out of it. Packs that a member has given by
-  lot count as used, and that alert lasts for at least 30 days after its last movement of the lot.
+  member has an unverified surplus that may have come out of it. A member also gets the alert if it
+  has shipped packs and kept fewer than it gave by lot. That lasts for at least 30 days.
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
   alerts come from recent blocks, because a rejected event leaves no state.
 - `quarantine`: without details, the ledger had to guess how much of the lot to hold
