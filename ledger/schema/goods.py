@@ -845,8 +845,6 @@ PRODUCT: Final = Table("product/", ProductEntry, text("GTIN"))
 """Registered products."""
 REGISTERED: Final = Table("registered/", NumberEntry, terminated("member") + text("GTIN"))
 """The products that each member has registered, including those that it has since transferred."""
-GROUPED: Final = Table("grouped/", NumberEntry, terminated("group") + text("GTIN"))
-"""The products in each group of interchangeable products."""
 PRODUCT_SHARE: Final = Table("product-share/", ShareEntry, text("GTIN") + binary("organization"))
 """The secret keys with which serial numbers are hashed, encrypted for each permitted member."""
 LOT: Final = Table("lot/", LotEntry, text("class"))

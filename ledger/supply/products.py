@@ -10,7 +10,6 @@ from ledger.authority import is_regulator, organization_of
 from ledger.ids import organization_owner
 from ledger.request import Request
 from ledger.schema.goods import (
-    GROUPED,
     LOT,
     OWN_EXPIRY,
     PARTY,
@@ -100,10 +99,6 @@ def register_product(request: Request, action: ProductRegister) -> None:
             entry = replace(entry, seals=_swap_keys(request, action.gtin, owner, known.seals))
     PRODUCT.put(request.state, action.gtin, entry=entry)
     REGISTERED.put(request.state, organization, action.gtin, entry=NumberEntry(0))
-    if known is not None and known.group:
-        GROUPED.put(request.state, known.group, action.gtin, entry=None)
-    if action.group:
-        GROUPED.put(request.state, action.group, action.gtin, entry=NumberEntry(0))
 
 
 def _swap_keys(request: Request, gtin: str, previous: str, seals: bytes) -> bytes:

@@ -38,6 +38,7 @@ STOCK_LOTS: Final = 10_000
 FOREIGN_LOTS: Final = 100_000
 PRODUCTS: Final = 1_000
 ROUNDS: Final = 5
+_GROUP_SIZE: Final = 4
 _MEMBER, _DAY = "hospital-a", 20_000
 
 
@@ -60,7 +61,7 @@ def stock_reports_ms(foreign_lots: int) -> tuple[float, float]:
                     msgspec.json.encode(to_document(StockList(_MEMBER, tuple(rows), 0, 0)))
                     times.append((time.thread_time() - started) * 1_000)
                     started = time.thread_time()
-                    state, more = PairsState(reader, known), stock_alerts(recent)
+                    state, more = PairsState(reader, known), stock_alerts(recent, _gtins_in)
                     page = alerts(state, _MEMBER, _DAY * DAY_MS, STOCK_LOTS, more=more)
                     msgspec.json.encode(page)
                     alert_times.append((time.thread_time() - started) * 1_000)
@@ -69,6 +70,11 @@ def stock_reports_ms(foreign_lots: int) -> tuple[float, float]:
             store.close()
     assert sum(row.usable for row in rows if row.id != row.group) == STOCK_LOTS, "lots are missing"
     return statistics.median(times), statistics.median(alert_times)
+
+
+def _gtins_in(group: str) -> tuple[str, ...]:
+    first = int(group) * _GROUP_SIZE
+    return tuple(map(names.gtin, range(first, first + _GROUP_SIZE)))
 
 
 def _recent_use() -> Recent:
@@ -94,10 +100,13 @@ def _foreign_entries(lots: int) -> Iterator[tuple[bytes, bytes]]:
 
 def _entries() -> Iterator[tuple[bytes, bytes]]:
     """Yields the state entries (key, value) of the stock that the benchmark lists. The member has
-    one pack of each lot, and the products form groups of four interchangeable ones."""
+    one pack of each lot, and the products form groups of interchangeable ones."""
     lots = STOCK_LOTS // PRODUCTS
     for number in range(PRODUCTS):
-        gtin, about = names.gtin(number), (f"Medicine {number}, 5 mg", "", str(number // 4))
+        gtin, about = (
+            names.gtin(number),
+            (f"Medicine {number}, 5 mg", "", str(number // _GROUP_SIZE)),
+        )
         product = ProductEntry("manufacturer", None, 0, None, True, None, None, 0, (), *about)
         yield PRODUCT.key(gtin), PRODUCT.encode(product)
         for index in range(lots):

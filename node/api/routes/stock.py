@@ -59,7 +59,8 @@ async def get_group_stock(call: Call) -> GroupStock:
 
     def read(state: StateSnapshot) -> GroupStock:
         view, now_ms = decoded(state), call.next_block_ms(state)
-        gtins = or_404(group_of(view, name) or None, "product", "path.group")
+        found = group_of(view, name, call.api.product_groups.gtins)
+        gtins = or_404(found or None, "product", "path.group")
         rows = [
             row
             for member in queries.organizations(view)

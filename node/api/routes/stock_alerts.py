@@ -18,10 +18,10 @@ from ledger.supply.queries.alerts import (
     View,
 )
 from ledger.supply.queries.daily_use import UNUSED, Recent
-from node.api.routes.stock_list import group_of, notices, stock_list
+from node.api.routes.stock_list import GroupLookup, group_of, notices, stock_list
 
 
-def stock_alerts(recent: Recent) -> tuple[Source, ...]:
+def stock_alerts(recent: Recent, gtins_in: GroupLookup) -> tuple[Source, ...]:
     """Returns the functions that add these alerts to one request's supply chain alerts."""
 
     @cache
@@ -31,7 +31,7 @@ def stock_alerts(recent: Recent) -> tuple[Source, ...]:
     return (
         lambda view, after: _taken_in(view, after, recent),
         lambda view, after: _low_stock(after, recent, rows(view)),
-        lambda view, after: _notices(view, after, rows(view)),
+        lambda view, after: _notices(view, after, rows(view), gtins_in),
     )
 
 
@@ -63,7 +63,7 @@ def _medicine(notice: Notice) -> str:
     return notice.group or product_name(gtin_of(notice.subject))
 
 
-def _notices(view: View, after: bytes, rows: list[StockRow]) -> Found:
+def _notices(view: View, after: bytes, rows: list[StockRow], gtins_in: GroupLookup) -> Found:
     totals = [row for row in rows if row.is_total]
     used = {row.id for row in totals if row.use_per_day}
     spare = {row.id for row in totals if row.will_expire}
@@ -81,7 +81,7 @@ def _notices(view: View, after: bytes, rows: list[StockRow]) -> Found:
             return "notice.need" if _medicine(notice) in spare else None
         return "notice.offer" if notice.quantity and _medicine(notice) in wanted else None
 
-    gtins = sorted(gtin for each in used | spare | wanted for gtin in group_of(state, each))
+    gtins = sorted(gtin for it in used | spare | wanted for gtin in group_of(state, it, gtins_in))
     for key, it in (each for gtin in gtins for each in notices(state, view.at_ms, gtin, after)):
         if it and it.organization != view.member and (kind := alert_kind(it)):
             yield key, (SupplyAlert(kind, it.subject, it.posted_ms, (it.organization,)),)

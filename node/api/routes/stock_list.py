@@ -5,7 +5,7 @@ and of the shipments that the member expects, and the stock cards of packed or u
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from math import inf
 from operator import itemgetter
 from typing import Final, NamedTuple, TypeAlias, get_args
@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from chain.types import DAY_MS
 from client.models.stock import Notice, StockLot, StockRow
-from ledger.schema.goods import GROUPED, LOT, PRODUCT, SHIPMENT, SHIPMENT_TO, STOCKED, ProductEntry
+from ledger.schema.goods import LOT, PRODUCT, SHIPMENT, SHIPMENT_TO, STOCKED, ProductEntry
 from ledger.schema.stock import BLOCKED, DEBTS, NOTICE, NOTICE_END, NoticeKind
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
@@ -29,7 +29,8 @@ from ledger.supply.usage import PIECE, measures, usable_until
 _GTIN_LENGTH: Final = 14
 _KINDS: Final[dict[str, NoticeKind]] = {kind: kind for kind in get_args(NoticeKind)}
 
-
+GroupLookup: TypeAlias = Callable[[str], tuple[str, ...]]
+"""Returns the sorted GTINs in a group of interchangeable products."""
 _Lot: TypeAlias = tuple[float, str, tuple[Hold, ...], int, int, int]
 """A lot's expiry time, name, quality holds, quantity in hand, usable quantity, and the quantity
 that would be usable without holds on the whole lot. The quantities are in millionths of a unit."""
@@ -228,7 +229,7 @@ def expiring(rows: Iterable[StockRow], before_ms: int) -> Iterator[StockRow]:
             yield replace(row, lots=tuple(lots), projection=())
 
 
-def group_of(state: StateReader, name: str) -> tuple[str, ...]:
+def group_of(state: StateReader, name: str, gtins_in: GroupLookup) -> tuple[str, ...]:
     """Returns the GTINs in a group of interchangeable products. `name` is the group, or a lot or
     product in it.
 
@@ -240,7 +241,7 @@ def group_of(state: StateReader, name: str) -> tuple[str, ...]:
         if product is None or not product.group:
             return () if product is None else (gtin,)
         name = product.group
-    return tuple(gtin.decode() for gtin, _ in GROUPED.scan(state, name.encode() + b"\0"))
+    return gtins_in(name)
 
 
 def notices(

@@ -535,7 +535,8 @@ async def list_supply_alerts(call: Call) -> SupplyAlerts:
 
     def read(state: StateSnapshot) -> SupplyAlerts:
         after, now_ms = bytes.fromhex(call.arguments["after"]), call.next_block_ms(state)
-        of_stock = stock_alerts(recent_use(call, state, member, now_ms))
+        recent = recent_use(call, state, member, now_ms)
+        of_stock = stock_alerts(recent, call.api.product_groups.gtins)
         is_own = member == call.authenticated.member  # Medical records are not common data.
         records = call.api.recorded_goods.get(member) if is_own else None
         recorded = records(state, state.header.height) if records else None

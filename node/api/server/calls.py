@@ -43,6 +43,7 @@ from node.api.server.limits import (
 )
 from node.api.server.metrics import ApiMetrics
 from node.api.server.problems import Problem
+from node.api.server.product_groups import ProductGroups
 from node.backend import Backend
 from node.clock import next_block_ms
 from p2p.network import Network as PeerNetwork
@@ -146,6 +147,7 @@ class ApiState:
     """The URL of the web app that patients' invitations link to, or None for this node's own."""
     demo_path: Path | None = None
     """The file with a test network's demo keys, which only a development node serves."""
+    product_groups: ProductGroups = field(init=False)
     started_s: float = field(init=False)
     expiry: LatestExpiry = field(init=False)
     closing: asyncio.Event = field(default_factory=asyncio.Event)
@@ -176,6 +178,7 @@ class ApiState:
 
     def __post_init__(self) -> None:
         self.started_s = self.clock()
+        self.product_groups = ProductGroups(self.backend.store)
 
     def usage(self) -> Iterator[Usage]:
         """Yields the size and limit of the API's pools of requests, streams, memory and tokens."""

@@ -16,6 +16,7 @@ from ledger.prepare import Prepared
 from ledger.schema.goods import (
     EVENT,
     HELD_QUARANTINED,
+    PRODUCT,
     EventContent,
     ProductRegister,
     SupplyCapture,
@@ -146,6 +147,11 @@ class SupplyHarness(Harness):
     def manifest(self, event: SupplyCapture) -> Manifest:
         number = [it.event for _, it in EVENT.scan(self.state)].index(event.event) + 1
         return Manifest(self.state, lambda *at: self.captures[at], number)
+
+    def gtins_in(self, group: str) -> tuple[str, ...]:
+        """Returns the products of a group, which a node keeps in memory."""
+        found = PRODUCT.scan(self.state)
+        return tuple(gtin.decode() for gtin, product in found if product.group == group)
 
     def recent(self, who: str) -> Recent:
         """Returns a member's recent use, and checks that a restart would not change it."""

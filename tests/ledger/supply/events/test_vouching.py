@@ -75,9 +75,8 @@ def places(chain: SupplyHarness, name: str) -> dict[str, int]:
 
 
 def alerted(chain: SupplyHarness, member: str) -> list[str]:
-    page = alerts(
-        chain.state, member, chain.timestamp_ms, 99, more=stock_alerts(chain.recent(member))[:1]
-    )
+    more = stock_alerts(chain.recent(member), chain.gtins_in)[:1]
+    page = alerts(chain.state, member, chain.timestamp_ms, 99, more=more)
     return [each.kind for each in page.alerts]
 
 

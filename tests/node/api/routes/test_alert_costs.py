@@ -296,7 +296,7 @@ SKIPPING_READS = dict.fromkeys(("_suspects", "_excursions", "_quarantines", "_cl
 
 def sources(chain: SupplyHarness, member: str) -> dict[str, Source]:
     names = ("_taken_in", "_low_stock", "_notices")
-    of_stock = dict(zip(names, stock_alerts(chain.recent(member)), strict=True))
+    of_stock = dict(zip(names, stock_alerts(chain.recent(member), chain.gtins_in), strict=True))
     return {each.__name__: each for each in (*_SOURCES, _expiring)} | of_stock
 
 

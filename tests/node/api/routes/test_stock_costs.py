@@ -30,10 +30,11 @@ def reads(chain: SupplyHarness) -> tuple[int, int]:
     now_ms, recent = chain.timestamp_ms + 2 * DAY_MS, chain.recent(MEMBER)
     for_stock, for_alerts = CountingState(chain.state.entries), CountingState(chain.state.entries)
     assert stock_list(for_stock, MEMBER, now_ms, recent)
+    more = stock_alerts(recent, chain.gtins_in)
     kinds: list[str] = []
     after: bytes | None = b""
     while after is not None:
-        found, after = alerts(for_alerts, MEMBER, now_ms, 99, after, stock_alerts(recent))
+        found, after = alerts(for_alerts, MEMBER, now_ms, 99, after, more)
         kinds += [each.kind for each in found]
     assert kinds == OWN_ALERTS
     return for_stock.reads, for_alerts.reads

@@ -130,8 +130,8 @@ def test_a_group_counts_doses_and_uses_all_its_lots_in_order_of_expiry(
     row = row_of(chain, "hospital", GROUP)
     assert (row.usable, row.use_per_day, row.doses) == (300, 50, 1)
     assert (row.days_of_supply, row.will_expire) == pytest.approx((4, 100), abs=0.01)
-    assert group_of(chain.state, GROUP) == group_of(chain.state, lot(gtin=LARGE)) == (SMALL, LARGE)
-    assert (group_of(chain.state, lot()), group_of(chain.state, "3081")) == ((GTIN,), ())
+    expected = {GROUP: (SMALL, LARGE), lot(gtin=LARGE): (SMALL, LARGE), lot(): (GTIN,), "3081": ()}
+    assert {it: group_of(chain.state, it, chain.gtins_in) for it in expected} == expected
 
 
 def test_an_announced_product_cannot_rename_a_group(chain: SupplyHarness) -> None:
@@ -229,9 +229,8 @@ def test_the_list_reads_at_most_four_entries_for_each_own_lot_and_product(
 
 def test_alerts_reach_only_the_members_that_can_act_on_them(chain: SupplyHarness) -> None:
     def raised(who: str) -> dict[str, tuple[str, ...]]:
-        found = alerts(
-            chain.state, who, chain.timestamp_ms, 99, more=stock_alerts(chain.recent(who))
-        ).alerts
+        more = stock_alerts(chain.recent(who), chain.gtins_in)
+        found = alerts(chain.state, who, chain.timestamp_ms, 99, more=more).alerts
         ours = [each for each in found if each.kind.startswith(("stock.", "notice."))]
         assert len({each.kind for each in ours}) == len(ours)
         return {each.kind: (each.subject, *each.details) for each in ours}
