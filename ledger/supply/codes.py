@@ -167,8 +167,9 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The item has a final status: dispensed, administered, destroyed, exported, "
             "decommissioned or consumed.",
             (
-                "If the status is a mistake, the organization that captured the event can reverse "
-                "it for a limited time."
+                "If the item has come back, capture a receipt with the disposition `returned`, and "
+                "report any defect as a persistent disposition. If the status is a mistake, the "
+                "organization that captured the event can reverse it for a limited time."
             ),
         ),
         "supply.foreign_device": Explanation(

@@ -73,7 +73,6 @@ from ledger.supply.debts import Debts
 from ledger.supply.events.facts import whole_of
 from ledger.supply.events.metering import reject_excess
 from ledger.supply.events.steps import (
-    LOST,
     RETURNED,
     Rule,
     applies_to,
@@ -81,6 +80,7 @@ from ledger.supply.events.steps import (
     is_export,
     is_on_ward,
     keeps_packed,
+    spares_held,
 )
 from ledger.supply.histories import append_event, newest_first
 from ledger.supply.hold_log import HoldLog
@@ -899,7 +899,7 @@ class EventContext:
             # A marked receipt holds its own goods, and the sender may mean others.
             is_first = self.verdict != "hold"
         elif member != location:
-            is_loss = action.disposition in LOST and self.rule.effect == "finish"
+            is_loss = spares_held(action.step, action.disposition) and self.rule.effect == "finish"
             is_first = not (is_loss or action.despite_hold)
         else:
             was_held = bool(HoldLog(self.state, lot, location).held_at(self.at_ms))

@@ -23,7 +23,7 @@ from ledger.supply.dispensings import add_dispensing, indexes_of, remove_dispens
 from ledger.supply.events.delivering import note_shipping
 from ledger.supply.events.event_context import DISPENSER_ROLES, EventContext, is_empty
 from ledger.supply.events.observing import observe_amounts
-from ledger.supply.events.steps import LOST, applies_to, is_export, names_patient
+from ledger.supply.events.steps import applies_to, is_export, names_patient, spares_held
 from ledger.supply.holdings import ask_for_count, doses_at, ended, location_of, note_doses
 from ledger.supply.naming import ANY_GOODS, gtin_of, names_in, wider_class
 from ledger.supply.outcomes import own_lot
@@ -240,8 +240,7 @@ def _end_amounts(context: EventContext, loose: Tally, location: str) -> None:
     context.moves.move_loose(loose, context.organization, location)
     if is_export(context.action):
         note_shipping(context, location, loose)
-    # A loss does not say which goods are missing, so assume that those on hold are still here.
-    elif context.rule.held and context.action.disposition not in LOST:
+    elif context.rule.held and not spares_held(context.action.step, context.action.disposition):
         context.moves.report(loose, context.organization, context.at_ms, -1)
 
 

@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from ledger.authority import organization_of
-from ledger.schema.goods import EXPORT_RETURN, DispensingEntry, ItemEntry
+from ledger.schema.goods import EXPORT_RETURN, HELD_BY_EVENT, DispensingEntry, ItemEntry
 from ledger.schema.stock import CardLine, DoseLine
 from ledger.schema.supply_fields import Status
 from ledger.supply.amounts import amount_of, millionths
@@ -18,12 +18,15 @@ from ledger.supply.cards import balance_at, dispensed_after
 from ledger.supply.custody import custody_of
 from ledger.supply.events.delivering import note_arrival
 from ledger.supply.events.event_context import DISPENSER_ROLES, EventContext
-from ledger.supply.events.steps import RETURNED, SURPLUS, WARD
+from ledger.supply.events.steps import RETURNED, SURPLUS, WARD, rule_of
 from ledger.supply.events.vouching import break_up
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import doses_at, ended, note_doses
 from ledger.supply.packed_amounts import containers_at, update_index
+from ledger.supply.quality.conditions import names_defect
+from ledger.supply.quality.holds import place_hold
 from ledger.supply.tallies import Tally
+from ledger.supply.timeline import events_of, time_of
 
 _RETURNED_FROM: Final[tuple[Status, ...]] = ("dispensed", "decommissioned")
 """When goods without serial numbers are returned within an organization, they are deducted from its
@@ -65,6 +68,10 @@ class Restock:
         """Puts a returned item and its contents back in stock. The caller must first check that the
         item may come back (`Restock.allows`)."""
         context = self._context
+        # The write-off places no hold itself, because that would block the item's late events.
+        if entry.status == "decommissioned" and _was_defective(context, item):
+            place_hold(context.state, item, HELD_BY_EVENT)
+            entry = context.known(item)
         context.tally(item, entry, self._carried.setdefault(entry.status, Tally()))
         self.sources[entry.status] = None
         uses = entry.uses + (entry.status == "dispensed")
@@ -120,6 +127,13 @@ class Restock:
             if each.amount is not None:
                 key = each.item_class, context.organization, context.number
                 EXPORT_RETURN.put(context.state, *key, entry=DispensingEntry(0, each.amount))
+
+
+def _was_defective(context: EventContext, item: str) -> bool:
+    """Returns True if an item's last write-off has, or may have, said that it is unusable."""
+    events = events_of(context.state, item) or ()
+    write_offs = [it for it in events if rule_of(it).is_write_off]
+    return not write_offs or names_defect(max(write_offs, key=time_of))
 
 
 def complete_return(context: EventContext, member: str, lot: str, line: CardLine) -> None:

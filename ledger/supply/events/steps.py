@@ -83,12 +83,17 @@ use `ADD`."""
 _ENDED: Final[tuple[EventAction, ...]] = ("ADD", "OBSERVE", "DELETE")
 """The values that the EPCIS `action` field may have in an event that dispenses or destroys a pack.
 Object events normally use `DELETE`, and transaction events (for a prescription, say) use `ADD`."""
+DISPENSING: Final = ("dispensing", "retail_selling")
 ADMINISTERING: Final = "administering"
 PARTIALLY_DISPENSED: Final = "partially_dispensed"
 """The EPCIS disposition (condition of goods) for a pack that stays in use for other patients."""
+WARD: Final = "ward_stock"
+"""The condition of an event whose goods are on a ward. In EPCIS, it is a custom source type,
+because any standard term also occurs in events about the pharmacy's stock."""
 _OBSERVED: Final = Rule("observe", "custodian", held=True)
 _AT_HAND: Final[tuple[Status, ...]] = ("active", "dispensed")
 """The statuses of goods that a member can still use up. A ward has them once they are dispensed."""
+_WARD_DOSE: Final = Rule("use", "dispenser", held=False, before=_AT_HAND)
 
 TABLE: Final[tuple[Row, ...]] = (
     Row(("object",), ("ADD",), (), Rule("commission", "manufacturer", held=True)),
@@ -103,24 +108,20 @@ TABLE: Final[tuple[Row, ...]] = (
     ),
     # This only unlinks an order from items, and leaves the items unchanged.
     Row(("transaction",), ("DELETE",), (), _OBSERVED),
+    # The goods in a ward's cabinet have left the stock, and may still be administered or returned.
+    Row(_MOVED, _SEEN, DISPENSING, _WARD_DOSE, (WARD,)),
     Row(
         _MOVED,
         _SEEN,
-        ("dispensing", "retail_selling"),
+        DISPENSING,
         Rule("use", "dispenser", held=False),
         (PARTIALLY_DISPENSED,),
     ),
-    Row(
-        _MOVED,
-        _SEEN,
-        (ADMINISTERING,),
-        Rule("use", "dispenser", held=False, before=_AT_HAND),
-        (PARTIALLY_DISPENSED,),
-    ),
+    Row(_MOVED, _SEEN, (ADMINISTERING,), _WARD_DOSE, (PARTIALLY_DISPENSED,)),
     Row(
         _MOVED,
         _ENDED,
-        ("dispensing", "retail_selling"),
+        DISPENSING,
         Rule("finish", "dispenser", held=False, status="dispensed"),
     ),
     Row(
@@ -183,9 +184,6 @@ LOST: Final = ("stolen", "unknown")
 
 SURPLUS: Final = "mismatch_quantity"
 """The persistent disposition with which a return takes back goods that were found again."""
-WARD: Final = "ward_stock"
-"""The condition of an event whose goods are on a ward. In EPCIS, it is a custom source type,
-because any standard term also occurs in events about the pharmacy's stock."""
 
 
 def rule_of(event: SupplyCapture | EventEntry) -> Rule:
@@ -212,6 +210,12 @@ def applies_to(rule: Rule, entry: ItemEntry, status: Status) -> bool:
     is_whole = status != "dispensed" or rule.status == "administered"
     is_product = bool(entry.lot) and (rule.effect == "finish" or not entry.contains)
     return status in rule.before and (is_whole or is_product)
+
+
+def spares_held(step: str, disposition: str | None) -> bool:
+    """Returns True if a write-off of a quantity takes usable goods before those on hold. A loss
+    or a sample does not say which goods are gone, so assume that those on hold are still here."""
+    return disposition in LOST or step == "sampling"
 
 
 def names_patient(event: SupplyCapture | EventEntry) -> bool:

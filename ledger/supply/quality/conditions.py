@@ -10,7 +10,7 @@ from typing import Final, Literal
 
 from ledger.schema.goods import EventEntry, SupplyCapture
 from ledger.schema.supply_fields import ENDS
-from ledger.supply.events.steps import RETURNED
+from ledger.supply.events.steps import LOST, RETURNED
 
 Verdict = Literal["hold", "release"]
 """An event's effect on goods: `hold` blocks their sale and use, and `release` allows them."""
@@ -118,8 +118,10 @@ ALERTS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
     }
 )
 
-_DECIDING: Final = ("inspecting", "other", "repairing")
-"""The business steps that can be a decision about quality. `other` stands for any custom one."""
+_DECIDING: Final = ("inspecting", "repairing")
+"""The business steps that are a decision about quality. A custom one could be a mere put-away."""
+_ABSENCES: Final = ("decommissioning", "dispensed", "inactive", "retail_sold", *LOST)
+"""The terms that hold goods only because those should no longer be in stock."""
 _OPPOSITE: Final[Mapping[Verdict | None, Verdict | None]] = MappingProxyType(
     {"hold": "release", "release": "hold", None: None}
 )
@@ -152,6 +154,11 @@ def adverse_term(event: SupplyCapture | EventEntry) -> str | None:
     """Returns the first EPCIS value in an event, such as `damaged`, that puts its goods on quality
     hold, or None."""
     return next((term for term, verdict in _terms(event) if verdict == "hold"), None)
+
+
+def names_defect(event: EventEntry) -> bool:
+    """Returns True if an event says that its goods are unusable, rather than only gone."""
+    return any(verdict == "hold" and term not in _ABSENCES for term, verdict in _terms(event))
 
 
 def terms_of(

@@ -21,16 +21,17 @@ from ledger.schema.supply_fields import Hold
 from ledger.state import DecodedState, Overlay
 from ledger.supply.amounts import millionths
 from ledger.supply.contradictions import is_taken_from
-from ledger.supply.custody import ORDER, container_of, custody_of
+from ledger.supply.custody import ORDER, container_of, custody_of, item_of
 from ledger.supply.events.steps import RETURNED, Effect, is_count, rule_of
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import amount_at, ended
+from ledger.supply.holdings import amount_at, ended, holdings_of
 from ledger.supply.naming import is_class, subjects_at, wider_class
 from ledger.supply.quality.conditions import is_unsellable
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.quality.onsets import held_since
-from ledger.supply.quality.roles import classes_in
+from ledger.supply.quality.roles import classes_in, manufacturer_of_item
 from ledger.supply.timeline import Timeline
+from ledger.supply.usage import PIECE
 
 _CREATING: Final[tuple[Effect, ...]] = ("commission", "transform")
 _LEAVING: Final[tuple[Effect, ...]] = ("ship", "finish", "use", "transform")
@@ -167,8 +168,20 @@ def may_be_innocent(
         return any(it and it.custodian == member for it in (custody_of(state, it) for it in names))
     if result.code == "supply.already_commissioned" and path["field"].startswith("outputs"):
         return any(Timeline(state).is_output(it, member) for it in names)  # It may be a correction.
-    if result.code not in HOLD_CODES:
-        return _lacks_return(state, member, action, result.code, names)
+    if result.code in HOLD_CODES:
+        return _is_hold_excused(state, member, action, names)
+    if result.code == "supply.not_enough" and _lacks_serials(state, member, action, names):
+        return True
+    return _lacks_return(state, member, action, result.code, names)
+
+
+def _is_hold_excused(
+    state: DecodedState, member: str, action: SupplyCapture, names: tuple[str, ...]
+) -> bool:
+    """Returns True if an event that a hold has stopped is a return, or may have preceded it."""
+    makers = {manufacturer_of_item(state, it, item_of(state, it)) for it in names}
+    if action.receiver and makers == {action.receiver}:
+        return True  # This is a return that is not marked as one.
     # The event may only be late, unless a hold had begun when it happened.
     ages = [(hold, action.event_time_ms - ms) for hold, ms in _onsets(state, member, names)]
     begun = [(hold, age_ms) for hold, age_ms in ages if age_ms >= 0]
@@ -181,7 +194,7 @@ def _lacks_return(
     state: DecodedState, member: str, action: SupplyCapture, code: str, names: tuple[str, ...]
 ) -> bool:
     """Returns True if an event writes off, compounds or sends back goods that `member` itself has
-    already dispensed, implanted or decommissioned."""
+    already dispensed, implanted or decommissioned, or writes off goods that were exported."""
     rule = rule_of(action)
     is_sent_back = rule.effect == "ship" and is_unsellable(action)
     if not (is_sent_back or rule.is_write_off or rule.effect == "transform"):
@@ -190,12 +203,26 @@ def _lacks_return(
         # Explanted and written-off goods can be disposed of, but they are no ingredients.
         spent = () if rule.effect == "transform" else ("administered", "decommissioned")
         given = ("dispensed", *spent)
-        found = (custody_of(state, it) for it in names)
-        return any(it and it.custodian == member and it.status in given for it in found)
+        found = list(filter(None, (custody_of(state, it) for it in names)))
+        is_disposal = rule.is_write_off and any(it.status == "exported" for it in found)
+        return is_disposal or any(it.custodian == member and it.status in given for it in found)
     places = (member, ended(member, "dispensed"))
     return code == "supply.not_enough" and any(
         amount_at(state, it.item_class, places[1])
         and millionths(it.amount) <= sum([amount_at(state, it.item_class, at) for at in places])
+        for it in action.quantities
+        if it.item_class in names
+    )
+
+
+def _lacks_serials(
+    state: DecodedState, member: str, action: SupplyCapture, names: tuple[str, ...]
+) -> bool:
+    """Returns True if an event lists, as a quantity, serialized packs that `member` has, is sending
+    or is to receive."""
+    return any(
+        millionths(it.amount)
+        <= PIECE * sum([each.pieces for each in holdings_of(Overlay(state), it.item_class, member)])
         for it in action.quantities
         if it.item_class in names
     )

@@ -15,7 +15,7 @@ from ledger.state import Meter, Overlay, StateReader, decoded
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.cards import balance_at, card_of
 from ledger.supply.custody import Custody, custody_of, holds_of_class, holds_on, lot_of
-from ledger.supply.events.steps import LOST
+from ledger.supply.events.steps import spares_held
 from ledger.supply.holdings import free_at, loose_at, routes_to
 from ledger.supply.naming import ANY_GOODS, wider_class
 from ledger.supply.packed_amounts import containers_at, incoming
@@ -270,7 +270,7 @@ class Outlook:
                     limit = needed + count - held
             elif event.takes and event.rule.status == "administered":
                 needed, ward = needed + max(count - ward, 0), max(ward - count, 0)
-            elif event.takes and event.holds and set(LOST).isdisjoint(event.terms):
+            elif event.takes and event.holds and not spares_held(*event.terms):
                 # Unlike a loss, a write-off takes the goods on hold first.
                 needed, held = needed + max(count - held, 0), max(held - count, 0)
             elif event.takes or (event.into and self._loses_new_contents(event.into, limits)):

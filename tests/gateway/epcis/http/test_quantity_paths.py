@@ -22,6 +22,16 @@ PARTIES = {
 }
 CONTAINERS = {name: names.sscc(it) for it, name in enumerate(("case", "tote", "pallet"), 1)}
 ALARM = {"type": "Temperature", "value": 30, "uom": "CEL", "exception": "ALARM_CONDITION"}
+FIELDS: dict[str, dict[str, Any]] = {
+    "administering": {"bizStep": "https://example.org/administering"},
+    "commissioning": {
+        "action": "ADD",
+        "ilmd": {"cbvmda:lotNumber": "L1", "cbvmda:itemExpirationDate": "2031-06-30"},
+    },
+    "alarm": {"sensorElementList": [{"sensorReport": [ALARM]}]},
+    "<ward": {"sourceList": [{"type": "https://example.org/ward_stock", "source": PARTIES["H"]}]},
+    "DELETE": {"action": "DELETE"},
+}
 
 
 def event(line: str, gtin: str, at_ms: int) -> dict[str, Any]:
@@ -30,6 +40,7 @@ def event(line: str, gtin: str, at_ms: int) -> dict[str, Any]:
     who, step, *words = line.split()
     found = events.receiving(B, [], at_ms) | {"bizStep": step, "epcList": []}
     found.pop("disposition", None)
+    found |= FIELDS.get(step, {})
     for word in words:
         if word.isdigit():
             lot = names.link(names.lot(gtin, "L1"))
@@ -38,18 +49,15 @@ def event(line: str, gtin: str, at_ms: int) -> dict[str, Any]:
             found["epcList"] += [names.link(names.pack(gtin, it)) for it in word[1:]]
         elif word in CONTAINERS:
             found["epcList"].append(names.link(CONTAINERS[word]))
+        elif word in FIELDS:
+            found |= FIELDS[word]
         elif word[0] in "<>":
             side = "source" if word[0] == "<" else "destination"
             found[f"{side}List"] = [{"type": "possessing_party", side: PARTIES[word[1:]]}]
         elif word[0] == "+":
-            found["persistentDisposition"] = {"set": [word[1:]]}
-        elif word == "alarm":
-            found["sensorElementList"] = [{"sensorReport": [ALARM]}]
+            found.setdefault("persistentDisposition", {"set": []})["set"].append(word[1:])
         else:
             found["disposition"] = word
-    if step == "commissioning":
-        facts = {"cbvmda:lotNumber": "L1", "cbvmda:itemExpirationDate": "2031-06-30"}
-        found |= {"action": "ADD", "ilmd": facts}
     if step == "packing":
         parent, *children = found.pop("epcList")
         found |= {"type": "AggregationEvent", "action": "ADD", "parentID": parent}
@@ -67,7 +75,7 @@ async def play(market: Market, story: str) -> AsyncIterator[str]:
         who, step, amount, *cases = text.split()
         client, headers = {"M": market.a, "H": market.b, "W": market.third}[who], {}
         lines = text.split("; ")
-        if step == "dispensing":
+        if step in {"dispensing", "administering"}:
             headers = {"Medlock-Patient": "4711"}
         if step in {"buys", "announces"}:
             lines = [f"{who} commissioning {it}" for it in (*cases, amount)]
@@ -92,6 +100,7 @@ SENT = "M commissioning 500, M shipping 50 >H"
 DAMAGED = f"{SENT}, H receiving 50, H inspecting 50 damaged, M shipping 50 >H"
 PACKS = "M commissioning #abcde, M shipping #abcd >H"
 BROKEN = f"{PACKS}, M transporting #a damaged"
+STOCKED = f"{PACKS}, H receiving #abcd"
 SOLD = "M commissioning 500, M packing case 100, M packing tote 100"
 # Each row has a story, and a member's usable, held and announced stock.
 STORIES: dict[str, tuple[str, str, tuple[int, int, int]]] = {
@@ -109,11 +118,45 @@ STORIES: dict[str, tuple[str, str, tuple[int, int, int]]] = {
         for step, term, expected in (
             ("stocking", "sellable_accessible", (3, 1, 0)),
             ("picking", "available", (3, 1, 0)),
+            ("urn:example:put-away", "sellable_accessible", (3, 1, 0)),
+            ("urn:example:qa-release", "conformant", (4, 0, 0)),
             ("cycle_counting", "+available", (3, 1, 0)),
             ("inspecting", "sellable_accessible", (4, 0, 0)),
             ("stocking", "conformant", (4, 0, 0)),
         )
     },
+    **{
+        f"written off as {term}": (
+            f"{STOCKED}, H {step} #a {term}, H receiving #a returned{rest}",
+            *("H", expected),
+        )
+        for step, term, rest, expected in (
+            ("decommissioning", "damaged", "", (3, 1, 0)),
+            ("decommissioning", "inactive +expired", " +mismatch_quantity", (3, 1, 0)),
+            ("inspecting", "DELETE non_sellable_other", "", (3, 1, 0)),
+            ("decommissioning", "recalled", ", H inspecting #a conformant", (4, 0, 0)),
+            ("decommissioning", "non_conformant", " +conformant", (4, 0, 0)),
+            ("decommissioning", "inactive", "", (4, 0, 0)),
+            ("decommissioning", "unknown", "", (4, 0, 0)),
+            ("decommissioning", "stolen", "", (4, 0, 0)),
+        )
+    },
+    "written off by mistake, and lost": (
+        (
+            f"{STOCKED}, H decommissioning #a damaged, H undo 3, H decommissioning #a unknown, "
+            "H receiving #a returned"
+        ),
+        *("H", (4, 0, 0)),
+    ),
+    "written off and sent back": (
+        (
+            f"{SENT}, H receiving 50, H dispensing 20, H decommissioning 10 damaged, "
+            "H receiving 10 returned +mismatch_quantity +damaged, H shipping 10 returned >M, "
+            "H administering 20"
+        ),
+        *("H", (20, 0, 0)),
+    ),
+    "sample": (f"{DAMAGED}, H receiving 50, H sampling 5 DELETE", "H", (45, 50, 0)),
     "new batch": (
         "M commissioning 50, M inspecting 50 damaged, M commissioning 50 available",
         *("M", (50, 50, 0)),
@@ -175,6 +218,14 @@ async def test_the_stock_matches_reality(market: Market, name: str) -> None:
     ("story", "code", "published"),
     [
         (f"{SENT}, W arriving 50", "supply.not_enough", 0),
+        (f"{STOCKED}, H shipping #a expired >customer, H destroying #a", "supply.final", 0),
+        (f"{STOCKED}, H shipping #a >customer, M destroying #a", "supply.final", 0),
+        (f"{STOCKED}, H shipping #a >customer, H shipping #a returned >M", "supply.final", 1),
+        (f"{STOCKED}, H dispensing #a, M destroying #a", "supply.not_custodian", 1),
+        (f"{PACKS}, H receiving 4", "supply.not_enough", 0),
+        (f"{PACKS}, H receiving 5", "supply.not_enough", 1),
+        (f"{STOCKED}, H shipping #ab 2 >W", "supply.not_enough", 0),
+        (f"{STOCKED}, H shipping 5 >W", "supply.not_enough", 1),
         (f"{SOLD}, M shipping case >supplier, H announces 100", "supply.sold_in_cases", 0),
         (f"{SOLD}, M shipping case >supplier, H announces 101", "supply.not_manufacturer", 1),
     ],
@@ -184,6 +235,62 @@ async def test_rejects_unexplained_goods(
 ) -> None:
     assert [it async for it in play(market, story)] == [code]
     assert len(await attempts(market)) == published
+
+
+@pytest.mark.parametrize(
+    ("shipping", "published"),
+    [("#ab >M", []), ("#ab >W", ["rejected.held"]), ("#ab >customer", ["rejected.held"])],
+)
+async def test_an_unmarked_return_to_the_manufacturer_accuses_no_one(
+    market: Market, shipping: str, published: list[str]
+) -> None:
+    assert [it async for it in play(market, STOCKED)] == []
+    await market.recall(names.lot(PRODUCT, "L1"))
+    await market.pass_time(900)
+    now_ms = int(market.harness.clock.now_s * 1_000)
+    job = await market.b.capture(event(f"H shipping {shipping} in_transit", PRODUCT, now_ms))
+    assert [it["code"] for it in job["errors"]] == ["supply.recalled"]
+    assert await attempts(market) == published
+
+
+async def give(market: Market, line: str, at_ms: int, patient: str | None) -> Any:
+    """Captures a dose for a `patient` or a ward, and returns the response's status."""
+    header = {"Medlock-Patient": patient} if patient else {"Medlock-No-Patient": "true"}
+    dose = event(line, PRODUCT, at_ms) | {"eventID": f"urn:example:{patient}:{at_ms}"}
+    return (await market.b.post("/events", document(dose), headers=header)).status
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)
+@pytest.mark.parametrize(
+    ("delivery", "issued", "dose", "left"),
+    [
+        (STOCKED, "#ab", "#a dispensed DELETE", 2),
+        (STOCKED, "2", "1", 2),
+        (f"{SENT}, H receiving 50", "20", "5 dispensed", 30),
+        (f"{SENT}, H receiving 50", "50", "50", 0),
+    ],
+    ids=["packs", "packs by lot", "quantity", "all"],
+)
+async def test_a_dose_from_a_wards_cabinet_leaves_the_stock_once(
+    market: Market, order: tuple[int, ...], delivery: str, issued: str, dose: str, left: int
+) -> None:
+    assert [it async for it in play(market, delivery)] == []
+    await market.pass_time(7_200)
+    start_ms = int(market.harness.clock.now_s * 1_000) - 3_600_000
+    steps = [
+        (f"H dispensing {issued}", None),
+        (f"H dispensing {dose} <ward", "cabinet"),
+        (f"H administering {dose}", "bedside"),
+    ]
+    for at in order:
+        assert await give(market, steps[at][0], start_ms + at * 900_000, steps[at][1]) < 300
+        await market.retried()
+    await market.pass_grace_period()
+    assert (await stock(market.b), await attempts(market)) == ((left, 0, 0), [])
+    recall = await market.recall(names.lot(PRODUCT, "L1"))
+    rows = await market.patients(recall, ["cabinet", "bedside"])
+    assert {it.get("patient") for it in rows} >= {"cabinet", "bedside"}
 
 
 async def alerted(client: EpcisClient, kind: str) -> list[list[str]]:
