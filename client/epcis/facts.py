@@ -47,7 +47,6 @@ from ledger.schema.supply_fields import (
 )
 from ledger.supply.amounts import amount_of, millionths, rounded
 from ledger.supply.events.steps import (
-    DISPENSING,
     RETURNED,
     WARD,
     can_be_on_ward,
@@ -188,10 +187,6 @@ def _with_ward(action: SupplyCapture) -> SupplyCapture:
     """Marks an event that has a `ward_stock` source. A receipt of unusable goods becomes their
     return, because an EPCIS event has only one disposition, and only the stock can be on hold."""
     terms = {*action.conditions, WARD}
-    if names_patient(action) and is_given(action) and action.step in DISPENSING:
-        # These terms would put a pack on hold whose dispensing to the ward has yet to arrive.
-        kept = None if action.disposition in {"dispensed", "retail_sold"} else action.disposition
-        return replace(action, action="OBSERVE", disposition=kept, conditions=tuple(sorted(terms)))
     found = terms_of(action.step, action.disposition, action.conditions)
     # The disposition `dispensed` implies a hold too, but is true of all that a ward receives.
     problems = {term for term, verdict in found if verdict == "hold"} - {"dispensed"}

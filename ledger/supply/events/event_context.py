@@ -416,6 +416,12 @@ class EventContext:
         """Returns True if the member has used `item` as an ingredient, so that some may be left."""
         return self.own_status(item) == "consumed"
 
+    def may_get_back(self, item: str) -> bool:
+        """Returns True if the event gives `item` a final status that a return can end. The
+        decommissioning of a container may only put it on hold."""
+        is_written_off = self.rule.status == "decommissioned" and not self.known(item).contains
+        return is_written_off or self.rule.status == "dispensed" or is_export(self.action)
+
     def own_status(self, item: str) -> Status | None:
         """Returns the status of a pack whose custodian is the member, and None for other items."""
         entry = item_of(self.state, item)

@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from ledger.authority import organization_of
-from ledger.schema.goods import EXPORT_RETURN, HELD_BY_EVENT, DispensingEntry, ItemEntry
+from ledger.schema.goods import EXPORT_RETURN, HELD_BY_EVENT, NEVER, DispensingEntry, ItemEntry
 from ledger.schema.stock import CardLine, DoseLine
 from ledger.schema.supply_fields import Status
 from ledger.supply.amounts import amount_of, millionths
@@ -18,13 +18,14 @@ from ledger.supply.cards import balance_at, dispensed_after
 from ledger.supply.custody import custody_of
 from ledger.supply.events.delivering import note_arrival
 from ledger.supply.events.event_context import DISPENSER_ROLES, EventContext
-from ledger.supply.events.steps import RETURNED, SURPLUS, WARD, rule_of
+from ledger.supply.events.steps import RETURNED, SURPLUS, WARD
 from ledger.supply.events.vouching import break_up
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import doses_at, ended, note_doses
 from ledger.supply.packed_amounts import containers_at, update_index
-from ledger.supply.quality.conditions import names_defect
+from ledger.supply.quality.conditions import is_defect_write_off
 from ledger.supply.quality.holds import place_hold
+from ledger.supply.quality.verdicts import first_release_ms
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import events_of, time_of
 
@@ -130,10 +131,11 @@ class Restock:
 
 
 def _was_defective(context: EventContext, item: str) -> bool:
-    """Returns True if an item's last write-off has, or may have, said that it is unusable."""
-    events = events_of(context.state, item) or ()
-    write_offs = [it for it in events if rule_of(it).is_write_off]
-    return not write_offs or names_defect(max(write_offs, key=time_of))
+    """Returns True if an item was, or may have been, written off as unusable and not released."""
+    if (events := events_of(context.state, item)) is None:
+        return True
+    times = [time_of(it) for it in events if is_defect_write_off(it)]
+    return bool(times) and first_release_ms(context, item, max(times)) == NEVER
 
 
 def complete_return(context: EventContext, member: str, lot: str, line: CardLine) -> None:

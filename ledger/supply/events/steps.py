@@ -83,17 +83,12 @@ use `ADD`."""
 _ENDED: Final[tuple[EventAction, ...]] = ("ADD", "OBSERVE", "DELETE")
 """The values that the EPCIS `action` field may have in an event that dispenses or destroys a pack.
 Object events normally use `DELETE`, and transaction events (for a prescription, say) use `ADD`."""
-DISPENSING: Final = ("dispensing", "retail_selling")
 ADMINISTERING: Final = "administering"
 PARTIALLY_DISPENSED: Final = "partially_dispensed"
 """The EPCIS disposition (condition of goods) for a pack that stays in use for other patients."""
-WARD: Final = "ward_stock"
-"""The condition of an event whose goods are on a ward. In EPCIS, it is a custom source type,
-because any standard term also occurs in events about the pharmacy's stock."""
 _OBSERVED: Final = Rule("observe", "custodian", held=True)
 _AT_HAND: Final[tuple[Status, ...]] = ("active", "dispensed")
 """The statuses of goods that a member can still use up. A ward has them once they are dispensed."""
-_WARD_DOSE: Final = Rule("use", "dispenser", held=False, before=_AT_HAND)
 
 TABLE: Final[tuple[Row, ...]] = (
     Row(("object",), ("ADD",), (), Rule("commission", "manufacturer", held=True)),
@@ -108,20 +103,24 @@ TABLE: Final[tuple[Row, ...]] = (
     ),
     # This only unlinks an order from items, and leaves the items unchanged.
     Row(("transaction",), ("DELETE",), (), _OBSERVED),
-    # The goods in a ward's cabinet have left the stock, and may still be administered or returned.
-    Row(_MOVED, _SEEN, DISPENSING, _WARD_DOSE, (WARD,)),
     Row(
         _MOVED,
         _SEEN,
-        DISPENSING,
+        ("dispensing", "retail_selling"),
         Rule("use", "dispenser", held=False),
         (PARTIALLY_DISPENSED,),
     ),
-    Row(_MOVED, _SEEN, (ADMINISTERING,), _WARD_DOSE, (PARTIALLY_DISPENSED,)),
+    Row(
+        _MOVED,
+        _SEEN,
+        (ADMINISTERING,),
+        Rule("use", "dispenser", held=False, before=_AT_HAND),
+        (PARTIALLY_DISPENSED,),
+    ),
     Row(
         _MOVED,
         _ENDED,
-        DISPENSING,
+        ("dispensing", "retail_selling"),
         Rule("finish", "dispenser", held=False, status="dispensed"),
     ),
     Row(
@@ -184,6 +183,9 @@ LOST: Final = ("stolen", "unknown")
 
 SURPLUS: Final = "mismatch_quantity"
 """The persistent disposition with which a return takes back goods that were found again."""
+WARD: Final = "ward_stock"
+"""The condition of an event whose goods are on a ward. In EPCIS, it is a custom source type,
+because any standard term also occurs in events about the pharmacy's stock."""
 
 
 def rule_of(event: SupplyCapture | EventEntry) -> Rule:

@@ -592,7 +592,7 @@ class Late:
             later = list(dropwhile(lambda it: it.rule.is_ward_dose and it.member == member, later))
         # A use would block the events that have yet to bring the item here.
         is_use = self._context.rule.who == "dispenser"
-        is_leaving = is_use or is_export(self._context.action)
+        is_leaving = is_use or self._context.may_get_back(item)
         comes_back = is_leaving and any(it.is_return and it.member == member for it in later[:1])
         # A packed item cannot catch up with its return until this event has unpacked it.
         is_needed = comes_back and self._timeline.locate(item, at_ms)[1]
@@ -761,8 +761,7 @@ class Late:
             return later[-1].status != "active" or is_sent_back or self._context.is_open(item)
         if self._effect == "void" or first.is_filling:
             return self._effect == "void" or self._may_come_back(item)
-        is_dispensing = self._context.rule.status == "dispensed"
-        is_back = first.is_return and (is_dispensing or is_export(action))
+        is_back = first.is_return and self._context.may_get_back(item)
         is_part = item not in self._context.subjects and self._is_moved_by_part(item)
         is_back = is_back and (
             is_part or not self._timeline.is_unreturned(item, self._context.at_ms)

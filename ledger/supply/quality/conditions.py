@@ -10,7 +10,7 @@ from typing import Final, Literal
 
 from ledger.schema.goods import EventEntry, SupplyCapture
 from ledger.schema.supply_fields import ENDS
-from ledger.supply.events.steps import LOST, RETURNED
+from ledger.supply.events.steps import RETURNED, rule_of
 
 Verdict = Literal["hold", "release"]
 """An event's effect on goods: `hold` blocks their sale and use, and `release` allows them."""
@@ -120,7 +120,7 @@ ALERTS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
 
 _DECIDING: Final = ("inspecting", "repairing")
 """The business steps that are a decision about quality. A custom one could be a mere put-away."""
-_ABSENCES: Final = ("decommissioning", "dispensed", "inactive", "retail_sold", *LOST)
+_ABSENCES: Final = ("decommissioning", "dispensed", "inactive", "retail_sold", "unknown")
 """The terms that hold goods only because those should no longer be in stock."""
 _OPPOSITE: Final[Mapping[Verdict | None, Verdict | None]] = MappingProxyType(
     {"hold": "release", "release": "hold", None: None}
@@ -156,9 +156,11 @@ def adverse_term(event: SupplyCapture | EventEntry) -> str | None:
     return next((term for term, verdict in _terms(event) if verdict == "hold"), None)
 
 
-def names_defect(event: EventEntry) -> bool:
-    """Returns True if an event says that its goods are unusable, rather than only gone."""
-    return any(verdict == "hold" and term not in _ABSENCES for term, verdict in _terms(event))
+def is_defect_write_off(event: SupplyCapture | EventEntry) -> bool:
+    """Returns True if an event decommissions its goods as unusable or stolen, rather than only as
+    missing. Its items are on hold once they have come back."""
+    reasons = (term for term, verdict in _terms(event) if verdict == "hold")
+    return rule_of(event).status == "decommissioned" and any(it not in _ABSENCES for it in reasons)
 
 
 def terms_of(

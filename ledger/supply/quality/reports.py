@@ -21,7 +21,7 @@ from ledger.schema.quality import LIFTS, LIFTS_MAX
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.state import Overlay
 from ledger.supply.events.steps import IN_STOCK, rule_of
-from ledger.supply.quality.conditions import is_release
+from ledger.supply.quality.conditions import is_defect_write_off, is_release
 from ledger.supply.quality.roles import OBSERVER_ROLES
 from ledger.supply.timeline import (
     CLOCK_ERROR_MS,
@@ -353,8 +353,9 @@ class Reports:
             if rule.effect == "finish" or is_product:
                 yield Report(number, event, at_ms, is_certain=False)
             return
-        # An event that uses its goods up places no hold, whatever its disposition.
+        # An event that uses its goods up places no hold, unless they come back with a defect.
         is_used = rule.effect == "finish" or (rule.status in HANDED_OVER and kind != "made")
+        is_used = is_used and not (is_effective(event) and is_defect_write_off(event))
         is_refusal = rule.effect == "void" and event.receiver == member
         if (event.reports_problem or is_refusal) and not (is_used or event.declares_error):
             last, _ = self.timeline.locate_with_openings(item, at_ms)

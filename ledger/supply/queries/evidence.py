@@ -180,7 +180,7 @@ def _is_hold_excused(
 ) -> bool:
     """Returns True if an event that a hold has stopped is a return, or may have preceded it."""
     makers = {manufacturer_of_item(state, it, item_of(state, it)) for it in names}
-    if action.receiver and makers == {action.receiver}:
+    if rule_of(action).effect == "ship" and action.receiver and makers == {action.receiver}:
         return True  # This is a return that is not marked as one.
     # The event may only be late, unless a hold had begun when it happened.
     ages = [(hold, action.event_time_ms - ms) for hold, ms in _onsets(state, member, names)]
@@ -194,7 +194,7 @@ def _lacks_return(
     state: DecodedState, member: str, action: SupplyCapture, code: str, names: tuple[str, ...]
 ) -> bool:
     """Returns True if an event writes off, compounds or sends back goods that `member` itself has
-    already dispensed, implanted or decommissioned, or writes off goods that were exported."""
+    already dispensed, implanted or decommissioned, or writes off exports that it made or sold."""
     rule = rule_of(action)
     is_sent_back = rule.effect == "ship" and is_unsellable(action)
     if not (is_sent_back or rule.is_write_off or rule.effect == "transform"):
@@ -204,8 +204,11 @@ def _lacks_return(
         spent = () if rule.effect == "transform" else ("administered", "decommissioned")
         given = ("dispensed", *spent)
         found = list(filter(None, (custody_of(state, it) for it in names)))
-        is_disposal = rule.is_write_off and any(it.status == "exported" for it in found)
-        return is_disposal or any(it.custodian == member and it.status in given for it in found)
+        exports = (it for it in found if rule.is_write_off and it.status == "exported")
+        return any(it.custodian == member and it.status in given for it in found) or any(
+            member in {it.custodian, manufacturer_of_item(state, it.item, it.entry)}
+            for it in exports
+        )
     places = (member, ended(member, "dispensed"))
     return code == "supply.not_enough" and any(
         amount_at(state, it.item_class, places[1])
@@ -219,7 +222,10 @@ def _lacks_serials(
     state: DecodedState, member: str, action: SupplyCapture, names: tuple[str, ...]
 ) -> bool:
     """Returns True if an event lists, as a quantity, serialized packs that `member` has, is sending
-    or is to receive."""
+    or is to receive. Only a receipt has that excuse if their lot is on hold."""
+    is_held = any(ms <= action.event_time_ms for _, ms in _onsets(state, member, names))
+    if is_held and rule_of(action).who != "receiver":
+        return False
     return any(
         millionths(it.amount)
         <= PIECE * sum([each.pieces for each in holdings_of(Overlay(state), it.item_class, member)])

@@ -29,7 +29,6 @@ FIELDS: dict[str, dict[str, Any]] = {
         "ilmd": {"cbvmda:lotNumber": "L1", "cbvmda:itemExpirationDate": "2031-06-30"},
     },
     "alarm": {"sensorElementList": [{"sensorReport": [ALARM]}]},
-    "<ward": {"sourceList": [{"type": "https://example.org/ward_stock", "source": PARTIES["H"]}]},
     "DELETE": {"action": "DELETE"},
 }
 
@@ -138,7 +137,8 @@ STORIES: dict[str, tuple[str, str, tuple[int, int, int]]] = {
             ("decommissioning", "non_conformant", " +conformant", (4, 0, 0)),
             ("decommissioning", "inactive", "", (4, 0, 0)),
             ("decommissioning", "unknown", "", (4, 0, 0)),
-            ("decommissioning", "stolen", "", (4, 0, 0)),
+            ("decommissioning", "stolen", "", (3, 1, 0)),
+            ("decommissioning", "damaged", ", H inspecting #a conformant, H undo 5", (3, 1, 0)),
         )
     },
     "written off by mistake, and lost": (
@@ -147,6 +147,10 @@ STORIES: dict[str, tuple[str, str, tuple[int, int, int]]] = {
             "H receiving #a returned"
         ),
         *("H", (4, 0, 0)),
+    ),
+    "written off twice": (
+        f"{STOCKED}, H decommissioning #a damaged, H decommissioning #a, H receiving #a returned",
+        *("H", (3, 1, 0)),
     ),
     "written off and sent back": (
         (
@@ -220,6 +224,7 @@ async def test_the_stock_matches_reality(market: Market, name: str) -> None:
         (f"{SENT}, W arriving 50", "supply.not_enough", 0),
         (f"{STOCKED}, H shipping #a expired >customer, H destroying #a", "supply.final", 0),
         (f"{STOCKED}, H shipping #a >customer, M destroying #a", "supply.final", 0),
+        (f"{STOCKED}, H shipping #a >customer, W destroying #a", "supply.final", 1),
         (f"{STOCKED}, H shipping #a >customer, H shipping #a returned >M", "supply.final", 1),
         (f"{STOCKED}, H dispensing #a, M destroying #a", "supply.not_custodian", 1),
         (f"{PACKS}, H receiving 4", "supply.not_enough", 0),
@@ -239,7 +244,12 @@ async def test_rejects_unexplained_goods(
 
 @pytest.mark.parametrize(
     ("shipping", "published"),
-    [("#ab >M", []), ("#ab >W", ["rejected.held"]), ("#ab >customer", ["rejected.held"])],
+    [
+        ("#ab >M", []),
+        ("#ab >W", ["rejected.held"]),
+        ("#ab >customer", ["rejected.held"]),
+        ("4 >customer", ["rejected.quantity"]),
+    ],
 )
 async def test_an_unmarked_return_to_the_manufacturer_accuses_no_one(
     market: Market, shipping: str, published: list[str]
@@ -249,48 +259,58 @@ async def test_an_unmarked_return_to_the_manufacturer_accuses_no_one(
     await market.pass_time(900)
     now_ms = int(market.harness.clock.now_s * 1_000)
     job = await market.b.capture(event(f"H shipping {shipping} in_transit", PRODUCT, now_ms))
-    assert [it["code"] for it in job["errors"]] == ["supply.recalled"]
+    code = "supply.recalled" if "#" in shipping else "supply.not_enough"
+    assert [it["code"] for it in job["errors"]] == [code]
     assert await attempts(market) == published
 
 
-async def give(market: Market, line: str, at_ms: int, patient: str | None) -> Any:
-    """Captures a dose for a `patient` or a ward, and returns the response's status."""
-    header = {"Medlock-Patient": patient} if patient else {"Medlock-No-Patient": "true"}
-    dose = event(line, PRODUCT, at_ms) | {"eventID": f"urn:example:{patient}:{at_ms}"}
-    return (await market.b.post("/events", document(dose), headers=header)).status
+async def play_in_order(market: Market, story: str, order: tuple[int, ...]) -> None:
+    """Captures past events in an `order` of arrival. `@name` marks a patient, and a dispensing
+    without one goes to a ward."""
+    await market.pass_time(7_200)
+    start_ms, lines = int(market.harness.clock.now_s * 1_000) - 7_000_000, story.split(", ")
+    for at in order:
+        line, _, patient = lines[at].partition(" @")
+        headers = {"Medlock-No-Patient": "true"} if "dispensing" in line else {}
+        client = {"M": market.a, "H": market.b, "W": market.third}[line[0]]
+        reply = await client.post(
+            "/events",
+            document(event(line, PRODUCT, start_ms + at * 900_000)),
+            headers={"Medlock-Patient": patient} if patient else headers,
+        )
+        assert reply.status < 300, reply.body
+        await market.retried()
+    await market.pass_grace_period()
+
+
+BACK = "H receiving #a returned"
+LATE_STORIES = {
+    f"H decommissioning #a damaged, {BACK}": (3, 1, 0),
+    f"H decommissioning #a unknown, {BACK}": (4, 0, 0),
+    f"H decommissioning #a damaged, {BACK}, H inspecting #a conformant": (4, 0, 0),
+    f"H inspecting #a conformant, H decommissioning #a damaged, {BACK}": (3, 1, 0),
+    f"H decommissioning #a unknown, {BACK}, H shipping #a >W": (3, 0, 0),
+    f"H decommissioning #a unknown, {BACK}, H dispensing #a @4711": (3, 0, 0),
+    f"H decommissioning #a unknown, {BACK}, H decommissioning #a expired": (3, 0, 0),
+    f"H decommissioning #a damaged, {BACK}, H shipping #a returned >M": (3, 0, 0),
+    f"H decommissioning #a damaged, {BACK}, H decommissioning #a unknown, {BACK}": (3, 1, 0),
+    "H dispensing #ab, H urn:example:cabinet #a @4711, H administering #a @4711": (2, 0, 0),
+    "H dispensing 2, H urn:example:cabinet 1 @4711, H administering 1 @4711": (2, 0, 0),
+}
 
 
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
-@pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)
 @pytest.mark.parametrize(
-    ("delivery", "issued", "dose", "left"),
-    [
-        (STOCKED, "#ab", "#a dispensed DELETE", 2),
-        (STOCKED, "2", "1", 2),
-        (f"{SENT}, H receiving 50", "20", "5 dispensed", 30),
-        (f"{SENT}, H receiving 50", "50", "50", 0),
-    ],
-    ids=["packs", "packs by lot", "quantity", "all"],
+    ("story", "order"),
+    [(it, order) for it in LATE_STORIES for order in permutations(range(it.count(",") + 1))],
+    ids=str,
 )
-async def test_a_dose_from_a_wards_cabinet_leaves_the_stock_once(
-    market: Market, order: tuple[int, ...], delivery: str, issued: str, dose: str, left: int
+async def test_a_pack_leaves_the_stock_once_in_any_order(
+    market: Market, story: str, order: tuple[int, ...]
 ) -> None:
-    assert [it async for it in play(market, delivery)] == []
-    await market.pass_time(7_200)
-    start_ms = int(market.harness.clock.now_s * 1_000) - 3_600_000
-    steps = [
-        (f"H dispensing {issued}", None),
-        (f"H dispensing {dose} <ward", "cabinet"),
-        (f"H administering {dose}", "bedside"),
-    ]
-    for at in order:
-        assert await give(market, steps[at][0], start_ms + at * 900_000, steps[at][1]) < 300
-        await market.retried()
-    await market.pass_grace_period()
-    assert (await stock(market.b), await attempts(market)) == ((left, 0, 0), [])
-    recall = await market.recall(names.lot(PRODUCT, "L1"))
-    rows = await market.patients(recall, ["cabinet", "bedside"])
-    assert {it.get("patient") for it in rows} >= {"cabinet", "bedside"}
+    assert [it async for it in play(market, STOCKED)] == []
+    await play_in_order(market, story, order)
+    assert (await stock(market.b), await attempts(market)) == (LATE_STORIES[story], [])
 
 
 async def alerted(client: EpcisClient, kind: str) -> list[list[str]]:
