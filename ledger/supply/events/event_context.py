@@ -419,8 +419,14 @@ class EventContext:
     def may_get_back(self, item: str) -> bool:
         """Returns True if the event gives `item` a final status that a return can end. The
         decommissioning of a container may only put it on hold."""
-        is_written_off = self.rule.status == "decommissioned" and not self.known(item).contains
-        return is_written_off or self.rule.status == "dispensed" or is_export(self.action)
+        if self.rule.status != "decommissioned" or self.known(item).contains:
+            return self.rule.status == "dispensed" or is_export(self.action)
+        # With a slow clock, the write-off of returned goods is dated before their receipt.
+        last, _ = self.timeline.locate(item, self.at_ms)
+        if last is None or not last.is_underway:
+            return last is not None and last.status == "active"
+        later = self.timeline.after(item, self.at_ms)[:1]
+        return not last.is_sent_back and all(it.at_ms > self.at_ms + FUTURE_MS for it in later)
 
     def own_status(self, item: str) -> Status | None:
         """Returns the status of a pack whose custodian is the member, and None for other items."""

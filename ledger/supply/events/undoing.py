@@ -184,9 +184,17 @@ def _check_repeats(
             remark, late = REMARK.get(state, each, item), EVENT.get(state, each)
             if remark is None or remark.packed is not None or each in resuming_numbers:
                 continue
-            if late and is_effective(late) and _rests_on(context, entry, late, remark.kind):
+            is_needed = late and is_effective(late) and _rests_on(context, entry, late, remark.kind)
+            if late and is_needed and not _had_come_back(context, item, late):
                 raise Rejected("supply.not_undoable", "event")
     return list(found)
+
+
+def _had_come_back(context: EventContext, item: str, late: EventEntry) -> bool:
+    """Returns True if `item` was returned between the event `late`, which used it up, and the one
+    that is being reversed. The late event then needs only that return."""
+    moves = context.timeline.after(item, time_of(late))[:1] if is_ending(late) else ()
+    return any(it.is_return and it.at_ms < context.at_ms for it in moves)
 
 
 def _check_overdue(context: EventContext) -> None:

@@ -42,6 +42,7 @@ from ledger.supply.events.steps import rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.naming import is_class, wider_class
 from ledger.supply.quality.classes import recalls_on
+from ledger.supply.quality.conditions import is_defect_write_off
 from ledger.supply.quality.quarantines import BITS
 from ledger.supply.quality.reports import Reports
 from ledger.supply.quality.roles import manufacturer_of_item
@@ -233,6 +234,8 @@ class Onsets:
         events = [it.event for it in found if not self._is_later_ending(it.event)]
         if any(map(reports.timeline.is_cut, reports.sources(name))):
             return False
+        if found and not events and all(is_defect_write_off(it.event) for it in found):
+            return True
         return min(map(time_of, events), default=0) > self._at_ms + CLOCK_ERROR_MS and all(
             # Readings show a problem that began before its report.
             (it.organization, rule_of(it).effect, it.min_mc) == (member, "observe", None)

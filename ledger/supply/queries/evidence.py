@@ -14,7 +14,7 @@ from chain.block import Result
 from chain.errors import Rejected
 from ledger.actions import Action
 from ledger.ids import organization_owner
-from ledger.schema.goods import HELD_BY_EVENT, SupplyCapture
+from ledger.schema.goods import HELD_BY_EVENT, HOLDING, SupplyCapture
 from ledger.schema.quality import QUARANTINE
 from ledger.schema.stock import CORRECTED, UNMATCHED
 from ledger.schema.supply_fields import Hold
@@ -24,8 +24,8 @@ from ledger.supply.contradictions import is_taken_from
 from ledger.supply.custody import ORDER, container_of, custody_of, item_of
 from ledger.supply.events.steps import RETURNED, Effect, is_count, rule_of
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import amount_at, ended, holdings_of
-from ledger.supply.naming import is_class, subjects_at, wider_class
+from ledger.supply.holdings import amount_at, ended, routes_to
+from ledger.supply.naming import is_class, names_in, subjects_at, wider_class
 from ledger.supply.quality.conditions import is_unsellable
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.quality.onsets import held_since
@@ -221,17 +221,17 @@ def _lacks_return(
 def _lacks_serials(
     state: DecodedState, member: str, action: SupplyCapture, names: tuple[str, ...]
 ) -> bool:
-    """Returns True if an event lists, as a quantity, serialized packs that `member` has, is sending
-    or is to receive. Only a receipt has that excuse if their lot is on hold."""
-    is_held = any(ms <= action.event_time_ms for _, ms in _onsets(state, member, names))
-    if is_held and rule_of(action).who != "receiver":
-        return False
-    return any(
-        millionths(it.amount)
-        <= PIECE * sum([each.pieces for each in holdings_of(Overlay(state), it.item_class, member)])
-        for it in action.quantities
-        if it.item_class in names
-    )
+    """Returns True if an event's quantity only counts the packs that it lists, or the serialized
+    packs that are on their way to `member` if it is a receipt."""
+    for quantity in (it for it in action.quantities if it.item_class in names):
+        lot, is_receipt = quantity.item_class, rule_of(action).who == "receiver"
+        routes = routes_to(Overlay(state), lot, member) if is_receipt else ()
+        expected = sum([it.pieces for each in routes if (it := HOLDING.get(state, lot, each))])
+        listed = (item_of(state, it) for it in names_in(action.items))
+        packs = max(expected, sum([bool(it and it.lot == lot) for it in listed]))
+        if millionths(quantity.amount) <= PIECE * packs:
+            return True
+    return False
 
 
 def may_await_release(state: DecodedState, member: str, goods: str, at_ms: int) -> bool:

@@ -22,6 +22,7 @@ PARTIES = {
 }
 CONTAINERS = {name: names.sscc(it) for it, name in enumerate(("case", "tote", "pallet"), 1)}
 ALARM = {"type": "Temperature", "value": 30, "uom": "CEL", "exception": "ALARM_CONDITION"}
+WRONG = {"errorDeclaration": {"declarationTime": "2024-01-01T00:00:00Z"}}
 FIELDS: dict[str, dict[str, Any]] = {
     "administering": {"bizStep": "https://example.org/administering"},
     "commissioning": {
@@ -84,8 +85,7 @@ async def play(market: Market, story: str) -> AsyncIterator[str]:
         now_ms = int(market.harness.clock.now_s * 1_000) - 60_000
         listed = [event(it, gtin, now_ms + at) for at, it in enumerate(lines) if step != "undo"]
         if step == "undo":
-            wrong = {"errorDeclaration": {"declarationTime": "2024-01-01T00:00:00Z"}}
-            listed, headers = [it | wrong for it in sent[int(amount)][0]], sent[int(amount)][1]
+            listed, headers = [it | WRONG for it in sent[int(amount)][0]], sent[int(amount)][1]
         sent.append((listed, headers))
         receipt = [event(f"{who} receiving {amount} <supplier", gtin, now_ms + 9)]
         for each, its in (sent[-1], *([(receipt, {})] if step == "buys" else ())):
@@ -230,7 +230,9 @@ async def test_the_stock_matches_reality(market: Market, name: str) -> None:
         (f"{PACKS}, H receiving 4", "supply.not_enough", 0),
         (f"{PACKS}, H receiving 5", "supply.not_enough", 1),
         (f"{STOCKED}, H shipping #ab 2 >W", "supply.not_enough", 0),
-        (f"{STOCKED}, H shipping 5 >W", "supply.not_enough", 1),
+        (f"{STOCKED}, H shipping 4 >W", "supply.not_enough", 1),
+        (f"{STOCKED}, H shipping #ab 3 >W", "supply.not_enough", 1),
+        (f"{STOCKED}, H receiving 4", "supply.not_enough", 1),
         (f"{SOLD}, M shipping case >supplier, H announces 100", "supply.sold_in_cases", 0),
         (f"{SOLD}, M shipping case >supplier, H announces 101", "supply.not_manufacturer", 1),
     ],
@@ -264,20 +266,22 @@ async def test_an_unmarked_return_to_the_manufacturer_accuses_no_one(
     assert await attempts(market) == published
 
 
-async def play_in_order(market: Market, story: str, order: tuple[int, ...]) -> None:
+async def play_in_order(
+    market: Market, story: str, order: tuple[int, ...], gap_ms: int = 900_000
+) -> None:
     """Captures past events in an `order` of arrival. `@name` marks a patient, and a dispensing
     without one goes to a ward."""
     await market.pass_time(7_200)
     start_ms, lines = int(market.harness.clock.now_s * 1_000) - 7_000_000, story.split(", ")
     for at in order:
-        line, _, patient = lines[at].partition(" @")
+        _, is_undone, undone = lines[at].partition(" undo ")
+        position = int(undone or at)
+        line, _, patient = lines[position].partition(" @")
         headers = {"Medlock-No-Patient": "true"} if "dispensing" in line else {}
         client = {"M": market.a, "H": market.b, "W": market.third}[line[0]]
-        reply = await client.post(
-            "/events",
-            document(event(line, PRODUCT, start_ms + at * 900_000)),
-            headers={"Medlock-Patient": patient} if patient else headers,
-        )
+        sent = event(line, PRODUCT, start_ms + position * gap_ms) | (WRONG if is_undone else {})
+        headers = {"Medlock-Patient": patient} if patient else headers
+        reply = await client.post("/events", document(sent), headers=headers)
         assert reply.status < 300, reply.body
         await market.retried()
     await market.pass_grace_period()
@@ -294,6 +298,7 @@ LATE_STORIES = {
     f"H decommissioning #a unknown, {BACK}, H decommissioning #a expired": (3, 0, 0),
     f"H decommissioning #a damaged, {BACK}, H shipping #a returned >M": (3, 0, 0),
     f"H decommissioning #a damaged, {BACK}, H decommissioning #a unknown, {BACK}": (3, 1, 0),
+    f"H dispensing #a partially_dispensed @4711, H decommissioning #a damaged, {BACK}": (3, 1, 0),
     "H dispensing #ab, H urn:example:cabinet #a @4711, H administering #a @4711": (2, 0, 0),
     "H dispensing 2, H urn:example:cabinet 1 @4711, H administering 1 @4711": (2, 0, 0),
 }
@@ -311,6 +316,37 @@ async def test_a_pack_leaves_the_stock_once_in_any_order(
     assert [it async for it in play(market, STOCKED)] == []
     await play_in_order(market, story, order)
     assert (await stock(market.b), await attempts(market)) == (LATE_STORIES[story], [])
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize("first", ["H dispensing #a @wrong", "H decommissioning #a unknown"])
+async def test_a_late_event_does_not_block_a_correction_after_the_return(
+    market: Market, first: str
+) -> None:
+    assert [it async for it in play(market, STOCKED)] == []
+    story = f"{first}, {BACK}, H destroying #a, H undo 2, H dispensing #a @right"
+    await play_in_order(market, story, (1, 2, 0, 3, 4))
+    assert (await stock(market.b), await attempts(market)) == ((3, 0, 0), [])
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize(
+    ("departure", "gap_ms"),
+    [
+        ("M shipping #e returned >H", 3_000_000),
+        ("M shipping #e >H", 9_000),
+        ("H dispensing #a", 9_000),
+    ],
+)
+async def test_a_slow_clock_does_not_cancel_the_write_off_of_returned_goods(
+    market: Market, departure: str, gap_ms: int
+) -> None:
+    assert [it async for it in play(market, STOCKED)] == []
+    pack = departure.split()[2]
+    story = f"{departure}, H decommissioning {pack} inactive, H receiving {pack} returned"
+    await play_in_order(market, story, (0, 2, 1), gap_ms)
+    verdict = await read(market.b, "/v1/supply/verdict", code=names.pack(PRODUCT, pack[1]))
+    assert not verdict["dispensable"]
 
 
 async def alerted(client: EpcisClient, kind: str) -> list[list[str]]:
