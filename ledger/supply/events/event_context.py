@@ -419,7 +419,8 @@ class EventContext:
     def may_get_back(self, item: str) -> bool:
         """Returns True if the event gives `item` a final status that a return can end. The
         decommissioning of a container may only put it on hold."""
-        if self.rule.status != "decommissioned" or self.known(item).contains:
+        entry = item_of(self.state, item) if self.rule.status == "decommissioned" else None
+        if entry is None or entry.contains:
             return self.rule.status == "dispensed" or is_export(self.action)
         # With a slow clock, the write-off of returned goods is dated before their receipt.
         last, _ = self.timeline.locate(item, self.at_ms)

@@ -6,6 +6,7 @@ pack is as informative as a suspect report.
 """
 
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from types import MappingProxyType
 from typing import Final, NamedTuple
@@ -223,13 +224,14 @@ def _lacks_serials(
 ) -> bool:
     """Returns True if an event's quantity only counts the packs that it lists, or the serialized
     packs that are on their way to `member` if it is a receipt."""
+    entries = (item_of(state, it) for it in names_in(action.items))
+    listed = Counter(entry.lot for entry in entries if entry)
+    is_receipt = rule_of(action).who == "receiver"
     for quantity in (it for it in action.quantities if it.item_class in names):
-        lot, is_receipt = quantity.item_class, rule_of(action).who == "receiver"
+        lot = quantity.item_class
         routes = routes_to(Overlay(state), lot, member) if is_receipt else ()
         expected = sum([it.pieces for each in routes if (it := HOLDING.get(state, lot, each))])
-        listed = (item_of(state, it) for it in names_in(action.items))
-        packs = max(expected, sum([bool(it and it.lot == lot) for it in listed]))
-        if millionths(quantity.amount) <= PIECE * packs:
+        if millionths(quantity.amount) <= PIECE * max(expected, listed[lot]):
             return True
     return False
 
