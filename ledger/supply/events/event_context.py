@@ -417,15 +417,18 @@ class EventContext:
         return self.own_status(item) == "consumed"
 
     def may_get_back(self, item: str) -> bool:
-        """Returns True if the event gives `item` a final status that a return can end. The
-        decommissioning of a container may only put it on hold."""
-        entry = item_of(self.state, item) if self.rule.status == "decommissioned" else None
-        if entry is None or entry.contains:
+        """Returns True if the event gives `item` a final status that a return can end."""
+        if self.rule.status != "decommissioned":
             return self.rule.status == "dispensed" or is_export(self.action)
-        # With a slow clock, the write-off of returned goods is dated before their receipt.
+        entry = item_of(self.state, item)
+        if entry is None or entry.contains:
+            return False  # The decommissioning of a container may only put it on hold.
         last, _ = self.timeline.locate(item, self.at_ms)
-        if last is None or not last.is_underway:
-            return last is not None and last.status == "active"
+        if last is None or last.status != "active":
+            return False
+        if not last.is_underway:
+            return True
+        # With a slow clock, the write-off of returned goods is dated before their receipt.
         later = self.timeline.after(item, self.at_ms)[:1]
         return not last.is_sent_back and all(it.at_ms > self.at_ms + FUTURE_MS for it in later)
 
@@ -912,8 +915,8 @@ class EventContext:
             # A marked receipt holds its own goods, and the sender may mean others.
             is_first = self.verdict != "hold"
         elif member != location:
-            is_loss = spares_held(action.step, action.disposition) and self.rule.effect == "finish"
-            is_first = not (is_loss or action.despite_hold)
+            spares = spares_held(action.step, action.disposition) and self.rule.effect == "finish"
+            is_first = not (spares or action.despite_hold)
         else:
             was_held = bool(HoldLog(self.state, lot, location).held_at(self.at_ms))
             is_first = self.rule.effect == "ship" and was_held

@@ -184,8 +184,10 @@ def _check_repeats(
             remark, late = REMARK.get(state, each, item), EVENT.get(state, each)
             if remark is None or remark.packed is not None or each in resuming_numbers:
                 continue
-            is_needed = late and is_effective(late) and _rests_on(context, entry, late, remark.kind)
-            if late and is_needed and not _had_come_back(context, item, late):
+            if late is None or not is_effective(late):
+                continue
+            is_needed = _rests_on(context, entry, late, remark.kind)
+            if is_needed and not _had_come_back(context, item, late):
                 raise Rejected("supply.not_undoable", "event")
     return list(found)
 

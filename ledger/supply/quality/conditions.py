@@ -121,7 +121,7 @@ ALERTS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
 _DECIDING: Final = ("inspecting", "repairing")
 """The business steps that are a decision about quality. A custom one could be a mere put-away."""
 _ABSENCES: Final = ("decommissioning", "dispensed", "inactive", "retail_sold", "unknown")
-"""The terms that hold goods only because those should no longer be in stock."""
+"""The terms that say only that goods have left the stock, and nothing about their condition."""
 _OPPOSITE: Final[Mapping[Verdict | None, Verdict | None]] = MappingProxyType(
     {"hold": "release", "release": "hold", None: None}
 )

@@ -64,7 +64,8 @@ def follow_report(context: EventContext) -> None:
         return
     for item in context.labels:
         hold_stay(context, Stay(item, context.at_ms, NEVER), context.at_ms)
-    is_write_off = is_defect_write_off(context.action)  # Items that it has passed have come back.
+    # A late write-off reports a problem with those of its items that have come back since.
+    is_write_off = is_defect_write_off(context.action)
     if not (context.rule.effect in _REPORTING or is_write_off) or context.action.vouched:
         return
     passed, timeline = set(context.passed), long_timeline(context.state)

@@ -179,7 +179,7 @@ def may_be_innocent(
 def _is_hold_excused(
     state: DecodedState, member: str, action: SupplyCapture, names: tuple[str, ...]
 ) -> bool:
-    """Returns True if an event that a hold has stopped is a return, or may have preceded it."""
+    """Returns True if an event that a hold has stopped is a return, or may predate that hold."""
     makers = {manufacturer_of_item(state, it, item_of(state, it)) for it in names}
     if rule_of(action).effect == "ship" and action.receiver and makers == {action.receiver}:
         return True  # This is a return that is not marked as one.
