@@ -10,7 +10,7 @@ from typing import Final, Literal
 
 from ledger.schema.goods import EventEntry, SupplyCapture
 from ledger.schema.supply_fields import ENDS
-from ledger.supply.events.steps import RETURNED, rule_of
+from ledger.supply.events.steps import RETURNED, is_export, rule_of
 
 Verdict = Literal["hold", "release"]
 """An event's effect on goods: `hold` blocks their sale and use, and `release` allows them."""
@@ -161,6 +161,12 @@ def is_defect_write_off(event: SupplyCapture | EventEntry) -> bool:
     missing. Its items are on hold once they have come back."""
     reasons = (term for term, verdict in _terms(event) if verdict == "hold")
     return rule_of(event).status == "decommissioned" and any(it not in _ABSENCES for it in reasons)
+
+
+def holds_after_return(event: SupplyCapture) -> bool:
+    """Returns True if an event takes its items out of stock as unusable, so that they must be on
+    hold even if their return has arrived first."""
+    return is_defect_write_off(event) or (is_export(event) and verdict_of(event) == "hold")
 
 
 def terms_of(

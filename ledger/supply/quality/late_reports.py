@@ -28,7 +28,7 @@ from ledger.supply.late.fillings import held_emptyings
 from ledger.supply.late.relocating import alert_about_lots, holder_of
 from ledger.supply.naming import names_in
 from ledger.supply.quality.cold_chain import Limits, exceeds, limits_of_classes, strictest
-from ledger.supply.quality.conditions import is_defect_write_off, is_release
+from ledger.supply.quality.conditions import holds_after_return, is_release
 from ledger.supply.quality.holds import place_hold
 from ledger.supply.quality.readings import expose, limits_ever, limits_of_stays
 from ledger.supply.quality.reports import Reports, Stay, left_ms, placements
@@ -64,12 +64,12 @@ def follow_report(context: EventContext) -> None:
         return
     for item in context.labels:
         hold_stay(context, Stay(item, context.at_ms, NEVER), context.at_ms)
-    # A late write-off reports a problem with those of its items that have come back since.
-    is_write_off = is_defect_write_off(context.action)
-    if not (context.rule.effect in _REPORTING or is_write_off) or context.action.vouched:
+    # A late write-off or export reports a problem with its items that have come back since.
+    is_leaving = holds_after_return(context.action)
+    if not (context.rule.effect in _REPORTING or is_leaving) or context.action.vouched:
         return
     passed, timeline = set(context.passed), long_timeline(context.state)
-    is_recent = context.now_ms <= context.at_ms + LATE_MS and not is_write_off
+    is_recent = context.now_ms <= context.at_ms + LATE_MS and not is_leaving
     for item in dict.fromkeys(context.named()):
         if item in passed or (is_recent and has_changed(context, item, context.found_ms)):
             stays = stays_in(context, Stay(item, context.found_ms, NEVER), context.at_ms)

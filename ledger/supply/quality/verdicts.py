@@ -78,7 +78,7 @@ from ledger.supply.holdings import (
 from ledger.supply.naming import is_class, names_in
 from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.quality.cold_chain import is_outside_for_lots
-from ledger.supply.quality.conditions import adverse_term, is_defect_write_off, is_release
+from ledger.supply.quality.conditions import adverse_term, holds_after_return, is_release
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.onsets import precedes_quarantine
 from ledger.supply.quality.quarantines import impose, withdraw
@@ -637,12 +637,13 @@ def _apply(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:
         _apply_to_amounts(context, lots, holds=holds)
     # An exported item keeps its hold, because it can come back.
     status = "exported" if is_export(context.action) else "active"
-    is_used = context.rule.effect in {"finish", "use"} and not is_defect_write_off(context.action)
+    returned = set(context.passed if holds_after_return(context.action) else ())
+    is_used = context.rule.effect in {"finish", "use"} and not returned
     passed = dict.fromkeys(context.passed if is_used else ())
     transforms = context.rule.effect == "transform"
     for item in names_in(context.action.outputs) if transforms else context.named():
         found = custody_of(context.state, item)
-        if found is None or found.status != status:
+        if found is None or found.status not in {status, "active" if item in returned else status}:
             continue
         around = context.timeline.locate(item, context.at_ms)[1] if passed else ()
         if any(it in passed for it in (item, *around)):
@@ -667,7 +668,7 @@ def _yield_to_release(context: EventContext, item: str) -> bool:
     """Returns True if the event is a late report about an item that has been released since. Its
     member then gets an alert, because a slow clock must not hide damage silently."""
     entry = context.known(item)
-    is_back = is_defect_write_off(context.action) and context.timeline.after(item, context.at_ms)
+    is_back = holds_after_return(context.action) and context.timeline.after(item, context.at_ms)
     if entry.dated_ms <= context.at_ms or not (context.rule.effect in _SIGHTINGS or is_back):
         return False
     if (released_ms := first_release_ms(context, item, context.at_ms)) == NEVER:

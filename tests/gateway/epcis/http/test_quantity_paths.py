@@ -299,6 +299,9 @@ LATE_STORIES = {
     f"H decommissioning #a damaged, {BACK}, H shipping #a returned >M": (3, 0, 0),
     f"H decommissioning #a damaged, {BACK}, H decommissioning #a unknown, {BACK}": (3, 1, 0),
     f"H dispensing #a partially_dispensed @4711, H decommissioning #a damaged, {BACK}": (3, 1, 0),
+    f"H shipping #a damaged >customer, {BACK} <customer": (3, 1, 0),
+    f"H shipping #a damaged >customer, {BACK} <customer, H inspecting #a conformant": (4, 0, 0),
+    f"H shipping #a >customer, {BACK} <customer": (4, 0, 0),
     "H dispensing #ab, H urn:example:cabinet #a @4711, H administering #a @4711": (2, 0, 0),
     "H dispensing 2, H urn:example:cabinet 1 @4711, H administering 1 @4711": (2, 0, 0),
 }
