@@ -607,7 +607,9 @@ class Timeline:
                         left_ms = min([left_ms, *opened])
                     count = max(count, self.uses(last.container, left_ms, levels - 1))
                 if move is not None:
-                    is_back = move.is_return and place is not None and place.status == "dispensed"
+                    # A pack that a ward has written off can only come back as a used one.
+                    leaves = move.is_return or move.status == "decommissioned"
+                    is_back = leaves and place is not None and place.status == "dispensed"
                     count += is_back or move.effect == "use"
                     last = last if around and move.is_rescan and not is_back else move
             count += bisect_left(self._ward_doses.get(item, ()), at_ms + 1)

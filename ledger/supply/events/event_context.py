@@ -424,9 +424,9 @@ class EventContext:
         if entry is None or entry.contains:
             return False  # The decommissioning of a container may only put it on hold.
         last, _ = self.timeline.locate(item, self.at_ms)
-        if last is None or last.status != "active":
+        if last is None or not applies_to(self.rule, entry, last.status):
             return False
-        if not last.is_underway:
+        if last.status == "active" and not last.is_underway:
             return True
         # With a slow clock, the write-off of returned goods is dated before their receipt.
         later = self.timeline.after(item, self.at_ms)[:1]

@@ -209,7 +209,7 @@ def finish_all(context: EventContext, status: Status) -> Tally:
             return
         found[entry.status] = None
         context.tally(item, entry, tallies[entry.status])
-        # A reversal may put a ward's pack in stock (`vials.resumed`), but it must not be sold.
+        # A reversal may put a ward's pack in stock (`resuming.resumed`), but it must not be sold.
         is_from_ward = entry.status == "dispensed" and not context.uses_up
         ward_cases.extend([item] if is_from_ward and entry.contains else ())
         context.write(item, replace(entry, status=status, uses=entry.uses + is_from_ward))

@@ -78,7 +78,7 @@ def put_back(context: EventContext, number: int, container: str, items: Sequence
     if not all(is_as_left(context, number, each) for each in (container, *around.containers)):
         return
     # `finish_all` has counted a use for each pack that it took from a ward.
-    is_used = around.status == "dispensed" and context.rule.status in {"destroyed", "consumed"}
+    is_used = around.status == "dispensed" and context.rule.disposes
     place = (around.custodian, around.shipment, around.status, around.outer.uses + is_used, None)
     found = [
         (item, it)

@@ -32,9 +32,9 @@ from ledger.supply.timeline import events_of, time_of
 _RETURNED_FROM: Final[tuple[Status, ...]] = ("dispensed", "decommissioned")
 """When goods without serial numbers are returned within an organization, they are deducted from its
 totals of goods with these statuses, in this order."""
-_FOUND_IN: Final[tuple[Status, ...]] = ("decommissioned", "dispensed", "exported")
-"""When a stock count finds extra goods, they are deducted from the member's totals for these final
-statuses, starting with the one most likely to have been recorded in error."""
+RETURNABLE: Final[tuple[Status, ...]] = ("decommissioned", "dispensed", "exported")
+"""The final statuses that a return can end. When a stock count finds extra goods, they are deducted
+from these totals, starting with the one most likely to have been recorded in error."""
 
 
 class Restock:
@@ -44,7 +44,7 @@ class Restock:
     def __init__(self, context: EventContext) -> None:
         self._context = context
         self.is_return = context.action.disposition == RETURNED
-        self._order = _FOUND_IN if SURPLUS in context.action.conditions else _RETURNED_FROM
+        self._order = RETURNABLE if SURPLUS in context.action.conditions else _RETURNED_FROM
         if context.action.vouched:
             self._order = ("exported",)
         elif WARD in context.action.conditions:
@@ -63,15 +63,14 @@ class Restock:
         """Returns True if the event is a return, and its organization itself dispensed, wrote off
         or exported the unpacked item `entry`, so that the item can come back into stock."""
         is_ours = entry.custodian == self._context.organization
-        return self.is_return and is_ours and entry.status in _FOUND_IN
+        return self.is_return and is_ours and entry.status in RETURNABLE
 
     def take(self, item: str, entry: ItemEntry) -> None:
         """Puts a returned item and its contents back in stock. The caller must first check that the
         item may come back (`Restock.allows`)."""
         context = self._context
-        # The write-off places no hold itself, because that would block the item's late events.
-        if entry.status == "decommissioned" and _was_defective(context, item):
-            place_hold(context.state, item, HELD_BY_EVENT)
+        if entry.status == "decommissioned":
+            hold_if_defective(context, item)
             entry = context.known(item)
         context.tally(item, entry, self._carried.setdefault(entry.status, Tally()))
         self.sources[entry.status] = None
@@ -130,12 +129,13 @@ class Restock:
                 EXPORT_RETURN.put(context.state, *key, entry=DispensingEntry(0, each.amount))
 
 
-def _was_defective(context: EventContext, item: str) -> bool:
-    """Returns True if an item was, or may have been, written off as unusable and not released."""
-    if (events := events_of(context.state, item)) is None:
-        return True
-    times = [time_of(it) for it in events if is_defect_write_off(it)]
-    return bool(times) and first_release_ms(context, item, max(times)) == NEVER
+def hold_if_defective(context: EventContext, item: str) -> None:
+    """Holds an item that comes back if it was, or may have been, written off as unusable and not
+    released. The write-off places no hold itself, because that would block late events."""
+    events = events_of(context.state, item)
+    times = [time_of(it) for it in events or () if is_defect_write_off(it)]
+    if events is None or (times and first_release_ms(context, item, max(times)) == NEVER):
+        place_hold(context.state, item, HELD_BY_EVENT)
 
 
 def complete_return(context: EventContext, member: str, lot: str, line: CardLine) -> None:

@@ -45,6 +45,11 @@ class Rule(NamedTuple):
         return self.effect == "finish" and self.held
 
     @property
+    def disposes(self) -> bool:
+        """True for a write-off or transformation, which ends goods without giving them out."""
+        return self.is_write_off or self.effect == "transform"
+
+    @property
     def spends_goods(self) -> bool:
         """True if the event gives out, consumes or writes off its goods, or part of each."""
         return self.effect in {"finish", "use", "transform"}
@@ -89,6 +94,9 @@ PARTIALLY_DISPENSED: Final = "partially_dispensed"
 _OBSERVED: Final = Rule("observe", "custodian", held=True)
 _AT_HAND: Final[tuple[Status, ...]] = ("active", "dispensed")
 """The statuses of goods that a member can still use up. A ward has them once they are dispensed."""
+_DECOMMISSIONED: Final = Rule(
+    "finish", "custodian", held=True, status="decommissioned", before=_AT_HAND
+)
 
 TABLE: Final[tuple[Row, ...]] = (
     Row(("object",), ("ADD",), (), Rule("commission", "manufacturer", held=True)),
@@ -141,18 +149,8 @@ TABLE: Final[tuple[Row, ...]] = (
             before=(*_AT_HAND, "decommissioned"),
         ),
     ),
-    Row(
-        _MOVED,
-        _ENDED,
-        ("decommissioning",),
-        Rule("finish", "custodian", held=True, status="decommissioned"),
-    ),
-    Row(
-        ("object",),
-        ("DELETE",),
-        (),
-        Rule("finish", "custodian", held=True, status="decommissioned"),
-    ),
+    Row(_MOVED, _ENDED, ("decommissioning",), _DECOMMISSIONED),
+    Row(("object",), ("DELETE",), (), _DECOMMISSIONED),
     Row(_MOVED, _SEEN, ("shipping",), Rule("ship", "custodian", held=False)),
     Row(_MOVED, _SEEN, ("receiving",), Rule("receive", "receiver", held=True)),
     Row(_MOVED, _SEEN, ("accepting",), Rule("accept", "receiver", held=True)),
@@ -207,10 +205,10 @@ def rule_of(event: SupplyCapture | EventEntry) -> Rule:
 
 def applies_to(rule: Rule, entry: ItemEntry, status: Status) -> bool:
     """Returns True if `rule` applies to the item `entry` while it has `status`. Wards do not report
-    what they take out of a dispensed container, so it cannot be shared or compounded. A destroyed
-    tote or carton, unlike a kit, has probably been emptied."""
+    what they take out of a dispensed container, so it cannot be shared, compounded or
+    decommissioned. A destroyed tote or carton, unlike a kit, has probably been emptied."""
     is_whole = status != "dispensed" or rule.status == "administered"
-    is_product = bool(entry.lot) and (rule.effect == "finish" or not entry.contains)
+    is_product = bool(entry.lot) and (rule.status == "destroyed" or not entry.contains)
     return status in rule.before and (is_whole or is_product)
 
 
@@ -234,7 +232,7 @@ def can_be_on_ward(event: SupplyCapture) -> bool:
     """Returns True for a write-off, a transformation, or a receipt other than a return."""
     rule = rule_of(event)
     is_receipt = rule.who == "receiver" and event.disposition != RETURNED
-    return not event.vouched and (is_receipt or rule.is_write_off or rule.effect == "transform")
+    return not event.vouched and (is_receipt or rule.disposes)
 
 
 def is_on_ward(event: SupplyCapture) -> bool:

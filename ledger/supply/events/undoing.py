@@ -44,10 +44,10 @@ from ledger.supply.events.packing import link_packaging, pack, take_out
 from ledger.supply.events.picking import put_back
 from ledger.supply.events.receiving import return_all
 from ledger.supply.events.restocking import return_by_lot, reverse_restock
+from ledger.supply.events.resuming import resume, resumed
 from ledger.supply.events.shipping import reverse_shipment
 from ledger.supply.events.steps import RETURNED, is_count, is_ending, rule_of
 from ledger.supply.events.transforming import is_draw, reverse_recording, reverse_transformation
-from ledger.supply.events.vials import resume, resumed
 from ledger.supply.histories import numbers_between
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.late.arranging import Late
@@ -187,16 +187,16 @@ def _check_repeats(
             if late is None or not is_effective(late):
                 continue
             is_needed = _rests_on(context, entry, late, remark.kind)
-            if is_needed and not _had_come_back(context, item, late):
+            if is_needed and not _is_superseded(context, item, late):
                 raise Rejected("supply.not_undoable", "event")
     return list(found)
 
 
-def _had_come_back(context: EventContext, item: str, late: EventEntry) -> bool:
-    """Returns True if `item` was returned between the event `late`, which used it up, and the one
-    that is being reversed. The late event then needs only that return."""
+def _is_superseded(context: EventContext, item: str, late: EventEntry) -> bool:
+    """Returns True if `item` was returned or written off between the event `late`, which used it
+    up, and the one that is being reversed. The late event then needs only that other event."""
     moves = context.timeline.after(item, time_of(late))[:1] if is_ending(late) else ()
-    return any(it.is_return and it.at_ms < context.at_ms for it in moves)
+    return any((it.is_return or it.rule.is_write_off) and it.at_ms < context.at_ms for it in moves)
 
 
 def _check_overdue(context: EventContext) -> None:

@@ -34,7 +34,14 @@ from ledger.supply.events.observing import Observer
 from ledger.supply.events.packing import parent_of
 from ledger.supply.events.picking import custody, is_as_left, pick
 from ledger.supply.events.steps import IN_STOCK, RETURNED, applies_to, is_export, rule_of
-from ledger.supply.events.vials import is_ward_pack, reopen, takes_remainder
+from ledger.supply.events.vials import (
+    KEPT,
+    is_kept,
+    is_ward_pack,
+    releases_kept_pack,
+    reopen,
+    takes_remainder,
+)
 from ledger.supply.late.draws import drawn_from, is_drawn_later
 from ledger.supply.late.fillings import empty_late, level_at
 from ledger.supply.late.handovers import goods_at
@@ -141,10 +148,10 @@ class Late:
             return False
         entry, later = context.known(item), self._timeline.after(item, context.at_ms)
         is_vial = bool(entry.lot) and not (entry.packed or context.container(item).contents)
-        is_kept = all(it.member == self._member and it.rule.fits_open_vial for it in later)
+        fits = all(it.member == self._member and it.rule.fits_open_vial for it in later)
         has_stayed = (entry.custodian, entry.shipment) == (self._member, None)
         statuses = [it.status for it in later if it.effect == "finish"] or ["active"]
-        return is_vial and is_kept and has_stayed and bool(later) and entry.status in statuses
+        return is_vial and fits and has_stayed and bool(later) and entry.status in statuses
 
     def _arrange_sighting(self) -> None:
         """Adds a late observation to the histories of the items that the member had then. If it
@@ -156,29 +163,16 @@ class Late:
             observer = Observer(context)
             for item in dict.fromkeys(context.named()):
                 if not observer.may_see(item) and (
-                    self._may_have_doses(item) or self._had_earlier(item)
+                    is_kept(context, item) or self._had_earlier(item)
                 ):
                     self._pass_over(item)
             return
         for item in dict.fromkeys(context.named()):
             is_late = self._is_late(item)
-            if self._releases_used_pack(item) or (is_late and self._had(item)):
+            if releases_kept_pack(context, item) or (is_late and self._had(item)):
                 self._pass_over(item)
             if context.action.step in IN_STOCK:
                 self._arrange_storing(item, is_late=is_late)
-
-    def _may_have_doses(self, item: str) -> bool:
-        return is_ward_pack(self._context, item) or self._context.is_open(item)
-
-    def _releases_used_pack(self, item: str) -> bool:
-        """Returns True if the event releases an open vial or a ward's pack that only the member has
-        reported."""
-        if self._context.verdict != "release" or not self._may_have_doses(item):
-            return False
-        events = events_of(self._context.state, item) or ()
-        return bool(events) and all(
-            it.organization == self._member for it in events if it.reports_problem
-        )
 
     def _arrange_storing(self, item: str, *, is_late: bool) -> None:
         """Treats the observation of an item in stock like a receipt, if the item was incoming."""
@@ -700,7 +694,10 @@ class Late:
             # A tote that was sold or used may have come back empty.
             is_tote = not context.known(item).lot and move.status != "destroyed"
             return move.status == "active" or (is_tote and move.at_ms < context.at_ms)
-        return applies_to(context.rule, context.known(item), move.status)
+        entry = context.known(item)
+        is_verdict = self._effect == "observe" and bool(context.verdict or context.action.readings)
+        was_kept = bool(entry.lot) and move.status in KEPT
+        return (is_verdict and was_kept) or applies_to(context.rule, entry, move.status)
 
     def _locate(self, item: str) -> tuple[Move | None, list[str]]:
         """Returns where an item was at the event's time. If its pallet had left, the member may
@@ -763,8 +760,9 @@ class Late:
             return self._effect == "void" or self._may_come_back(item)
         is_back = first.is_return and self._context.may_get_back(item)
         is_part = item not in self._context.subjects and self._is_moved_by_part(item)
+        may_be_gone = is_part or self._context.rule.is_write_off
         is_back = is_back and (
-            is_part or not self._timeline.is_unreturned(item, self._context.at_ms)
+            may_be_gone or not self._timeline.is_unreturned(item, self._context.at_ms)
         )
         entry, status = self._context.known(item), self._context.rule.status
         return is_back or (status != "active" and applies_to(first.rule, entry, status))

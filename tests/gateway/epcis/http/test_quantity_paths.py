@@ -6,63 +6,11 @@ from typing import Any
 
 import pytest
 
-from client.epcis.keys import check_digit
 from gateway.epcis.service.supply import EpcisSettings
-from testnet.goods import events, names
+from testnet.goods import names
 from tests.gateway.epcis.epcis_client import EpcisClient, document
-from tests.gateway.epcis.http.market import PRODUCT, THIRD, A, B, Market, attempts, read, stock
-
-SUPPLIER, CUSTOMER, IMPORT = (
-    it + check_digit(it) for it in ("952987600001", "952987700001", "0952987600110")
-)
-PARTIES = {
-    **{name: names.party(it) for name, it in zip("MHW", ("manufacturer", B, THIRD), strict=True)},
-    "supplier": names.link(f"417/{SUPPLIER}"),
-    "customer": names.link(f"417/{CUSTOMER}"),
-}
-CONTAINERS = {name: names.sscc(it) for it, name in enumerate(("case", "tote", "pallet"), 1)}
-ALARM = {"type": "Temperature", "value": 30, "uom": "CEL", "exception": "ALARM_CONDITION"}
-WRONG = {"errorDeclaration": {"declarationTime": "2024-01-01T00:00:00Z"}}
-FIELDS: dict[str, dict[str, Any]] = {
-    "administering": {"bizStep": "https://example.org/administering"},
-    "commissioning": {
-        "action": "ADD",
-        "ilmd": {"cbvmda:lotNumber": "L1", "cbvmda:itemExpirationDate": "2031-06-30"},
-    },
-    "alarm": {"sensorElementList": [{"sensorReport": [ALARM]}]},
-    "DELETE": {"action": "DELETE"},
-}
-
-
-def event(line: str, gtin: str, at_ms: int) -> dict[str, Any]:
-    """Returns the event for a line such as `H receiving 5 damaged <M`, where `<` marks the source
-    and `>` the destination. `+` marks a persistent term, and `#ab` the packs `a` and `b`."""
-    who, step, *words = line.split()
-    found = events.receiving(B, [], at_ms) | {"bizStep": step, "epcList": []}
-    found.pop("disposition", None)
-    found |= FIELDS.get(step, {})
-    for word in words:
-        if word.isdigit():
-            lot = names.link(names.lot(gtin, "L1"))
-            found["quantityList"] = [{"epcClass": lot, "quantity": int(word)}]
-        elif word[0] == "#":
-            found["epcList"] += [names.link(names.pack(gtin, it)) for it in word[1:]]
-        elif word in CONTAINERS:
-            found["epcList"].append(names.link(CONTAINERS[word]))
-        elif word in FIELDS:
-            found |= FIELDS[word]
-        elif word[0] in "<>":
-            side = "source" if word[0] == "<" else "destination"
-            found[f"{side}List"] = [{"type": "possessing_party", side: PARTIES[word[1:]]}]
-        elif word[0] == "+":
-            found.setdefault("persistentDisposition", {"set": []})["set"].append(word[1:])
-        else:
-            found["disposition"] = word
-    if step == "packing":
-        parent, *children = found.pop("epcList")
-        found |= {"type": "AggregationEvent", "action": "ADD", "parentID": parent}
-        found |= {"childEPCs": children, "childQuantityList": found.pop("quantityList", [])}
-    return found | {"eventID": f"urn:example:{who}:{at_ms}"}
+from tests.gateway.epcis.http.market import PRODUCT, A, B, Market, attempts, read, stock
+from tests.gateway.epcis.http.stories import IMPORT, WRONG, event
 
 
 async def play(market: Market, story: str) -> AsyncIterator[str]:
@@ -148,6 +96,10 @@ STORIES: dict[str, tuple[str, str, tuple[int, int, int]]] = {
         ),
         *("H", (4, 0, 0)),
     ),
+    "written off, and found damaged": (
+        f"{STOCKED}, H decommissioning #a, H inspecting #a damaged, H receiving #a returned",
+        *("H", (3, 1, 0)),
+    ),
     "written off twice": (
         f"{STOCKED}, H decommissioning #a damaged, H decommissioning #a, H receiving #a returned",
         *("H", (3, 1, 0)),
@@ -227,6 +179,17 @@ async def test_the_stock_matches_reality(market: Market, name: str) -> None:
         (f"{STOCKED}, H shipping #a >customer, W destroying #a", "supply.final", 1),
         (f"{STOCKED}, H shipping #a >customer, H shipping #a returned >M", "supply.final", 1),
         (f"{STOCKED}, H dispensing #a, M destroying #a", "supply.not_custodian", 1),
+        *[
+            (f"{STOCKED}, {before}, H {step} #a", "supply.final", published)
+            for before, step, published in (
+                ("H decommissioning #a inactive", "dispensing", 0),
+                ("H decommissioning #a unknown", "administering", 0),
+                ("H decommissioning #a stolen", "dispensing", 1),
+                ("H inspecting #a damaged, H decommissioning #a", "administering", 1),
+                ("H dispensing #a, H decommissioning #a", "dispensing", 1),
+            )
+        ],
+        (f"{STOCKED}, M decommissioning #e, H dispensing #e", "supply.final", 1),
         (f"{PACKS}, H receiving 4", "supply.not_enough", 0),
         (f"{PACKS}, H receiving 5", "supply.not_enough", 1),
         (f"{STOCKED}, H shipping #ab 2 >W", "supply.not_enough", 0),
@@ -289,19 +252,13 @@ async def play_in_order(
 
 BACK = "H receiving #a returned"
 LATE_STORIES = {
-    f"H decommissioning #a damaged, {BACK}": (3, 1, 0),
-    f"H decommissioning #a unknown, {BACK}": (4, 0, 0),
-    f"H decommissioning #a damaged, {BACK}, H inspecting #a conformant": (4, 0, 0),
     f"H inspecting #a conformant, H decommissioning #a damaged, {BACK}": (3, 1, 0),
-    f"H decommissioning #a unknown, {BACK}, H shipping #a >W": (3, 0, 0),
-    f"H decommissioning #a unknown, {BACK}, H dispensing #a @4711": (3, 0, 0),
-    f"H decommissioning #a unknown, {BACK}, H decommissioning #a expired": (3, 0, 0),
-    f"H decommissioning #a damaged, {BACK}, H shipping #a returned >M": (3, 0, 0),
     f"H decommissioning #a damaged, {BACK}, H decommissioning #a unknown, {BACK}": (3, 1, 0),
     f"H dispensing #a partially_dispensed @4711, H decommissioning #a damaged, {BACK}": (3, 1, 0),
     f"H shipping #a damaged >customer, {BACK} <customer": (3, 1, 0),
     f"H shipping #a damaged >customer, {BACK} <customer, H inspecting #a conformant": (4, 0, 0),
-    f"H shipping #a >customer, {BACK} <customer": (4, 0, 0),
+    "H decommissioning #a inactive, H dispensing #a, H administering #a @4711": (3, 0, 0),
+    "H dispensing #a, H decommissioning #a inactive, H administering #a @4711": (3, 0, 0),
     "H dispensing #ab, H urn:example:cabinet #a @4711, H administering #a @4711": (2, 0, 0),
     "H dispensing 2, H urn:example:cabinet 1 @4711, H administering 1 @4711": (2, 0, 0),
 }
@@ -355,6 +312,17 @@ async def test_a_slow_clock_does_not_cancel_the_write_off_of_returned_goods(
 async def alerted(client: EpcisClient, kind: str) -> list[list[str]]:
     found = (await read(client, "/v1/supply/alerts"))["alerts"]
     return [it["details"] for it in found if it["kind"] == kind]
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize("order", [(0, 2, 1), (2, 0, 1), (2, 1, 0)], ids=str)
+async def test_a_late_report_from_a_ward_alerts_about_the_dose(
+    market: Market, order: tuple[int, ...]
+) -> None:
+    assert [it async for it in play(market, STOCKED)] == []
+    story = "H dispensing #a, H inspecting #a damaged, H administering #a @4711"
+    await play_in_order(market, story, order)
+    assert await alerted(market.b, "shipment.corrected") == [[B]]
 
 
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)

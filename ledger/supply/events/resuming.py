@@ -1,0 +1,71 @@
+"""Gives a pack the status that its remaining events lead to, once its last one is reversed.
+
+An event stores just one previous status for all of its items, and a late event can refute that.
+"""
+
+from msgspec.structs import replace
+
+from ledger.schema.goods import IMPLIED, ITEM, REMARK
+from ledger.schema.stock import DoseLine
+from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.restocking import RETURNABLE, hold_if_defective
+from ledger.supply.events.steps import RETURNED
+from ledger.supply.events.vials import endings_of, set_status
+from ledger.supply.holdings import note_doses
+from ledger.supply.timeline import Move
+from ledger.supply.usage import PIECE
+
+
+def resumed(context: EventContext, pack: str) -> list[Move]:
+    """Returns the moves that decide the status of a pack once its compounding, write-off,
+    administering or return is reversed."""
+    rule = context.rule
+    if context.own_status(pack) != rule.status:
+        return []
+    entry, is_return = context.known(pack), _is_return(context)
+    is_single = not (entry.contains or entry.packed or entry.shipment)
+    if not (rule.disposes or (is_single and (is_return or rule.status == "administered"))):
+        return []
+    if rule.effect == "transform" and (endings := endings_of(context, pack)):
+        return endings
+    moves = [it for it in context.timeline.after(pack, -1) if it.effect != "use"]
+    if not moves or any(it.is_applied and it.number > moves[-1].number for it in moves):
+        return []  # The ledger applied these out of order, assuming that a clock was wrong.
+    last = moves[-1]
+    if is_return:
+        decides = last.status in RETURNABLE and not last.is_applied and last.at_ms < context.at_ms
+    else:
+        is_ending = last.effect == "finish" and last.status in rule.before
+        decides = is_ending or (last.is_return and not last.is_applied)
+    return [last] if decides and last.member == context.organization else []
+
+
+def resume(context: EventContext, pack: str, moves: list[Move]) -> None:
+    """Gives a pack the status of its `resumed` moves, and lets the first such event be reversed."""
+    rule, entry = context.rule, context.known(pack) if moves else None
+    if entry is None or (entry.status == rule.status and not _is_return(context)):
+        return  # The event was only a repeat, or the vial has other uses.
+    last = max(moves, key=lambda it: (it.status == "destroyed", it))
+    if last.status != "active" and not last.is_applied:
+        number = min(it.number for it in moves if it.status == last.status)
+        IMPLIED.put(context.state, number, pack, entry=None)
+        REMARK.put(context.state, number, pack, entry=None)
+    if entry.status == "decommissioned" and last.is_return:
+        hold_if_defective(context, pack)
+    if entry.status != last.status:
+        set_status(context, pack, last.status)
+    if entry.status != last.status and rule.status == "administered":
+        # The late event has already changed how this dose counts (`refills.recount_doses`).
+        change = PIECE if last.status == "dispensed" else -PIECE
+        line = DoseLine(context.action.event_time_ms, named_administered=change)
+        note_doses(context.request, context.organization, entry.lot, line)
+    entry = context.known(pack)
+    # The pack no longer has to count as used, because it is back on the ward.
+    was_counted = last.status == "dispensed" and (rule.disposes or not last.is_applied)
+    uses = max(entry.uses - was_counted, context.timeline.uses(pack, context.now_ms))
+    dated_ms = max(entry.dated_ms, last.at_ms)
+    ITEM.put(context.state, pack, entry=replace(entry, dated_ms=dated_ms, uses=uses))
+
+
+def _is_return(context: EventContext) -> bool:
+    return context.rule.effect == "receive" and context.action.disposition == RETURNED
