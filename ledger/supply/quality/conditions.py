@@ -163,7 +163,7 @@ def is_defect_write_off(event: SupplyCapture | EventEntry) -> bool:
     return rule_of(event).status == "decommissioned" and any(it not in _ABSENCES for it in reasons)
 
 
-def holds_after_return(event: SupplyCapture) -> bool:
+def holds_after_return(event: SupplyCapture | EventEntry) -> bool:
     """Returns True if an event takes its items out of stock as unusable, so that they must be on
     hold even if their return has arrived first."""
     return is_defect_write_off(event) or (is_export(event) and verdict_of(event) == "hold")

@@ -64,18 +64,19 @@ def follow_report(context: EventContext) -> None:
         return
     for item in context.labels:
         hold_stay(context, Stay(item, context.at_ms, NEVER), context.at_ms)
-    # A late write-off or export reports a problem with its items that have come back since.
+    # A late write-off or export reports a problem with its goods that have turned up since.
     is_leaving = holds_after_return(context.action)
     if not (context.rule.effect in _REPORTING or is_leaving) or context.action.vouched:
         return
     passed, timeline = set(context.passed), long_timeline(context.state)
-    is_recent = context.now_ms <= context.at_ms + LATE_MS and not is_leaving
+    is_recent = context.now_ms <= context.at_ms + LATE_MS
     for item in dict.fromkeys(context.named()):
         if item in passed or (is_recent and has_changed(context, item, context.found_ms)):
             stays = stays_in(context, Stay(item, context.found_ms, NEVER), context.at_ms)
             released_ms = first_release_ms(context, item, context.at_ms)
             for stay in (it for it in stays if _concerns(context, timeline, item, it)):
-                if stay.until_ms <= released_ms:
+                is_gone = is_leaving and stay.goods == item and item not in passed
+                if stay.until_ms <= released_ms and not is_gone:
                     hold_stay(context, stay, context.at_ms)
 
 

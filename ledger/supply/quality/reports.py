@@ -20,8 +20,8 @@ from ledger.schema.goods import NEVER, REMARK, EventEntry
 from ledger.schema.quality import LIFTS, LIFTS_MAX
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.state import Overlay
-from ledger.supply.events.steps import IN_STOCK, rule_of
-from ledger.supply.quality.conditions import is_defect_write_off, is_release
+from ledger.supply.events.steps import IN_STOCK, is_export, rule_of
+from ledger.supply.quality.conditions import holds_after_return, is_release
 from ledger.supply.quality.roles import OBSERVER_ROLES
 from ledger.supply.timeline import (
     CLOCK_ERROR_MS,
@@ -355,10 +355,11 @@ class Reports:
             return
         # An event that uses its goods up places no hold, unless they come back with a defect.
         is_used = rule.effect == "finish" or (rule.status in HANDED_OVER and kind != "made")
-        is_used = is_used and not (is_effective(event) and is_defect_write_off(event))
+        is_used = is_used and not (is_effective(event) and holds_after_return(event))
         is_refusal = rule.effect == "void" and event.receiver == member
         if (event.reports_problem or is_refusal) and not (is_used or event.declares_error):
-            last, _ = self.timeline.locate_with_openings(item, at_ms)
+            stocked_ms = at_ms - 1 if is_export(event) else at_ms  # An export ends the stock.
+            last, _ = self.timeline.locate_with_openings(item, stocked_ms)
             is_party = last is not None and member in {last.holder, last.member}
             is_stocked = last is not None and last.status == "active" and not event.vouched
             yield Report(number, event, at_ms, is_party and is_stocked)

@@ -90,6 +90,9 @@ EARLY: Final = (
     "supply.unverified",
 )
 """The rejections that a true event can get if it arrives before an event that it depends on."""
+_FILE_MISTAKES: Final = ("supply.not_enough", "supply.unknown_item")
+"""The rejections of a supplier's file that moves goods which it has not commissioned. They accuse
+its receiver only if the capture is final."""
 
 _WESTMOST_MS: Final = 12 * 3_600_000
 """How long after midnight UTC an expiry date ends in the last time zone."""
@@ -112,6 +115,8 @@ def evidence_in(actions: Mapping[int, Action], result: Result) -> Iterator[Attem
         return
     action = actions.get(int(path["action"]))
     if not isinstance(action, SupplyCapture) or (action.may_wait and result.code in EARLY):
+        return
+    if action.vouched and action.awaits_sale and result.code in _FILE_MISTAKES:
         return
     kind, effects = EVIDENCE[result.code]
     # Returns and counts are not deliveries, so nobody announces them.

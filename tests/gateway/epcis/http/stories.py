@@ -52,8 +52,8 @@ def event(line: str, gtin: str, at_ms: int) -> dict[str, Any]:
             found.setdefault("persistentDisposition", {"set": []})["set"].append(word[1:])
         else:
             found["disposition"] = word
-    if step == "packing":
+    if action := {"packing": "ADD", "unpacking": "DELETE"}.get(step):
         parent, *children = found.pop("epcList")
-        found |= {"type": "AggregationEvent", "action": "ADD", "parentID": parent}
+        found |= {"type": "AggregationEvent", "action": action, "parentID": parent}
         found |= {"childEPCs": children, "childQuantityList": found.pop("quantityList", [])}
     return found | {"eventID": f"urn:example:{who}:{at_ms}"}

@@ -278,6 +278,52 @@ async def test_a_pack_leaves_the_stock_once_in_any_order(
     assert (await stock(market.b), await attempts(market)) == (LATE_STORIES[story], [])
 
 
+PALLET = (
+    "M commissioning #abc, M packing case #ab, M packing pallet case #c, M shipping pallet >H, "
+    "H receiving pallet"
+)
+EXPORTED = "H shipping pallet damaged >customer, H receiving {} returned <customer"
+CONTAINER_STORIES = {
+    "H decommissioning case damaged, H unpacking case #a": (1, 2, 0),
+    "H decommissioning case stolen, H unpacking case": (1, 2, 0),
+    "H decommissioning pallet damaged, H unpacking case, H inspecting #a conformant": (1, 2, 0),
+    "H unpacking case, H decommissioning case damaged": (3, 0, 0),
+    "H unpacking case #a, H shipping case damaged >customer": (2, 0, 0),
+    f"{EXPORTED.format('case')}, H unpacking case #a": (0, 2, 0),
+    f"{EXPORTED.format('pallet')}, H unpacking case": (0, 3, 0),
+}
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize(
+    ("story", "order"),
+    [(it, order) for it in CONTAINER_STORIES for order in permutations(range(it.count(",") + 1))],
+    ids=str,
+)
+async def test_packs_inherit_the_defect_of_a_container_in_any_order(
+    market: Market, story: str, order: tuple[int, ...]
+) -> None:
+    assert [it async for it in play(market, PALLET)] == []
+    await play_in_order(market, story, order)
+    assert (await stock(market.b), await attempts(market)) == (CONTAINER_STORIES[story], [])
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize("is_final", [False, True])
+@pytest.mark.parametrize(
+    ("goods", "code"), [("1000", "supply.not_enough"), ("#z", "supply.unknown_item")]
+)
+async def test_a_mistake_in_a_suppliers_file_is_published_only_if_final(
+    market: Market, goods: str, code: str, is_final: bool
+) -> None:
+    lines = ["H commissioning 10", f"H shipping {goods} <supplier >H"]
+    now_ms = int(market.harness.clock.now_s * 1_000)
+    file = [event(it, IMPORT, now_ms - 9 + at) for at, it in enumerate(lines)]
+    headers = {"Medlock-Intake": "true", "Medlock-Final": str(is_final).lower()}
+    assert [it["code"] for it in (await market.b.capture(*file, **headers))["errors"]] == [code]
+    assert len(await attempts(market)) == is_final
+
+
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
 @pytest.mark.parametrize("first", ["H dispensing #a @wrong", "H decommissioning #a unknown"])
 async def test_a_late_event_does_not_block_a_correction_after_the_return(
