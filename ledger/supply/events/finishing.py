@@ -27,7 +27,7 @@ from ledger.supply.events.steps import applies_to, is_export, names_patient, spa
 from ledger.supply.holdings import ask_for_count, doses_at, ended, location_of, note_doses
 from ledger.supply.naming import ANY_GOODS, gtin_of, names_in, wider_class
 from ledger.supply.outcomes import own_lot
-from ledger.supply.quality.conditions import terms_of
+from ledger.supply.quality.conditions import gives_reason
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.tallies import Tally
 
@@ -260,9 +260,7 @@ def _is_full(context: EventContext, item: str) -> bool:
     Unless the event gives a reason, such as theft, it waits for a late unpacking or return."""
     action, entry = context.action, context.known(item)
     is_full = entry.contains and not is_empty(context.container(item))
-    terms = terms_of(action.step, action.disposition, action.conditions)
-    reasons = {term for term, verdict in terms if verdict == "hold"}
-    if entry.contains and action.may_wait and reasons <= {"decommissioning", "inactive"}:
+    if entry.contains and action.may_wait and not gives_reason(action):
         if is_full:
             raise Rejected("supply.not_empty")
         context.check_loose(entry)

@@ -8,8 +8,9 @@ from ledger.schema.goods import REMARK, RemarkEntry
 from ledger.supply.custody import item_of
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.steps import names_patient
+from ledger.supply.late.fillings import amounts_at
 from ledger.supply.late.relocating import overtaken
-from ledger.supply.quality.conditions import is_unsellable
+from ledger.supply.quality.conditions import gives_reason, is_unsellable
 from ledger.supply.timeline import events_of, time_of
 
 
@@ -26,6 +27,16 @@ def note_used(context: EventContext) -> None:
             context.skipped[item] = None
             context.write(item, context.known(item))
             REMARK.put(context.state, context.number, item, entry=RemarkEntry("noted"))
+
+
+def only_holds(context: EventContext, item: str) -> bool:
+    """Returns True if a late event decommissions a container for a reason, such as theft, while it
+    had contents. The event is then only a report, so any later event can follow it."""
+    is_report = context.rule.status == "decommissioned" and gives_reason(context.action)
+    if not (is_report and context.known(item).contains):
+        return False
+    items = context.timeline.contents(item, context.at_ms)
+    return items != [] or bool(amounts_at(context, item, context.at_ms))
 
 
 def _reaches_ward(context: EventContext, item: str) -> bool:

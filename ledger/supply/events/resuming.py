@@ -5,11 +5,11 @@ An event stores just one previous status for all of its items, and a late event 
 
 from msgspec.structs import replace
 
-from ledger.schema.goods import IMPLIED, ITEM, REMARK
+from ledger.schema.goods import EVENT, IMPLIED, ITEM, REMARK
 from ledger.schema.stock import DoseLine
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.restocking import RETURNABLE, hold_if_defective
-from ledger.supply.events.steps import RETURNED
+from ledger.supply.events.steps import RETURNED, rule_of
 from ledger.supply.events.vials import endings_of, set_status
 from ledger.supply.holdings import note_doses
 from ledger.supply.timeline import Move
@@ -33,7 +33,7 @@ def resumed(context: EventContext, pack: str) -> list[Move]:
         return []  # The ledger applied these out of order, assuming that a clock was wrong.
     last = moves[-1]
     if is_return:
-        decides = last.status in RETURNABLE and not last.is_applied and last.at_ms < context.at_ms
+        decides = last.status in RETURNABLE and last.at_ms < context.at_ms
     else:
         is_ending = last.effect == "finish" and last.status in rule.before
         decides = is_ending or (last.is_return and not last.is_applied)
@@ -42,29 +42,44 @@ def resumed(context: EventContext, pack: str) -> list[Move]:
 
 def resume(context: EventContext, pack: str, moves: list[Move]) -> None:
     """Gives a pack the status of its `resumed` moves, and lets the first such event be reversed."""
-    rule, entry = context.rule, context.known(pack) if moves else None
-    if entry is None or (entry.status == rule.status and not _is_return(context)):
+    if not moves or (context.known(pack).status == context.rule.status and not _is_return(context)):
         return  # The event was only a repeat, or the vial has other uses.
+    rule, entry = context.rule, context.known(pack)
     last = max(moves, key=lambda it: (it.status == "destroyed", it))
     if last.status != "active" and not last.is_applied:
-        number = min(it.number for it in moves if it.status == last.status)
-        IMPLIED.put(context.state, number, pack, entry=None)
-        REMARK.put(context.state, number, pack, entry=None)
+        _carry_out(context, pack, min(it.number for it in moves if it.status == last.status))
     if entry.status == "decommissioned" and last.is_return:
         hold_if_defective(context, pack)
-    if entry.status != last.status:
+    if is_moved := entry.status != last.status:
         set_status(context, pack, last.status)
-    if entry.status != last.status and rule.status == "administered":
+    if is_moved and rule.status == "administered":
         # The late event has already changed how this dose counts (`refills.recount_doses`).
         change = PIECE if last.status == "dispensed" else -PIECE
         line = DoseLine(context.action.event_time_ms, named_administered=change)
         note_doses(context.request, context.organization, entry.lot, line)
+    if last.status == "dispensed" and (rule.disposes or is_moved):
+        forget_use(context, pack)
     entry = context.known(pack)
-    # The pack no longer has to count as used, because it is back on the ward.
-    was_counted = last.status == "dispensed" and (rule.disposes or not last.is_applied)
-    uses = max(entry.uses - was_counted, context.timeline.uses(pack, context.now_ms))
+    uses = max(entry.uses, context.timeline.uses(pack, context.now_ms))
     dated_ms = max(entry.dated_ms, last.at_ms)
     ITEM.put(context.state, pack, entry=replace(entry, dated_ms=dated_ms, uses=uses))
+
+
+def forget_use(context: EventContext, pack: str) -> None:
+    """Takes back the use that a pack got when it left a ward, because it is there again."""
+    if (entry := context.known(pack)).uses:
+        ITEM.put(context.state, pack, entry=replace(entry, uses=entry.uses - 1))
+
+
+def _carry_out(context: EventContext, pack: str, number: int) -> None:
+    """Notes that event `number`, which had only joined a pack's history, has now moved it."""
+    state = context.state
+    IMPLIED.put(state, number, pack, entry=None)
+    REMARK.put(state, number, pack, entry=None)
+    event = EVENT.get(state, number)
+    if event and event.before is None and rule_of(event).status == "decommissioned":
+        # Its reversal needs a previous status, which `resume` then corrects.
+        EVENT.put(state, number, entry=replace(event, before="active"))
 
 
 def _is_return(context: EventContext) -> bool:

@@ -44,7 +44,7 @@ from ledger.supply.events.packing import link_packaging, pack, take_out
 from ledger.supply.events.picking import put_back
 from ledger.supply.events.receiving import return_all
 from ledger.supply.events.restocking import return_by_lot, reverse_restock
-from ledger.supply.events.resuming import resume, resumed
+from ledger.supply.events.resuming import forget_use, resume, resumed
 from ledger.supply.events.shipping import reverse_shipment
 from ledger.supply.events.steps import RETURNED, is_count, is_ending, rule_of
 from ledger.supply.events.transforming import is_draw, reverse_recording, reverse_transformation
@@ -141,17 +141,24 @@ def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
     if picked:
         context.settle()  # Putting items back needs the counts after the reversal.
     for container, items in picked.items():
-        put_back(context, number, container, items)
-        # A late event may have shown that the container had left before they were picked from it.
-        last, _ = context.timeline.locate(container, context.at_ms - 1)
-        if last and (last.holder, last.status) != (context.organization, "active"):
-            context.unsettled.update(dict.fromkeys(items))
+        _put_back(context, number, container, items)
     late.give_back(number, guard)
     for item in repeated if context.rule.effect != "commission" else ():
         # A repeat may be the event's correction, so it has to take effect now.
         moves = context.timeline.after(item, -1)
         if any(it.number > number and not it.is_applied for it in moves):
             context.unsettled[item] = None
+
+
+def _put_back(context: EventContext, number: int, container: str, items: list[str]) -> None:
+    put_back(context, number, container, items)
+    # A late event may have shown that the container had left before they were picked from it.
+    last, _ = context.timeline.locate(container, context.at_ms - 1)
+    if last and (last.holder, last.status) != (context.organization, "active"):
+        context.unsettled.update(dict.fromkeys(items))
+    if last and (last.status, context.rule.status) == ("dispensed", "decommissioned"):
+        for item in items:  # A used pack would not be settled back into its container.
+            forget_use(context, item)
 
 
 def _check(context: EventContext, entry: EventEntry) -> None:

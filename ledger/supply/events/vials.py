@@ -95,6 +95,6 @@ def set_status(context: EventContext, vial: str, status: Status) -> None:
     """Gives one of the member's packs another `status`."""
     member, entry = context.organization, context.known(vial)
     relocate(context, vial, Place(member, status=entry.status), Place(member, status=status))
-    # The vial cannot be used again either way, so the change needs no alert.
+    # The member's own events explain the change, so it needs no alert.
     change = (status == "destroyed") - (entry.status == "destroyed")
     context.revived[member].count(entry.lot, change)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cached_property
 from itertools import dropwhile, takewhile
-from typing import Final
+from typing import Final, Literal
 
 from msgspec.structs import replace
 
@@ -29,19 +29,12 @@ from ledger.schema.stock import DRAWN, Filling
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import item_of
+from ledger.supply.events import noting, vials
 from ledger.supply.events.event_context import FUTURE_MS, EventContext, alert_corrected
 from ledger.supply.events.observing import Observer
 from ledger.supply.events.packing import parent_of
 from ledger.supply.events.picking import custody, is_as_left, pick
 from ledger.supply.events.steps import IN_STOCK, RETURNED, applies_to, is_export, rule_of
-from ledger.supply.events.vials import (
-    KEPT,
-    is_kept,
-    is_ward_pack,
-    releases_kept_pack,
-    reopen,
-    takes_remainder,
-)
 from ledger.supply.late.draws import drawn_from, is_drawn_later
 from ledger.supply.late.fillings import empty_late, level_at
 from ledger.supply.late.handovers import goods_at
@@ -121,7 +114,7 @@ class Late:
         context = self._context
 
         def take(item: str) -> None:
-            if takes_remainder(context, item):
+            if vials.takes_remainder(context, item):
                 if not context.rule.held:
                     context.check_free(item, context.known(item))
                 context.skipped[item] = None
@@ -137,7 +130,7 @@ class Late:
         if self._context.is_open(item):
             return True
         if is_first := self._is_first_use(item):
-            reopen(self._context, item)
+            vials.reopen(self._context, item)
         return is_first
 
     def _is_first_use(self, item: str) -> bool:
@@ -163,13 +156,13 @@ class Late:
             observer = Observer(context)
             for item in dict.fromkeys(context.named()):
                 if not observer.may_see(item) and (
-                    is_kept(context, item) or self._had_earlier(item)
+                    vials.is_kept(context, item) or self._had_earlier(item)
                 ):
                     self._pass_over(item)
             return
         for item in dict.fromkeys(context.named()):
             is_late = self._is_late(item)
-            if releases_kept_pack(context, item) or (is_late and self._had(item)):
+            if vials.releases_kept_pack(context, item) or (is_late and self._had(item)):
                 self._pass_over(item)
             if context.action.step in IN_STOCK:
                 self._arrange_storing(item, is_late=is_late)
@@ -210,11 +203,12 @@ class Late:
         if item == self._parent or not (moved or self._had(item)):
             self._check_order(item)
             self._note_receipt(item)
+        elif later and noting.only_holds(self._context, item):
+            self._pass_over(item, "held")
         elif keepers and self._is_listing_safe(item, keepers, later):
             self._keep_inside(item)
         elif self._effect in _RECEIPTS and self._is_second_scan(item, later):
-            self._pass_over(item)
-            self._remark(item, RemarkEntry("repeated"))
+            self._pass_over(item, "repeated")
         elif not self._leads_to(item, later):
             self._bridge_gap(item, later)
         elif later or (has_left and self._turned_up(item)):
@@ -581,7 +575,7 @@ class Late:
         later = self._timeline.after(item, at_ms)
         if self._effect in _RECEIPTS and later and self._timeline.is_only_vouched(item, member):
             return []  # These are the supplier's moves, so one of the clocks is wrong.
-        is_back = self._is_return and is_ward_pack(self._context, item)
+        is_back = self._is_return and vials.is_ward_pack(self._context, item)
         if self._context.rule.status == "dispensed" or is_back:
             later = list(dropwhile(lambda it: it.rule.is_ward_dose and it.member == member, later))
         # A use would block the events that have yet to bring the item here.
@@ -696,7 +690,7 @@ class Late:
             return move.status == "active" or (is_tote and move.at_ms < context.at_ms)
         entry = context.known(item)
         is_verdict = self._effect == "observe" and bool(context.verdict or context.action.readings)
-        was_kept = bool(entry.lot) and move.status in KEPT
+        was_kept = bool(entry.lot) and move.status in vials.KEPT
         return (is_verdict and was_kept) or applies_to(context.rule, entry, move.status)
 
     def _locate(self, item: str) -> tuple[Move | None, list[str]]:
@@ -874,11 +868,11 @@ class Late:
         )
         return is_seen_inside or any(rule_of(it).effect == "observe" for it in own)
 
-    def _pass_over(self, item: str) -> None:
+    def _pass_over(self, item: str, kind: Literal["passed", "held", "repeated"] = "passed") -> None:
         context = self._context
         context.skipped[item] = None
         self._add_to_history(item, 1)
-        self._remark(item, RemarkEntry("passed"))
+        self._remark(item, RemarkEntry(kind))
 
     def _add_to_history(self, item: str, sign: int) -> None:
         """Notes the event, or with a `sign` of -1 its reversal, for an item that stays put."""

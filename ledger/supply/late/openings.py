@@ -153,8 +153,9 @@ def _exit_of(timeline: Timeline, item: str, case: str, from_ms: int) -> Iterator
     first = min((*later, *timeline.openings(item, packed_ms)), default=None)
     if first is not None and first.at_ms > from_ms:
         last, _ = timeline.locate(case, first.at_ms - 1)
-        # A pack that comes back alone leaves its case with the ward or customer.
-        if not (first.is_return and last and last.status != "active" and last.allows(first)):
+        # A pack that comes back alone, or that a ward uses, leaves its case where it was.
+        is_gone = last and last.status != "active" and last.allows(first)
+        if not (last and is_gone and (first.is_return or last.status in first.rule.before)):
             yield first
 
 

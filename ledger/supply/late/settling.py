@@ -530,6 +530,9 @@ def unsettle(context: EventContext, number: int) -> None:
         if was.rearranged:
             raise Rejected("supply.not_undoable", "event")
         involved = [was.item, *custody(context, was.item).containers]
+        if context.uses_up and involved[-1] != was.item and context.is_named(involved[-1]):
+            context.unsettled[was.item] = None  # It first comes back from the ward on its pallet.
+            continue
         if was.packed is not None:
             involved += (was.packed.container, *custody(context, was.packed.container).containers)
         # An item's history does not show that its container has been emptied or refilled.

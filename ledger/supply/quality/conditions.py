@@ -156,6 +156,13 @@ def adverse_term(event: SupplyCapture | EventEntry) -> str | None:
     return next((term for term, verdict in _terms(event) if verdict == "hold"), None)
 
 
+def gives_reason(event: SupplyCapture) -> bool:
+    """Returns True if a decommissioning says why its goods are gone, rather than only ending a
+    label's use."""
+    reasons = (term for term, verdict in _terms(event) if verdict == "hold")
+    return any(it not in {"decommissioning", "inactive"} for it in reasons)
+
+
 def is_defect_write_off(event: SupplyCapture | EventEntry) -> bool:
     """Returns True if an event decommissions its goods as unusable or stolen, rather than only as
     missing. Its items are on hold once they have come back."""

@@ -39,7 +39,7 @@ from ledger.supply.quality.stays import (
     hold_portion,
     stays_in,
 )
-from ledger.supply.quality.verdicts import first_release_ms
+from ledger.supply.quality.verdicts import first_release_ms, is_only_held
 from ledger.supply.timeline import (
     HANDED_OVER,
     LATE_MS,
@@ -66,11 +66,15 @@ def follow_report(context: EventContext) -> None:
         hold_stay(context, Stay(item, context.at_ms, NEVER), context.at_ms)
     # A late write-off or export reports a problem with its goods that have turned up since.
     is_leaving = holds_after_return(context.action)
-    if not (context.rule.effect in _REPORTING or is_leaving) or context.action.vouched:
+    is_report = context.rule.effect in _REPORTING or is_leaving
+    if not (is_report or context.rule.status == "decommissioned") or context.action.vouched:
         return
     passed, timeline = set(context.passed), long_timeline(context.state)
     is_recent = context.now_ms <= context.at_ms + LATE_MS
     for item in dict.fromkeys(context.named()):
+        # A lost container goes on hold with its contents, although it has no known defect.
+        if not (is_report or is_only_held(context, item)):
+            continue
         if item in passed or (is_recent and has_changed(context, item, context.found_ms)):
             stays = stays_in(context, Stay(item, context.found_ms, NEVER), context.at_ms)
             released_ms = first_release_ms(context, item, context.at_ms)

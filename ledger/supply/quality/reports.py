@@ -348,14 +348,15 @@ class Reports:
         declared an error counts, because its hold stays."""
         rule, member, at_ms = rule_of(event), event.organization, time_of(event)
         kind = remark.kind if (remark := REMARK.get(self._state, number, item)) else None
-        if kind == "held" and event.parent != item:
+        has_defect = is_effective(event) and holds_after_return(event)
+        if kind == "held" and event.parent != item and not (has_defect and rule.is_write_off):
             # Only the holds that have followed an ingredient cannot be worked out again.
             if rule.effect == "finish" or is_product:
                 yield Report(number, event, at_ms, is_certain=False)
             return
         # An event that uses its goods up places no hold, unless they come back with a defect.
         is_used = rule.effect == "finish" or (rule.status in HANDED_OVER and kind != "made")
-        is_used = is_used and not (is_effective(event) and holds_after_return(event))
+        is_used = is_used and not has_defect
         is_refusal = rule.effect == "void" and event.receiver == member
         if (event.reports_problem or is_refusal) and not (is_used or event.declares_error):
             stocked_ms = at_ms - 1 if is_export(event) else at_ms  # An export ends the stock.

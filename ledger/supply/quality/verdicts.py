@@ -25,7 +25,9 @@ from ledger.schema.goods import (
     HOLDING,
     LOT,
     NEVER,
+    REMARK,
     Content,
+    RemarkEntry,
 )
 from ledger.schema.quality import QUARANTINE
 from ledger.schema.stock import (
@@ -639,7 +641,7 @@ def _apply(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:
     status = "exported" if is_export(context.action) else "active"
     returned = set(context.passed if holds_after_return(context.action) else ())
     is_used = context.rule.effect in {"finish", "use"} and not returned
-    passed = dict.fromkeys(context.passed if is_used else ())
+    passed = {it for it in context.passed if is_used and not is_only_held(context, it)}
     transforms = context.rule.effect == "transform"
     for item in names_in(context.action.outputs) if transforms else context.named():
         found = custody_of(context.state, item)
@@ -662,6 +664,11 @@ def _apply(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:
             lift_hold(context.state, item, bit)
         elif lots or not _yield_to_release(context, item):
             place_hold(context.state, item, bit)
+
+
+def is_only_held(context: EventContext, item: str) -> bool:
+    """Returns True if a write-off has only put `item` on hold, as it does a full container."""
+    return REMARK.get(context.state, context.number, item) == RemarkEntry("held")
 
 
 def _yield_to_release(context: EventContext, item: str) -> bool:

@@ -23,15 +23,15 @@ from ledger.state import DecodedState, Overlay
 from ledger.supply.amounts import millionths
 from ledger.supply.contradictions import is_taken_from
 from ledger.supply.custody import ORDER, container_of, custody_of, item_of
-from ledger.supply.events.steps import RETURNED, Effect, is_count, is_given, rule_of
+from ledger.supply.events.steps import RETURNED, Effect, is_count, rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import amount_at, ended, routes_to
 from ledger.supply.naming import is_class, names_in, subjects_at, wider_class
-from ledger.supply.quality.conditions import is_defect_write_off, is_unsellable
+from ledger.supply.quality.conditions import is_unsellable
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.quality.onsets import held_since
 from ledger.supply.quality.roles import classes_in, manufacturer_of_item
-from ledger.supply.timeline import Timeline, events_of
+from ledger.supply.timeline import Timeline
 from ledger.supply.usage import PIECE
 
 _CREATING: Final[tuple[Effect, ...]] = ("commission", "transform")
@@ -176,24 +176,9 @@ def may_be_innocent(
         return any(Timeline(state).is_output(it, member) for it in names)  # It may be a correction.
     if result.code in HOLD_CODES:
         return _is_hold_excused(state, member, action, names)
-    if result.code == "supply.final" and is_given(action):
-        return any(_was_only_decommissioned(state, member, action, it) for it in names)
-    is_miscount = result.code == "supply.not_enough" and _lacks_serials(
-        state, member, action, names
-    )
-    return is_miscount or _lacks_return(state, member, action, result.code, names)
-
-
-def _was_only_decommissioned(
-    state: DecodedState, member: str, action: SupplyCapture, item: str
-) -> bool:
-    """Returns True if `member` could give a pack, had it not decommissioned that without reporting
-    a defect. Hospitals in the EU may do so on arrival (Regulation 2016/161, article 25(2))."""
-    entry, events = item_of(state, item), events_of(state, item)
-    if entry is None or (entry.custodian, entry.status) != (member, "decommissioned"):
-        return False
-    is_second = entry.uses and rule_of(action).status == "dispensed"
-    return not (entry.holds or is_second or events is None or any(map(is_defect_write_off, events)))
+    if result.code == "supply.not_enough" and _lacks_serials(state, member, action, names):
+        return True
+    return _lacks_return(state, member, action, result.code, names)
 
 
 def _is_hold_excused(

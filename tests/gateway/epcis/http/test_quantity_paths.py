@@ -179,17 +179,7 @@ async def test_the_stock_matches_reality(market: Market, name: str) -> None:
         (f"{STOCKED}, H shipping #a >customer, W destroying #a", "supply.final", 1),
         (f"{STOCKED}, H shipping #a >customer, H shipping #a returned >M", "supply.final", 1),
         (f"{STOCKED}, H dispensing #a, M destroying #a", "supply.not_custodian", 1),
-        *[
-            (f"{STOCKED}, {before}, H {step} #a", "supply.final", published)
-            for before, step, published in (
-                ("H decommissioning #a inactive", "dispensing", 0),
-                ("H decommissioning #a unknown", "administering", 0),
-                ("H decommissioning #a stolen", "dispensing", 1),
-                ("H inspecting #a damaged, H decommissioning #a", "administering", 1),
-                ("H dispensing #a, H decommissioning #a", "dispensing", 1),
-            )
-        ],
-        (f"{STOCKED}, M decommissioning #e, H dispensing #e", "supply.final", 1),
+        (f"{STOCKED}, H decommissioning #a inactive, H administering #a", "supply.final", 1),
         (f"{PACKS}, H receiving 4", "supply.not_enough", 0),
         (f"{PACKS}, H receiving 5", "supply.not_enough", 1),
         (f"{STOCKED}, H shipping #ab 2 >W", "supply.not_enough", 0),
@@ -257,8 +247,6 @@ LATE_STORIES = {
     f"H dispensing #a partially_dispensed @4711, H decommissioning #a damaged, {BACK}": (3, 1, 0),
     f"H shipping #a damaged >customer, {BACK} <customer": (3, 1, 0),
     f"H shipping #a damaged >customer, {BACK} <customer, H inspecting #a conformant": (4, 0, 0),
-    "H decommissioning #a inactive, H dispensing #a, H administering #a @4711": (3, 0, 0),
-    "H dispensing #a, H decommissioning #a inactive, H administering #a @4711": (3, 0, 0),
     "H dispensing #ab, H urn:example:cabinet #a @4711, H administering #a @4711": (2, 0, 0),
     "H dispensing 2, H urn:example:cabinet 1 @4711, H administering 1 @4711": (2, 0, 0),
 }
@@ -289,6 +277,15 @@ CONTAINER_STORIES = {
     "H decommissioning pallet damaged, H unpacking case, H inspecting #a conformant": (1, 2, 0),
     "H unpacking case, H decommissioning case damaged": (3, 0, 0),
     "H unpacking case #a, H shipping case damaged >customer": (2, 0, 0),
+    "H decommissioning case unknown, H unpacking case #a": (1, 2, 0),
+    "H decommissioning case damaged, H shipping case returned >W, W receiving case": (1, 0, 0),
+    ("H decommissioning pallet damaged, H unpacking case #a, H inspecting pallet conformant"): (
+        1,
+        2,
+        0,
+    ),
+    "H dispensing pallet, H administering #b @4711": (0, 0, 0),
+    "H dispensing pallet, H destroying #b, H receiving pallet returned": (2, 0, 0),
     f"{EXPORTED.format('case')}, H unpacking case #a": (0, 2, 0),
     f"{EXPORTED.format('pallet')}, H unpacking case": (0, 3, 0),
 }
@@ -300,12 +297,43 @@ CONTAINER_STORIES = {
     [(it, order) for it in CONTAINER_STORIES for order in permutations(range(it.count(",") + 1))],
     ids=str,
 )
-async def test_packs_inherit_the_defect_of_a_container_in_any_order(
+async def test_packs_follow_their_containers_in_any_order(
     market: Market, story: str, order: tuple[int, ...]
 ) -> None:
     assert [it async for it in play(market, PALLET)] == []
     await play_in_order(market, story, order)
     assert (await stock(market.b), await attempts(market)) == (CONTAINER_STORIES[story], [])
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize(
+    ("story", "order", "usable"),
+    [
+        ("H dispensing case, H decommissioning #a, H undo 1", (1, 0, 2), 1),
+        ("H dispensing pallet, H administering #b @4711, H undo 0", (1, 0, 2), 2),
+        (f"H dispensing #a, {BACK}, H administering #a @1, H undo 2, H undo 1", (0, 2, 1, 3, 4), 2),
+        (
+            f"H dispensing #a, H decommissioning #a, {BACK}, H undo 2, H undo 1, H undo 0",
+            *((0, 2, 1, 3, 4, 5), 3),
+        ),
+    ],
+)
+async def test_declarations_follow_late_events(
+    market: Market, story: str, order: tuple[int, ...], usable: int
+) -> None:
+    assert [it async for it in play(market, PALLET)] == []
+    await play_in_order(market, story, order)
+    assert (await stock(market.b), await attempts(market)) == ((usable, 0, 0), [])
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+async def test_a_late_write_off_of_a_case_holds_its_packs_at_once(market: Market) -> None:
+    assert [it async for it in play(market, PALLET)] == []
+    await market.pass_time(7_200)
+    now_ms = int(market.harness.clock.now_s * 1_000)
+    await market.b.captured(event("H unpacking case #ab", PRODUCT, now_ms - 900_000))
+    await market.b.captured(event("H decommissioning case damaged", PRODUCT, now_ms - 1_800_000))
+    assert await stock(market.b) == (1, 2, 0)
 
 
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
