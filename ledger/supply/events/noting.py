@@ -36,6 +36,8 @@ def only_holds(context: EventContext, item: str) -> bool:
     if not (is_report and context.known(item).contains):
         return False
     items = context.timeline.contents(item, context.at_ms)
+    if any(map(context.is_named, items or ())):
+        return False  # The event writes off those contents too.
     return items != [] or bool(amounts_at(context, item, context.at_ms))
 
 

@@ -66,8 +66,9 @@ def resume(context: EventContext, pack: str, moves: list[Move]) -> None:
 
 
 def forget_use(context: EventContext, pack: str) -> None:
-    """Takes back the use that a pack got when it left a ward, because it is there again."""
-    if (entry := context.known(pack)).uses:
+    """Takes back the use that a pack got when it left a ward, unless its history still shows it."""
+    entry = context.known(pack)
+    if entry.uses and entry.uses > context.timeline.uses(pack, context.now_ms):
         ITEM.put(context.state, pack, entry=replace(entry, uses=entry.uses - 1))
 
 

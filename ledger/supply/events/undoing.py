@@ -156,9 +156,8 @@ def _put_back(context: EventContext, number: int, container: str, items: list[st
     last, _ = context.timeline.locate(container, context.at_ms - 1)
     if last and (last.holder, last.status) != (context.organization, "active"):
         context.unsettled.update(dict.fromkeys(items))
-    if last and (last.status, context.rule.status) == ("dispensed", "decommissioned"):
-        for item in items:  # A used pack would not be settled back into its container.
-            forget_use(context, item)
+    for item in items if context.rule.status == "decommissioned" else ():
+        forget_use(context, item)  # A late dispensing of the container may have added one.
 
 
 def _check(context: EventContext, entry: EventEntry) -> None:

@@ -597,4 +597,5 @@ def is_moot(event: EventEntry, remark: RemarkEntry | None) -> bool:
     if remark and remark.is_late_making:
         return True
     kind = remark.kind if remark else None
-    return kind in {"repeated", "passed", "stocked"} or (kind == "held" and not is_ending(event))
+    is_report = not is_ending(event) or (event.late and rule_of(event).status == "decommissioned")
+    return kind in {"repeated", "passed", "stocked"} or (kind == "held" and is_report)

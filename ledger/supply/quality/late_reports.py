@@ -299,6 +299,9 @@ def mark_held(context: EventContext, item: str) -> None:
     found = custody(context, item)
     if found.entry.lot or found.status in {"active", "exported", "dispensed", "consumed"}:
         place_hold(context.state, item, HELD_BY_EVENT)
+    # In its own history, its container's write-off would count as a report that nothing can refute.
+    if context.rule.status == "decommissioned" and context.timeline.locate(item, context.at_ms)[1]:
+        return
     # Its history has to show why it is on hold, but must keep any move that the event implied.
     if not (context.is_named(item) or REMARK.get(context.state, context.number, item)):
         context.write(item, context.known(item))

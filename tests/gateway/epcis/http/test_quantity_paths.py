@@ -311,6 +311,21 @@ async def test_packs_follow_their_containers_in_any_order(
     [
         ("H dispensing case, H decommissioning #a, H undo 1", (1, 0, 2), 1),
         ("H dispensing pallet, H administering #b @4711, H undo 0", (1, 0, 2), 2),
+        (
+            f"H unpacking case, H decommissioning case damaged, H dispensing #a, {BACK}",
+            *((2, 1, 0, 3), 3),
+        ),
+        (
+            "H dispensing case, H decommissioning #a, H undo 0, H undo 1, H shipping #a >W",
+            *((1, 0, 2, 3, 4), 2),
+        ),
+        (
+            (
+                "H decommissioning case damaged, H dispensing case, H undo 1, "
+                "H inspecting case conformant"
+            ),
+            *((1, 0, 2, 3), 3),
+        ),
         (f"H dispensing #a, {BACK}, H administering #a @1, H undo 2, H undo 1", (0, 2, 1, 3, 4), 2),
         (
             f"H dispensing #a, H decommissioning #a, {BACK}, H undo 2, H undo 1, H undo 0",
@@ -318,12 +333,20 @@ async def test_packs_follow_their_containers_in_any_order(
         ),
     ],
 )
-async def test_declarations_follow_late_events(
+async def test_corrections_follow_late_events(
     market: Market, story: str, order: tuple[int, ...], usable: int
 ) -> None:
     assert [it async for it in play(market, PALLET)] == []
     await play_in_order(market, story, order)
     assert (await stock(market.b), await attempts(market)) == ((usable, 0, 0), [])
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+async def test_a_late_write_off_that_lists_contents_takes_none_back(market: Market) -> None:
+    assert [it async for it in play(market, PALLET)] == []
+    story = "H decommissioning case #ab unknown, H shipping case >W, W receiving case"
+    await play_in_order(market, story, (1, 2, 0))
+    assert await stock(market.third) == (0, 2, 0)
 
 
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
