@@ -754,9 +754,9 @@ class Late:
             return self._effect == "void" or self._may_come_back(item)
         is_back = first.is_return and self._context.may_get_back(item)
         is_part = item not in self._context.subjects and self._is_moved_by_part(item)
-        may_be_gone = is_part or self._context.rule.is_write_off
+        may_follow_use = is_part or self._context.rule.is_write_off
         is_back = is_back and (
-            may_be_gone or not self._timeline.is_unreturned(item, self._context.at_ms)
+            may_follow_use or not self._timeline.is_unreturned(item, self._context.at_ms)
         )
         entry, status = self._context.known(item), self._context.rule.status
         return is_back or (status != "active" and applies_to(first.rule, entry, status))
