@@ -3,6 +3,8 @@
 An event stores just one previous status for all of its items, and a late event can refute that.
 """
 
+from itertools import takewhile
+
 from msgspec.structs import replace
 
 from ledger.schema.goods import EVENT, IMPLIED, ITEM, REMARK
@@ -29,15 +31,22 @@ def resumed(context: EventContext, pack: str) -> list[Move]:
     if rule.effect == "transform" and (endings := endings_of(context, pack)):
         return endings
     moves = [it for it in context.timeline.after(pack, -1) if it.effect != "use"]
-    if not moves or any(it.is_applied and it.number > moves[-1].number for it in moves):
-        return []  # The ledger applied these out of order, assuming that a clock was wrong.
+    if overriding := [it for it in moves if it.is_applied and it.number > moves[-1].number]:
+        # The ledger applied these out of order, assuming that a clock was wrong.
+        moves = [max(overriding, key=lambda it: it.number)] if rule.is_write_off else []
+    if not moves:
+        return []
     last = moves[-1]
     if is_return:
         decides = last.status in RETURNABLE and last.at_ms < context.at_ms
     else:
         is_ending = last.effect == "finish" and last.status in rule.before
         decides = is_ending or (last.is_return and not last.is_applied)
-    return [last] if decides and last.member == context.organization else []
+    if not decides or last.member != context.organization:
+        return []
+    # If the last move repeats a write-off, the first one has to stand for both.
+    same = takewhile(lambda it: it.rule.is_write_off and it.status == last.status, reversed(moves))
+    return list(same) or [last]
 
 
 def resume(context: EventContext, pack: str, moves: list[Move]) -> None:
@@ -46,8 +55,9 @@ def resume(context: EventContext, pack: str, moves: list[Move]) -> None:
         return  # The event was only a repeat, or the vial has other uses.
     rule, entry = context.rule, context.known(pack)
     last = max(moves, key=lambda it: (it.status == "destroyed", it))
-    if last.status != "active" and not last.is_applied:
-        _carry_out(context, pack, min(it.number for it in moves if it.status == last.status))
+    same = [it for it in moves if it.status == last.status]
+    if last.status != "active" and not any(it.is_applied for it in same):
+        _carry_out(context, pack, min(it.number for it in same))
     if entry.status == "decommissioned" and last.is_return:
         hold_if_defective(context, pack)
     if is_moved := entry.status != last.status:

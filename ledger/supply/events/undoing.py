@@ -143,6 +143,7 @@ def _undo_steps(context: EventContext, number: int, entry: EventEntry) -> None:
     for container, items in picked.items():
         _put_back(context, number, container, items)
     late.give_back(number, guard)
+    _forget_ward(context)
     for item in repeated if context.rule.effect != "commission" else ():
         # A repeat may be the event's correction, so it has to take effect now.
         moves = context.timeline.after(item, -1)
@@ -158,6 +159,14 @@ def _put_back(context: EventContext, number: int, container: str, items: list[st
         context.unsettled.update(dict.fromkeys(items))
     for item in items if context.rule.status == "decommissioned" else ():
         forget_use(context, item)  # A late dispensing of the container may have added one.
+
+
+def _forget_ward(context: EventContext) -> None:
+    """Takes back the uses of packs that only the reversed dispensing had put on a ward before their
+    write-off."""
+    for item in context.watched if context.rule.status == "dispensed" else ():
+        if context.own_status(item) == "decommissioned":
+            forget_use(context, item)
 
 
 def _check(context: EventContext, entry: EventEntry) -> None:
