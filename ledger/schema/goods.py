@@ -276,7 +276,8 @@ HELD_SUSPECT: Final = 4
 HELD_BY_MANUFACTURER: Final = 8
 HELD_BY_REGULATOR: Final = 16
 HELD_BY_WRITE_OFF: Final = 128
-"""The part of `HELD_BY_EVENT` that is set if the only problem is a reported destruction."""
+"""The part of `HELD_BY_EVENT` that is set if the only problem is a reported destruction, or a
+pack's decommissioning that reports no defect."""
 HELD_BY_EVENT: Final = 32 | HELD_BY_WRITE_OFF
 HELD_RECALLED: Final = 64
 HELD_QUARANTINED: Final = (
@@ -577,7 +578,8 @@ class RemarkEntry(Record, frozen=True):
     - `passed`: the item had a later event, so this one only completed its history
     - `borrowed`: the event filled or emptied it after it had moved on
     - `emptied`: the event took out its old contents after it had been refilled
-    - `held`: the event only put it on hold, because it could not write it off or did not name it
+    - `held`: the event only put it on hold, because it could not write it off or did not name it.
+      If it could not decommission a pack that it had shipped, its member is the `custodian`.
     - `taken`: the event took it back from `custodian`, where the ledger had it `packed`
     - `noted`: the event concerns an explant, or is a ward's receipt (`ledger.supply.events.noting`)
     """
@@ -602,6 +604,10 @@ class RemarkEntry(Record, frozen=True):
     @property
     def is_late_making(self) -> bool:
         return self.kind == "made" and self.custodian is not None
+
+    @property
+    def is_deferred(self) -> bool:
+        return self.kind == "held" and self.custodian is not None
 
 
 class SettledEntry(Record, frozen=True):

@@ -195,6 +195,7 @@ class Timeline:
         self._refills: dict[str, dict[Move, Move]] = {}
         self._guesses: dict[str, list[Move]] = {}
         self._carried: dict[str, list[Move]] = {}
+        self._deferred: dict[str, dict[int, EventEntry]] = {}
         self._wholes: dict[str, set[bytes]] = {}
         self._ward_doses: dict[str, list[int]] = {}
         """The times of the doses that `_without_paperwork` omits, which still count as uses."""
@@ -228,6 +229,16 @@ class Timeline:
         """Returns the latest events of `item` by number, including those that did not move it."""
         self._moves_of(item)
         return {it: self._events[it] for it in self._histories[item] if it in self._events}
+
+    def deferrals(self, pack: str, at_ms: int, now_ms: int) -> dict[int, EventEntry]:
+        """Returns the recent decommissionings of `pack` after `at_ms` that have only put it on
+        hold, because it had been shipped. They are not among its moves."""
+        self._moves_of(pack)
+        return {
+            number: it
+            for number, it in self._deferred.get(pack, {}).items()
+            if is_effective(it) and time_of(it) > at_ms and now_ms <= it.recorded_ms + LATE_MS
+        }
 
     def carried(self, item: str, at_ms: int) -> list[Move]:
         """Returns the moves after `at_ms` that `after` omits, because their events also name a
@@ -344,13 +355,17 @@ class Timeline:
         last, around = self.locate(item, at_ms - 1)
         return bool(around and last and last.is_receipt and last.member == member)
 
-    def follow(self, move: Move, at_ms: int) -> tuple[Move | None, list[str]]:
-        """Returns what `locate` would if `move` were the item's last one."""
+    def follow(
+        self, move: Move, at_ms: int, *, with_openings: bool = False
+    ) -> tuple[Move | None, list[str]]:
+        """Returns what `locate` would if `move` were the item's last one, or what
+        `locate_with_openings` would."""
         if move.container is None:
             return move, []
         if emptying := self._emptying_after(move, at_ms):
             return emptying, []
-        last, containers = self.locate(move.container, at_ms)
+        locate = self.locate_with_openings if with_openings else self.locate
+        last, containers = locate(move.container, at_ms)
         return last, [move.container, *containers]
 
     def _emptying_after(self, packing: Move, until_ms: int) -> Move | None:
@@ -551,8 +566,10 @@ class Timeline:
 
     def openings(self, container: str, at_ms: int) -> list[Move]:
         """Returns the implied openings of `container` after `at_ms`."""
-        self._moves_of(container)
-        return [each for each in self._guesses[container] if each.at_ms > at_ms]
+        if container not in self._moves:
+            self._moves_of(container)
+        guesses = self._guesses[container]  # Most have none, and this is called for each move.
+        return [each for each in guesses if each.at_ms > at_ms] if guesses else []
 
     def emptyings(self, container: str) -> list[Move]:
         """Returns the moves that took everything out of `container`, oldest first."""
@@ -599,10 +616,12 @@ class Timeline:
             last: Move | None = None
             for move in (*moves, None):
                 until_ms = move.at_ms if move else at_ms
-                place, around = self.follow(last, until_ms) if last else (None, [])
+                place, around = (
+                    self.follow(last, until_ms, with_openings=True) if last else (None, [])
+                )
                 if place and last and last.container and levels:
                     left_ms = until_ms if around else place.at_ms
-                    if around and not (move and move.effect == "unpack"):
+                    if around:
                         opened = (it.at_ms for it in self.openings(item, last.at_ms))
                         left_ms = min([left_ms, *opened])
                     count = max(count, self.uses(last.container, left_ms, levels - 1))
@@ -636,6 +655,7 @@ class Timeline:
             entry = ITEM.get(self._state, item)
             numbers = self._numbers(item, entry.history if entry else NO_HISTORY)
             self._histories[item] = numbers
+            self._deferred.pop(item, None)
             self._count_reads(len(numbers))
             if len(numbers) == self._look_back:
                 self._cut.add(item)
@@ -684,6 +704,8 @@ class Timeline:
         self._events[number] = event
         remark = REMARK.get(self._state, number, item)
         kind, is_child = remark.kind if remark else None, event.parent not in (None, item)
+        if remark and remark.is_deferred:
+            self._deferred.setdefault(item, {})[number] = event
         if (key := (number, kind, is_child)) not in self._shared:
             self._shared[key] = self._move(number, kind, is_child=is_child)
         if (move := self._shared[key]) and remark and remark.is_late_making:

@@ -201,7 +201,9 @@ def finish_all(context: EventContext, status: Status) -> Tally:
         if (status == "decommissioned" and _is_full(context, item)) or waits:
             # With no single prior status, the event is irreversible. Its holds can be lifted.
             found[None if waits else entry.status] = None
-            REMARK.put(context.state, context.number, item, entry=_HELD)
+            is_deferred = status == "decommissioned" and not entry.contains
+            remark = RemarkEntry("held", context.organization if is_deferred else None)
+            REMARK.put(context.state, context.number, item, entry=remark)
             context.write(item, entry)
             # The late return or voiding of its containers has to find the item.
             place = custody_of(context.state, item)

@@ -55,7 +55,7 @@ from ledger.supply.quality.holds import place_hold
 from ledger.supply.quality.roles import classes_in, manufacturer_of_class
 from ledger.supply.quality.verdicts import quarantined_sources
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import LATE_MS
+from ledger.supply.timeline import CLOCK_ERROR_MS, LATE_MS
 from ledger.supply.usage import measures
 
 _ARRIVING: Final = ("receive", "accept", "void")
@@ -356,14 +356,17 @@ class _Steps:
         return repeats
 
     def _came_back(self, found: Custody) -> bool:
-        """Returns True if the receipt of a packed item that the member has should wait for events
-        in which the item left and came back. If none arrive, it was only a second scan."""
-        context = self._context
-        if not context.action.may_wait or not found.containers or found.entry.vouch is not None:
+        """Returns True if the receipt or voiding of a packed item that the member has should wait
+        for events in which the item left. If none arrive, it was only a repeat."""
+        context, is_voiding = self._context, self._effect == "void"
+        may_be_announced = found.entry.vouch is not None and not is_voiding
+        if not context.action.may_wait or not found.containers or may_be_announced:
             return False
-        last, _ = context.timeline.locate(found.item, context.at_ms)
+        last, _ = context.timeline.locate_with_openings(found.item, context.at_ms)
         if last is None or last.effect == "ship":
             return False
+        if is_voiding:
+            return last.effect != "void" or context.at_ms > last.at_ms + CLOCK_ERROR_MS
         if context.action.disposition == RETURNED:
             return not last.is_return
         packers = [it.member for it in context.timeline.after(found.item, 0) if it.container]

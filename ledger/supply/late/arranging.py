@@ -38,6 +38,7 @@ from ledger.supply.events.steps import IN_STOCK, RETURNED, applies_to, is_export
 from ledger.supply.late.draws import drawn_from, is_drawn_later
 from ledger.supply.late.fillings import empty_late, level_at
 from ledger.supply.late.handovers import goods_at
+from ledger.supply.late.openings import is_overdue, picked_cases
 from ledger.supply.late.relocating import (
     ITEM_COST,
     Place,
@@ -274,7 +275,7 @@ class Late:
             entry = context.known(item)
             context.watch(item)
             is_carried = self._timeline.carried(item, context.at_ms) or self._joins_parent(item)
-            if is_carried or (entry.packed and self._has_left_alone(item)):
+            if is_carried or (entry.packed and is_overdue(context, item)):
                 context.unsettled[item] = None
             if self._parent is None and not self._hands_over:
                 continue  # `_touch_contents` finds what a shipping has to settle.
@@ -295,13 +296,6 @@ class Late:
         numbers = {it.number for it in self._timeline.after(item, self._context.at_ms)}
         outer = self._timeline.moves_since(self._parent, self._context.at_ms)
         return any(it.number in numbers and not it.is_filling for it in outer)
-
-    def _has_left_alone(self, item: str) -> bool:
-        """Returns True if a later shipping or write-off of a packed item was taken for a repeat."""
-        later = self._timeline.after(item, self._context.at_ms)
-        return any(
-            (it.effect == "ship" or it.rule.is_write_off) and not it.is_applied for it in later
-        )
 
     def _search(self, items: list[str]) -> Iterator[tuple[str, bool]]:
         """Yields each of `items` and their contents that has later moves, and whether any is
@@ -329,7 +323,9 @@ class Late:
         is_unpacked = any(it.effect == "unpack" for it in later)
         is_opened = entry.contains and (is_unpacked or context.container(item).ahead_ms > at_ms)
         is_judged = self._parent is None and levels == NESTED_LEVELS_MAX  # See `_leads_to`.
-        is_unclear = is_dated and timeline.is_cut(item)
+        is_unclear = is_dated and (
+            timeline.is_cut(item) or timeline.deferrals(item, at_ms, context.now_ms)
+        )
         is_carried = is_opened and not is_judged and self._effect in {"ship", "void"}
         if is_carried and timeline.openings(item, at_ms):
             context.unsettled[item] = None  # Only the pallet's holder can have opened the case.
@@ -362,6 +358,8 @@ class Late:
         for item in context.named():
             is_moved = self._effect in {"ship", "pack"} and item != self._parent
             is_overtaken = self._is_return and context.container(item).ahead_ms > context.at_ms
+            for case in picked_cases(context, item) if is_overtaken else ():
+                self._touch(case)  # Its goods were picked after the return, not on the trip.
             if self._effect == "unpack" and (entry := item_of(context.state, item)):
                 is_overtaken = bool(entry.uses)  # It may have missed its tote's trip to a ward.
             if self._is_late(item) or is_overtaken or (is_moved and self._later_receivers(item)):
@@ -605,6 +603,8 @@ class Late:
             last, around = self._timeline.locate(item, at_ms)
             if self._context.keepers(around) and not self._ends_goods:
                 return later  # The event only lists the item, so it cannot end another trip.
+            if self._effect == "void" and around:
+                return later  # The item has left its container before it was received.
             if last is not None and last.holder != member and self._may_be_listed(item):
                 return later  # It may have come in that container, whose packing is missing.
             if self._effect == "observe" and last is not None:

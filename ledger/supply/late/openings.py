@@ -63,16 +63,41 @@ def correct_openings(context: EventContext, case: str) -> list[str]:
         openings = [it for it in timeline.openings(case, start.at_ms) if end is None or it < end]
         if any(it.at_ms <= context.at_ms for it in openings):
             continue  # The event cannot refute that.
-        if (exits := _exits(timeline, case, start.at_ms, end)) is None:
+        if (items := _handled(timeline, case, start.at_ms)) is None:
             _ask_for_check(context, case)
             continue
+        exits = _exits(timeline, case, start.at_ms, end, items)
         pick = min((it for _, it in exits if _is_pick(timeline, case, it)), default=None)
         if pick is not None and all(pick[:2] < it[:2] for it in openings):
             changed += _add(context, case, pick)
-        for opening in () if exits else openings:
+        if changed or case in context.unsettled:
+            # A hold may have come from the pallet too.
+            affected = (it for it in items if context.known(it).holds or is_overdue(context, it))
+            context.unsettled |= dict.fromkeys(affected)
+        for opening in () if any(it.effect != "void" for _, it in exits) else openings:
             if not is_drawn(context, opening.member, case, start.at_ms):
                 changed += _retract(context, case, opening)
     return changed or _withdrawn_from(context, case)
+
+
+def is_overdue(context: EventContext, item: str) -> bool:
+    """Returns True if a later shipping or write-off of an item has not taken effect, because the
+    item seemed to have left in a container."""
+    later = context.timeline.after(item, context.at_ms)
+    if any((it.effect == "ship" or it.rule.is_write_off) and not it.is_applied for it in later):
+        return True
+    return bool(context.timeline.deferrals(item, context.at_ms, context.now_ms))
+
+
+def picked_cases(context: EventContext, pallet: str) -> list[str]:
+    """Returns the cases on a pallet whose contents have had moves of their own since the event."""
+    found = [pallet]
+    for outer in found:
+        if context.container(outer).levels > 1:
+            inside = context.timeline.contents(outer, context.at_ms, lambda it: it.contains)
+            ahead = (it for it in inside or () if context.container(it).ahead_ms > context.at_ms)
+            found += [it for it in ahead if it not in found]
+    return found[1:]
 
 
 def _ask_for_check(context: EventContext, case: str) -> None:
@@ -104,7 +129,7 @@ def picks_from(timeline: Timeline, case: str) -> list[Move]:
     return [
         move
         for start, end in _stays(timeline, case, 0)
-        for item, move in _exits(timeline, case, start.at_ms, end) or ()
+        for item, move in _exits(timeline, case, start.at_ms, end)
         if _is_pick(timeline, case, move) and _took_item(timeline, item, move, NESTED_LEVELS_MAX)
     ]
 
@@ -114,7 +139,7 @@ def _took_item(timeline: Timeline, item: str, move: Move, levels: int) -> bool:
     because searching each level's whole history would take exponential time."""
     if not (move.is_guess and levels):
         return not move.is_guess
-    exits = _exits(timeline, item, move.at_ms - 1, None) or ()
+    exits = _exits(timeline, item, move.at_ms - 1, None)
     return any(
         it.number == move.number and _took_item(timeline, inner, it, levels - 1)
         for inner, it in exits
@@ -129,18 +154,23 @@ def _stays(timeline: Timeline, case: str, since_ms: int) -> Iterator[tuple[Move,
             yield start, end
 
 
-def _exits(
-    timeline: Timeline, case: str, from_ms: int, end: Move | None
-) -> list[tuple[str, Move]] | None:
-    """Returns the items that left a case between `from_ms` and the move `end`, each with its move.
-    Returns None if its contents are out of sight."""
+def _handled(timeline: Timeline, case: str, from_ms: int) -> list[str] | None:
+    """Returns the items that a case had at `from_ms`, and that have had events since. Returns None
+    if its contents are out of sight."""
     if timeline.reads > _READS_MAX:
         return None
     items = timeline.contents(
         case, from_ms, lambda it: it.dated_ms > from_ms and timeline.reads <= _READS_MAX
     )
-    if items is None or timeline.reads > _READS_MAX:
-        return None
+    return None if timeline.reads > _READS_MAX else items
+
+
+def _exits(
+    timeline: Timeline, case: str, from_ms: int, end: Move | None, items: list[str] | None = None
+) -> list[tuple[str, Move]]:
+    """Returns the items that left a case between `from_ms` and the move `end`, each with its move.
+    A caller that knows the `_handled` items can pass them."""
+    items = (_handled(timeline, case, from_ms) or []) if items is None else items
     exits = ((item, it) for item in items for it in _exit_of(timeline, item, case, from_ms))
     return [(item, it) for item, it in exits if end is None or it[:2] < end[:2]]
 
@@ -185,7 +215,8 @@ def _add(context: EventContext, case: str, pick: Move) -> list[str]:
     if not is_in_reach:
         _ask_for_check(context, case)
     is_new = is_in_reach and kind in {None, "retracted", "borrowed"}
-    if not is_new or context.now_ms > pick.recorded_ms + LATE_MS or _is_seen(context, case, pick):
+    is_closed = context.now_ms > pick.recorded_ms + LATE_MS
+    if not is_new or is_closed or _is_seen(context, case, pick):
         return []
     # An unpacking names the case, so it becomes a move of its own.
     remark = RemarkEntry("borrowed" if kind == "borrowed" else "unnamed")
@@ -207,13 +238,26 @@ def _is_seen(context: EventContext, case: str, pick: Move) -> bool:
         return False
     first = min((*timeline.after(case, at_ms), *timeline.openings(case, at_ms)), default=None)
     if first is None:
-        return holder_of(context, custody(context, case)) != pick.member
+        has_left = holder_of(context, custody(context, case)) != pick.member
+        return has_left and _is_seen_by_others(context, case, pick)
     if first.member == pick.member:
         return first.is_receipt and not first.is_applied
     # If the pallet does not explain a move of the case itself, the opening takes nothing back.
     last, _ = timeline.locate(case, first.at_ms - 1)
     has_moved = any(it.is_applied for it in timeline.after(case, at_ms))
     return not has_moved or last is None or last.allows(first)
+
+
+def _is_seen_by_others(context: EventContext, case: str, pick: Move) -> bool:
+    """Returns False if only the picking member has named a case or its contents since the pick."""
+    timeline, at_ms = context.timeline, pick.at_ms
+    # A flood of events must not hide an item that the receiver has scanned.
+    items = timeline.contents(
+        case, at_ms, lambda it: it.contains or it.dated_ms > at_ms, with_unclear=True
+    )
+    if items is None or any(context.container(it).scanned_ms > at_ms for it in items):
+        return True
+    return any(timeline.is_named_by_others(it, pick.member, at_ms) for it in (case, *items))
 
 
 def _retract(context: EventContext, case: str, opening: Move) -> list[str]:

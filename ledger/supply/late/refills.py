@@ -91,7 +91,8 @@ def recount_uses(context: EventContext) -> None:
     may_add = is_return or context.action.declares_error or context.rule.status == "dispensed"
     later = (it for item in items for it in timeline.after(item, context.at_ms))
     may_add = may_add or (context.rule.effect == "pack" and any(it.is_return for it in later))
-    if not (may_add or any(custody(context, it).outer.uses for it in items)):
+    spared = {it for it in items if _misses_ward(context, it)}
+    if not (may_add or spared or any(custody(context, it).outer.uses for it in items)):
         return
     assert context.state.meter is not None, "only events use goods"
     for item in (queue := list(items)):
@@ -107,10 +108,22 @@ def recount_uses(context: EventContext) -> None:
             ITEM.put(context.state, item, entry=replace(entry, uses=uses, dated_ms=dated_ms))
             if not uses:
                 context.tally(item, entry, context.revived[custody(context, item).custodian])
-        if entry.contains and (real or refuted):
-            inside = [it for it in timeline.contents_since(item, context.at_ms) if it not in items]
+        if entry.contains and (real or refuted or item in spared):
+            since_ms = context.at_ms - (item in spared)  # The event may have emptied it too.
+            inside = [it for it in timeline.contents_since(item, since_ms) if it not in items]
             items |= dict.fromkeys(inside)
             queue += inside
+
+
+def _misses_ward(context: EventContext, case: str) -> bool:
+    """Returns True if the event may have taken a case off a pallet that went to a ward later."""
+    if not (context.is_late and context.known(case).contains):
+        return False
+    timeline, at_ms = context.timeline, context.at_ms
+    moves = (
+        it for pallet in timeline.locate(case, at_ms - 1)[1] for it in timeline.after(pallet, at_ms)
+    )
+    return any(it.status == "dispensed" for it in moves)
 
 
 def recount_doses(context: EventContext, before: Overlay) -> None:

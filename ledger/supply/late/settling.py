@@ -37,6 +37,7 @@ from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody, is_untouched
 from ledger.supply.events.shipping import TRANSIT_MS, new_shipment, write_shipment
 from ledger.supply.events.steps import IN_STOCK, RETURNED, is_ending, rule_of
+from ledger.supply.events.vials import set_status
 from ledger.supply.histories import NO_HISTORY, latest, numbers_between
 from ledger.supply.inquiries import contradiction_kinds, has_inquiry, open_inquiry
 from ledger.supply.late.handovers import add_contents, add_to_shippings
@@ -73,10 +74,11 @@ def course_of(context: EventContext, item: str) -> Course | None:
         return None
     end, until_ms = start, start.at_ms
     for move in moves:
-        before, containers = context.timeline.follow(end, move.at_ms)
+        before, containers = context.timeline.follow(end, move.at_ms, with_openings=True)
         had = before is not None and before.allows(move)
         is_back = move.is_return or (move.is_filling and move in context.timeline.refills(item))
-        is_possible = before is not None and (before.status == "active" or is_back)
+        statuses = move.rule.before if move.rule.is_write_off else ("active",)
+        is_possible = before is not None and (before.status in statuses or is_back)
         # Only an event that arrived after an implied opening can show that it was a wrong guess.
         stands = move.is_guess and containers and (before is None or before.number < move.number)
         if not ((had and is_possible) or stands or _is_reflected(context, item, move)):
@@ -120,12 +122,14 @@ def settle(context: EventContext) -> None:
     """Moves each item in `EventContext.unsettled` to the end of its course."""
     for item in context.unsettled:
         _retract_picks(context, item)
+        _restore_write_offs(context, item)  # Such a write-off may have opened a case.
     # These go first, because the place of a container can depend on whether it is empty.
     for item in filter(context.timeline.listings, context.unsettled):
         settle_item(context, item)
     _review_cases(context)
     for item in context.unsettled:
         _retract_moves(context, item)
+        _restore_write_offs(context, item)
         settle_item(context, item)
         later = context.timeline.after(item, context.at_ms)
         has_stayed = all(it.is_receipt for it in later)
@@ -291,6 +295,19 @@ def _restore_return(context: EventContext, item: str, number: int, at_ms: int) -
     is_gone = around and last and last.status in {"exported", "dispensed"}
     if last and is_gone and any(it.is_return and last.allows(it) for it in moves):
         reinterpret(context, item, number, RemarkEntry("passed"))
+
+
+def _restore_write_offs(context: EventContext, pack: str) -> None:
+    """Lets the decommissionings of a pack take effect, if it only seemed to have been shipped."""
+    for number, event in context.timeline.deferrals(pack, context.at_ms, context.now_ms).items():
+        last, _ = context.timeline.locate_with_openings(pack, time_of(event))
+        if last is None or last.holder != event.organization or last.is_underway:
+            continue
+        if last.status == "active":
+            reinterpret(context, pack, number, RemarkEntry("passed"))
+        elif (last.number, context.known(pack).status) == (context.number, "dispensed"):
+            reinterpret(context, pack, number, RemarkEntry("passed"))
+            set_status(context, pack, "decommissioned")  # Settling moves nothing off a ward.
 
 
 def _retract_moves(context: EventContext, item: str) -> None:

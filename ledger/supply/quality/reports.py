@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from chain.errors import Rejected
 from ledger.authority import organization_of
-from ledger.schema.goods import NEVER, REMARK, EventEntry
+from ledger.schema.goods import CONTAINER, NEVER, REMARK, EventEntry
 from ledger.schema.quality import LIFTS, LIFTS_MAX
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.state import Overlay
@@ -95,9 +95,17 @@ def placements(timeline: Timeline, stay: Stay) -> Iterator[tuple[str, Stay]]:
     packings = (it.at_ms for it in timeline.after(item, stay.since_ms) if it.container)
     for at_ms in (stay.since_ms, *packings):
         for container in timeline.locate(item, at_ms)[1][:1] if end_ms <= at_ms else ():
-            if at_ms <= stay.until_ms:
+            if at_ms <= stay.until_ms and not _was_opened(timeline, item, at_ms):
                 end_ms = left_ms(timeline, item, container, at_ms)
                 yield container, Stay(item, at_ms, min(end_ms, stay.until_ms))
+
+
+def _was_opened(timeline: Timeline, case: str, at_ms: int) -> bool:
+    """Returns True if a pick had taken a case off its pallet before `at_ms`."""
+    if not timeline.openings(case, -1):
+        return False
+    packings = (it.at_ms for it in timeline.after(case, -1) if it.container and it.at_ms <= at_ms)
+    return any(it.at_ms < at_ms for it in timeline.openings(case, max(packings, default=at_ms)))
 
 
 def left_ms(timeline: Timeline, item: str, container: str, since_ms: int) -> int:
@@ -359,8 +367,9 @@ class Reports:
         is_used = is_used and not has_defect
         is_refusal = rule.effect == "void" and event.receiver == member
         if (event.reports_problem or is_refusal) and not (is_used or event.declares_error):
-            stocked_ms = at_ms - 1 if is_export(event) else at_ms  # An export ends the stock.
-            last, _ = self.timeline.locate_with_openings(item, stocked_ms)
+            # An export ends the stock, and so does the write-off of a container that seemed empty.
+            is_ending = is_export(event) or (has_defect and CONTAINER.get(self._state, item))
+            last, _ = self.timeline.locate_with_openings(item, at_ms - 1 if is_ending else at_ms)
             is_party = last is not None and member in {last.holder, last.member}
             is_stocked = last is not None and last.status == "active" and not event.vouched
             yield Report(number, event, at_ms, is_party and is_stocked)

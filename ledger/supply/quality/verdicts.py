@@ -27,7 +27,6 @@ from ledger.schema.goods import (
     NEVER,
     REMARK,
     Content,
-    RemarkEntry,
 )
 from ledger.schema.quality import QUARANTINE
 from ledger.schema.stock import (
@@ -80,7 +79,12 @@ from ledger.supply.holdings import (
 from ledger.supply.naming import is_class, names_in
 from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.quality.cold_chain import is_outside_for_lots
-from ledger.supply.quality.conditions import adverse_term, holds_after_return, is_release
+from ledger.supply.quality.conditions import (
+    adverse_term,
+    holds_after_return,
+    is_defect_write_off,
+    is_release,
+)
 from ledger.supply.quality.holds import lift_hold, place_hold
 from ledger.supply.quality.onsets import precedes_quarantine
 from ledger.supply.quality.quarantines import impose, withdraw
@@ -558,8 +562,8 @@ def hold_lots(context: EventContext, lots: Leaving) -> None:
 
 
 class WriteOffs:
-    """Suspends the holds of destructions that happened after an event, so that they neither block
-    it nor pass to what it unpacks."""
+    """Suspends the holds of write-offs that happened after an event and report no defect, so that
+    they neither block it nor pass to what it unpacks."""
 
     def __init__(self, context: EventContext) -> None:
         self._context = context
@@ -598,7 +602,8 @@ class WriteOffs:
         is_only_hold = entry.holds & HELD_BY_EVENT == HELD_BY_WRITE_OFF
         later = self._timeline.after(item, context.at_ms) if is_only_hold else ()
         recent = (it for it in later if context.now_ms <= it.recorded_ms + LATE_MS)
-        if any(it.status == "destroyed" for it in recent):
+        is_deferred = is_only_hold and self._timeline.deferrals(item, context.at_ms, context.now_ms)
+        if is_deferred or any(it.status == "destroyed" for it in recent):
             lift_hold(state, item, HELD_BY_WRITE_OFF)
             self._contents[item] = context.container(item).contents
             if context.hands_over:  # Unless it comes back, one of the two was a copy.
@@ -633,8 +638,6 @@ def _apply(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:
     """Puts the event's goods on quality hold if `holds` is true, and otherwise releases them. If
     `lots` is given, only goods of those lots are affected, and the hold is recorded as a quarantine
     by their custodian."""
-    own = HELD_BY_WRITE_OFF if context.rule.status == "destroyed" else HELD_BY_EVENT
-    bit = HELD_BY_CUSTODIAN if lots else own
     if not (lots and context.verdict == "hold"):
         _apply_to_amounts(context, lots, holds=holds)
     # An exported item keeps its hold, because it can come back.
@@ -650,6 +653,7 @@ def _apply(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:
         around = context.timeline.locate(item, context.at_ms)[1] if passed else ()
         if any(it in passed for it in (item, *around)):
             continue  # The item has come back since this event.
+        bit = HELD_BY_CUSTODIAN if lots else _flag_for(context, item)
         is_held = found.entry.holds & bit == bit if holds else bool(found.entry.holds & bit)
         if is_held == holds or not may_hold(context.state, found.outer, context.organization):
             continue
@@ -666,9 +670,17 @@ def _apply(context: EventContext, lots: Leaving | None, *, holds: bool) -> None:
             place_hold(context.state, item, bit)
 
 
+def _flag_for(context: EventContext, item: str) -> int:
+    """Returns the flag of the hold that the event places on `item`, or lifts."""
+    remark = REMARK.get(context.state, context.number, item) if context.rule.is_write_off else None
+    is_missing = remark and remark.is_deferred and not is_defect_write_off(context.action)
+    return HELD_BY_WRITE_OFF if is_missing or context.rule.status == "destroyed" else HELD_BY_EVENT
+
+
 def is_only_held(context: EventContext, item: str) -> bool:
     """Returns True if a write-off has only put `item` on hold, as it does a full container."""
-    return REMARK.get(context.state, context.number, item) == RemarkEntry("held")
+    remark = REMARK.get(context.state, context.number, item)
+    return remark is not None and remark.kind == "held"
 
 
 def _yield_to_release(context: EventContext, item: str) -> bool:

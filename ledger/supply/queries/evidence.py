@@ -77,6 +77,7 @@ EARLY: Final = (
     "supply.device_not_attached",
     "supply.final",  # The goods may have been returned.
     "supply.in_transit",
+    "supply.in_use",  # The goods may have left their container before it went to a ward.
     "supply.not_custodian",
     "supply.not_empty",
     "supply.not_enough",

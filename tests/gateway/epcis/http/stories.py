@@ -1,10 +1,12 @@
 """A short notation for the events that the members of a `Market` capture."""
 
+from collections.abc import AsyncIterator
 from typing import Any
 
 from client.epcis.keys import check_digit
 from testnet.goods import events, names
-from tests.gateway.epcis.http.market import THIRD, B
+from tests.gateway.epcis.epcis_client import document
+from tests.gateway.epcis.http.market import PRODUCT, THIRD, B, Market
 
 SUPPLIER, CUSTOMER, IMPORT = (
     it + check_digit(it) for it in ("952987600001", "952987700001", "0952987600110")
@@ -15,6 +17,11 @@ PARTIES = {
     "customer": names.link(f"417/{CUSTOMER}"),
 }
 CONTAINERS = {name: names.sscc(it) for it, name in enumerate(("case", "tote", "pallet"), 1)}
+CONTAINERS["bin"] = names.sscc(1, B)
+PALLET = (
+    "M commissioning #abc, M packing case #ab, M packing pallet case #c, M shipping pallet >H, "
+    "H receiving pallet"
+)
 ALARM = {"type": "Temperature", "value": 30, "uom": "CEL", "exception": "ALARM_CONDITION"}
 WRONG = {"errorDeclaration": {"declarationTime": "2024-01-01T00:00:00Z"}}
 FIELDS: dict[str, dict[str, Any]] = {
@@ -57,3 +64,54 @@ def event(line: str, gtin: str, at_ms: int) -> dict[str, Any]:
         found |= {"type": "AggregationEvent", "action": action, "parentID": parent}
         found |= {"childEPCs": children, "childQuantityList": found.pop("quantityList", [])}
     return found | {"eventID": f"urn:example:{who}:{at_ms}"}
+
+
+async def play(market: Market, story: str) -> AsyncIterator[str]:
+    """Captures the documents in `story`, and yields the code of each rejection. `;` joins the
+    events of one document. `announces` is a supplier's file, `buys` adds its receipt, and
+    `undo` declares the document with that position an error."""
+    gtin, sent = IMPORT if story.split()[1] == "buys" else PRODUCT, list[Any]()
+    await market.register(PRODUCT)
+    for text in story.split(", "):
+        who, step, amount, *cases = text.split()
+        client, headers = {"M": market.a, "H": market.b, "W": market.third}[who], {}
+        lines = text.split("; ")
+        if step in {"dispensing", "administering"}:
+            headers = {"Medlock-Patient": "4711"}
+        if step in {"buys", "announces"}:
+            lines = [f"{who} commissioning {it}" for it in (*cases, amount)]
+            lines.append(f"{who} shipping {amount} <supplier >{who}")
+            headers = {"Medlock-Intake": "true"}
+        await market.pass_time(900)
+        now_ms = int(market.harness.clock.now_s * 1_000) - 60_000
+        listed = [event(it, gtin, now_ms + at) for at, it in enumerate(lines) if step != "undo"]
+        if step == "undo":
+            listed, headers = [it | WRONG for it in sent[int(amount)][0]], sent[int(amount)][1]
+        sent.append((listed, headers))
+        receipt = [event(f"{who} receiving {amount} <supplier", gtin, now_ms + 9)]
+        for each, its in (sent[-1], *([(receipt, {})] if step == "buys" else ())):
+            reply = await client.post("/capture", document(*each), headers=its)
+            assert reply.status == 202, reply.body
+            for error in (await client.finished(reply.headers["Location"]))["errors"]:
+                yield error["code"]
+
+
+async def play_in_order(
+    market: Market, story: str, order: tuple[int, ...], gap_ms: int = 900_000
+) -> None:
+    """Captures past events in an `order` of arrival. `@name` marks a patient, and a dispensing
+    without one goes to a ward."""
+    await market.pass_time(7_200)
+    start_ms, lines = int(market.harness.clock.now_s * 1_000) - 7_000_000, story.split(", ")
+    for at in order:
+        _, is_undone, undone = lines[at].partition(" undo ")
+        position = int(undone or at)
+        line, _, patient = lines[position].partition(" @")
+        headers = {"Medlock-No-Patient": "true"} if "dispensing" in line else {}
+        client = {"M": market.a, "H": market.b, "W": market.third}[line[0]]
+        sent = event(line, PRODUCT, start_ms + position * gap_ms) | (WRONG if is_undone else {})
+        headers = {"Medlock-Patient": patient} if patient else headers
+        reply = await client.post("/events", document(sent), headers=headers)
+        assert reply.status < 300, reply.body
+        await market.retried()
+    await market.pass_grace_period()

@@ -1,47 +1,14 @@
 """Everyday events about goods without serial numbers leave the stock as it really is."""
 
-from collections.abc import AsyncIterator
 from itertools import permutations
-from typing import Any
 
 import pytest
 
 from gateway.epcis.service.supply import EpcisSettings
 from testnet.goods import names
-from tests.gateway.epcis.epcis_client import EpcisClient, document
+from tests.gateway.epcis.epcis_client import EpcisClient
 from tests.gateway.epcis.http.market import PRODUCT, A, B, Market, attempts, read, stock
-from tests.gateway.epcis.http.stories import IMPORT, WRONG, event
-
-
-async def play(market: Market, story: str) -> AsyncIterator[str]:
-    """Captures the documents in `story`, and yields the code of each rejection. `;` joins the
-    events of one document. `announces` is a supplier's file, `buys` adds its receipt, and
-    `undo` declares the document with that position an error."""
-    gtin, sent = IMPORT if story.split()[1] == "buys" else PRODUCT, list[Any]()
-    await market.register(PRODUCT)
-    for text in story.split(", "):
-        who, step, amount, *cases = text.split()
-        client, headers = {"M": market.a, "H": market.b, "W": market.third}[who], {}
-        lines = text.split("; ")
-        if step in {"dispensing", "administering"}:
-            headers = {"Medlock-Patient": "4711"}
-        if step in {"buys", "announces"}:
-            lines = [f"{who} commissioning {it}" for it in (*cases, amount)]
-            lines.append(f"{who} shipping {amount} <supplier >{who}")
-            headers = {"Medlock-Intake": "true"}
-        await market.pass_time(900)
-        now_ms = int(market.harness.clock.now_s * 1_000) - 60_000
-        listed = [event(it, gtin, now_ms + at) for at, it in enumerate(lines) if step != "undo"]
-        if step == "undo":
-            listed, headers = [it | WRONG for it in sent[int(amount)][0]], sent[int(amount)][1]
-        sent.append((listed, headers))
-        receipt = [event(f"{who} receiving {amount} <supplier", gtin, now_ms + 9)]
-        for each, its in (sent[-1], *([(receipt, {})] if step == "buys" else ())):
-            reply = await client.post("/capture", document(*each), headers=its)
-            assert reply.status == 202, reply.body
-            for error in (await client.finished(reply.headers["Location"]))["errors"]:
-                yield error["code"]
-
+from tests.gateway.epcis.http.stories import IMPORT, PALLET, event, play, play_in_order
 
 SENT = "M commissioning 500, M shipping 50 >H"
 DAMAGED = f"{SENT}, H receiving 50, H inspecting 50 damaged, M shipping 50 >H"
@@ -219,28 +186,7 @@ async def test_an_unmarked_return_to_the_manufacturer_accuses_no_one(
     assert await attempts(market) == published
 
 
-async def play_in_order(
-    market: Market, story: str, order: tuple[int, ...], gap_ms: int = 900_000
-) -> None:
-    """Captures past events in an `order` of arrival. `@name` marks a patient, and a dispensing
-    without one goes to a ward."""
-    await market.pass_time(7_200)
-    start_ms, lines = int(market.harness.clock.now_s * 1_000) - 7_000_000, story.split(", ")
-    for at in order:
-        _, is_undone, undone = lines[at].partition(" undo ")
-        position = int(undone or at)
-        line, _, patient = lines[position].partition(" @")
-        headers = {"Medlock-No-Patient": "true"} if "dispensing" in line else {}
-        client = {"M": market.a, "H": market.b, "W": market.third}[line[0]]
-        sent = event(line, PRODUCT, start_ms + position * gap_ms) | (WRONG if is_undone else {})
-        headers = {"Medlock-Patient": patient} if patient else headers
-        reply = await client.post("/events", document(sent), headers=headers)
-        assert reply.status < 300, reply.body
-        await market.retried()
-    await market.pass_grace_period()
-
-
-BACK = "H receiving #a returned"
+BACK, AGAIN = "H receiving #a returned", "H decommissioning #a"
 LATE_STORIES = {
     f"H inspecting #a conformant, H decommissioning #a damaged, {BACK}": (3, 1, 0),
     f"H decommissioning #a damaged, {BACK}, H decommissioning #a unknown, {BACK}": (3, 1, 0),
@@ -266,10 +212,6 @@ async def test_a_pack_leaves_the_stock_once_in_any_order(
     assert (await stock(market.b), await attempts(market)) == (LATE_STORIES[story], [])
 
 
-PALLET = (
-    "M commissioning #abc, M packing case #ab, M packing pallet case #c, M shipping pallet >H, "
-    "H receiving pallet"
-)
 EXPORTED = "H shipping pallet damaged >customer, H receiving {} returned <customer"
 CONTAINER_STORIES = {
     "H decommissioning case damaged, H unpacking case #a": (1, 2, 0),
@@ -326,6 +268,18 @@ async def test_packs_follow_their_containers_in_any_order(
             ),
             *((1, 0, 2, 3), 3),
         ),
+        (
+            f"H decommissioning #a damaged, {AGAIN}, H destroying #a, H undo 2, H undo 1",
+            *((0, 1, 2, 3, 4), 2),
+        ),
+        (
+            f"H decommissioning #a stolen, H destroying #a, {AGAIN}, H undo 1, H undo 2",
+            *((0, 1, 2, 3, 4), 2),
+        ),
+        (
+            f"H dispensing case, H decommissioning #a, H undo 0, {BACK}, H shipping #a >W",
+            *((1, 0, 2, 3, 4), 2),
+        ),
         (f"H dispensing #a, {BACK}, H administering #a @1, H undo 2, H undo 1", (0, 2, 1, 3, 4), 2),
         (
             f"H dispensing #a, H decommissioning #a, {BACK}, H undo 2, H undo 1, H undo 0",
@@ -339,6 +293,36 @@ async def test_corrections_follow_late_events(
     assert [it async for it in play(market, PALLET)] == []
     await play_in_order(market, story, order)
     assert (await stock(market.b), await attempts(market)) == ((usable, 0, 0), [])
+
+
+REFILLED = (
+    "H unpacking pallet, H unpacking case, H packing case #c, H decommissioning case damaged, "
+    "H unpacking case #c"
+)
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize(
+    ("story", "order", "expected"),
+    [
+        (REFILLED, (0, 1, 3, 4, 2), (2, 1, 0)),
+        (REFILLED, (0, 1, 4, 3, 2), (2, 1, 0)),
+        (
+            "H dispensing #a, H decommissioning pallet damaged, H unpacking case #b",
+            *((2, 0, 1), (1, 1, 0)),
+        ),
+        (
+            "H unpacking case, H shipping pallet >W, H decommissioning #a damaged, " + BACK,
+            *((1, 2, 0, 3), (1, 1, 0)),
+        ),
+    ],
+)
+async def test_a_write_off_holds_the_packs_that_it_concerned(
+    market: Market, story: str, order: tuple[int, ...], expected: tuple[int, int, int]
+) -> None:
+    assert [it async for it in play(market, PALLET)] == []
+    await play_in_order(market, story, order)
+    assert (await stock(market.b), await attempts(market)) == (expected, [])
 
 
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)

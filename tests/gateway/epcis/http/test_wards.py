@@ -229,7 +229,6 @@ async def test_a_withdrawn_destruction_leaves_a_pack_in_its_wards_carton(market:
         ("dispense send", PACKS[0], None),
         ("administer send", PACKS[0], None),
         ("decommission send", PACKS[0], None),
-        ("dispense decommission", PACKS[0], None),
         ("dispense destroy", BAGS, None),
         ("dispense compound", BAGS, None),
         ("dispense send", BAGS, None),
