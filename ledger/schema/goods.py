@@ -612,7 +612,8 @@ class RemarkEntry(Record, frozen=True):
 
 class SettledEntry(Record, frozen=True):
     """Where `item` was before a late event let it move to the end of its history. The event
-    cannot be reversed if it has `rearranged` what a tote left with a customer or a ward."""
+    cannot be reversed if it has `rearranged` what a tote left with a customer or a ward, or has
+    let a deferred write-off take effect."""
 
     item: Item
     custodian: MemberId

@@ -74,7 +74,9 @@ def correct_openings(context: EventContext, case: str) -> list[str]:
             # A hold may have come from the pallet too.
             affected = (it for it in items if context.known(it).holds or is_overdue(context, it))
             context.unsettled |= dict.fromkeys(affected)
-        for opening in () if any(it.effect != "void" for _, it in exits) else openings:
+        # A voided item opens nothing, but the case's own voiding may have seemed to be a repeat.
+        is_needed = any(it.effect != "void" or timeline.after(case, it.at_ms) for _, it in exits)
+        for opening in () if is_needed else openings:
             if not is_drawn(context, opening.member, case, start.at_ms):
                 changed += _retract(context, case, opening)
     return changed or _withdrawn_from(context, case)

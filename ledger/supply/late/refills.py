@@ -91,8 +91,9 @@ def recount_uses(context: EventContext) -> None:
     may_add = is_return or context.action.declares_error or context.rule.status == "dispensed"
     later = (it for item in items for it in timeline.after(item, context.at_ms))
     may_add = may_add or (context.rule.effect == "pack" and any(it.is_return for it in later))
-    spared = {it for it in items if _misses_ward(context, it)}
-    if not (may_add or spared or any(custody(context, it).outer.uses for it in items)):
+    cases = _cases_for_wards(context, items)
+    items |= cases
+    if not (may_add or cases or any(custody(context, it).outer.uses for it in items)):
         return
     assert context.state.meter is not None, "only events use goods"
     for item in (queue := list(items)):
@@ -108,22 +109,28 @@ def recount_uses(context: EventContext) -> None:
             ITEM.put(context.state, item, entry=replace(entry, uses=uses, dated_ms=dated_ms))
             if not uses:
                 context.tally(item, entry, context.revived[custody(context, item).custodian])
-        if entry.contains and (real or refuted or item in spared):
-            since_ms = context.at_ms - (item in spared)  # The event may have emptied it too.
+        if entry.contains and (real or refuted or item in cases):
+            since_ms = context.at_ms - (item in cases)  # The event may have emptied it too.
             inside = [it for it in timeline.contents_since(item, since_ms) if it not in items]
             items |= dict.fromkeys(inside)
             queue += inside
 
 
-def _misses_ward(context: EventContext, case: str) -> bool:
-    """Returns True if the event may have taken a case off a pallet that went to a ward later."""
-    if not (context.is_late and context.known(case).contains):
-        return False
+def _cases_for_wards(context: EventContext, items: Collection[str]) -> dict[str, None]:
+    """Returns the cases that a late event may have taken off a pallet, or a reversal may have left
+    on it, before the pallet went to a ward. `items` are those that the event has settled."""
     timeline, at_ms = context.timeline, context.at_ms
-    moves = (
-        it for pallet in timeline.locate(case, at_ms - 1)[1] for it in timeline.after(pallet, at_ms)
-    )
-    return any(it.status == "dispensed" for it in moves)
+    cases = list(items) if context.is_late else []
+    if context.action.declares_error:
+        # Only a late pick can have removed uses, and its reversal settles the picked items.
+        cases += (*items, *(it for item in items for it in timeline.locate(item, at_ms - 1)[1]))
+    return {
+        case: None
+        for case in dict.fromkeys(cases)
+        if context.known(case).contains
+        for pallet in timeline.locate(case, at_ms - 1)[1]
+        if any(it.status == "dispensed" for it in timeline.after(pallet, at_ms))
+    }
 
 
 def recount_doses(context: EventContext, before: Overlay) -> None:

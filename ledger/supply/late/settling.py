@@ -298,15 +298,18 @@ def _restore_return(context: EventContext, item: str, number: int, at_ms: int) -
 
 
 def _restore_write_offs(context: EventContext, pack: str) -> None:
-    """Lets the decommissionings of a pack take effect, if it only seemed to have been shipped."""
+    """Lets the decommissionings of a pack take effect, if it only seemed to have been shipped. The
+    current event can then no longer be reversed, as if it had arrived first."""
     for number, event in context.timeline.deferrals(pack, context.at_ms, context.now_ms).items():
         last, _ = context.timeline.locate_with_openings(pack, time_of(event))
         if last is None or last.holder != event.organization or last.is_underway:
             continue
-        if last.status == "active":
+        is_on_ward = (last.number, context.known(pack).status) == (context.number, "dispensed")
+        if last.status == "active" or is_on_ward:
             reinterpret(context, pack, number, RemarkEntry("passed"))
-        elif (last.number, context.known(pack).status) == (context.number, "dispensed"):
-            reinterpret(context, pack, number, RemarkEntry("passed"))
+            was = SettledEntry(pack, event.organization, None, None, rearranged=True)
+            SETTLED.put(context.state, context.number, pack, entry=was)
+        if is_on_ward:
             set_status(context, pack, "decommissioned")  # Settling moves nothing off a ward.
 
 

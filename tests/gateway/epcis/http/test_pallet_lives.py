@@ -151,6 +151,7 @@ ORDERS = {
     f"{SENT}, H void_shipping case >W, W receiving pallet": "102",
     f"H shipping case >W, H void_shipping #a >W, H dispensing #a, {FOUND}": "3021",
     f"{SENT}, H void_shipping #a >W, H void_shipping pallet >W, H shipping #a >W": "0231",
+    f"{SENT}, H void_shipping #a >W, H destroying #a, H void_shipping case >W": "2310 3210",
     f"{SENT}, H void_shipping pallet >W, {SENT}, H void_shipping #b >W": "0132",
 }
 

@@ -8,7 +8,7 @@ from gateway.epcis.service.supply import EpcisSettings
 from testnet.goods import names
 from tests.gateway.epcis.epcis_client import EpcisClient
 from tests.gateway.epcis.http.market import PRODUCT, A, B, Market, attempts, read, stock
-from tests.gateway.epcis.http.stories import IMPORT, PALLET, event, play, play_in_order
+from tests.gateway.epcis.http.stories import IMPORT, PALLET, WRONG, event, play, play_in_order
 
 SENT = "M commissioning 500, M shipping 50 >H"
 DAMAGED = f"{SENT}, H receiving 50, H inspecting 50 damaged, M shipping 50 >H"
@@ -293,6 +293,42 @@ async def test_corrections_follow_late_events(
     assert [it async for it in play(market, PALLET)] == []
     await play_in_order(market, story, order)
     assert (await stock(market.b), await attempts(market)) == ((usable, 0, 0), [])
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize("pick", ["unpacking case #b", "destroying #b", "unpacking pallet case"])
+@pytest.mark.parametrize("back", [BACK, "H receiving pallet returned, H unpacking case #a"])
+async def test_a_withdrawn_pick_does_not_make_a_wards_pack_new(
+    market: Market, pick: str, back: str
+) -> None:
+    assert [it async for it in play(market, PALLET)] == []
+    story = f"H {pick}, H dispensing pallet, {back}, H undo 0"
+    last = story.count(",")
+    await play_in_order(market, story, (*range(1, last), 0, last))
+    assert market.item(names.pack(PRODUCT, "a")).uses
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+async def test_a_voiding_stands_once_a_write_off_rests_on_it(market: Market) -> None:
+    assert [it async for it in play(market, PALLET)] == []
+    await market.pass_time(7_200)
+    start_ms = int(market.harness.clock.now_s * 1_000) - 7_000_000
+    lines = ("H shipping pallet >W", "H void_shipping pallet >W", AGAIN)
+    shipping, voiding, write_off = (
+        event(it, PRODUCT, start_ms + at) for at, it in enumerate(lines)
+    )
+    for each in (shipping, write_off, voiding):
+        await market.b.captured(each)
+    errors = (await market.b.capture(voiding | WRONG))["errors"]
+    assert [it["code"] for it in errors] == ["supply.not_undoable"]
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+async def test_a_senders_write_off_refuses_the_receivers_earlier_dose(market: Market) -> None:
+    assert [it async for it in play(market, f"{PACKS}, M decommissioning #a unknown")] == []
+    dose = event("H administering #a", PRODUCT, int(market.harness.clock.now_s * 1_000) - 300_000)
+    errors = (await market.b.capture(dose, **{"Medlock-Patient": "4711"}))["errors"]
+    assert [it["code"] for it in errors] == ["supply.quarantined"]
 
 
 REFILLED = (
