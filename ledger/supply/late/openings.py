@@ -19,7 +19,7 @@ from ledger.supply.histories import insert_event
 from ledger.supply.late.handovers import add_contents
 from ledger.supply.late.relocating import holder_of
 from ledger.supply.tallies import Tally
-from ledger.supply.timeline import LATE_MS, READS_MAX, Move, Timeline
+from ledger.supply.timeline import HANDED_OVER, LATE_MS, READS_MAX, Move, Timeline
 
 _READS_MAX: Final = READS_MAX * 3 // 4
 """When a search gives up. Rejecting a true event would be worse than keeping some guesses."""
@@ -92,14 +92,18 @@ def is_overdue(context: EventContext, item: str) -> bool:
 
 
 def picked_cases(context: EventContext, pallet: str) -> list[str]:
-    """Returns the cases on a pallet whose contents have had moves of their own since the event."""
-    found = [pallet]
+    """Returns the cases on a pallet that comes back from the member's ward or customer, if their
+    contents have had moves of their own since. No other return may move an opened case, or a
+    member could take one from its partner by backdating that return."""
+    last, _ = context.timeline.locate(pallet, context.at_ms - 1)
+    is_back = last and last.member == context.organization and last.status in HANDED_OVER
+    found = [pallet] if is_back else []
     for outer in found:
         if context.container(outer).levels > 1:
             inside = context.timeline.contents(outer, context.at_ms, lambda it: it.contains)
             ahead = (it for it in inside or () if context.container(it).ahead_ms > context.at_ms)
             found += [it for it in ahead if it not in found]
-    return found[1:]
+    return [it for it in found[1:] if custody(context, it).custodian == context.organization]
 
 
 def _ask_for_check(context: EventContext, case: str) -> None:
@@ -255,7 +259,7 @@ def _is_seen_by_others(context: EventContext, case: str, pick: Move) -> bool:
     timeline, at_ms = context.timeline, pick.at_ms
     # A flood of events must not hide an item that the receiver has scanned.
     items = timeline.contents(
-        case, at_ms, lambda it: it.contains or it.dated_ms > at_ms, with_unclear=True
+        case, at_ms - 1, lambda it: it.contains or it.dated_ms > at_ms, with_unclear=True
     )
     if items is None or any(context.container(it).scanned_ms > at_ms for it in items):
         return True

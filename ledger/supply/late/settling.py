@@ -37,7 +37,6 @@ from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.picking import custody, is_untouched
 from ledger.supply.events.shipping import TRANSIT_MS, new_shipment, write_shipment
 from ledger.supply.events.steps import IN_STOCK, RETURNED, is_ending, rule_of
-from ledger.supply.events.vials import set_status
 from ledger.supply.histories import NO_HISTORY, latest, numbers_between
 from ledger.supply.inquiries import contradiction_kinds, has_inquiry, open_inquiry
 from ledger.supply.late.handovers import add_contents, add_to_shippings
@@ -302,15 +301,14 @@ def _restore_write_offs(context: EventContext, pack: str) -> None:
     current event can then no longer be reversed, as if it had arrived first."""
     for number, event in context.timeline.deferrals(pack, context.at_ms, context.now_ms).items():
         last, _ = context.timeline.locate_with_openings(pack, time_of(event))
-        if last is None or last.holder != event.organization or last.is_underway:
-            continue
-        is_on_ward = (last.number, context.known(pack).status) == (context.number, "dispensed")
-        if last.status == "active" or is_on_ward:
+        is_at_hand = last and (last.holder, last.status) == (event.organization, "active")
+        # A pack that has moved on without a return may be a copy, so it keeps its hold.
+        later = context.timeline.after(pack, time_of(event))[:1]
+        is_consistent = all(it.is_return or it.rule.is_write_off for it in later)
+        if last and is_at_hand and is_consistent and not last.is_underway:
             reinterpret(context, pack, number, RemarkEntry("passed"))
             was = SettledEntry(pack, event.organization, None, None, rearranged=True)
             SETTLED.put(context.state, context.number, pack, entry=was)
-        if is_on_ward:
-            set_status(context, pack, "decommissioned")  # Settling moves nothing off a ward.
 
 
 def _retract_moves(context: EventContext, item: str) -> None:

@@ -143,7 +143,6 @@ ORDERS = {
     f"{ROUND_TRIP}, H administering #b @4711": "021",
     # The pack only seemed to have been shipped when it was written off.
     f"H unpacking case, {SENT}, {LOST}": "120",
-    f"H dispensing #a, {SENT}, {LOST}": "120",
     f"{SENT}, H void_shipping case >W, {LOST}": "021",
     f"{SENT}, H void_shipping pallet >W, {LOST}": "021",
     # A shipment was short of a packed item.

@@ -7,8 +7,16 @@ import pytest
 from gateway.epcis.service.supply import EpcisSettings
 from testnet.goods import names
 from tests.gateway.epcis.epcis_client import EpcisClient
-from tests.gateway.epcis.http.market import PRODUCT, A, B, Market, attempts, read, stock
-from tests.gateway.epcis.http.stories import IMPORT, PALLET, WRONG, event, play, play_in_order
+from tests.gateway.epcis.http.market import PRODUCT, THIRD, A, B, Market, attempts, read, stock
+from tests.gateway.epcis.http.stories import (
+    CONTAINERS,
+    IMPORT,
+    PALLET,
+    WRONG,
+    event,
+    play,
+    play_in_order,
+)
 
 SENT = "M commissioning 500, M shipping 50 >H"
 DAMAGED = f"{SENT}, H receiving 50, H inspecting 50 damaged, M shipping 50 >H"
@@ -329,6 +337,33 @@ async def test_a_senders_write_off_refuses_the_receivers_earlier_dose(market: Ma
     dose = event("H administering #a", PRODUCT, int(market.harness.clock.now_s * 1_000) - 300_000)
     errors = (await market.b.capture(dose, **{"Medlock-Patient": "4711"}))["errors"]
     assert [it["code"] for it in errors] == ["supply.quarantined"]
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+async def test_a_backdated_return_takes_back_no_case_that_was_opened(market: Market) -> None:
+    assert [it async for it in play(market, PALLET)] == []
+    story = "H shipping pallet >W, H receiving pallet returned, W shipping #a >customer"
+    await play_in_order(market, story, (0, 2, 1))
+    assert market.item(CONTAINERS["case"]).custodian == THIRD
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+async def test_a_backdated_pick_of_a_received_pack_takes_back_no_case(market: Market) -> None:
+    assert [it async for it in play(market, PALLET)] == []
+    story = "H shipping #b >W, H shipping pallet >W, W receiving #b, W receiving pallet"
+    await play_in_order(market, story, (1, 2, 0, 3))
+    assert await stock(market.third) == (3, 0, 0)
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+async def test_a_pack_that_is_shipped_after_its_write_off_stays_on_hold(market: Market) -> None:
+    assert [it async for it in play(market, PALLET)] == []
+    story = (
+        f"H dispensing #b, H shipping pallet >W, {AGAIN}, H shipping #a >W, W receiving #a, "
+        "H decommissioning case stolen"
+    )
+    await play_in_order(market, story, (1, 2, 5, 3, 0, 4))
+    assert market.item(names.pack(PRODUCT, "a")).holds
 
 
 REFILLED = (
