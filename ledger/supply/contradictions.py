@@ -97,7 +97,8 @@ def _gaps(timeline: Timeline, item: str, from_ms: int, until: int) -> Iterator[t
         if last is None:
             continue
         last = _before_scans(timeline, item, repeated.get(last, last))
-        is_own_intake = move.is_intake and move.member == last.member
+        # A customer's return is dated by the member itself, so it does follow the sale.
+        is_own_intake = move.is_intake and not move.is_return and move.member == last.member
         if is_own_intake and last.is_applied and move.number < last.number:
             repeated[move] = last  # The member had the item, whatever its supplier's clock says.
             continue

@@ -442,8 +442,9 @@ class Late:
             elif remark is not None and remark.kind == "taken":
                 self._taken[item] = remark
                 context.unsettled[item] = None
-            elif remark is not None and remark.kind == "repeated":
-                context.unsettled[item] = None  # The repeat may have held up earlier events.
+            elif remark is not None and remark.kind in {"repeated", "held"}:
+                # A repeat may have held up earlier events, and a late hold has only borrowed it.
+                context.unsettled[item] = None
             elif remark is not None and remark.kind == "emptied":
                 raise Rejected("supply.not_undoable", "event")
             elif remark is not None and remark.kind == "borrowed":

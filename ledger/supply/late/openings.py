@@ -69,15 +69,17 @@ def correct_openings(context: EventContext, case: str) -> list[str]:
         exits = _exits(timeline, case, start.at_ms, end, items)
         pick = min((it for _, it in exits if _is_pick(timeline, case, it)), default=None)
         if pick is not None and all(pick[:2] < it[:2] for it in openings):
-            changed += _add(context, case, pick)
+            changed += _add(context, case, pick, start.at_ms)
         if changed or case in context.unsettled:
             # A hold may have come from the pallet too.
             affected = (it for it in items if context.known(it).holds or is_overdue(context, it))
             context.unsettled |= dict.fromkeys(affected)
-        # A voided item opens nothing, but the case's own voiding may have seemed to be a repeat.
-        is_needed = any(it.effect != "void" or timeline.after(case, it.at_ms) for _, it in exits)
-        for opening in () if is_needed else openings:
-            if not is_drawn(context, opening.member, case, start.at_ms):
+        for opening in openings:
+            # A voided item was never in the shipment, so its sender has opened nothing for it.
+            is_needed = any((it.effect, it.member) != ("void", opening.member) for _, it in exits)
+            # The case's own voiding may have seemed to be a repeat, and cannot take it off again.
+            is_voided = any(it.effect == "void" for it in timeline.after(case, opening.at_ms))
+            if not (is_needed or is_voided or is_drawn(context, opening.member, case, start.at_ms)):
                 changed += _retract(context, case, opening)
     return changed or _withdrawn_from(context, case)
 
@@ -212,8 +214,9 @@ def _is_pick(timeline: Timeline, case: str, move: Move) -> bool:
     return bool(around) and is_at_hand and not is_scan
 
 
-def _add(context: EventContext, case: str, pick: Move) -> list[str]:
-    """Adds a pick to the history of its case. Returns the containers that the case has left."""
+def _add(context: EventContext, case: str, pick: Move, from_ms: int) -> list[str]:
+    """Adds a pick to the history of its case, which was packed at `from_ms`. Returns the containers
+    that the case has left."""
     state, timeline, entry = context.state, context.timeline, context.known(case)
     remark = REMARK.get(state, pick.number, case)
     kind = remark.kind if remark else None
@@ -222,7 +225,7 @@ def _add(context: EventContext, case: str, pick: Move) -> list[str]:
         _ask_for_check(context, case)
     is_new = is_in_reach and kind in {None, "retracted", "borrowed"}
     is_closed = context.now_ms > pick.recorded_ms + LATE_MS
-    if not is_new or is_closed or _is_seen(context, case, pick):
+    if not is_new or is_closed or _is_seen(context, case, pick, from_ms):
         return []
     # An unpacking names the case, so it becomes a move of its own.
     remark = RemarkEntry("borrowed" if kind == "borrowed" else "unnamed")
@@ -236,34 +239,47 @@ def _add(context: EventContext, case: str, pick: Move) -> list[str]:
     return around
 
 
-def _is_seen(context: EventContext, case: str, pick: Move) -> bool:
+def _is_seen(context: EventContext, case: str, pick: Move, from_ms: int) -> bool:
     """Returns True if a case has been seen where its pallet went after a pick. It stays there, or a
     sender could take it back by backdating a pick."""
     timeline, at_ms = context.timeline, pick.at_ms
     if max(context.known(case).dated_ms, context.container(case).scanned_ms) <= at_ms:
         return False
-    first = min((*timeline.after(case, at_ms), *timeline.openings(case, at_ms)), default=None)
-    if first is None:
-        has_left = holder_of(context, custody(context, case)) != pick.member
-        return has_left and _is_seen_by_others(context, case, pick)
-    if first.member == pick.member:
-        return first.is_receipt and not first.is_applied
+    later = [*timeline.after(case, at_ms), *timeline.openings(case, at_ms)]
+    first = min(later, default=None)
+    if first and first.member == pick.member and first.is_receipt:
+        return not first.is_applied
+    if first is None or first.member == pick.member:
+        # The member's own repeats explain no scan, unless they have sent the case on.
+        is_kept = all(it.holder == pick.member and not it.is_applied for it in later)
+        has_left = is_kept and holder_of(context, custody(context, case)) != pick.member
+        return has_left and _is_seen_by_others(context, case, pick, from_ms)
     # If the pallet does not explain a move of the case itself, the opening takes nothing back.
     last, _ = timeline.locate(case, first.at_ms - 1)
     has_moved = any(it.is_applied for it in timeline.after(case, at_ms))
     return not has_moved or last is None or last.allows(first)
 
 
-def _is_seen_by_others(context: EventContext, case: str, pick: Move) -> bool:
-    """Returns False if only the picking member has named a case or its contents since the pick."""
-    timeline, at_ms = context.timeline, pick.at_ms
-    # A flood of events must not hide an item that the receiver has scanned.
-    items = timeline.contents(
-        case, at_ms - 1, lambda it: it.contains or it.dated_ms > at_ms, with_unclear=True
+def _is_seen_by_others(
+    context: EventContext, case: str, pick: Move, from_ms: int, levels: int = NESTED_LEVELS_MAX
+) -> bool:
+    """Returns False if only the picking member has named a case or its contents since the pick.
+    That includes the contents at `from_ms`, because those can have left received packs behind."""
+    timeline, at_ms, items = context.timeline, pick.at_ms, dict[str, None]()
+    for each_ms in (from_ms, at_ms - 1):
+        if not levels or timeline.reads > _READS_MAX:
+            return True
+        # A flood of events must not hide an item that the receiver has scanned.
+        inside = timeline.contents(
+            case, each_ms, lambda it: it.contains or it.dated_ms > at_ms, with_unclear=True
+        )
+        if inside is None:
+            return True
+        items |= dict.fromkeys(inside)
+    scanned = (it for it in items if context.container(it).scanned_ms > at_ms)
+    return any(timeline.is_named_by_others(it, pick.member, at_ms) for it in (case, *items)) or any(
+        _is_seen_by_others(context, it, pick, from_ms, levels - 1) for it in scanned
     )
-    if items is None or any(context.container(it).scanned_ms > at_ms for it in items):
-        return True
-    return any(timeline.is_named_by_others(it, pick.member, at_ms) for it in (case, *items))
 
 
 def _retract(context: EventContext, case: str, opening: Move) -> list[str]:

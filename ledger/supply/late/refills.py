@@ -114,6 +114,8 @@ def recount_uses(context: EventContext) -> None:
             inside = [it for it in timeline.contents_since(item, since_ms) if it not in items]
             items |= dict.fromkeys(inside)
             queue += inside
+            if item in cases:
+                cases |= dict.fromkeys(it for it in inside if context.known(it).contains)
 
 
 def _cases_for_wards(context: EventContext, items: Collection[str]) -> dict[str, None]:

@@ -22,6 +22,10 @@ PALLET = (
     "M commissioning #abc, M packing case #ab, M packing pallet case #c, M shipping pallet >H, "
     "H receiving pallet"
 )
+NESTED = (
+    "M commissioning #abcd, M packing case #ab, M packing tote case #c, M packing pallet tote #d, "
+    "M shipping pallet >H, H receiving pallet"
+)
 ALARM = {"type": "Temperature", "value": 30, "uom": "CEL", "exception": "ALARM_CONDITION"}
 WRONG = {"errorDeclaration": {"declarationTime": "2024-01-01T00:00:00Z"}}
 FIELDS: dict[str, dict[str, Any]] = {

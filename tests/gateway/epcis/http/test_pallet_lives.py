@@ -1,15 +1,13 @@
 """A hospital takes goods off a pallet without reporting it, and its events arrive in any order."""
 
-from dataclasses import dataclass, field
-
 import pytest
 
 from gateway.epcis.service.supply import EpcisSettings
 from ledger.state import decoded
 from ledger.supply.custody import custody_of
 from testnet.goods import names
-from tests.gateway.epcis.http.market import PRODUCT, THIRD, Market, attempts, stock
-from tests.gateway.epcis.http.stories import CONTAINERS, PALLET, play, play_in_order
+from tests.gateway.epcis.http.market import PRODUCT, THIRD, Market, attempts, read, stock
+from tests.gateway.epcis.http.stories import CONTAINERS, NESTED, PALLET, play, play_in_order
 from tests.support import campaign
 from tests.support.randomness import rng
 
@@ -18,8 +16,11 @@ pytestmark = [
     pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=[""]),
 ]
 
-PACKS = ("#a", "#b", "#c")
-PACKED = {"#a": "case", "#b": "case", "#c": "pallet", "case": "pallet"}
+PACKED = {
+    PALLET: {"#a": "case", "#b": "case", "#c": "pallet", "case": "pallet"},
+    NESTED: {"#a": "case", "#b": "case", "#c": "tote", "#d": "pallet"}
+    | {"case": "tote", "tote": "pallet"},
+}
 WARD = ("active", "dispensed")
 # Each step has the statuses that it needs, and its result.
 STEPS = {
@@ -38,13 +39,15 @@ STEPS = {
 }
 
 
-@dataclass
 class World:
     """Where the goods really are. A packed item has the status of its outermost container."""
 
-    parents: dict[str, str] = field(default_factory=PACKED.copy)
-    statuses: dict[str, str] = field(default_factory=dict)
-    used: set[str] = field(default_factory=set)
+    def __init__(self, start: str) -> None:
+        self.goods = tuple(PACKED[start])
+        self.serials = [it for it in self.goods if it[0] == "#"]
+        self.parents = dict(PACKED[start])
+        self.statuses: dict[str, str] = {}
+        self.used: set[str] = set()
 
     def around(self, item: str) -> list[str]:
         parent = self.parents.get(item)
@@ -54,11 +57,11 @@ class World:
         return self.statuses.get([item, *self.around(item)][-1], "active")
 
     def packs(self, item: str) -> set[str]:
-        return {it for it in PACKS if item in (it, *self.around(it))}
+        return {it for it in self.serials if item in (it, *self.around(it))}
 
     def steps(self) -> dict[str, tuple[str, str]]:
         """Returns the events that can happen next, each with its step and item."""
-        items = [it for it in (*PACKS, "case", "pallet", "bin") if self.packs(it)]
+        items = [it for it in (*self.goods, "pallet", "bin") if self.packs(it)]
         return {
             step.format(item): (step, item)
             for step in STEPS
@@ -68,12 +71,12 @@ class World:
 
     def _allows(self, step: str, item: str) -> bool:
         name, status = step.split()[1], self.status(item)
-        is_pack, is_new = item in PACKS, not self.packs(item) & self.used
+        is_pack, is_new = item in self.serials, not self.packs(item) & self.used
         fits = {
             "administering": is_pack,
             "decommissioning": is_pack,
             "destroying": is_pack or status == "active",
-            "packing": is_new and item in PACKED and "bin" not in self.around(item),
+            "packing": is_new and item in self.goods and "bin" not in self.around(item),
             "receiving": step[0] == "H" or item not in self.parents,
             "shipping": is_new,
             "unpacking": not is_pack,
@@ -98,13 +101,13 @@ class World:
             self.parents[item] = "bin"
 
 
-async def check(market: Market, story: str, order: tuple[int, ...]) -> None:
-    world = World()
+async def check(market: Market, story: str, order: tuple[int, ...], start: str = PALLET) -> None:
+    world = World(start)
     for line in story.split(", "):
         world.apply(line)
-    assert [it async for it in play(market, PALLET)] == []
+    assert [it async for it in play(market, start)] == []
     await play_in_order(market, story, order)
-    for pack in PACKS:
+    for pack in world.serials:
         found = custody_of(decoded(market.harness.solo.store.state), names.pack(PRODUCT, pack[1]))
         assert found is not None
         status = "delivered" if found.custodian == THIRD else found.status
@@ -117,8 +120,10 @@ async def check(market: Market, story: str, order: tuple[int, ...]) -> None:
             )
             real = ([CONTAINERS[it] for it in world.around(pack)], pack in world.used, 0)
             assert known == real, (story, order, pack)
-    usable = [world.status(it) for it in PACKS].count("active")
+    usable = [world.status(it) for it in world.serials].count("active")
     assert (await stock(market.b), await attempts(market)) == ((usable, 0, 0), []), (story, order)
+    alerts = (await read(market.b, "/v1/supply/alerts"))["alerts"]
+    assert "shipment.unbacked" not in [it["kind"] for it in alerts], (story, order)
 
 
 SENT, SOLD = "H shipping pallet >W", "H shipping pallet >customer"
@@ -152,6 +157,14 @@ ORDERS = {
     f"{SENT}, H void_shipping #a >W, H void_shipping pallet >W, H shipping #a >W": "0231",
     f"{SENT}, H void_shipping #a >W, H destroying #a, H void_shipping case >W": "2310 3210",
     f"{SENT}, H void_shipping pallet >W, {SENT}, H void_shipping #b >W": "0132",
+    # A customer's return arrived before the sale of its pallet.
+    f"{SOLD}, H receiving case returned <customer, H dispensing case": "120",
+}
+NESTED_ORDERS = {
+    f"{SENT}, H void_shipping #a >W, H administering #a @4711, H void_shipping tote >W": "2310",
+    f"H shipping #c >W, H shipping #a >customer, H dispensing pallet, {FOUND} <customer": "3201",
+    f"H dispensing case, {SENT}, H receiving #b returned, H administering #c @4711": "1203",
+    f"H administering #b @4711, {SENT}, H dispensing case, {FOUND}": "1230",
 }
 
 
@@ -162,9 +175,14 @@ async def test_difficult_orders(market: Market, story: str, order: str) -> None:
     await check(market, story, tuple(map(int, order)))
 
 
+@pytest.mark.parametrize("story", NESTED_ORDERS)
+async def test_difficult_orders_with_three_levels(market: Market, story: str) -> None:
+    await check(market, story, tuple(map(int, NESTED_ORDERS[story])), NESTED)
+
+
 @pytest.mark.parametrize("_round", range(40 * campaign.rounds(1)))
 async def test_random_lives(market: Market, _round: int) -> None:
-    world, lines = World(), list[str]()
+    world, lines = World(PALLET), list[str]()
     while len(lines) < 4 and (steps := world.steps()):
         lines.append(rng.choice(list(steps)))
         world.apply(lines[-1])

@@ -5,12 +5,14 @@ from itertools import permutations
 import pytest
 
 from gateway.epcis.service.supply import EpcisSettings
+from ledger.state import decoded
+from ledger.supply.custody import custody_of
 from testnet.goods import names
-from tests.gateway.epcis.epcis_client import EpcisClient
+from tests.gateway.epcis.epcis_client import EpcisClient, document
 from tests.gateway.epcis.http.market import PRODUCT, THIRD, A, B, Market, attempts, read, stock
 from tests.gateway.epcis.http.stories import (
-    CONTAINERS,
     IMPORT,
+    NESTED,
     PALLET,
     WRONG,
     event,
@@ -317,17 +319,23 @@ async def test_a_withdrawn_pick_does_not_make_a_wards_pack_new(
 
 
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
-async def test_a_voiding_stands_once_a_write_off_rests_on_it(market: Market) -> None:
+@pytest.mark.parametrize(
+    ("story", "order", "wrong"),
+    [
+        (f"H shipping pallet >W, H void_shipping pallet >W, {AGAIN}", (0, 2, 1), 1),
+        ("H destroying #b, H destroying pallet, H destroying #a", (1, 2, 0), 2),
+    ],
+)
+async def test_a_write_off_that_a_late_event_let_take_effect_stands(
+    market: Market, story: str, order: tuple[int, ...], wrong: int
+) -> None:
     assert [it async for it in play(market, PALLET)] == []
     await market.pass_time(7_200)
     start_ms = int(market.harness.clock.now_s * 1_000) - 7_000_000
-    lines = ("H shipping pallet >W", "H void_shipping pallet >W", AGAIN)
-    shipping, voiding, write_off = (
-        event(it, PRODUCT, start_ms + at) for at, it in enumerate(lines)
-    )
-    for each in (shipping, write_off, voiding):
-        await market.b.captured(each)
-    errors = (await market.b.capture(voiding | WRONG))["errors"]
+    sent = [event(it, PRODUCT, start_ms + at) for at, it in enumerate(story.split(", "))]
+    for at in order:
+        await market.b.captured(sent[at])
+    errors = (await market.b.capture(sent[wrong] | WRONG))["errors"]
     assert [it["code"] for it in errors] == ["supply.not_undoable"]
 
 
@@ -339,12 +347,63 @@ async def test_a_senders_write_off_refuses_the_receivers_earlier_dose(market: Ma
     assert [it["code"] for it in errors] == ["supply.quarantined"]
 
 
+SHIPPED, RESOLD = "H shipping pallet >W", "W shipping #a >customer"
+SCANNED = "W receiving pallet, W receiving #a"
+
+
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
-async def test_a_backdated_return_takes_back_no_case_that_was_opened(market: Market) -> None:
+@pytest.mark.parametrize(
+    ("start", "story", "order", "kept"),
+    [
+        (PALLET, f"{SHIPPED}, H receiving pallet returned, {RESOLD}", "021", "b"),
+        (PALLET, f"{SHIPPED}, H void_shipping #a >W, {RESOLD}", "021", "b"),
+        (PALLET, f"H unpacking case #b, {SHIPPED}, H packing case #a, {SCANNED}", "12340", "a"),
+        (PALLET, f"H decommissioning case damaged, {SHIPPED}, {SCANNED}, H undo 0", "12304", "a"),
+        (NESTED, f"H void_shipping case >W, H dispensing #c, {SHIPPED}, {SCANNED}", "23410", "a"),
+    ],
+)
+async def test_backdating_takes_back_nothing_that_was_opened_or_scanned(
+    market: Market, start: str, story: str, order: str, kept: str
+) -> None:
+    assert [it async for it in play(market, start)] == []
+    await play_in_order(market, story, tuple(map(int, order)))
+    found = custody_of(decoded(market.harness.solo.store.state), names.pack(PRODUCT, kept))
+    assert found is not None
+    assert found.custodian == THIRD
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize(
+    ("story", "order", "usable"),
+    [
+        (f"{AGAIN}, H shipping case >W, H void_shipping #b >W, H undo 2", "0123", 1),
+        (f"H dispensing case, H receiving case returned, {AGAIN}, H undo 2", "0213", 3),
+    ],
+)
+async def test_a_reversal_leaves_a_pack_where_its_case_was(
+    market: Market, story: str, order: str, usable: int
+) -> None:
     assert [it async for it in play(market, PALLET)] == []
-    story = "H shipping pallet >W, H receiving pallet returned, W shipping #a >customer"
-    await play_in_order(market, story, (0, 2, 1))
-    assert market.item(CONTAINERS["case"]).custodian == THIRD
+    await play_in_order(market, story, tuple(map(int, order)))
+    assert await stock(market.b) == (usable, 0, 0)
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+async def test_a_return_waits_for_its_write_off_after_an_intake(market: Market) -> None:
+    await market.pass_time(7_200)
+    start_ms = int(market.harness.clock.now_s * 1_000) - 7_000_000
+    story = (
+        "H commissioning #ab, H packing bin #ab, H shipping bin <supplier >H, "
+        f"H receiving bin <supplier, {AGAIN}, {BACK}"
+    )
+    *file, receipt, write_off, back = (
+        event(it, IMPORT, start_ms + at * 900_000) for at, it in enumerate(story.split(", "))
+    )
+    assert (await market.b.capture(*file, **{"Medlock-Intake": "true"}))["success"]
+    await market.b.captured(receipt)
+    replies = [await market.b.post("/events", document(it)) for it in (back, write_off)]
+    await market.retried()
+    assert ([it.status for it in replies], await stock(market.b)) == ([202, 201], (2, 0, 0))
 
 
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
