@@ -126,11 +126,13 @@ def _takes_remainder(timeline: Timeline, item: str, last: Move, move: Move) -> b
 
 def _before_scans(timeline: Timeline, item: str, move: Move) -> Move:
     """Returns the item's sale or use if it is followed only by scans up to `move`, because those
-    do not bring it back. Otherwise, returns `move`."""
+    do not bring it back. Nor does a return end a destruction. Otherwise, returns `move`."""
     last: Move | None = move
-    while last is not None and last.is_rescan and not (last.is_return or last.is_filling):
+    endings = USED_UP
+    while last is not None and last.is_rescan and not last.is_filling:
+        endings = ("destroyed",) if last.is_return else endings
         last, _ = timeline.locate(item, last.at_ms - 1)
-    return last if last is not None and last.status in USED_UP else move
+    return last if last is not None and last.status in endings else move
 
 
 def _moves_from(timeline: Timeline, item: str, from_ms: int) -> list[Move]:
@@ -161,7 +163,10 @@ def _was_outside(timeline: Timeline, item: str, *pair: Move) -> bool:
     old, new = sorted(pair, key=lambda it: it.number)
     moves = [it for it in timeline.moves_since(item, -1) if old.number <= it.number <= new.number]
     sold = min((it.number for it in moves if it.status == "exported"), default=new.number)
-    return any(it.is_intake and it.member == new.member and it.number > sold for it in moves)
+    # A return excuses nothing if it brought nothing back, or if its own date is in question.
+    idle = [it for it in moves if it.is_return and (it.is_rescan or it in pair)]
+    intakes = (it for it in moves if it.is_intake and it not in idle)
+    return any(it.member == new.member and it.number > sold for it in intakes)
 
 
 def _source_of(timeline: Timeline, item: str, move: Move) -> Move | None:

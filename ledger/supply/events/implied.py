@@ -359,8 +359,7 @@ class _Steps:
         """Returns True if the receipt or voiding of a packed item that the member has should wait
         for events in which the item left. If none arrive, it was only a repeat."""
         context, is_voiding = self._context, self._effect == "void"
-        is_return = context.action.disposition == RETURNED
-        may_be_announced = found.entry.vouch is not None and not (is_voiding or is_return)
+        may_be_announced = found.entry.vouch is not None and not is_voiding
         if not context.action.may_wait or not found.containers or may_be_announced:
             return False
         last, _ = context.timeline.locate_with_openings(found.item, context.at_ms)
@@ -368,7 +367,7 @@ class _Steps:
             return False
         if is_voiding:
             return last.effect != "void" or context.at_ms > last.at_ms + CLOCK_ERROR_MS
-        if is_return:
+        if context.action.disposition == RETURNED:
             return not last.is_return
         packers = [it.member for it in context.timeline.after(found.item, 0) if it.container]
         return last.effect not in _ARRIVING and packers[-1:] == [context.organization]

@@ -75,18 +75,6 @@ def resume(context: EventContext, pack: str, moves: list[Move]) -> None:
     ITEM.put(context.state, pack, entry=replace(entry, dated_ms=dated_ms, uses=uses))
 
 
-def leave_ward(context: EventContext, pack: str) -> None:
-    """Puts a pack back in stock if only its container had taken it to a ward, and a late event has
-    shown that the container had come back before the reversed event."""
-    if context.own_status(pack) == "dispensed" and not context.known(pack).packed:
-        timeline, at_ms = context.timeline, context.at_ms - 1
-        last, around = timeline.locate(pack, at_ms)
-        is_back = around and last and last.is_return and last.member == context.organization
-        now, _ = timeline.locate(pack, context.now_ms)
-        if is_back and now and (now.holder, now.status) == (context.organization, "active"):
-            set_status(context, pack, "active")
-
-
 def forget_use(context: EventContext, pack: str) -> None:
     """Takes back the use that a pack got when it left a ward, unless its history still shows it."""
     entry = context.known(pack)

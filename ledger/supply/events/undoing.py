@@ -44,7 +44,7 @@ from ledger.supply.events.packing import link_packaging, pack, take_out
 from ledger.supply.events.picking import put_back
 from ledger.supply.events.receiving import return_all
 from ledger.supply.events.restocking import return_by_lot, reverse_restock
-from ledger.supply.events.resuming import forget_use, leave_ward, resume, resumed
+from ledger.supply.events.resuming import forget_use, resume, resumed
 from ledger.supply.events.shipping import reverse_shipment
 from ledger.supply.events.steps import RETURNED, is_count, is_ending, rule_of
 from ledger.supply.events.transforming import is_draw, reverse_recording, reverse_transformation
@@ -159,8 +159,6 @@ def _put_back(context: EventContext, number: int, container: str, items: list[st
         # A voiding has also brought back the container that it emptied.
         emptied = [container] if context.rule.effect == "void" else []
         context.unsettled.update(dict.fromkeys((*emptied, *items)))
-    for item in items if context.rule.is_write_off else ():
-        leave_ward(context, item)
     for item in items if context.rule.status == "decommissioned" else ():
         forget_use(context, item)  # A late dispensing of the container may have added one.
 

@@ -442,8 +442,11 @@ class Late:
             elif remark is not None and remark.kind == "taken":
                 self._taken[item] = remark
                 context.unsettled[item] = None
-            elif remark is not None and remark.kind in {"repeated", "held"}:
-                # A repeat may have held up earlier events, and a late hold has only borrowed it.
+            elif remark is not None and (
+                remark.kind == "repeated"  # The repeat may have held up earlier events.
+                # A late hold has taken the item back only until it was settled.
+                or (remark.kind == "held" and SETTLED.get(context.state, number, item))
+            ):
                 context.unsettled[item] = None
             elif remark is not None and remark.kind == "emptied":
                 raise Rejected("supply.not_undoable", "event")

@@ -264,18 +264,20 @@ def _is_seen_by_others(
     context: EventContext, case: str, pick: Move, from_ms: int, levels: int = NESTED_LEVELS_MAX
 ) -> bool:
     """Returns False if only the picking member has named a case or its contents since the pick.
-    That includes the contents at `from_ms`, because those can have left received packs behind."""
-    timeline, at_ms, items = context.timeline, pick.at_ms, dict[str, None]()
-    for each_ms in (from_ms, at_ms - 1):
-        if not levels or timeline.reads > _READS_MAX:
-            return True
-        # A flood of events must not hide an item that the receiver has scanned.
-        inside = timeline.contents(
-            case, each_ms, lambda it: it.contains or it.dated_ms > at_ms, with_unclear=True
-        )
-        if inside is None:
-            return True
-        items |= dict.fromkeys(inside)
+    That includes its cases at `from_ms`, because those can have left received packs behind."""
+    timeline, at_ms = context.timeline, pick.at_ms
+    if not levels or timeline.reads > _READS_MAX:
+        _ask_for_check(context, case)
+        return True
+    # A flood of events must not hide an item that the receiver has scanned.
+    inside = timeline.contents(
+        case, at_ms - 1, lambda it: it.contains or it.dated_ms > at_ms, with_unclear=True
+    )
+    is_nested = context.container(case).levels > 1
+    cases = timeline.contents(case, from_ms, lambda it: it.contains) if is_nested else []
+    if inside is None or cases is None:
+        return True
+    items = dict.fromkeys((*inside, *cases))
     scanned = (it for it in items if context.container(it).scanned_ms > at_ms)
     return any(timeline.is_named_by_others(it, pick.member, at_ms) for it in (case, *items)) or any(
         _is_seen_by_others(context, it, pick, from_ms, levels - 1) for it in scanned

@@ -8,7 +8,7 @@ from gateway.epcis.service.supply import EpcisSettings
 from ledger.state import decoded
 from ledger.supply.custody import custody_of
 from testnet.goods import names
-from tests.gateway.epcis.epcis_client import EpcisClient, document
+from tests.gateway.epcis.epcis_client import EpcisClient
 from tests.gateway.epcis.http.market import PRODUCT, THIRD, A, B, Market, attempts, read, stock
 from tests.gateway.epcis.http.stories import (
     IMPORT,
@@ -374,36 +374,28 @@ async def test_backdating_takes_back_nothing_that_was_opened_or_scanned(
 
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
 @pytest.mark.parametrize(
-    ("story", "order", "usable"),
+    ("story", "usable", "held"),
     [
-        (f"{AGAIN}, H shipping case >W, H void_shipping #b >W, H undo 2", "0123", 1),
-        (f"H dispensing case, H receiving case returned, {AGAIN}, H undo 2", "0213", 3),
+        (f"{AGAIN}, H shipping case >W, H void_shipping #b >W, H undo 2", 1, 0),
+        (f"H decommissioning case damaged, {SHIPPED}, W receiving pallet, H undo 0", 0, 2),
     ],
 )
 async def test_a_reversal_leaves_a_pack_where_its_case_was(
-    market: Market, story: str, order: str, usable: int
+    market: Market, story: str, usable: int, held: int
 ) -> None:
     assert [it async for it in play(market, PALLET)] == []
-    await play_in_order(market, story, tuple(map(int, order)))
-    assert await stock(market.b) == (usable, 0, 0)
+    await play_in_order(market, story, (0, 1, 2, 3))
+    assert await stock(market.b) == (usable, held, 0)
 
 
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
-async def test_a_return_waits_for_its_write_off_after_an_intake(market: Market) -> None:
-    await market.pass_time(7_200)
-    start_ms = int(market.harness.clock.now_s * 1_000) - 7_000_000
-    story = (
-        "H commissioning #ab, H packing bin #ab, H shipping bin <supplier >H, "
-        f"H receiving bin <supplier, {AGAIN}, {BACK}"
-    )
-    *file, receipt, write_off, back = (
-        event(it, IMPORT, start_ms + at * 900_000) for at, it in enumerate(story.split(", "))
-    )
-    assert (await market.b.capture(*file, **{"Medlock-Intake": "true"}))["success"]
-    await market.b.captured(receipt)
-    replies = [await market.b.post("/events", document(it)) for it in (back, write_off)]
-    await market.retried()
-    assert ([it.status for it in replies], await stock(market.b)) == ([202, 201], (2, 0, 0))
+@pytest.mark.parametrize("ending", ["destroying", "dispensing"])
+async def test_a_false_return_hides_no_sale_of_a_used_up_pack(market: Market, ending: str) -> None:
+    assert [it async for it in play(market, PALLET)] == []
+    story = f"H {ending} case, {BACK} <customer, H shipping #a >customer"
+    await play_in_order(market, story, (1, 2, 0))
+    alerts = (await read(market.a, "/v1/supply/alerts"))["alerts"]
+    assert "shipment.unbacked" in [it["kind"] for it in alerts]
 
 
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
