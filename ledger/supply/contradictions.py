@@ -126,7 +126,8 @@ def _takes_remainder(timeline: Timeline, item: str, last: Move, move: Move) -> b
 
 def _before_scans(timeline: Timeline, item: str, move: Move) -> Move:
     """Returns the item's sale or use if it is followed only by scans up to `move`, because those
-    do not bring it back. Nor does a return end a destruction. Otherwise, returns `move`."""
+    do not bring it back. A return counts as a scan only after a destruction. Otherwise, returns
+    `move`."""
     last: Move | None = move
     endings = USED_UP
     while last is not None and last.is_rescan and not last.is_filling:

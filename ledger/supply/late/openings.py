@@ -137,7 +137,8 @@ def picks_from(timeline: Timeline, case: str) -> list[Move]:
     return [
         move
         for start, end in _stays(timeline, case, 0)
-        for item, move in _exits(timeline, case, start.at_ms, end)
+        if (items := _handled(timeline, case, start.at_ms))
+        for item, move in _exits(timeline, case, start.at_ms, end, items)
         if _is_pick(timeline, case, move) and _took_item(timeline, item, move, NESTED_LEVELS_MAX)
     ]
 
@@ -147,7 +148,8 @@ def _took_item(timeline: Timeline, item: str, move: Move, levels: int) -> bool:
     because searching each level's whole history would take exponential time."""
     if not (move.is_guess and levels):
         return not move.is_guess
-    exits = _exits(timeline, item, move.at_ms - 1, None)
+    items = _handled(timeline, item, move.at_ms - 1) or []
+    exits = _exits(timeline, item, move.at_ms - 1, None, items)
     return any(
         it.number == move.number and _took_item(timeline, inner, it, levels - 1)
         for inner, it in exits
@@ -174,11 +176,10 @@ def _handled(timeline: Timeline, case: str, from_ms: int) -> list[str] | None:
 
 
 def _exits(
-    timeline: Timeline, case: str, from_ms: int, end: Move | None, items: list[str] | None = None
+    timeline: Timeline, case: str, from_ms: int, end: Move | None, items: list[str]
 ) -> list[tuple[str, Move]]:
-    """Returns the items that left a case between `from_ms` and the move `end`, each with its move.
-    A caller that knows the `_handled` items can pass them."""
-    items = (_handled(timeline, case, from_ms) or []) if items is None else items
+    """Returns those `items` that left a case between `from_ms` and the move `end`, each with its
+    move."""
     exits = ((item, it) for item in items for it in _exit_of(timeline, item, case, from_ms))
     return [(item, it) for item, it in exits if end is None or it[:2] < end[:2]]
 
@@ -250,7 +251,7 @@ def _is_seen(context: EventContext, case: str, pick: Move, from_ms: int) -> bool
     if first and first.member == pick.member and first.is_receipt:
         return not first.is_applied
     if first is None or first.member == pick.member:
-        # The member's own repeats explain no scan, unless they have sent the case on.
+        # Another member's scan still counts, unless the picker has since shipped the case itself.
         is_kept = all(it.holder == pick.member and not it.is_applied for it in later)
         has_left = is_kept and holder_of(context, custody(context, case)) != pick.member
         return has_left and _is_seen_by_others(context, case, pick, from_ms)
@@ -278,10 +279,10 @@ def _is_seen_by_others(
     if inside is None or cases is None:
         return True
     items = dict.fromkeys((*inside, *cases))
+    if any(timeline.is_named_by_others(it, pick.member, at_ms) for it in (case, *items)):
+        return True
     scanned = (it for it in items if context.container(it).scanned_ms > at_ms)
-    return any(timeline.is_named_by_others(it, pick.member, at_ms) for it in (case, *items)) or any(
-        _is_seen_by_others(context, it, pick, from_ms, levels - 1) for it in scanned
-    )
+    return any(_is_seen_by_others(context, it, pick, from_ms, levels - 1) for it in scanned)
 
 
 def _retract(context: EventContext, case: str, opening: Move) -> list[str]:

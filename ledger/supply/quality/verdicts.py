@@ -602,9 +602,11 @@ class WriteOffs:
         is_only_hold = entry.holds & HELD_BY_EVENT == HELD_BY_WRITE_OFF
         later = self._timeline.after(item, context.at_ms) if is_only_hold else ()
         recent = (it for it in later if context.now_ms <= it.recorded_ms + LATE_MS)
-        lost = self._timeline.deferrals(item, context.at_ms, context.now_ms) if is_only_hold else {}
+        deferrals = (
+            self._timeline.deferrals(item, context.at_ms, context.now_ms) if is_only_hold else {}
+        )
         # No alert would show that another member has used a pack that its sender has written off.
-        is_deferred = {it.organization for it in lost.values()} == {context.organization}
+        is_deferred = {it.organization for it in deferrals.values()} == {context.organization}
         if is_deferred or any(it.status == "destroyed" for it in recent):
             lift_hold(state, item, HELD_BY_WRITE_OFF)
             self._contents[item] = context.container(item).contents
