@@ -579,7 +579,8 @@ class RemarkEntry(Record, frozen=True):
     - `borrowed`: the event filled or emptied it after it had moved on
     - `emptied`: the event took out its old contents after it had been refilled
     - `held`: the event only put it on hold, because it could not write it off or did not name it.
-      If it could not decommission a pack that it had shipped, its member is the `custodian`.
+      If it could not decommission a pack that it had shipped, its member is the `custodian`. That
+      stays so if a late event lets it take effect, which makes it `passed`.
     - `taken`: the event took it back from `custodian`, where the ledger had it `packed`
     - `noted`: the event concerns an explant, or is a ward's receipt (`ledger.supply.events.noting`)
     """
@@ -608,6 +609,10 @@ class RemarkEntry(Record, frozen=True):
     @property
     def is_deferred(self) -> bool:
         return self.kind == "held" and self.custodian is not None
+
+    @property
+    def was_deferred(self) -> bool:
+        return self.kind == "passed" and self.custodian is not None
 
 
 class SettledEntry(Record, frozen=True):

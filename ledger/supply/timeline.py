@@ -47,6 +47,7 @@ HANDED_OVER: Final[tuple[Status, ...]] = ("exported", "dispensed", "administered
 """The statuses of goods whose recipients or products a recall has to find."""
 USED_UP: Final[tuple[Status, ...]] = (*HANDED_OVER, "destroyed")
 _FURTHER_USES: Final = (
+    ("administered", "decommissioned"),  # A count cannot find a pack whose dose is reported late.
     ("consumed", "consumed"),
     ("destroyed", "destroyed"),
     ("destroyed", "decommissioned"),
@@ -620,10 +621,8 @@ class Timeline:
                     self.follow(last, until_ms, with_openings=True) if last else (None, [])
                 )
                 if place and last and last.container and levels:
-                    left_ms = until_ms if around else place.at_ms
-                    if around:
-                        opened = (it.at_ms for it in self.openings(item, last.at_ms))
-                        left_ms = min([left_ms, *opened])
+                    opened = (it.at_ms for it in self.openings(item, last.at_ms))
+                    left_ms = min([until_ms if around else place.at_ms, *opened])
                     count = max(count, self.uses(last.container, left_ms, levels - 1))
                 if move is not None:
                     # A pack that a ward has written off can only come back as a used one.

@@ -23,6 +23,7 @@ from ledger.supply.dispensings import add_dispensing, indexes_of, remove_dispens
 from ledger.supply.events.delivering import note_shipping
 from ledger.supply.events.event_context import DISPENSER_ROLES, EventContext, is_empty
 from ledger.supply.events.observing import observe_amounts
+from ledger.supply.events.restocking import is_defective
 from ledger.supply.events.steps import applies_to, is_export, names_patient, spares_held
 from ledger.supply.holdings import ask_for_count, doses_at, ended, location_of, note_doses
 from ledger.supply.naming import ANY_GOODS, gtin_of, names_in, wider_class
@@ -197,7 +198,7 @@ def finish_all(context: EventContext, status: Status) -> Tally:
             if entry.custodian != context.organization:
                 raise Rejected("supply.not_custodian")
         if not may_be_held:
-            context.check_free(item, entry)
+            _check_usable(context, item, entry)
         if (status == "decommissioned" and _is_full(context, item)) or waits:
             # With no single prior status, the event is irreversible. Its holds can be lifted.
             found[None if waits else entry.status] = None
@@ -230,6 +231,13 @@ def finish_all(context: EventContext, status: Status) -> Tally:
     elif None not in found and not (context.uses_up or ward_cases):
         context.before = "active"
     return _sum(*tallies.values(), loose)
+
+
+def _check_usable(context: EventContext, item: str, entry: ItemEntry) -> None:
+    """Rejects an item that is on hold, or that was written off as unusable."""
+    if entry.status == "decommissioned" and (entry.holds or is_defective(context, item)):
+        raise Rejected("supply.final")  # Unlike a hold, this lets a dose wait for the return.
+    context.check_free(item, entry)
 
 
 def _end_amounts(context: EventContext, loose: Tally, location: str) -> None:

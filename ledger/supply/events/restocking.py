@@ -130,12 +130,17 @@ class Restock:
 
 
 def hold_if_defective(context: EventContext, item: str) -> None:
-    """Holds an item that comes back if it was, or may have been, written off as unusable and not
-    released. The write-off places no hold itself, because that would block late events."""
+    """Holds an item that comes back if it `is_defective`. Its write-off places no hold itself,
+    because that would block late events."""
+    if is_defective(context, item):
+        place_hold(context.state, item, HELD_BY_EVENT)
+
+
+def is_defective(context: EventContext, item: str) -> bool:
+    """Returns True if an item was, or may have been, written off as unusable and not released."""
     events = events_of(context.state, item)
     times = [time_of(it) for it in events or () if is_defect_write_off(it)]
-    if events is None or (times and first_release_ms(context, item, max(times)) == NEVER):
-        place_hold(context.state, item, HELD_BY_EVENT)
+    return events is None or (bool(times) and first_release_ms(context, item, max(times)) == NEVER)
 
 
 def complete_return(context: EventContext, member: str, lot: str, line: CardLine) -> None:

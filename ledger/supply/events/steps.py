@@ -94,6 +94,9 @@ PARTIALLY_DISPENSED: Final = "partially_dispensed"
 _OBSERVED: Final = Rule("observe", "custodian", held=True)
 _AT_HAND: Final[tuple[Status, ...]] = ("active", "dispensed")
 """The statuses of goods that a member can still use up. A ward has them once they are dispensed."""
+_ON_SITE: Final[tuple[Status, ...]] = (*_AT_HAND, "decommissioned")
+"""A pack that was written off, for example as missing, can still turn up and be given or destroyed.
+"""
 _DECOMMISSIONED: Final = Rule(
     "finish", "custodian", held=True, status="decommissioned", before=_AT_HAND
 )
@@ -135,19 +138,13 @@ TABLE: Final[tuple[Row, ...]] = (
         _MOVED,
         _ENDED,
         (ADMINISTERING,),
-        Rule("finish", "dispenser", held=False, status="administered", before=_AT_HAND),
+        Rule("finish", "dispenser", held=False, status="administered", before=_ON_SITE),
     ),
     Row(
         _MOVED,
         _ENDED,
         ("destroying",),
-        Rule(
-            "finish",
-            "custodian",
-            held=True,
-            status="destroyed",
-            before=(*_AT_HAND, "decommissioned"),
-        ),
+        Rule("finish", "custodian", held=True, status="destroyed", before=_ON_SITE),
     ),
     Row(_MOVED, _ENDED, ("decommissioning",), _DECOMMISSIONED),
     Row(("object",), ("DELETE",), (), _DECOMMISSIONED),
@@ -207,6 +204,8 @@ def applies_to(rule: Rule, entry: ItemEntry, status: Status) -> bool:
     """Returns True if `rule` applies to the item `entry` while it has `status`. Wards do not report
     what they take out of a dispensed container, so it cannot be shared, compounded or
     decommissioned. A destroyed tote or carton, unlike a kit, has probably been emptied."""
+    if (status, rule.status) == ("decommissioned", "administered"):
+        return bool(entry.lot) and not entry.contains  # A decommissioned container was empty.
     is_whole = status != "dispensed" or rule.status == "administered"
     is_product = bool(entry.lot) and (rule.status == "destroyed" or not entry.contains)
     return status in rule.before and (is_whole or is_product)

@@ -101,7 +101,8 @@ class Late:
         open_vials = self._take_remainders()
         self._find_unsettled()
         uses_up = self._hands_over or self._context.rule.status == "destroyed"
-        if self._parent is not None or uses_up or self._effect in {"ship", "void"}:
+        is_moving = self._effect in {"ship", "void"} or self._is_return
+        if self._parent is not None or uses_up or is_moving:
             self._review_moved(list(self._context.named() if self._is_emptying else items))
         if self._parent is not None and self._is_late(self._parent):
             self._arrange_parent(self._parent)

@@ -158,6 +158,9 @@ def relocate(
             count_blocked(context.state, source.custodian, goods.contents(), -1)
     _count(context, source, goods, -1)
     _count(context, target, goods, 1)
+    is_written_off = (source.status, target.status) == ("dispensed", "decommissioned")
+    if is_written_off and source.ending and not _is_spent_on_ward(context, source):
+        context.revived[target.custodian].add(goods.contents(), -1)  # No one can use it again.
     is_foreign = source.custodian not in {context.organization, target.custodian}
     if is_foreign and source.shipment is None and item != context.borrowed:
         # Expecting the goods again does not make up for this, as their sender can void that.

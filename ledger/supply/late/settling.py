@@ -149,7 +149,8 @@ def settle(context: EventContext) -> None:
 def settle_item(context: EventContext, item: str) -> None:
     """Moves an item to the end of its course, and notes where it was for the event's reversal."""
     known = SETTLED.get(context.state, context.number, item)
-    if known and known.rearranged and context.known(item).status != "active":
+    is_ended = known and known.rearranged and context.known(item).status != "active"
+    if is_ended and not _kept_on_ward(context, item):
         return  # `_left_behind` goes by the history before the event, so it would repeat itself.
     course = course_of(context, item) if context.action.declares_error else None
     if was := _catch_up(context, item):
@@ -301,12 +302,13 @@ def _restore_write_offs(context: EventContext, pack: str) -> None:
     current event can then no longer be reversed, as if it had arrived first."""
     for number, event in context.timeline.deferrals(pack, context.at_ms, context.now_ms).items():
         last, _ = context.timeline.locate_with_openings(pack, time_of(event))
-        is_at_hand = last and (last.holder, last.status) == (event.organization, "active")
+        is_at_hand = last and last.holder == event.organization
+        is_at_hand = last and is_at_hand and last.status in rule_of(event).before
         # A pack that has moved on without a return may be a copy, so it keeps its hold.
         later = context.timeline.after(pack, time_of(event))[:1]
         is_consistent = all(it.is_return or it.rule.is_write_off for it in later)
         if last and is_at_hand and is_consistent and not last.is_underway:
-            reinterpret(context, pack, number, RemarkEntry("passed"))
+            reinterpret(context, pack, number, RemarkEntry("passed", event.organization))
             was = SettledEntry(pack, event.organization, None, None, rearranged=True)
             SETTLED.put(context.state, context.number, pack, entry=was)
 
@@ -368,7 +370,7 @@ def _catch_up(context: EventContext, item: str) -> SettledEntry | None:
         later = [it for it in later if it.is_applied or it.member != context.organization]
     is_closed = any(context.now_ms > each.recorded_ms + LATE_MS for each in later)
     is_ended = found.entry.status != "active"
-    assumed = _left_behind(context, item) if is_ended else None
+    assumed = (_left_behind(context, item) or _kept_on_ward(context, item)) if is_ended else None
     target = None if is_closed or (is_ended and not assumed) else _destination(context, item)
     if target is None or target == assumed:
         return None
@@ -419,6 +421,16 @@ def _left_behind(context: EventContext, item: str) -> Place | None:
     # A gap in the history must not bring the item back to where it was before its packing.
     is_followed = course and (course.end.container or course.end > max(endings))
     return _place_after(max(endings)) if is_followed else None
+
+
+def _kept_on_ward(context: EventContext, item: str) -> Place | None:
+    """Returns the place of a ward's pack whose write-off has yet to take effect. The place has no
+    `ending`, because recalls must go on listing the pack with its dispensing."""
+    entry = context.known(item)
+    if entry.status != "dispensed" or entry.contains or not (course := course_of(context, item)):
+        return None
+    is_overdue = course.end.rule.is_write_off and not course.end.is_applied
+    return Place(entry.custodian, status="dispensed") if is_overdue else None
 
 
 def _left_at_ending(context: EventContext, item: str, container: str) -> Place | None:

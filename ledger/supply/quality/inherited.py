@@ -267,7 +267,8 @@ class _Review:
     def _is_explained(self, item: str) -> bool:
         """Returns True if nothing but the reports in its history can have put an item on hold."""
         context, timeline = self._context, self._timeline
-        if not self._reports.had_problem(item):
+        remarks = (REMARK.get(context.state, it, item) for it in timeline.events(item))
+        if not (self._reports.had_problem(item) or any(it and it.was_deferred for it in remarks)):
             return False
         lots = classes_in(context.state, item, context.known(item))
         stocks = product(timeline.holders(item, -1), lots)

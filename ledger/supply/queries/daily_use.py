@@ -21,7 +21,7 @@ from ledger.supply.histories import next_event
 from ledger.supply.queries.manifests import Manifest
 from ledger.supply.queries.movements import EventMovements, Movement, date_of
 from ledger.supply.queries.trace import ActionAt
-from ledger.supply.timeline import is_effective, time_of
+from ledger.supply.timeline import LATE_MS, is_effective, time_of
 
 USAGE_DAYS: Final = 28
 _KEPT_DAYS: Final = 30
@@ -111,7 +111,8 @@ def _events_from(
         event = EVENT.decode(raw)
         # The member's own events can change its containers' past without being marked as late.
         if event.late or (event.organization == member and not event.vouched):
-            late_ms = min(late_ms, time_of(event))
+            # A reversed dose no longer stands for the late dispensing of its case.
+            late_ms = min(late_ms, time_of(event) - LATE_MS * event.declares_error)
         may_reach_others = event.before == "exported" or event.step == "void_shipping"
         if not (may_reach_others or member in {event.organization, event.receiver}):
             continue

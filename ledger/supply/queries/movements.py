@@ -6,9 +6,21 @@ No rule needs this, so the state does not store it. Quantities are in millionths
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import cached_property
+from sys import maxsize
 from typing import Literal, NamedTuple
 
-from ledger.schema.goods import CONTAINER, EXPORT, IMPLIED, ITEM, REMARK, SHIPMENT, EventEntry
+from ledger.schema.goods import (
+    CONTAINER,
+    EXPORT,
+    IMPLIED,
+    ITEM,
+    REMARK,
+    SHIPMENT,
+    EventEntry,
+    ItemEntry,
+)
+from ledger.schema.supply_fields import Status
 from ledger.state import DecodedState
 from ledger.supply.amounts import millionths
 from ledger.supply.custody import gtin_of
@@ -19,7 +31,7 @@ from ledger.supply.naming import names_in
 from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.queries.manifests import Load, Manifest
 from ledger.supply.queries.trace import ActionAt
-from ledger.supply.timeline import time_of
+from ledger.supply.timeline import Timeline, time_of
 from ledger.supply.usage import PIECE, by_unit
 
 Kind = Literal[
@@ -97,7 +109,8 @@ class EventMovements:
                 yield each._replace(kind="consumed") if is_gone else each
         elif status == "administered":
             for each in self._goods("administered"):
-                yield each if event.before == "active" else each._replace(by_serial=False)
+                is_first_use = self._before in {"active", "decommissioned"}
+                yield each if is_first_use else each._replace(by_serial=False)
         else:
             yield from self._taken_from_ward()
             yield from self._goods("seen")
@@ -107,7 +120,7 @@ class EventMovements:
         event, action = self._event, self._manifest.action(self._event)
         is_marked = is_on_ward(action) and not event.holds_stock
         top = self._manifest.top()
-        items = top.items if event.before == "dispensed" else ()
+        items = top.items if self._before == "dispensed" else ()
         taken = replace(
             top,
             items=tuple(it for it in items if not self._is_skipped(it)),
@@ -199,7 +212,8 @@ class EventMovements:
         self.may_change |= any(CONTAINER.get(self._state, it) for it in top.items)
         for load in self._manifest.loads(top):
             for item in load.items:
-                if (entry := ITEM.get(self._state, item)) and entry.lot:
+                entry = ITEM.get(self._state, item)
+                if entry and entry.lot and not self._is_overtaken(item, entry):
                     counts[entry.lot, "", True] += PIECE
             for each in load.amounts:
                 # A dose from a serialized pack is not use, because the pack counts when it ends.
@@ -207,6 +221,29 @@ class EventMovements:
                     counts[each.item_class, each.amount.unit, False] += millionths(each.amount)
         for key, count in counts.items():
             yield Movement(self._at_ms, self._number, kind, *key, count)
+
+    @cached_property
+    def _known(self) -> Timeline:
+        """The histories as they were when the event arrived."""
+        return Timeline(self._state, before=self._number, reads_max=maxsize)
+
+    @cached_property
+    def _before(self) -> Status | None:
+        """The status of the event's items until then. A late event takes a ward's packs back into
+        stock for a moment, so its entry calls them active."""
+        event = self._event
+        items = self._manifest.top().items if event.late and event.before == "active" else ()
+        lasts = (self._known.locate(it, self._at_ms - 1)[0] for it in items)
+        is_ward = items and all(it and it.status == "dispensed" for it in lasts)
+        return "dispensed" if is_ward else event.before
+
+    def _is_overtaken(self, pack: str, entry: ItemEntry) -> bool:
+        """Returns True if the event dispenses a pack whose use, write-off or return had arrived
+        first. That event has counted the pack as if it had never been on a ward."""
+        if self._rule.status != "dispensed" or entry.dated_ms <= self._at_ms:
+            return False
+        later = self._known.after(pack, self._at_ms)
+        return any(it.is_return or it.status != "active" for it in later)
 
     def _is_undelivered(self, item: str) -> bool:
         """Returns True if a return voided the item's shipping. Other skips leave a remark."""

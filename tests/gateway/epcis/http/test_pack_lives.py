@@ -55,13 +55,14 @@ def next_steps(pack: Pack) -> Iterator[tuple[str, Pack]]:
         yield "shipping returned >M", Pack("shipped")
     else:
         yield BACK, pack._replace(status="active")
+    if not is_damaged:
+        yield "administering", Pack("administered")
     if status == "decommissioned":
         return
     yield "decommissioning damaged", Pack("decommissioned", True, is_used)
     if not is_damaged:
         yield "decommissioning inactive", pack._replace(status="decommissioned")
         yield "decommissioning unknown", pack._replace(status="decommissioned")
-        yield "administering", Pack("administered")
     if status == "active" and not is_damaged:
         yield "dispensing", Pack("dispensed", is_used=True)
         if not is_used:

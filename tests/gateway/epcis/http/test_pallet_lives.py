@@ -25,7 +25,7 @@ WARD = ("active", "dispensed")
 # Each step has the statuses that it needs, and its result.
 STEPS = {
     "H dispensing {}": (("active",), "dispensed"),
-    "H administering {} @4711": (WARD, "administered"),
+    "H administering {} @4711": ((*WARD, "decommissioned"), "administered"),
     "H destroying {}": (WARD, "destroyed"),
     "H decommissioning {} unknown": (WARD, "decommissioned"),
     "H receiving {} returned": (("dispensed", "decommissioned"), "active"),
@@ -143,6 +143,7 @@ ORDERS = {
     f"H shipping #a >customer, {ROUND_TRIP}, H unpacking case": "1230 3201",
     f"H unpacking case, {ROUND_TRIP}, H shipping #a >W": "3210",
     f"H destroying #b, H dispensing pallet, {LOST}, {FOUND}": "1320",
+    f"H dispensing #a, {ROUND_TRIP}, H unpacking pallet": "0321",
     # The case was opened after its pallet had come back.
     f"{SOLD}, H receiving pallet returned <customer, H shipping #b >customer": "201",
     f"{ROUND_TRIP}, H administering #b @4711": "021",
@@ -150,6 +151,12 @@ ORDERS = {
     f"H unpacking case, {SENT}, {LOST}": "120",
     f"{SENT}, H void_shipping case >W, {LOST}": "021",
     f"{SENT}, H void_shipping pallet >W, {LOST}": "021",
+    f"H unpacking case, {SENT}, {LOST}, {FOUND}": "1203 1230",
+    f"H dispensing case, {SENT}, {LOST}, {FOUND}": "1203 1230",
+    f"H dispensing #a, {SENT}, H destroying #a": "120",
+    f"H dispensing #a, {SENT}, {LOST}, H dispensing #b": "3120",
+    "H shipping case >customer, H destroying pallet, H receiving case returned <customer, "
+    "H destroying #b": "1320",
     # A shipment was short of a packed item.
     "H shipping case >W, H void_shipping #b >W": "10",
     f"{SENT}, H void_shipping case >W, W receiving pallet": "102",

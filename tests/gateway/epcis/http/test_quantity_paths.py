@@ -156,7 +156,7 @@ async def test_the_stock_matches_reality(market: Market, name: str) -> None:
         (f"{STOCKED}, H shipping #a >customer, W destroying #a", "supply.final", 1),
         (f"{STOCKED}, H shipping #a >customer, H shipping #a returned >M", "supply.final", 1),
         (f"{STOCKED}, H dispensing #a, M destroying #a", "supply.not_custodian", 1),
-        (f"{STOCKED}, H decommissioning #a inactive, H administering #a", "supply.final", 1),
+        (f"{STOCKED}, H decommissioning #a inactive, H dispensing #a", "supply.final", 1),
         (f"{PACKS}, H receiving 4", "supply.not_enough", 0),
         (f"{PACKS}, H receiving 5", "supply.not_enough", 1),
         (f"{STOCKED}, H shipping #ab 2 >W", "supply.not_enough", 0),
@@ -205,6 +205,8 @@ LATE_STORIES = {
     f"H shipping #a damaged >customer, {BACK} <customer, H inspecting #a conformant": (4, 0, 0),
     "H dispensing #ab, H urn:example:cabinet #a @4711, H administering #a @4711": (2, 0, 0),
     "H dispensing 2, H urn:example:cabinet 1 @4711, H administering 1 @4711": (2, 0, 0),
+    f"H dispensing #a, {AGAIN} inactive, H administering #a @4711": (3, 0, 0),
+    f"H administering #a @4711, {AGAIN} unknown": (3, 0, 0),
 }
 
 
@@ -220,6 +222,50 @@ async def test_a_pack_leaves_the_stock_once_in_any_order(
     assert [it async for it in play(market, STOCKED)] == []
     await play_in_order(market, story, order)
     assert (await stock(market.b), await attempts(market)) == (LATE_STORIES[story], [])
+
+
+DOSE = "H administering #a @4711"
+# The packs that each story uses in the three days since their delivery.
+DAILY_USE = {
+    f"H dispensing case, {DOSE}": 2,
+    f"H dispensing case, {DOSE}, H destroying #b": 1,
+    f"H dispensing case, {BACK}": 1,
+    f"H dispensing case, {AGAIN} unknown, {DOSE}": 2,
+    f"H dispensing #b, {AGAIN} inactive, {DOSE}": 2,
+    "H dispensing case, H administering #a partially_dispensed @4711": 2,
+}
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize(
+    ("story", "order"),
+    [(it, order) for it in DAILY_USE for order in permutations(range(it.count(",") + 1))],
+    ids=str,
+)
+async def test_daily_use_counts_each_pack_once_in_any_order(
+    market: Market, story: str, order: tuple[int, ...]
+) -> None:
+    assert [it async for it in play(market, PALLET)] == []
+    await play_in_order(market, story, order)
+    (row,) = (await read(market.b, "/v1/stock"))["rows"]
+    assert row["use_per_day"] == pytest.approx(DAILY_USE[story] / 3, abs=1e-6)
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize(
+    "story",
+    [
+        f"{AGAIN} damaged, {DOSE}",
+        f"{AGAIN} stolen, {DOSE}",
+        f"{AGAIN} unknown, H inspecting #a damaged, {DOSE}",
+        f"{AGAIN} inactive, {DOSE}, H administering #a @4712",
+        f"H unpacking case, H decommissioning case, {DOSE.replace('#a', 'case')}",
+    ],
+)
+async def test_a_write_off_excuses_no_unusable_or_second_dose(market: Market, story: str) -> None:
+    assert [it async for it in play(market, PALLET)] == []
+    await play_in_order(market, story, tuple(range(story.count(",") + 1)))
+    assert await attempts(market) == ["rejected.not_free"]
 
 
 EXPORTED = "H shipping pallet damaged >customer, H receiving {} returned <customer"

@@ -210,7 +210,8 @@ async def test_a_wards_goods_leave_the_stock_once(
         ("assemble both, dispense kit, destroy kit, administer pack", "supply.final", 17, 0),
         ("assemble both, dispense kit, destroy kit, -3, administer pack", "", 17, 3),
         ("assemble both, dispense kit, destroy kit, -3, sell pack", "supply.final", 17, 3),
-        ("assemble both, dispense kit, destroy kit @9, administer pack", "", 17, 2),
+        ("assemble both, dispense kit, administer pack, destroy kit", "", 17, 1),
+        ("assemble both, dispense kit, destroy kit @9, administer pack", "", 17, 1),
         ("assemble both, dispense kit, destroy kit @9, sell pack", "supply.final", 17, 0),
         (
             "assemble both, dispense kit, destroy kit @9, administer pack, -4, sell pack",
