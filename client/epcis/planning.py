@@ -20,7 +20,7 @@ from chain.genesis import MEMBERS_MAX
 from chain.types import Hash, MemberId, Milliseconds, RecordId, Unsigned
 from client.epcis.digital_link import DOMAIN
 from client.epcis.document import DOCUMENT_BYTES_MAX, parse_document
-from client.epcis.events import Event, EventType
+from client.epcis.events import Action, Event, EventType
 from client.epcis.facts import capture_of, is_adverse
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.identifiers import parse_identifier
@@ -546,7 +546,23 @@ def in_order(events: Sequence[Event]) -> Iterator[tuple[int, Event]]:
         given = list(run)
         times = [event.event_time_ms for _, event in given]
         if is_sortable:
-            given.sort(key=lambda each: each[1].event_time_ms)
+            given = _by_time(given) if times != sorted(times) else given
         elif times == sorted(times) and times[0] < times[-1]:
             given.reverse()
         yield from given
+
+
+def _by_time(listed: list[tuple[int, Event]]) -> list[tuple[int, Event]]:
+    """Sorts events by time, but keeps a pack's commissioning ahead of the events that are listed
+    after it. The systems of a packaging line can date it after the pack's own packing."""
+    first_ms, times = dict[str, int](), dict[int, int]()
+    for index, event in reversed(listed):
+        named = (*event.epcs, *event.children, *event.inputs, *filter(None, [event.parent]))
+        packs = [it.text for it in named if it.kind is Kind.SGTIN]
+        at_ms = event.event_time_ms
+        if (event.type, event.action) == (EventType.OBJECT, Action.ADD):
+            at_ms = min([at_ms, *(first_ms.get(it, at_ms) for it in packs)])
+        else:
+            first_ms |= {it: min(first_ms.get(it, at_ms), at_ms) for it in packs}
+        times[index] = at_ms
+    return sorted(listed, key=lambda it: times[it[0]])

@@ -20,11 +20,13 @@ from client.fhir_json import Number, Value
 DECIMAL_DIGITS_MAX: Final = 32
 """Maximum number of digits on each side of the decimal point, after applying the exponent."""
 
+_OFFSET: Final = "Z|([+-])((?:0[0-9]|1[0-3]):[0-5][0-9]|14:00)"
 _TIME: Final = re.compile(
     r"([0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2})(?:\.([0-9]{1,12}))?"
-    r"(?:Z|([+-])((?:0[0-9]|1[0-3]):[0-5][0-9]|14:00))\Z"
+    rf"(?:{_OFFSET})\Z"
 )
-_DATE: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}\Z")
+_DATE: Final = re.compile(rf"([0-9]{{4}}-[0-9]{{2}}-[0-9]{{2}})(?:{_OFFSET})?\Z")
+"""An XML Schema date. Its time zone does not change the day that is printed on a label."""
 _ZONE: Final = re.compile(r"([+-])(0[0-9]|1[0-3]|14):([0-5][0-9])\Z")
 _UOM: Final = re.compile(r"[A-Z0-9]{2,3}\Z")
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -83,9 +85,9 @@ class FieldReader:
 
     def day(self, value: Value, at: str) -> date | None:
         text = self.text(value, at)
-        if _DATE.match(text):
+        if match := _DATE.match(text):
             try:
-                return date.fromisoformat(text)
+                return date.fromisoformat(match[1])
             except ValueError:
                 pass
         if text.strip():

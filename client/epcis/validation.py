@@ -3,7 +3,7 @@
 Every error is recorded with its JSON pointer. An event that caused errors must not be used.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from datetime import date
 from types import MappingProxyType
@@ -11,7 +11,7 @@ from typing import Final
 
 from client.epcis.events import Action, ErrorDeclaration, Event, EventType, Quantity, Typed
 from client.epcis.facts import moves_goods
-from client.epcis.faults import Faults
+from client.epcis.faults import Faults, child_pointer
 from client.epcis.keys import Identifier, Kind
 from client.epcis.reader import FieldReader
 from client.epcis.sensors import TrialReader, read_sensor_elements, repaired
@@ -75,12 +75,10 @@ FIELDS: Final[Mapping[EventType, frozenset[str]]] = MappingProxyType(
 )
 
 _INSTANCE_KEYS: Final = frozenset({Kind.SGTIN, Kind.SSCC, Kind.GIAI, Kind.GSRN, Kind.GSRNP})
-_LOT_NUMBER: Final = ("cbvmda:lotNumber", "urn:epcglobal:cbv:mda:lotNumber", "lotNumber")
-_EXPIRATION: Final = (
-    "cbvmda:itemExpirationDate",
-    "urn:epcglobal:cbv:mda:itemExpirationDate",
-    "itemExpirationDate",
-)
+_LOT_NUMBER: Final = "lotNumber"
+_EXPIRATION: Final = "itemExpirationDate"
+_LOT_NAMESPACES: Final = ("urn:epcglobal:cbv:mda", "http://epcis.gs1us.org/hc/ns")
+"""The namespaces of those two fields. GS1 US had its own before CBV 1.2."""
 
 
 def read_event(
@@ -177,6 +175,16 @@ class _Fields:
             for value, here in self.reader.items(listed, self.pointer(name), ENTRIES_MAX)
         )
 
+    def lot_fields(self, term: str) -> Iterator[tuple[Value, str]]:
+        """Yields the value and pointer of each field that is `term` in one of `_LOT_NAMESPACES`.
+        Vendors write such an extension even if they have no value, so an empty one is omitted."""
+        for name, value in self.found.items():
+            prefix, _, local = name.rpartition(":")
+            is_standard = prefix in {"", "cbvmda"}
+            namespace = self.reader.prefixes.get(prefix, prefix).rstrip(":/#")
+            if local == term and (is_standard or (namespace in _LOT_NAMESPACES and value != "")):
+                yield value, child_pointer(self.at, name)
+
     def location(self, name: str) -> Identifier | None:
         if name not in self.found:
             return None
@@ -197,7 +205,7 @@ def _event(
     if "recordTime" in raw:
         reader.time(raw["recordTime"], fields.pointer("recordTime"))
     persistent_set, persistent_unset = _persistent_disposition(fields)
-    lot_number, item_expiration = _ilmd(fields)
+    lot_number, item_expiration = _ilmd(fields, kind)
     return Event(
         type=kind,
         event_id=fields.uri("eventID"),
@@ -332,18 +340,20 @@ def _error_declaration(fields: _Fields) -> ErrorDeclaration | None:
     )
 
 
-def _ilmd(fields: _Fields) -> tuple[str, date | None]:
+def _ilmd(fields: _Fields, kind: EventType) -> tuple[str, date | None]:
     """Returns the lot number and expiry date from an event's `fields`. They are in its instance/lot
-    master data (ILMD), which describes newly created goods (CBV 2.0 section 9.2)."""
-    if "ilmd" not in fields.found:
-        return "", None
+    master data (ILMD), which describes newly created goods (CBV 2.0 section 9.2). EPCIS 1.0 had no
+    ILMD, so some systems still state them as extensions of the event itself."""
     at, reader = fields.pointer("ilmd"), fields.reader
-    found = reader.object(fields.found["ilmd"], at)
-    reader.known_fields(found, at, (_LOT_NUMBER[-1], _EXPIRATION[-1]), extensible=True)
-    if "action" in fields.found and fields.found["action"] != Action.ADD.value:
-        reader.faults.add("epcis.ilmd", at, "ilmd is allowed only in events that create items")
-    lots = [reader.text(found[name], f"{at}/{name}") for name in _LOT_NUMBER if name in found]
-    days = [reader.day(found[name], f"{at}/{name}") for name in _EXPIRATION if name in found]
+    is_add = fields.found.get("action", Action.ADD.value) == Action.ADD.value
+    places = [fields] if is_add and "ilmd" in FIELDS[kind] else []
+    if "ilmd" in fields.found:
+        places.append(_Fields(reader, reader.object(fields.found["ilmd"], at), at))
+        reader.known_fields(places[-1].found, at, (_LOT_NUMBER, _EXPIRATION), extensible=True)
+        if not is_add:
+            reader.faults.add("epcis.ilmd", at, "ilmd is allowed only in events that create items")
+    lots = [reader.text(*it) for place in places for it in place.lot_fields(_LOT_NUMBER)]
+    days = [reader.day(*it) for place in places for it in place.lot_fields(_EXPIRATION)]
     if len(set(lots)) > 1 or len(set(days)) > 1:
         reader.faults.add("epcis.contradiction", at, "ilmd has conflicting lots or expiry dates")
     # Systems with fixed-width fields pad the number, and a recall of the printed one must match it.

@@ -18,7 +18,7 @@ _HIDDEN: Final = re.compile(r"01/([0-9]{14})/21/(~[A-Za-z0-9_-]{22})\Z")
 _PATH: Final = re.compile(r"[0-9]{2,4}/")
 """Matches the start of an identifier in path form, such as the `01/` of `01/GTIN/21/SERIAL`."""
 
-_SPELLED_SEPARATOR: Final = "<GS>"
+SPELLED_SEPARATOR: Final = "<GS>"
 """What scanners that act as keyboards are often set to type instead of the separator."""
 
 _GOODS: Final = (Kind.GTIN, Kind.LGTIN, Kind.SGTIN)
@@ -62,7 +62,7 @@ def scan(text: str, this_year: int, where: str = "") -> Scanned:
         product = from_elements([("01", hidden[1])], where)
         return Scanned(Identifier(Kind.SGTIN, text, product.key, hidden[2]), None, None)
     fields = []
-    barcode = text.replace(_SPELLED_SEPARATOR, SEPARATOR)
+    barcode = text.replace(SPELLED_SEPARATOR, SEPARATOR)
     if not _is_barcode(barcode):
         found = parse_identifier(text, where)
         is_link = found.kind in _GOODS and text.lower().startswith("http")

@@ -21,10 +21,12 @@ Goods: TypeAlias = tuple[str, str, str]
 _GTIN_SYSTEM: Final = re.compile(
     r"https?://(www\.)?gs1\.org(/gtin)?/?|urn:oid:(2\.51\.1\.1|1\.3\.160)|.*/NamingSystem/gs1(-di)?"
 )
-_LEADING_GTIN: Final = re.compile(r"(?:\]..)?\W?01[)}]? ?([0-9]{14})")
+_START: Final = r"(?:\]..)?(?:<GS>|\x1d)?"
+"""What a scanner can put before a barcode's first field: its type, and a separator."""
+_LEADING_GTIN: Final = re.compile(rf"{_START}\W?01[)}}]? ?([0-9]{{14}})")
 _LATER_GTIN: Final = r"01\)?([0-9]{14})"
 _SCANNED: Final = re.compile(
-    rf"(?:\]..)?\(?(1[017]|21).*{_LATER_GTIN}|"
+    rf"{_START}\(?(1[017]|21).*{_LATER_GTIN}|"
     rf"{_LEADING_GTIN.pattern}|urn:epc:|(?:\]..)?(?i:http).*/(01|gtin)/[0-9]{{8}}"
 )
 _LOT_EXTENSION: Final = re.compile(r"((lot|batch)[-_]?number|[-_/](lot|batch))$", re.IGNORECASE)
@@ -63,7 +65,7 @@ _RELATED_CODINGS: Final = (
     *(f"{each}.itemCodeableConcept.coding" for each in ("ingredient", "suppliedItem")),
     "ingredient.substanceCodeableConcept.coding",
 )
-_DATED_LOT: Final = re.compile(r"^(?:\]..)?(?:1[17][0-9]{6})+10")
+_DATED_LOT: Final = re.compile(rf"^{_START}(?:1[17][0-9]{{6}})+10")
 """The start of a barcode that has a date and the lot, while another one has the GTIN."""
 _LAST_DATE: Final = r"[-_.](?:[0-9]{1,4}([-/.])[0-9]{1,2}\1|[0-9]{1,2}/)[0-9]{2,4}\Z"
 """An expiry date that was typed after the lot, as in `A1-06/30/2031` or `A1-06/31`."""

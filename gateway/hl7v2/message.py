@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from chain.errors import Kind, MedlockError
+from client.supply.scanned import SPELLED_SEPARATOR
 from node.operator.hl7_senders import CHARSETS
 
 MESSAGE_BYTES_MAX: Final = 8 << 20
@@ -77,6 +78,8 @@ class Encoding:
         self.codec = codec
         self._meanings = dict(zip("FSRET", delimiters, strict=True))
         self._meanings |= {".br": "\n", ".sp": "\n", "H": "", "N": ""}
+        # FHIR text cannot hold the control character that separates the fields of a barcode.
+        self._meanings |= dict.fromkeys(("X1D", "X1d"), SPELLED_SEPARATOR)
         escape = re.escape(self.escape)
         self._sequence = re.compile(rf"{escape}([FSRETHN]|\.br|\.sp|X[0-9A-Fa-f]{{2,64}}){escape}")
         # The mapping reads a field several times, and a long one can be full of escapes.

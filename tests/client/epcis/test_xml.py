@@ -148,6 +148,37 @@ def test_keeps_a_vendors_extension_that_has_no_namespace(
     assert hashes(text.encode()) != hashes(text.replace("2023-01-02", "2023-01-03").encode())
 
 
+US = "http://epcis.gs1us.org/hc/ns"
+LABEL = (
+    '<a:lotNumber xmlns:a="{0}">A</a:lotNumber>'
+    '<itemExpirationDate xmlns="{0}">{1}</itemExpirationDate>'
+)
+
+
+@pytest.mark.parametrize("place", ["{}", "<extension><ilmd>{}</ilmd></extension>"])
+@pytest.mark.parametrize("namespace", [MDA, US, "urn:example:vendor"])
+@pytest.mark.parametrize("zone", ["", "Z", "-05:00", "+14:00"])
+def test_reads_the_lot_wherever_gs1_has_put_it(place: str, namespace: str, zone: str) -> None:
+    text = xml_document(place.format(LABEL.format(namespace, f"2031-06-30{zone}")))
+    (event,) = parse_document(text.encode()).events
+    (stored,) = parse_document(standalone(event)[1]).events
+    expected = ("A", "2031-06-30") if namespace in {MDA, US} else ("", "None")
+    assert (stored.lot_number, str(stored.item_expiration)) == expected
+
+
+def test_a_lot_outside_the_ilmd_counts_only_for_new_goods() -> None:
+    label, other = LABEL.format(US, "2031-06-30"), "<ilmd><lotNumber>B</lotNumber></ilmd>"
+    for text in (xml_document(label).replace("ADD", "OBSERVE"), xml_document(LABEL.format(US, ""))):
+        (event,) = parse_document(text.encode()).events
+        assert event.item_expiration is None
+    assert [code for code, _ in faults(xml_document(label + other).encode())] == [
+        "epcis.contradiction"
+    ]
+    assert faults(xml_document(LABEL.format(US, "2031-06-30+15:00")).encode()) == [
+        ("epcis.date", "line 3, element itemExpirationDate")
+    ]
+
+
 @pytest.mark.parametrize(
     ("goods", "code"), [("", "epcis.no_identifiers"), (NONE_OF_A, "epcis.number")]
 )
