@@ -161,7 +161,8 @@ SupplyAlertKind = Literal[
 
 - `recall.…`: how recalled goods affect the member. `recall.dispensed` and `recall.exported` last
   until it acknowledges the recall. `recall.unclear` means that there are too many lots to check,
-  or that the medical records or a rejected message cannot be searched.
+  that the member has goods of the product whose lot is unknown, or that the medical records or a
+  rejected message cannot be searched.
 - `export.reported`: in the last 30 days, the member in the details reported a problem that may
   concern goods of a lot that this one has shipped out of the consortium
 - `export.taken_in`: in the last 30 days, another member brought back goods that this one had
@@ -359,6 +360,8 @@ def _of_recall(
     linked = (it for it in unmarked if answer and last_linked(state, it) > answer.events)
     newly_linked = set(reachable(linked, partial(possible_outcomes, state), set()))
     for position, lot, is_recalled in names:
+        if not (is_recalled or answer) and is_product(lot) and _has_without_lot(view, lot):
+            lots["recall.unclear"][lot] = None
         may_have = is_recalled and (lot in view.lots or is_pack(lot))
         for each in inventory_of(view.state, lot) if may_have else ():
             if each.state == IN_HAND and each.member == view.member:
@@ -383,6 +386,13 @@ def _of_recall(
         for kind, found in lots.items()
         if found
     )
+
+
+def _has_without_lot(view: View, product: str) -> bool:
+    """Returns True if the member has, or is to receive, goods of `product` whose lot is unknown."""
+    found = inventory_of(view.state, product) if product in view.lots else ()
+    at_hand = (it for it in found if it.state in {IN_HAND, IN_TRANSIT})
+    return any((it.receiver or it.member) == view.member for it in at_hand)
 
 
 def _unanswered(state: StateReader, rows: Iterator[Row], after: int) -> Iterator[Row]:

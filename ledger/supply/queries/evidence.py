@@ -26,7 +26,8 @@ from ledger.supply.custody import ORDER, container_of, custody_of, item_of
 from ledger.supply.events.steps import RETURNED, Effect, is_count, rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import amount_at, ended, routes_to
-from ledger.supply.naming import is_class, names_in, subjects_at, wider_class
+from ledger.supply.lineage import has_had
+from ledger.supply.naming import is_class, is_product, names_in, subjects_at, wider_class
 from ledger.supply.quality.conditions import is_unsellable
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.quality.onsets import held_since
@@ -175,11 +176,12 @@ def may_be_innocent(
         return any(it and it.custodian == member for it in (custody_of(state, it) for it in names))
     if result.code == "supply.already_commissioned" and path["field"].startswith("outputs"):
         return any(Timeline(state).is_output(it, member) for it in names)  # It may be a correction.
+    if result.code == "supply.unknown_item":  # Some ward systems omit the lot.
+        return any(is_product(it) and has_had(state, member, it) for it in names)
     if result.code in HOLD_CODES:
         return _is_hold_excused(state, member, action, names)
-    if result.code == "supply.not_enough" and _lacks_serials(state, member, action, names):
-        return True
-    return _lacks_return(state, member, action, result.code, names)
+    is_recount = result.code == "supply.not_enough" and _lacks_serials(state, member, action, names)
+    return is_recount or _lacks_return(state, member, action, result.code, names)
 
 
 def _is_hold_excused(

@@ -5,6 +5,7 @@ from itertools import permutations
 import pytest
 
 from gateway.epcis.service.supply import EpcisSettings
+from ledger.schema.quality import RecallAcknowledge
 from ledger.state import decoded
 from ledger.supply.custody import custody_of
 from testnet.goods import names
@@ -172,6 +173,59 @@ async def test_rejects_unexplained_goods(
 ) -> None:
     assert [it async for it in play(market, story)] == [code]
     assert len(await attempts(market)) == published
+
+
+@pytest.mark.parametrize(("story", "published"), [(STOCKED, 0), (DAMAGED, 0), (SOLD, 1)])
+async def test_a_dose_without_a_lot_accuses_no_one_that_has_had_the_product(
+    market: Market, story: str, published: int
+) -> None:
+    assert [it async for it in play(market, story)] == []
+    dose = event("H dispensing 1", PRODUCT, int(market.harness.clock.now_s * 1_000))
+    dose["quantityList"][0]["epcClass"] = names.link(f"01/{PRODUCT}")
+    await market.b.capture(dose, **{"Medlock-Patient": "4711"})
+    assert len(await attempts(market)) == published
+    rows = await market.patients(await market.recall(names.lot(PRODUCT, "L1")), ["4711"])
+    assert [it["patient"] for it in rows] == ["4711"]
+
+
+@pytest.mark.parametrize("goods", ["#ab", "10"])
+@pytest.mark.parametrize("step", ["shipping {} >H", "shipping {} >H, receiving {}"])
+async def test_a_lots_recall_alerts_about_goods_whose_lot_is_unknown(
+    market: Market, goods: str, step: str
+) -> None:
+    await market.register(PRODUCT)
+    now_ms = int(market.harness.clock.now_s * 1_000) - 60_000
+    for at, line in enumerate(f"commissioning {goods}, {step.format(goods, goods)}".split(", ")):
+        is_receipt = line.startswith("receiving")
+        sent = event(f"{'MH'[is_receipt]} {line}", PRODUCT, now_ms + at)
+        sent.pop("ilmd", None)
+        for each in sent.get("quantityList", ()):
+            each["epcClass"] = names.link(f"01/{PRODUCT}")
+        await (market.b if is_receipt else market.a).captured(sent)
+
+    async def unclear(client: EpcisClient) -> int:
+        alerts = (await read(client, "/v1/supply/alerts"))["alerts"]
+        return [it["kind"] for it in alerts].count("recall.unclear")
+
+    recall = await market.recall(names.lot(PRODUCT, "L1"))
+    assert (await unclear(market.b), await unclear(market.third)) == (1, 0)
+    answer = RecallAcknowledge(bytes.fromhex(recall), (), (), 0, 0)
+    await market.harness.submit(market.b.hospital.staff["administrator"], answer)
+    assert await unclear(market.b) == 0
+
+
+@pytest.mark.parametrize("headers", [{}, {"Medlock-Intake": "true"}])
+async def test_a_file_can_date_a_packing_before_the_commissioning_that_it_lists_first(
+    market: Market, headers: dict[str, str]
+) -> None:
+    await market.register(PRODUCT)
+    who, client, gtin = ("H", market.b, IMPORT) if headers else ("M", market.a, PRODUCT)
+    lines = {"commissioning #ab": 2, "commissioning #c": 3, "packing bin #abc": 1}
+    now_ms = int(market.harness.clock.now_s * 1_000) - 60_000
+    sent = [event(f"{who} {it}", gtin, now_ms + 1_000 * at) for it, at in lines.items()]
+    sent[-1]["parentID"] = names.link(names.sscc(1, B if headers else "manufacturer"))
+    assert (await client.capture(*sent, **headers))["errors"] == []
+    assert all(market.item(names.pack(gtin, it)).packed for it in "abc")
 
 
 @pytest.mark.parametrize(
