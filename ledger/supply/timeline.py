@@ -621,8 +621,7 @@ class Timeline:
                     self.follow(last, until_ms, with_openings=True) if last else (None, [])
                 )
                 if place and last and last.container and levels:
-                    opened = (it.at_ms for it in self.openings(item, last.at_ms))
-                    left_ms = min([until_ms if around else place.at_ms, *opened])
+                    left_ms = self._opened_ms(item, last, until_ms if around else place.at_ms)
                     count = max(count, self.uses(last.container, left_ms, levels - 1))
                 if move is not None:
                     # A pack that a ward has written off can only come back as a used one.
@@ -633,6 +632,16 @@ class Timeline:
             count += bisect_left(self._ward_doses.get(item, ()), at_ms + 1)
             self._uses[item, at_ms] = count
         return self._uses[item, at_ms]
+
+    def _opened_ms(self, case: str, packing: Move, until_ms: int) -> int:
+        """Returns when a pick took a case off the pallet of `packing`, or else `until_ms`. What a
+        ward takes out leaves the case there, even if the ledger has guessed otherwise."""
+        for opening in self.openings(case, packing.at_ms):
+            if opening.at_ms < until_ms:
+                last, _ = self.follow(packing, opening.at_ms, with_openings=True)
+                if last is None or last.status != "dispensed":
+                    return opening.at_ms
+        return until_ms
 
     def _is_late_emptying(self, number: int, container: str) -> bool:
         remark = REMARK.get(self._state, number, container)

@@ -168,6 +168,9 @@ ORDERS = {
     f"{SOLD}, H receiving case returned <customer, H dispensing case": "120",
 }
 NESTED_ORDERS = {
+    "H dispensing pallet, H destroying #a, H receiving pallet returned, H dispensing #c": "1230",
+    "H dispensing pallet, H destroying #a, H receiving pallet returned, H unpacking pallet, "
+    "H dispensing #c": "12430",
     f"{SENT}, H void_shipping #a >W, H administering #a @4711, H void_shipping tote >W": "2310",
     f"H shipping #c >W, H shipping #a >customer, H dispensing pallet, {FOUND} <customer": "3201",
     f"H dispensing case, {SENT}, H receiving #b returned, H administering #c @4711": "1203",
