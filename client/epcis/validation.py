@@ -3,7 +3,7 @@
 Every error is recorded with its JSON pointer. An event that caused errors must not be used.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import replace
 from datetime import date
 from types import MappingProxyType
@@ -23,6 +23,7 @@ from client.epcis.vocabulary import (
     SOURCE_DESTINATION_TYPES,
     Vocabulary,
 )
+from client.epcis.xml import MASTER_DATA
 from client.fhir_json import Value
 
 EPCS_MAX: Final = 100_000
@@ -77,7 +78,7 @@ FIELDS: Final[Mapping[EventType, frozenset[str]]] = MappingProxyType(
 _INSTANCE_KEYS: Final = frozenset({Kind.SGTIN, Kind.SSCC, Kind.GIAI, Kind.GSRN, Kind.GSRNP})
 _LOT_NUMBER: Final = "lotNumber"
 _EXPIRATION: Final = "itemExpirationDate"
-_LOT_NAMESPACES: Final = ("urn:epcglobal:cbv:mda", "http://epcis.gs1us.org/hc/ns")
+_LOT_NAMESPACES: Final = (MASTER_DATA, "http://epcis.gs1us.org/hc/ns")
 """The namespaces of those two fields. GS1 US had its own before CBV 1.2."""
 
 
@@ -174,16 +175,6 @@ class _Fields:
             self.reader.uri(value, here)
             for value, here in self.reader.items(listed, self.pointer(name), ENTRIES_MAX)
         )
-
-    def lot_fields(self, term: str) -> Iterator[tuple[Value, str]]:
-        """Yields the value and pointer of each field that is `term` in one of `_LOT_NAMESPACES`.
-        Vendors write such an extension even if they have no value, so an empty one is omitted."""
-        for name, value in self.found.items():
-            prefix, _, local = name.rpartition(":")
-            is_standard = prefix in {"", "cbvmda"}
-            namespace = self.reader.prefixes.get(prefix, prefix).rstrip(":/#")
-            if local == term and (is_standard or (namespace in _LOT_NAMESPACES and value != "")):
-                yield value, child_pointer(self.at, name)
 
     def location(self, name: str) -> Identifier | None:
         if name not in self.found:
@@ -342,22 +333,37 @@ def _error_declaration(fields: _Fields) -> ErrorDeclaration | None:
 
 def _ilmd(fields: _Fields, kind: EventType) -> tuple[str, date | None]:
     """Returns the lot number and expiry date from an event's `fields`. They are in its instance/lot
-    master data (ILMD), which describes newly created goods (CBV 2.0 section 9.2). EPCIS 1.0 had no
-    ILMD, so some systems still state them as extensions of the event itself."""
+    master data (ILMD), which describes newly created goods (CBV 2.0 section 9.2)."""
     at, reader = fields.pointer("ilmd"), fields.reader
     is_add = fields.found.get("action", Action.ADD.value) == Action.ADD.value
-    places = [fields] if is_add and "ilmd" in FIELDS[kind] else []
-    if "ilmd" in fields.found:
-        places.append(_Fields(reader, reader.object(fields.found["ilmd"], at), at))
-        reader.known_fields(places[-1].found, at, (_LOT_NUMBER, _EXPIRATION), extensible=True)
-        if not is_add:
-            reader.faults.add("epcis.ilmd", at, "ilmd is allowed only in events that create items")
-    lots = [reader.text(*it) for place in places for it in place.lot_fields(_LOT_NUMBER)]
-    days = [reader.day(*it) for place in places for it in place.lot_fields(_EXPIRATION)]
+    if "ilmd" not in fields.found and not (is_add and "ilmd" in FIELDS[kind]):
+        return "", None
+    ilmd = _Fields(reader, reader.object(fields.found.get("ilmd", {}), at), at)
+    reader.known_fields(ilmd.found, at, (_LOT_NUMBER, _EXPIRATION), extensible=True)
+    if not is_add:
+        reader.faults.add("epcis.ilmd", at, "ilmd is allowed only in events that create items")
+    # Systems with fixed-width fields pad the number, and a recall of the printed one must match it.
+    lots = [reader.text(*it).strip() for it in _lot_fields(_LOT_NUMBER, ilmd, fields)]
+    days = [reader.day(*it) for it in _lot_fields(_EXPIRATION, ilmd, fields)]
     if len(set(lots)) > 1 or len(set(days)) > 1:
         reader.faults.add("epcis.contradiction", at, "ilmd has conflicting lots or expiry dates")
-    # Systems with fixed-width fields pad the number, and a recall of the printed one must match it.
-    return (lots[0].strip() if lots else ""), (days[0] if days else None)
+    return (lots[0] if lots else ""), (days[0] if days else None)
+
+
+def _lot_fields(term: str, ilmd: _Fields, event: _Fields) -> list[tuple[Value, str]]:
+    """Returns the value and pointer of each field that states `term`. Without a standard one, it
+    falls back on extensions that have a value, because EPCIS 1.0 had no ILMD."""
+    names = [it for it in (f"cbvmda:{term}", f"{MASTER_DATA}:{term}", term) if it in ilmd.found]
+    if names:
+        return [(ilmd.found[it], ilmd.pointer(it)) for it in names]
+    found = []
+    for place in (ilmd, event):
+        for name, value in place.found.items():
+            prefix, _, local = name.rpartition(":")
+            namespace = place.reader.prefixes.get(prefix, prefix).rstrip(":/#")
+            if local == term and namespace in _LOT_NAMESPACES and str(value or "").strip():
+                found.append((value, child_pointer(place.at, name)))
+    return found
 
 
 def _check_kind(faults: Faults, event: Event, at: str) -> None:

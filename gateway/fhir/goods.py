@@ -65,7 +65,7 @@ _RELATED_CODINGS: Final = (
     *(f"{each}.itemCodeableConcept.coding" for each in ("ingredient", "suppliedItem")),
     "ingredient.substanceCodeableConcept.coding",
 )
-_DATED_LOT: Final = re.compile(rf"^{_START}(?:1[17][0-9]{{6}})+10")
+_DATED_LOT: Final = re.compile(r"^(?:\]..)?(?:1[17][0-9]{6})+10")
 """The start of a barcode that has a date and the lot, while another one has the GTIN."""
 _LAST_DATE: Final = r"[-_.](?:[0-9]{1,4}([-/.])[0-9]{1,2}\1|[0-9]{1,2}/)[0-9]{2,4}\Z"
 """An expiry date that was typed after the lot, as in `A1-06/30/2031` or `A1-06/31`."""
@@ -219,6 +219,8 @@ def readings(lot: str) -> set[str]:
     words.append(lot.partition("^")[0])  # An HL7 v2 field can have further components.
     trimmed = [re.sub(each, "", lot) for each in (_DATED_LOT, _TITLE, _LAST_DATE)]
     trimmed += (lot[: it.start()] for it in re.finditer(_EXTRA_FIELD, lot[:SERIAL_CHARS_MAX]))
+    if len(fields := re.split("(?i)<GS>|\x1d", lot, maxsplit=8)) > 1:
+        trimmed += (*fields, *(re.sub(f"{_DATED_LOT.pattern}|^10", "", it) for it in fields))
     if lot.endswith(_RUNS_ON):  # A field has at least three characters.
         trimmed += (lot[:end] for end in range(min(len(lot) - 3, SERIAL_CHARS_MAX + 1)))
     return set(map(bare_lot, (lot, unicodedata.normalize("NFKC", lot), *trimmed, *words))) - {""}

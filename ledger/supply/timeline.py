@@ -32,6 +32,7 @@ from ledger.supply.events.steps import (
     rule_of,
 )
 from ledger.supply.histories import NO_HISTORY, latest
+from ledger.supply.naming import is_pack
 from ledger.supply.quality.conditions import is_unsellable
 
 LATE_MS: Final = 3 * DAY_MS
@@ -668,6 +669,8 @@ class Timeline:
             if len(numbers) == self._look_back:
                 self._cut.add(item)
             moves = sorted(filter(None, [self._move_of(item, each) for each in numbers]))
+            if moves and moves[0].effect != "commission" and item not in self._cut:
+                moves = self._from_commissioning(item, moves)
             self._wholes[item] = set(filter(None, map(self.whole_of, numbers)))
             self._guesses[item] = [each for each in moves if each.is_guess]
             own = self._own_moves(item, moves)
@@ -676,6 +679,18 @@ class Timeline:
                 it.at_ms for it in own if it.rule.is_ward_dose and it not in kept
             ]
         return self._moves[item]
+
+    def _from_commissioning(self, item: str, moves: list[Move]) -> list[Move]:
+        """Puts an item's commissioning ahead of the `moves` that its maker has dated earlier. The
+        clocks of a packaging line differ, and the item would seem to have left its container."""
+        made = min(moves, key=lambda it: it.number)
+        own = (it for it in moves if (it.member, it.is_intake) == (made.member, made.is_intake))
+        first_ms = next(own).at_ms
+        # A container's label, unlike a pack, can have had an earlier life.
+        is_new = is_pack(item) or made.at_ms <= first_ms + CLOCK_ERROR_MS
+        if not is_new or rule_of(self._events[made.number]).effect != "commission":
+            return moves
+        return sorted([made._replace(at_ms=first_ms), *(it for it in moves if it != made)])
 
     def _own_moves(self, item: str, moves: list[Move]) -> list[Move]:
         """Sets the `listings` of an item aside, and returns its other `moves`."""

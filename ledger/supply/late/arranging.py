@@ -333,12 +333,17 @@ class Late:
         if (later or is_unclear) and (is_opened or not is_judged):
             yield item, is_foreign
         if levels and is_opened and (self._hands_over or not is_foreign):
-            inside = timeline.contents(item, at_ms, self._may_have_moved, with_unclear=True)
+            # A return changes nothing for the packs that have left, and there can be thousands.
+            only = self._may_be_overdue if self._is_return else self._may_have_moved
+            inside = timeline.contents(item, at_ms, only, with_unclear=True)
             for each in timeline.packed_before(item, at_ms) if inside is None else inside:
                 yield from self._moved_in(timeline, each, levels - 1)
 
     def _may_have_moved(self, entry: ItemEntry) -> bool:
         return entry.contains or entry.dated_ms > self._context.at_ms
+
+    def _may_be_overdue(self, entry: ItemEntry) -> bool:
+        return entry.contains or (entry.packed is not None and self._may_have_moved(entry))
 
     def _note_receipt(self, item: str) -> None:
         """Notes an item's receipt on the containers that it was in at the time. If a container's

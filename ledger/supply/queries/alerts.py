@@ -360,7 +360,7 @@ def _of_recall(
     linked = (it for it in unmarked if answer and last_linked(state, it) > answer.events)
     newly_linked = set(reachable(linked, partial(possible_outcomes, state), set()))
     for position, lot, is_recalled in names:
-        if not (is_recalled or answer) and is_product(lot) and _has_without_lot(view, lot):
+        if not is_recalled and is_product(lot) and _has_without_lot(view, lot):
             lots["recall.unclear"][lot] = None
         may_have = is_recalled and (lot in view.lots or is_pack(lot))
         for each in inventory_of(view.state, lot) if may_have else ():

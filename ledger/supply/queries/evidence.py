@@ -177,7 +177,8 @@ def may_be_innocent(
     if result.code == "supply.already_commissioned" and path["field"].startswith("outputs"):
         return any(Timeline(state).is_output(it, member) for it in names)  # It may be a correction.
     if result.code == "supply.unknown_item":  # Some ward systems omit the lot.
-        return any(is_product(it) and has_had(state, member, it) for it in names)
+        products = filter(is_product, names) if rule_of(action).spends_goods else ()
+        return any(has_had(state, member, it) for it in products)
     if result.code in HOLD_CODES:
         return _is_hold_excused(state, member, action, names)
     is_recount = result.code == "supply.not_enough" and _lacks_serials(state, member, action, names)

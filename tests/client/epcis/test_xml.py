@@ -166,14 +166,15 @@ def test_reads_the_lot_wherever_gs1_has_put_it(place: str, namespace: str, zone:
     assert (stored.lot_number, str(stored.item_expiration)) == expected
 
 
-def test_a_lot_outside_the_ilmd_counts_only_for_new_goods() -> None:
-    label, other = LABEL.format(US, "2031-06-30"), "<ilmd><lotNumber>B</lotNumber></ilmd>"
-    for text in (xml_document(label).replace("ADD", "OBSERVE"), xml_document(LABEL.format(US, ""))):
+def test_the_standard_lot_fields_override_the_others() -> None:
+    def read(text: str) -> tuple[str, str]:
         (event,) = parse_document(text.encode()).events
-        assert event.item_expiration is None
-    assert [code for code, _ in faults(xml_document(label + other).encode())] == [
-        "epcis.contradiction"
-    ]
+        return event.lot_number, str(event.item_expiration)
+
+    standard = f"<ilmd>{LABEL.format(MDA, '2031-06-30').replace('>A<', '>B<')}</ilmd>"
+    assert read(xml_document(standard + LABEL.format(US, "310630"))) == ("B", "2031-06-30")
+    assert read(xml_document(LABEL.format(US, ""))) == ("A", "None")
+    assert read(xml_document(LABEL.format(US, "x")).replace("ADD", "OBSERVE")) == ("", "None")
     assert faults(xml_document(LABEL.format(US, "2031-06-30+15:00")).encode()) == [
         ("epcis.date", "line 3, element itemExpirationDate")
     ]

@@ -26,6 +26,10 @@ NESTED = (
     "M commissioning #abcd, M packing case #ab, M packing tote case #c, M packing pallet tote #d, "
     "M shipping pallet >H, H receiving pallet"
 )
+SKEWED = (
+    "M commissioning #abc case fast; M packing case #ab; M packing pallet case #c, "
+    "M shipping pallet >H, H receiving pallet"
+)
 ALARM = {"type": "Temperature", "value": 30, "uom": "CEL", "exception": "ALARM_CONDITION"}
 WRONG = {"errorDeclaration": {"declarationTime": "2024-01-01T00:00:00Z"}}
 FIELDS: dict[str, dict[str, Any]] = {
@@ -41,8 +45,10 @@ FIELDS: dict[str, dict[str, Any]] = {
 
 def event(line: str, gtin: str, at_ms: int) -> dict[str, Any]:
     """Returns the event for a line such as `H receiving 5 damaged <M`, where `<` marks the source
-    and `>` the destination. `+` marks a persistent term, and `#ab` the packs `a` and `b`."""
-    who, step, *words = line.split()
+    and `>` the destination. `+` marks a persistent term, and `#ab` the packs `a` and `b`.
+    `fast` marks a clock that is five seconds ahead."""
+    who, step, *words = line.replace(" fast", "").split()
+    at_ms += 5_000 * line.endswith(" fast")
     found = events.receiving(B, [], at_ms) | {"bizStep": step, "epcList": []}
     found.pop("disposition", None)
     found |= FIELDS.get(step, {})

@@ -7,7 +7,7 @@ from ledger.state import decoded
 from ledger.supply.custody import custody_of
 from testnet.goods import names
 from tests.gateway.epcis.http.market import PRODUCT, THIRD, Market, attempts, read, stock
-from tests.gateway.epcis.http.stories import CONTAINERS, NESTED, PALLET, play, play_in_order
+from tests.gateway.epcis.http.stories import CONTAINERS, NESTED, PALLET, SKEWED, play, play_in_order
 from tests.support import campaign
 from tests.support.randomness import rng
 
@@ -21,6 +21,7 @@ PACKED = {
     NESTED: {"#a": "case", "#b": "case", "#c": "tote", "#d": "pallet"}
     | {"case": "tote", "tote": "pallet"},
 }
+PACKED[SKEWED] = PACKED[PALLET]
 WARD = ("active", "dispensed")
 # Each step has the statuses that it needs, and its result.
 STEPS = {
@@ -188,6 +189,11 @@ async def test_difficult_orders(market: Market, story: str, order: str) -> None:
 @pytest.mark.parametrize("story", NESTED_ORDERS)
 async def test_difficult_orders_with_three_levels(market: Market, story: str) -> None:
     await check(market, story, tuple(map(int, NESTED_ORDERS[story])), NESTED)
+
+
+@pytest.mark.parametrize("story", list(ORDERS)[::2])
+async def test_a_commissioning_can_be_dated_after_its_packing(market: Market, story: str) -> None:
+    await check(market, story, tuple(map(int, ORDERS[story].split()[0])), SKEWED)
 
 
 @pytest.mark.parametrize("_round", range(40 * campaign.rounds(1)))

@@ -5,7 +5,6 @@ from itertools import permutations
 import pytest
 
 from gateway.epcis.service.supply import EpcisSettings
-from ledger.schema.quality import RecallAcknowledge
 from ledger.state import decoded
 from ledger.supply.custody import custody_of
 from testnet.goods import names
@@ -175,12 +174,20 @@ async def test_rejects_unexplained_goods(
     assert len(await attempts(market)) == published
 
 
-@pytest.mark.parametrize(("story", "published"), [(STOCKED, 0), (DAMAGED, 0), (SOLD, 1)])
+@pytest.mark.parametrize(
+    ("story", "step", "published"),
+    [
+        (STOCKED, "dispensing", 0),
+        (DAMAGED, "dispensing", 0),
+        (SOLD, "dispensing", 1),
+        (DAMAGED, "shipping >W", 1),
+    ],
+)
 async def test_a_dose_without_a_lot_accuses_no_one_that_has_had_the_product(
-    market: Market, story: str, published: int
+    market: Market, story: str, step: str, published: int
 ) -> None:
     assert [it async for it in play(market, story)] == []
-    dose = event("H dispensing 1", PRODUCT, int(market.harness.clock.now_s * 1_000))
+    dose = event(f"H {step} 1", PRODUCT, int(market.harness.clock.now_s * 1_000))
     dose["quantityList"][0]["epcClass"] = names.link(f"01/{PRODUCT}")
     await market.b.capture(dose, **{"Medlock-Patient": "4711"})
     assert len(await attempts(market)) == published
@@ -209,23 +216,25 @@ async def test_a_lots_recall_alerts_about_goods_whose_lot_is_unknown(
 
     recall = await market.recall(names.lot(PRODUCT, "L1"))
     assert (await unclear(market.b), await unclear(market.third)) == (1, 0)
-    answer = RecallAcknowledge(bytes.fromhex(recall), (), (), 0, 0)
-    await market.harness.submit(market.b.hospital.staff["administrator"], answer)
+    await market.lift(recall)
     assert await unclear(market.b) == 0
 
 
 @pytest.mark.parametrize("headers", [{}, {"Medlock-Intake": "true"}])
-async def test_a_file_can_date_a_packing_before_the_commissioning_that_it_lists_first(
-    market: Market, headers: dict[str, str]
+@pytest.mark.parametrize("is_one_file", [True, False])
+async def test_a_late_report_finds_a_pack_that_is_dated_after_its_packing(
+    market: Market, headers: dict[str, str], is_one_file: bool
 ) -> None:
     await market.register(PRODUCT)
     who, client, gtin = ("H", market.b, IMPORT) if headers else ("M", market.a, PRODUCT)
-    lines = {"commissioning #ab": 2, "commissioning #c": 3, "packing bin #abc": 1}
-    now_ms = int(market.harness.clock.now_s * 1_000) - 60_000
-    sent = [event(f"{who} {it}", gtin, now_ms + 1_000 * at) for it, at in lines.items()]
-    sent[-1]["parentID"] = names.link(names.sscc(1, B if headers else "manufacturer"))
-    assert (await client.capture(*sent, **headers))["errors"] == []
-    assert all(market.item(names.pack(gtin, it)).packed for it in "abc")
+    case, now_ms = "bin" if headers else "case", int(market.harness.clock.now_s * 1_000) - 60_000
+    lines = ("commissioning #ab fast", "commissioning #c fast", f"packing {case} #abc")
+    sent = [event(f"{who} {it}", gtin, now_ms + at) for at, it in enumerate(lines)]
+    for each in [sent] if is_one_file else [[it] for it in sent]:
+        assert (await client.capture(*each, **headers))["errors"] == []
+    await client.captured(event(f"{who} unpacking {case} #a", gtin, now_ms + 20_000))
+    await client.captured(event(f"{who} inspecting {case} damaged", gtin, now_ms + 10_000))
+    assert await stock(client) == (0, 3, 0)
 
 
 @pytest.mark.parametrize(
