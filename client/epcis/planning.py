@@ -560,9 +560,9 @@ def _by_time(listed: list[tuple[int, Event]]) -> list[tuple[int, Event]]:
         named = (*event.epcs, *event.children, *event.inputs, *filter(None, [event.parent]))
         packs = [it.text for it in named if it.kind is Kind.SGTIN]
         at_ms = event.event_time_ms
-        if (event.type, event.action) == (EventType.OBJECT, Action.ADD):
-            at_ms = min([at_ms, *(first_ms.get(it, at_ms) for it in packs)])
-        else:
+        is_new = (event.type, event.action) == (EventType.OBJECT, Action.ADD)
+        made = (it.text for it in (event.epcs if is_new else event.outputs))
+        times[index] = at_ms = min([at_ms, *(first_ms.get(it, at_ms) for it in made)])
+        if not is_new:
             first_ms |= {it: min(first_ms.get(it, at_ms), at_ms) for it in packs}
-        times[index] = at_ms
     return sorted(listed, key=lambda it: times[it[0]])

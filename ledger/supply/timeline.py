@@ -3,7 +3,7 @@
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from itertools import pairwise, takewhile
-from typing import Final, NamedTuple
+from typing import ClassVar, Final, NamedTuple
 
 from chain.errors import Rejected
 from chain.types import DAY_MS, MINUTE_MS
@@ -176,6 +176,8 @@ class Timeline:
     """Reads each item's history once. Raises `Rejected` after more than `reads_max` entries. With
     `before`, it ignores the event with that number and those that arrived after it. It reads the
     latest `look_back` events of an item. The running event, if any, pays for the reads."""
+
+    _CLOCK_ERROR: ClassVar[int] = CLOCK_ERROR_MS
 
     def __init__(
         self,
@@ -669,8 +671,8 @@ class Timeline:
             if len(numbers) == self._look_back:
                 self._cut.add(item)
             moves = sorted(filter(None, [self._move_of(item, each) for each in numbers]))
-            if moves and moves[0].effect != "commission" and item not in self._cut:
-                moves = self._from_commissioning(item, moves)
+            if made := [it for it in moves[1:] if it.effect == "commission"]:
+                moves = self._redated(item, max(made, key=lambda it: it.number), moves)
             self._wholes[item] = set(filter(None, map(self.whole_of, numbers)))
             self._guesses[item] = [each for each in moves if each.is_guess]
             own = self._own_moves(item, moves)
@@ -680,17 +682,19 @@ class Timeline:
             ]
         return self._moves[item]
 
-    def _from_commissioning(self, item: str, moves: list[Move]) -> list[Move]:
-        """Puts an item's commissioning ahead of the `moves` that its maker has dated earlier. The
-        clocks of a packaging line differ, and the item would seem to have left its container."""
-        made = min(moves, key=lambda it: it.number)
+    def _redated(self, item: str, made: Move, moves: list[Move]) -> list[Move]:
+        """Returns `moves` with the commissioning `made` ahead of those that its member has reported
+        since. A packaging line's clocks differ, and the item would seem to have left its case."""
         own = (it for it in moves if (it.member, it.is_intake) == (made.member, made.is_intake))
-        first_ms = next(own).at_ms
-        # A container's label, unlike a pack, can have had an earlier life.
-        is_new = is_pack(item) or made.at_ms <= first_ms + CLOCK_ERROR_MS
-        if not is_new or rule_of(self._events[made.number]).effect != "commission":
+        first = next(it for it in own if it.number >= made.number)
+        is_new = all(it.number >= made.number for it in moves) and item not in self._cut
+        # A label, or a pack that is taken in again, can have had an earlier life.
+        is_close = made.at_ms <= first.at_ms + self._CLOCK_ERROR
+        if first == made or not (is_close or (is_new and is_pack(item))):
             return moves
-        return sorted([made._replace(at_ms=first_ms), *(it for it in moves if it != made)])
+        # The line's other events can be just as early, and may have yet to arrive.
+        at_ms = max(first.at_ms - is_new * self._CLOCK_ERROR, 0)
+        return sorted([made._replace(at_ms=at_ms), *(it for it in moves if it != made)])
 
     def _own_moves(self, item: str, moves: list[Move]) -> list[Move]:
         """Sets the `listings` of an item aside, and returns its other `moves`."""

@@ -29,7 +29,15 @@ from ledger.supply.events.steps import rule_of
 from ledger.supply.histories import newest_first, next_event, numbers_between
 from ledger.supply.naming import names_in
 from ledger.supply.queries.trace import ActionAt
-from ledger.supply.timeline import LOOK_BACK_MAX, READS_MAX, Move, Timeline, is_effective, time_of
+from ledger.supply.timeline import (
+    CLOCK_ERROR_MS,
+    LOOK_BACK_MAX,
+    READS_MAX,
+    Move,
+    Timeline,
+    is_effective,
+    time_of,
+)
 
 _TICKS: Final = 1 << 64
 """A *moment* is a time multiplied by this, plus an event's number, so no two events share one."""
@@ -136,6 +144,8 @@ class _Rereads:
 class _Past(Timeline):
     """A timeline of the events between the last emptying of `container` and event `shipping`. Its
     moves have moments instead of times."""
+
+    _CLOCK_ERROR = CLOCK_ERROR_MS * _TICKS
 
     def __init__(
         self, state: DecodedState, container: str, shipping: int, rereads: _Rereads

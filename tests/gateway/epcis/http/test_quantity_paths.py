@@ -14,6 +14,7 @@ from tests.gateway.epcis.http.stories import (
     IMPORT,
     NESTED,
     PALLET,
+    SKEWED,
     WRONG,
     event,
     play,
@@ -220,21 +221,37 @@ async def test_a_lots_recall_alerts_about_goods_whose_lot_is_unknown(
     assert await unclear(market.b) == 0
 
 
-@pytest.mark.parametrize("headers", [{}, {"Medlock-Intake": "true"}])
+@pytest.mark.parametrize("origin", ["made", "compounded", "taken in", "taken in again"])
 @pytest.mark.parametrize("is_one_file", [True, False])
 async def test_a_late_report_finds_a_pack_that_is_dated_after_its_packing(
-    market: Market, headers: dict[str, str], is_one_file: bool
+    market: Market, origin: str, is_one_file: bool
 ) -> None:
     await market.register(PRODUCT)
+    headers = {"Medlock-Intake": "true"} if origin.startswith("taken") else {}
     who, client, gtin = ("H", market.b, IMPORT) if headers else ("M", market.a, PRODUCT)
     case, now_ms = "bin" if headers else "case", int(market.harness.clock.now_s * 1_000) - 60_000
-    lines = ("commissioning #ab fast", "commissioning #c fast", f"packing {case} #abc")
+    lines = ("commissioning #ab fast", f"packing {case} #ab")
     sent = [event(f"{who} {it}", gtin, now_ms + at) for at, it in enumerate(lines)]
+    if origin == "compounded":
+        await client.captured(event("M commissioning #c", gtin, now_ms - 9))
+        del sent[0]["action"]
+        sent[0] |= {"type": "TransformationEvent", "outputEPCList": sent[0].pop("epcList")}
+        sent[0]["inputEPCList"] = [names.link(names.pack(gtin, "c"))]
+    elif origin == "taken in again":
+        await client.capture(event("H commissioning #ab", gtin, now_ms - 9), **headers)
+        await client.captured(event("H shipping #ab >customer", gtin, now_ms - 8))
     for each in [sent] if is_one_file else [[it] for it in sent]:
         assert (await client.capture(*each, **headers))["errors"] == []
     await client.captured(event(f"{who} unpacking {case} #a", gtin, now_ms + 20_000))
     await client.captured(event(f"{who} inspecting {case} damaged", gtin, now_ms + 10_000))
-    assert await stock(client) == (0, 3, 0)
+    assert await stock(client) == (0, 2, 0)
+
+
+async def test_a_line_can_date_its_reject_before_the_commissioning(market: Market) -> None:
+    assert [it async for it in play(market, SKEWED)] == []
+    reject = event("M inspecting #a damaged", PRODUCT, market.entry(2).event_time_ms - 1_000)
+    await market.a.captured(reject)
+    assert await stock(market.b) == (2, 1, 0)
 
 
 @pytest.mark.parametrize(
