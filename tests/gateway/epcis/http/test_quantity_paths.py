@@ -331,6 +331,18 @@ async def test_daily_use_counts_each_pack_once_in_any_order(
     assert row["use_per_day"] == pytest.approx(DAILY_USE[story] / 3, abs=1e-6)
 
 
+async def test_a_withdrawn_dose_leaves_its_pack_in_the_daily_use_of_its_case(
+    market: Market,
+) -> None:
+    assert [it async for it in play(market, PALLET)] == []
+    now_ms, patient = int(market.harness.clock.now_s * 1_000), {"Medlock-Patient": "4711"}
+    dose, uses = event("H administering #a", PRODUCT, now_ms), []
+    for each in (dose, event("H dispensing case", PRODUCT, now_ms - 1_000), dose | WRONG):
+        assert (await market.b.capture(each, **patient))["errors"] == []
+        uses += [it["use_per_day"] for it in (await read(market.b, "/v1/stock"))["rows"]]
+    assert [it / uses[0] for it in uses] == [1, 2, 2]
+
+
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
 @pytest.mark.parametrize(
     "story",
