@@ -359,9 +359,9 @@ def _lot_fields(term: str, ilmd: _Fields, event: _Fields) -> list[tuple[Value, s
     found = []
     for place in (ilmd, event):
         for name, value in place.found.items():
-            prefix, _, local = name.rpartition(":")
-            namespace = place.reader.prefixes.get(prefix, prefix).rstrip(":/#")
-            if local == term and namespace in _LOT_NAMESPACES and str(value or "").strip():
+            stem = name.removesuffix(term).rstrip(":/#")
+            namespace = place.reader.prefixes.get(stem, stem).rstrip(":/#")
+            if name.endswith(term) and namespace in _LOT_NAMESPACES and str(value or "").strip():
                 found.append((value, child_pointer(place.at, name)))
     return found
 

@@ -12,7 +12,7 @@ from chain.errors import InvalidMessage
 from client.bundle import objects_at
 from client.epcis.keys import SERIAL_CHARS_MAX, check_digit
 from client.fhir_json import Number
-from client.supply.scanned import scan
+from client.supply.scanned import SPELLED_SEPARATOR, scan
 from gateway.fhir.names import GOODS_USED, SHARED_DRUG, Resource, part
 
 Goods: TypeAlias = tuple[str, str, str]
@@ -21,7 +21,9 @@ Goods: TypeAlias = tuple[str, str, str]
 _GTIN_SYSTEM: Final = re.compile(
     r"https?://(www\.)?gs1\.org(/gtin)?/?|urn:oid:(2\.51\.1\.1|1\.3\.160)|.*/NamingSystem/gs1(-di)?"
 )
-_START: Final = r"(?:\]..)?(?:<GS>|\x1d)?"
+_SEPARATOR: Final = rf"(?i:{SPELLED_SEPARATOR}|\x1d)"
+"""What separates a barcode's fields. Lot numbers are compared in lowercase."""
+_START: Final = rf"(?:\]..)?{_SEPARATOR}?"
 """What a scanner can put before a barcode's first field: its type, and a separator."""
 _LEADING_GTIN: Final = re.compile(rf"{_START}\W?01[)}}]? ?([0-9]{{14}})")
 _LATER_GTIN: Final = r"01\)?([0-9]{14})"
@@ -219,7 +221,7 @@ def readings(lot: str) -> set[str]:
     words.append(lot.partition("^")[0])  # An HL7 v2 field can have further components.
     trimmed = [re.sub(each, "", lot) for each in (_DATED_LOT, _TITLE, _LAST_DATE)]
     trimmed += (lot[: it.start()] for it in re.finditer(_EXTRA_FIELD, lot[:SERIAL_CHARS_MAX]))
-    if len(fields := re.split("(?i)<GS>|\x1d", lot, maxsplit=8)) > 1:
+    if len(fields := re.split(_SEPARATOR, lot, maxsplit=8)) > 1:
         trimmed += (*fields, *(re.sub(f"{_DATED_LOT.pattern}|^10", "", it) for it in fields))
     if lot.endswith(_RUNS_ON):  # A field has at least three characters.
         trimmed += (lot[:end] for end in range(min(len(lot) - 3, SERIAL_CHARS_MAX + 1)))

@@ -683,8 +683,9 @@ class Timeline:
         return self._moves[item]
 
     def _redated(self, item: str, made: Move, moves: list[Move]) -> list[Move]:
-        """Returns `moves` with the commissioning `made` ahead of those that its member has reported
-        since. A packaging line's clocks differ, and the item would seem to have left its case."""
+        """Returns `moves`, with the commissioning `made` dated before those that its member has
+        reported since. Otherwise, a fast clock on a packaging line would seem to take the item out
+        of its case."""
         own = (it for it in moves if (it.member, it.is_intake) == (made.member, made.is_intake))
         first = next(it for it in own if it.number >= made.number)
         is_new = all(it.number >= made.number for it in moves) and item not in self._cut
@@ -692,8 +693,8 @@ class Timeline:
         is_close = made.at_ms <= first.at_ms + self._CLOCK_ERROR
         if first == made or not (is_close or (is_new and is_pack(item))):
             return moves
-        # The line's other events can be just as early, and may have yet to arrive.
-        at_ms = max(first.at_ms - is_new * self._CLOCK_ERROR, 0)
+        # The margin leaves room for still earlier events of the line that have yet to arrive.
+        at_ms = max(first.at_ms - (self._CLOCK_ERROR if is_new else 0), 0)
         return sorted([made._replace(at_ms=at_ms), *(it for it in moves if it != made)])
 
     def _own_moves(self, item: str, moves: list[Move]) -> list[Move]:

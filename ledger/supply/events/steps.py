@@ -95,8 +95,7 @@ _OBSERVED: Final = Rule("observe", "custodian", held=True)
 _AT_HAND: Final[tuple[Status, ...]] = ("active", "dispensed")
 """The statuses of goods that a member can still use up. A ward has them once they are dispensed."""
 _ON_SITE: Final[tuple[Status, ...]] = (*_AT_HAND, "decommissioned")
-"""A pack that was written off, for example as missing, can still turn up and be given or destroyed.
-"""
+"""The statuses of goods that can be administered or destroyed. A written-off pack can turn up."""
 _DECOMMISSIONED: Final = Rule(
     "finish", "custodian", held=True, status="decommissioned", before=_AT_HAND
 )

@@ -160,7 +160,8 @@ def relocate(
     _count(context, target, goods, 1)
     is_written_off = (source.status, target.status) == ("dispensed", "decommissioned")
     if is_written_off and source.ending and not _is_spent_on_ward(context, source):
-        context.revived[target.custodian].add(goods.contents(), -1)  # No one can use it again.
+        # A ward's write-off puts nothing back in stock, so it is no sign of a copy.
+        context.revived[target.custodian].add(goods.contents(), -1)
     is_foreign = source.custodian not in {context.organization, target.custodian}
     if is_foreign and source.shipment is None and item != context.borrowed:
         # Expecting the goods again does not make up for this, as their sender can void that.

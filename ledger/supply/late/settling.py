@@ -302,8 +302,8 @@ def _restore_write_offs(context: EventContext, pack: str) -> None:
     current event can then no longer be reversed, as if it had arrived first."""
     for number, event in context.timeline.deferrals(pack, context.at_ms, context.now_ms).items():
         last, _ = context.timeline.locate_with_openings(pack, time_of(event))
-        is_at_hand = last and last.holder == event.organization
-        is_at_hand = last and is_at_hand and last.status in rule_of(event).before
+        statuses = rule_of(event).before
+        is_at_hand = last and last.holder == event.organization and last.status in statuses
         # A pack that has moved on without a return may be a copy, so it keeps its hold.
         later = context.timeline.after(pack, time_of(event))[:1]
         is_consistent = all(it.is_return or it.rule.is_write_off for it in later)

@@ -111,8 +111,8 @@ def _events_from(
         event = EVENT.decode(raw)
         # The member's own events can change its containers' past without being marked as late.
         if event.late or (event.organization == member and not event.vouched):
-            # A reversed dose no longer stands for the late dispensing of its case.
-            late_ms = min(late_ms, time_of(event) - LATE_MS * event.declares_error)
+            # Once a dose is reversed, the earlier dispensing of its case has to count that pack.
+            late_ms = min(late_ms, time_of(event) - (LATE_MS if event.declares_error else 0))
         may_reach_others = event.before == "exported" or event.step == "void_shipping"
         if not (may_reach_others or member in {event.organization, event.receiver}):
             continue

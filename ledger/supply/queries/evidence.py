@@ -181,8 +181,9 @@ def may_be_innocent(
         return any(has_had(state, member, it) for it in products)
     if result.code in HOLD_CODES:
         return _is_hold_excused(state, member, action, names)
-    is_tally = result.code == "supply.not_enough" and _lacks_serials(state, member, action, names)
-    return is_tally or _lacks_return(state, member, action, result.code, names)
+    return _lacks_return(state, member, action, result.code, names) or (
+        result.code == "supply.not_enough" and _lacks_serials(state, member, action, names)
+    )
 
 
 def _is_hold_excused(

@@ -108,8 +108,8 @@ class EventMovements:
                 is_gone = event.step == "retail_selling" and not each.by_serial
                 yield each._replace(kind="consumed") if is_gone else each
         elif status == "administered":
+            is_first_use = self._before in {"active", "decommissioned"}
             for each in self._goods("administered"):
-                is_first_use = self._before in {"active", "decommissioned"}
                 yield each if is_first_use else each._replace(by_serial=False)
         else:
             yield from self._taken_from_ward()
@@ -213,7 +213,7 @@ class EventMovements:
         for load in self._manifest.loads(top):
             for item in load.items:
                 entry = ITEM.get(self._state, item)
-                if entry and entry.lot and not self._is_overtaken(item, entry):
+                if entry and entry.lot and not self._is_counted_already(item, entry):
                     counts[entry.lot, "", True] += PIECE
             for each in load.amounts:
                 # A dose from a serialized pack is not use, because the pack counts when it ends.
@@ -223,26 +223,26 @@ class EventMovements:
             yield Movement(self._at_ms, self._number, kind, *key, count)
 
     @cached_property
-    def _known(self) -> Timeline:
+    def _timeline(self) -> Timeline:
         """The histories as they were when the event arrived."""
         return Timeline(self._state, before=self._number, reads_max=maxsize)
 
     @cached_property
     def _before(self) -> Status | None:
-        """The status of the event's items until then. A late event takes a ward's packs back into
-        stock for a moment, so its entry calls them active."""
+        """The status that the event's items had before it. `EventEntry.before` can be wrong,
+        because a late event takes a ward's packs back into stock for a moment."""
         event = self._event
         items = self._manifest.top().items if event.late and event.before == "active" else ()
-        lasts = (self._known.locate(it, self._at_ms - 1)[0] for it in items)
+        lasts = (self._timeline.locate(it, self._at_ms - 1)[0] for it in items)
         is_ward = items and all(it and it.status == "dispensed" for it in lasts)
         return "dispensed" if is_ward else event.before
 
-    def _is_overtaken(self, pack: str, entry: ItemEntry) -> bool:
+    def _is_counted_already(self, pack: str, entry: ItemEntry) -> bool:
         """Returns True if the event dispenses a pack whose use, write-off or return had arrived
         first. That event has counted the pack as if it had never been on a ward."""
         if self._rule.status != "dispensed" or entry.dated_ms <= self._at_ms:
             return False
-        later = self._known.after(pack, self._at_ms)
+        later = self._timeline.after(pack, self._at_ms)
         return any(it.is_return or it.status != "active" for it in later)
 
     def _is_undelivered(self, item: str) -> bool:

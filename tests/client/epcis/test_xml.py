@@ -166,6 +166,13 @@ def test_reads_the_lot_wherever_gs1_has_put_it(place: str, namespace: str, zone:
     assert (stored.lot_number, str(stored.item_expiration)) == expected
 
 
+@pytest.mark.parametrize("stem", ["us:", f"{US}/", f"{US}#", f"{US}:", "us:other"])
+def test_reads_a_lot_in_json_under_a_prefix_or_a_full_name(stem: str) -> None:
+    given = OBJECT | {"action": "ADD", "@context": [{"us": US}], f"{stem}lotNumber": "A"}
+    (event,) = parse_document(encode_json(document(given))).events
+    assert event.lot_number == ("" if stem == "us:other" else "A")
+
+
 def test_the_standard_lot_fields_override_the_others() -> None:
     def read(text: str) -> tuple[str, str]:
         (event,) = parse_document(text.encode()).events
