@@ -2,7 +2,7 @@
 
 from typing import Final
 
-FORMAT_VERSION: Final = 46
+FORMAT_VERSION: Final = 47
 """The format version that a new store gets. See `storage.formats`."""
 FORMAT: Final = b"m/format"
 GENESIS: Final = b"m/genesis"
@@ -18,6 +18,8 @@ HEADER: Final = b"h"
 BLOCK: Final = b"b"
 CERTIFICATE: Final = b"c"
 RESULTS: Final = b"r"
+REJECTING: Final = b"k"
+"""The key prefix for the timestamps of the blocks that have a rejected transaction, by height."""
 TRANSACTION_IDS: Final = b"i"
 """The key prefix for each block's transaction IDs, concatenated, by height."""
 VALIDATORS: Final = b"v"

@@ -119,9 +119,8 @@ def _gaps(timeline: Timeline, item: str, from_ms: int, until: int) -> Iterator[t
 
 
 def _takes_remainder(timeline: Timeline, item: str, last: Move, move: Move) -> bool:
-    """Returns True if `move` takes what the move `last` has left of a shared vial."""
-    is_drawn = last.effect == "transform" and last in timeline.after(item, -1)
-    return is_drawn and move.rule.fits_open_vial
+    """Returns True if `move` takes what the move `last` has left of the pack itself."""
+    return move.rule.fits_after(last.status) and last in timeline.after(item, -1)
 
 
 def _before_scans(timeline: Timeline, item: str, move: Move) -> Move:

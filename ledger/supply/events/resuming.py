@@ -28,7 +28,7 @@ def resumed(context: EventContext, pack: str) -> list[Move]:
     is_single = not (entry.contains or entry.packed or entry.shipment)
     if not (rule.disposes or (is_single and (is_return or rule.status == "administered"))):
         return []
-    if rule.effect == "transform" and (endings := endings_of(context, pack)):
+    if endings := endings_of(context, pack):
         return endings
     moves = [it for it in context.timeline.after(pack, -1) if it.effect != "use"]
     if overriding := [it for it in moves if it.is_applied and it.number > moves[-1].number]:
@@ -88,7 +88,7 @@ def _carry_out(context: EventContext, pack: str, number: int) -> None:
     IMPLIED.put(state, number, pack, entry=None)
     REMARK.put(state, number, pack, entry=None)
     event = EVENT.get(state, number)
-    if event and event.before is None and rule_of(event).status == "decommissioned":
+    if event and event.before is None and rule_of(event).is_write_off:
         # Its reversal needs a previous status, which `resume` then corrects.
         EVENT.put(state, number, entry=replace(event, before="active"))
 

@@ -27,6 +27,8 @@ Effect = Literal[
 Who = Literal["manufacturer", "custodian", "dispenser", "receiver", "sender", "party"]
 """Who may capture an event. `dispenser` is a custodian that is a hospital, clinic or pharmacy.
 `party` is the custodian, the shipment's sender or receiver, a carrier or a regulator."""
+USED: Final[tuple[Status, ...]] = ("consumed", "administered")
+"""The statuses of packs whose remainder, or empty package, can still be written off."""
 
 
 class Rule(NamedTuple):
@@ -59,11 +61,12 @@ class Rule(NamedTuple):
         """True for a partial dose that can come from a ward's goods as well as from the stock."""
         return self.effect == "use" and "dispensed" in self.before
 
-    @property
-    def fits_open_vial(self) -> bool:
-        """True for a partial dose or a write-off, which can concern what a compounding has left of
-        a vial. Giving out the whole vial afterward suggests a clone."""
-        return self.effect == "use" or self.is_write_off
+    def fits_after(self, status: Status | None) -> bool:
+        """Returns True if the event can concern what is left of a used pack with `status`. An
+        empty pack can be written off, and a compounding can also leave enough for partial doses.
+        Giving out the whole pack afterward suggests a clone."""
+        is_dose = self.effect == "use" and status == "consumed"
+        return is_dose or (self.is_write_off and status in USED)
 
 
 class Row(NamedTuple):

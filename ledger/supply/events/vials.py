@@ -1,7 +1,8 @@
 """Lets a vial have several uses, until what is left of it is written off.
 
 A vial that has been an ingredient has left the stock as `consumed`, in whatever order its events
-arrive. Its partial doses and the write-off of its remainder only join its history.
+arrive. Its partial doses and the write-off of its remainder only join its history. So does the
+write-off of an empty pack, which stays `administered`.
 """
 
 from itertools import takewhile
@@ -12,6 +13,7 @@ from ledger.schema.goods import IMPLIED, REMARK, ImpliedEntry, RemarkEntry
 from ledger.schema.supply_fields import Status
 from ledger.supply.custody import custody_of
 from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.steps import USED
 from ledger.supply.late.relocating import Place, relocate
 from ledger.supply.timeline import LATE_MS, Move, events_of
 
@@ -51,8 +53,8 @@ def is_fresh(context: EventContext, vial: str) -> bool:
 
 
 def endings_of(context: EventContext, vial: str) -> list[Move]:
-    """Returns the events that have written off the remainder of an open vial."""
-    moves = context.timeline.after(vial, -1) if context.is_open(vial) else []
+    """Returns the events that have written off what is left of a used vial."""
+    moves = context.timeline.after(vial, -1) if context.own_status(vial) in USED else []
     # An earlier write-off was followed by a return.
     since_return = takewhile(lambda it: not it.is_return, reversed(moves))
     return sorted(it for it in since_return if it.rule.is_write_off and not it.is_applied)
@@ -67,14 +69,27 @@ def has_remainder(context: EventContext, vial: str) -> bool:
 
 
 def takes_remainder(context: EventContext, item: str) -> bool:
-    """Returns True if the event gives a dose from an open vial, or writes off its remainder."""
-    if not context.is_open(item) or context.container(item).contents:
+    """Returns True if the event gives a dose from an open vial, or writes off what is left of a
+    used one."""
+    if not context.rule.fits_after(context.own_status(item)) or context.container(item).contents:
         return False
     moves = context.timeline.after(item, -1)
-    was_open = any(it.effect == "transform" and it.at_ms <= context.at_ms for it in moves)
+    was_open = any(it.status in USED and it.at_ms <= context.at_ms for it in moves)
     was_open = was_open or context.timeline.is_cut(item)  # Its first use may be out of sight.
     is_usable = is_fresh(context, item) and has_remainder(context, item)
     return was_open and (context.rule.is_write_off or is_usable)
+
+
+def is_first_use(context: EventContext, item: str) -> bool:
+    """Returns True if a late use concerns a vial that has stayed with the member, and whose later
+    events all concern what that use has left."""
+    member, entry = context.organization, context.known(item)
+    later = context.timeline.after(item, context.at_ms)
+    is_vial = bool(entry.lot) and not (entry.packed or context.container(item).contents)
+    fits = all(it.rule.fits_after(context.rule.status) for it in later)
+    has_stayed = {entry.custodian, *(it.member for it in later)} == {member} and not entry.shipment
+    statuses = [it.status for it in later if it.effect == "finish"] or ["active"]
+    return is_vial and fits and has_stayed and bool(later) and entry.status in statuses
 
 
 def reopen(context: EventContext, vial: str) -> None:

@@ -34,7 +34,7 @@ from ledger.supply.events.event_context import FUTURE_MS, EventContext, alert_co
 from ledger.supply.events.observing import Observer
 from ledger.supply.events.packing import parent_of
 from ledger.supply.events.picking import custody, is_as_left, pick
-from ledger.supply.events.steps import IN_STOCK, RETURNED, applies_to, is_export, rule_of
+from ledger.supply.events.steps import IN_STOCK, RETURNED, USED, applies_to, is_export, rule_of
 from ledger.supply.late.draws import drawn_from, is_drawn_later
 from ledger.supply.late.fillings import empty_late, level_at
 from ledger.supply.late.handovers import goods_at
@@ -107,7 +107,7 @@ class Late:
         if self._parent is not None and self._is_late(self._parent):
             self._arrange_parent(self._parent)
         for item in items:
-            is_vial = item in open_vials or (self._effect == "transform" and self._opens(item))
+            is_vial = item in open_vials or self._opens(item)
             if not is_vial and (self._is_late(item) or self._voids_guess(item)):
                 self._arrange_item(item)
 
@@ -123,30 +123,19 @@ class Late:
                 self._add_to_history(item, 1)
                 REMARK.put(context.state, context.number, item, entry=RemarkEntry("passed"))
 
-        if context.rule.fits_open_vial and context.action.parent is None:
+        if context.rule.fits_after("consumed") and context.action.parent is None:
             context.each(context.action.items, "items", take)
         return set(context.passed)
 
     def _opens(self, item: str) -> bool:
-        """Returns True if an input is a shared vial, whose uses can arrive in any order."""
-        if self._context.is_open(item):
-            return True
-        if is_first := self._is_first_use(item):
-            vials.reopen(self._context, item)
-        return is_first
-
-    def _is_first_use(self, item: str) -> bool:
-        """Returns True if a late transformation opens a vial that has since only given doses, or
-        been written off, by itself."""
+        """Returns True if the event uses a vial whose later events concern only what is left."""
         context = self._context
-        if not self._had_earlier(item):
-            return False
-        entry, later = context.known(item), self._timeline.after(item, context.at_ms)
-        is_vial = bool(entry.lot) and not (entry.packed or context.container(item).contents)
-        fits = all(it.member == self._member and it.rule.fits_open_vial for it in later)
-        has_stayed = (entry.custodian, entry.shipment) == (self._member, None)
-        statuses = [it.status for it in later if it.effect == "finish"] or ["active"]
-        return is_vial and fits and has_stayed and bool(later) and entry.status in statuses
+        if self._effect == "transform" and context.is_open(item):
+            return True
+        is_use = context.rule.status in USED and self._had_earlier(item)
+        if is_first := is_use and vials.is_first_use(context, item):
+            vials.reopen(context, item)
+        return is_first
 
     def _arrange_sighting(self) -> None:
         """Adds a late observation to the histories of the items that the member had then. If it

@@ -17,7 +17,7 @@ from ledger.state import Overlay
 from ledger.supply.custody import item_of
 from ledger.supply.events.event_context import DISPENSER_ROLES, EventContext
 from ledger.supply.events.picking import custody
-from ledger.supply.events.steps import RETURNED, WARD
+from ledger.supply.events.steps import RETURNED, USED, WARD
 from ledger.supply.events.vials import is_ward_pack
 from ledger.supply.holdings import note_doses
 from ledger.supply.late import fillings
@@ -107,7 +107,7 @@ def recount_uses(context: EventContext) -> None:
             last, _ = timeline.locate(item, now_ms)
             dated_ms = max(entry.dated_ms, last.at_ms if last and uses else 0)
             ITEM.put(context.state, item, entry=replace(entry, uses=uses, dated_ms=dated_ms))
-            if not uses:
+            if not uses and entry.status not in USED:
                 context.tally(item, entry, context.revived[custody(context, item).custodian])
         if entry.contains and (real or refuted or item in cases):
             since_ms = context.at_ms - (item in cases)  # The event may have emptied it too.

@@ -28,11 +28,11 @@ from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import amount_at, ended, routes_to
 from ledger.supply.lineage import has_had
 from ledger.supply.naming import is_class, is_product, names_in, subjects_at, wider_class
-from ledger.supply.quality.conditions import is_unsellable
+from ledger.supply.quality.conditions import is_defect_write_off, is_unsellable
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.quality.onsets import held_since
 from ledger.supply.quality.roles import classes_in, manufacturer_of_item
-from ledger.supply.timeline import Timeline
+from ledger.supply.timeline import Timeline, events_of
 from ledger.supply.usage import PIECE
 
 _CREATING: Final[tuple[Effect, ...]] = ("commission", "transform")
@@ -181,8 +181,10 @@ def may_be_innocent(
         return any(has_had(state, member, it) for it in products)
     if result.code in HOLD_CODES:
         return _is_hold_excused(state, member, action, names)
-    return _lacks_return(state, member, action, result.code, names) or (
-        result.code == "supply.not_enough" and _lacks_serials(state, member, action, names)
+    return (
+        _lacks_return(state, member, action, result.code, names)
+        or (result.code == "supply.final" and _has_turned_up(state, member, action, names))
+        or (result.code == "supply.not_enough" and _lacks_serials(state, member, action, names))
     )
 
 
@@ -201,6 +203,23 @@ def _is_hold_excused(
     return all(hold == "expired" and age_ms < _WESTMOST_MS for hold, age_ms in begun)
 
 
+def _has_turned_up(
+    state: DecodedState, member: str, action: SupplyCapture, names: tuple[str, ...]
+) -> bool:
+    """Returns True if an event uses a pack that `member` has written off without a defect, as a
+    count or the EU's verification does. Dispensing it a second time still suggests a clone."""
+    rule = rule_of(action)
+    is_use = rule.who == "dispenser" or rule.effect == "transform"
+    for found in filter(None, (custody_of(state, it) for it in names if is_use)):
+        entry, events = found.entry, events_of(state, found.item)
+        is_sound = events and not (found.holds or any(map(is_defect_write_off, events)))
+        is_unused = not (entry.uses and rule.status == "dispensed")
+        is_own = (found.custodian, found.status) == (member, "decommissioned")
+        if is_own and entry.lot and not entry.contains and is_sound and is_unused:
+            return True
+    return False
+
+
 def _lacks_return(
     state: DecodedState, member: str, action: SupplyCapture, code: str, names: tuple[str, ...]
 ) -> bool:
@@ -211,7 +230,7 @@ def _lacks_return(
     if not (is_sent_back or rule.disposes):
         return False
     if code == "supply.final":
-        # Explanted and written-off goods can be disposed of, but they are no ingredients.
+        # Explanted and unusable goods can be disposed of, but they are no ingredients.
         spent = () if rule.effect == "transform" else ("administered", "decommissioned")
         given = ("dispensed", *spent)
         found = list(filter(None, (custody_of(state, it) for it in names)))

@@ -46,6 +46,9 @@ def next_steps(pack: Pack) -> Iterator[tuple[str, Pack]]:
     status, is_damaged, is_used = pack
     if status == "exported":
         yield f"{BACK} <customer", pack._replace(status="active")
+    if status == "administered":  # The pack is empty.
+        yield "destroying", pack
+        yield "decommissioning inactive", pack
     if status not in {"active", "dispensed", "decommissioned"}:
         return
     verdict = "conformant" if is_damaged else "damaged"

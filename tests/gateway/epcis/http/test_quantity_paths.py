@@ -157,7 +157,18 @@ async def test_the_stock_matches_reality(market: Market, name: str) -> None:
         (f"{STOCKED}, H shipping #a >customer, W destroying #a", "supply.final", 1),
         (f"{STOCKED}, H shipping #a >customer, H shipping #a returned >M", "supply.final", 1),
         (f"{STOCKED}, H dispensing #a, M destroying #a", "supply.not_custodian", 1),
-        (f"{STOCKED}, H decommissioning #a inactive, H dispensing #a", "supply.final", 1),
+        *(
+            (f"{STOCKED}, {story}, H {use}", "supply.final", published)
+            for use in ("dispensing #a", "administering #a partially_dispensed")
+            for story, published in (
+                ("H decommissioning #a inactive", 0),
+                ("H decommissioning #a unknown", 0),
+                ("H decommissioning #a stolen", 1),
+                ("H inspecting #a damaged, H decommissioning #a inactive", 1),
+                ("H shipping #a >W, W decommissioning #a inactive", 1),
+            )
+        ),
+        (f"{STOCKED}, H dispensing #a, H decommissioning #a, H dispensing #a", "supply.final", 1),
         (f"{PACKS}, H receiving 4", "supply.not_enough", 0),
         (f"{PACKS}, H receiving 5", "supply.not_enough", 1),
         (f"{STOCKED}, H shipping #ab 2 >W", "supply.not_enough", 0),
@@ -305,6 +316,49 @@ async def test_a_pack_leaves_the_stock_once_in_any_order(
 
 
 DOSE = "H administering #a @4711"
+DISCARD = "H destroying #a"
+# The usable packs that remain if the write-off of an empty pack is reported too.
+EMPTY_PACKS = {
+    f"{DOSE}, {DISCARD}b": 1,
+    f"{DOSE}, {AGAIN} unknown, {DISCARD}": 2,
+    f"H dispensing 1, {DOSE}, {DISCARD}": 2,
+    f"H dispensing case, {DOSE}, {DISCARD}": 1,
+    f"H dispensing case, {DOSE}, {AGAIN} unknown": 1,
+}
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize(
+    ("story", "order"),
+    [(it, order) for it in EMPTY_PACKS for order in permutations(range(it.count(",") + 1))],
+    ids=str,
+)
+async def test_an_empty_packs_write_off_changes_nothing_in_any_order(
+    market: Market, story: str, order: tuple[int, ...]
+) -> None:
+    assert [it async for it in play(market, PALLET)] == []
+    await play_in_order(market, story, order)
+    found = await read(market.b, "/v1/supply/alerts")
+    assert ({it["kind"] for it in found["alerts"]}, found["attempts"]) == ({"stock.low"}, [])
+    assert await stock(market.b) == (EMPTY_PACKS[story], 0, 0)
+    assert market.item(names.pack(PRODUCT, "a")).status == "administered"
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize("order", [(0, 1), (1, 0)], ids=str)
+@pytest.mark.parametrize(
+    ("withdrawn", "status"), [("0", "destroyed"), ("1", "administered"), ("01", "active")]
+)
+async def test_a_dose_or_its_empty_packs_write_off_can_be_withdrawn(
+    market: Market, order: tuple[int, ...], withdrawn: str, status: str
+) -> None:
+    assert [it async for it in play(market, STOCKED)] == []
+    story = ", ".join([DOSE, DISCARD, *(f"H undo {it}" for it in withdrawn)])
+    await play_in_order(market, story, (*order, *range(2, 2 + len(withdrawn))))
+    assert market.item(names.pack(PRODUCT, "a")).status == status
+    assert await stock(market.b) == (3 + (status == "active"), 0, 0)
+
+
 # The packs that each story uses in the three days since their delivery.
 DAILY_USE = {
     f"H dispensing case, {DOSE}": 2,
@@ -351,6 +405,8 @@ async def test_a_withdrawn_dose_leaves_its_pack_in_the_daily_use_of_its_case(
         f"{AGAIN} stolen, {DOSE}",
         f"{AGAIN} unknown, H inspecting #a damaged, {DOSE}",
         f"{AGAIN} inactive, {DOSE}, H administering #a @4712",
+        f"{DOSE}, {DISCARD}, H administering #a @4712",
+        f"{DISCARD}, {DOSE}",
         f"H unpacking case, H decommissioning case, {DOSE.replace('#a', 'case')}",
     ],
 )

@@ -234,7 +234,7 @@ async def test_a_withdrawn_destruction_leaves_a_pack_in_its_wards_carton(market:
         ("dispense send", BAGS, None),
         ("dispense sell", PACKS[0], "rejected.not_free"),
         ("decommission sell", PACKS[0], "rejected.not_free"),
-        ("decommission compound", PACKS[0], "rejected.not_free"),
+        ("decommission compound", PACKS[0], None),
         ("administer compound", PACKS[0], "rejected.not_free"),
         ("administer share", PACKS[0], "rejected.not_free"),
         ("dispense sell", BAGS, "rejected.quantity"),
