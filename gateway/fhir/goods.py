@@ -33,9 +33,8 @@ _SCANNED: Final = re.compile(
 )
 _LOT_EXTENSION: Final = re.compile(r"((lot|batch)[-_]?number|[-_/](lot|batch))$", re.IGNORECASE)
 """R4 has no element for the lot of an administration, so vendors define their own."""
-_EXTENSIONS: Final = tuple(
-    f"{each}extension" for each in ("", "extension.", "batch.", "dosage.", "ingredient.")
-)
+_INNER: Final = ("contained", "entry.resource", "component")
+"""The parts of a resource that are read like resources of their own."""
 _NEXT_FIELD: Final = re.compile(".(10.|21.|1[17][0-9]{6}|3[07][0-9]{1,8}$)")
 _RUNS_ON: Final = "\u2026"
 """Marks a scanned lot whose end is unknown, because the barcode's next field may be part of it."""
@@ -45,8 +44,11 @@ _EXTRA_FIELD: Final = "(?<=.)(?=24[01]..|15[0-9]{6})"
 """The start of a catalog number or best-before date. Many lots, such as `A240315`, look as if they
 had one, so it makes a lot stand only for the text before it, not for every lot."""
 _PLACEHOLDER: Final = re.compile("0+|9{3,}|xx+|na|nil|none|not[a-z]+|null|pending|tbd|unk|unknown")
-_LIST: Final = re.compile("[,;~]")
+LIST: Final = re.compile("[,;~\n]")
+"""What separates several lots in one element."""
 _LOT_WORDS_MAX: Final = 3
+_LOT_PIECE_MIN: Final = 4
+"""A shorter piece of a word, such as the `01` in `A7731-01`, is too common to stand for a lot."""
 _CODINGS: Final = tuple(
     f"{each}.coding"
     for each in ("code", "type", "vaccineCode", "medicationCodeableConcept", "usedCode")
@@ -99,7 +101,7 @@ def goods_in(resource: Resource) -> Iterator[Goods]:
         yield from _stated({"identifier": related})
     for used in goods_used(resource):
         yield from goods_named(used)
-    for _, inner in objects_at(resource, ("contained", "entry.resource", "component")):
+    for _, inner in objects_at(resource, _INNER):
         yield from goods_in(inner)
         yield from (it for used in goods_copied(inner) for it in goods_named(used))
 
@@ -152,8 +154,8 @@ def _combined(
     gtins: list[str], lots: list[str], serials: list[str], barcodes: list[str]
 ) -> Iterator[Goods]:
     # Staff scan a whole barcode into the element for a lot or serial number.
-    typed = {each.strip() for it in lots for each in _LIST.split(it)} - {""}
-    for text in (each for it in (*lots, *serials) for each in _LIST.split(it)):
+    typed = {each.strip() for it in lots for each in LIST.split(it)} - {""}
+    for text in (each for it in (*lots, *serials) for each in LIST.split(it)):
         if is_scanned(text := text.strip()):
             yield from _combined([], [], [], [text])
     scans = {it: _scanned(it.replace(" ", "")) for it in barcodes}
@@ -170,7 +172,7 @@ def _combined(
         serials.append(serial)
         yield from _misread(barcode, gtin, lot, serial)
     # Staff and HL7 v2 messages put the lots of a vaccine and its diluent into one element.
-    lots += [it for each in lots for it in _LIST.split(each)]
+    lots += [it for each in lots for it in LIST.split(each)]
     columns = (map(_gtin, gtins), map(str.strip, lots), map(str.strip, serials))
     gtins, lots, serials = (sorted(set(each) - {""}) or [""] for each in columns)
     lots += [""] if any(map(is_placeholder, filter(None, lots))) else ()
@@ -214,23 +216,30 @@ def is_placeholder(text: str) -> bool:
 
 def readings(lot: str) -> set[str]:
     """Returns the `bare_lot` numbers that typed text, such as `Lot# A-1/B2`, may stand for."""
-    words = re.split(r"[\s/#:+&()\[\]|]+", lot, maxsplit=8)
-    # A lot number can itself have spaces or slashes.
-    runs = product(range(len(words)), range(1, _LOT_WORDS_MAX + 1))
-    words = ["".join(words[start : start + count]) for start, count in runs]
+    words = _runs(re.split(r"[\s/#:+&()\[\]|]+", lot))
+    pieces = _runs(re.split(r"(?i)[\W_]+|exp(?=[0-9])", lot))
+    words += (it for it in pieces if len(it) >= _LOT_PIECE_MIN)
     words.append(lot.partition("^")[0])  # An HL7 v2 field can have further components.
     trimmed = [re.sub(each, "", lot) for each in (_DATED_LOT, _TITLE, _LAST_DATE)]
     trimmed += (lot[: it.start()] for it in re.finditer(_EXTRA_FIELD, lot[:SERIAL_CHARS_MAX]))
-    if len(fields := re.split(_SEPARATOR, lot, maxsplit=8)) > 1:
+    if len(fields := re.split(_SEPARATOR, lot)) > 1:
         trimmed += (*fields, *(re.sub(f"{_DATED_LOT.pattern}|^10", "", it) for it in fields))
     if lot.endswith(_RUNS_ON):  # A field has at least three characters.
         trimmed += (lot[:end] for end in range(min(len(lot) - 3, SERIAL_CHARS_MAX + 1)))
-    return set(map(bare_lot, (lot, unicodedata.normalize("NFKC", lot), *trimmed, *words))) - {""}
+    return set(map(bare_lot, {lot, unicodedata.normalize("NFKC", lot), *trimmed, *words})) - {""}
+
+
+def _runs(words: list[str]) -> list[str]:
+    """Joins each few adjacent `words`, because a lot number can itself have separators."""
+    runs = product(range(len(words)), range(1, _LOT_WORDS_MAX + 1))
+    return ["".join(words[start : start + count]) for start, count in runs]
 
 
 def serial_readings(serial: str) -> set[str]:
     """Returns the serial numbers that typed text, such as `SN:a-1,B2`, may stand for."""
     words = {serial, re.sub("(?i)^s/?n", "", serial), *re.split("[,;:/()]", serial)}
+    if serial.isdigit():  # Spreadsheets and numeric fields drop or add leading zeros.
+        words.update(serial.lstrip("0").zfill(it + 1) for it in range(SERIAL_CHARS_MAX))
     return (words | {bare(it).upper() for it in words}) - {""}
 
 
@@ -270,9 +279,14 @@ def _stated(resource: Resource) -> Iterator[Goods]:
 def _loose(resource: Resource, codes: set[str]) -> Iterator[Goods]:
     """Yields the lot extensions and scanned `codes`, whose place does not say what they belong to.
     Each stands alone, so that it cannot rule out other goods."""
-    for _, each in objects_at(resource, _EXTENSIONS):
-        if _LOT_EXTENSION.search(str(each.get("url"))):
-            yield from _combined([], _texts(each, *_VALUES), [], [])
+    inner = [it.partition(".")[0] for it in _INNER]
+    for each in (pending := [it for name, it in resource.items() if name not in inner]):
+        if isinstance(each, list):
+            pending += each
+        elif isinstance(each, dict):
+            pending += each.values()
+            if "url" in each and _LOT_EXTENSION.search(str(each["url"])):
+                yield from _combined([], _texts(each, *_VALUES), [], [])
     for code in sorted(filter(_SCANNED.match, codes)):
         yield from _combined([], [], [], [code])
 

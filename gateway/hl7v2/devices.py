@@ -11,7 +11,7 @@ from typing import Final
 from chain.transaction import ACTIONS_MAX
 from gateway.fhir.goods import goods_named, is_scanned, result_part
 from gateway.fhir.names import GOODS_USED
-from gateway.fhir.search.extract import recall_tokens
+from gateway.fhir.search.extract import has_long_lots, recall_tokens
 from gateway.hl7v2.datatypes import Element, identity, words
 from gateway.hl7v2.message import SEGMENTS_MAX, Rejected, Segment
 from gateway.index.cleared_recalls import MATCH_ANY
@@ -83,7 +83,7 @@ def recall_terms(segments: Iterator[Segment]) -> set[tuple[str, str]]:
         if sum(map(len, distinct)) <= _REJECTED_CHARACTERS_MAX:
             named = (it for each in distinct.values() for it in goods_named(each))
             goods = set(islice(named, ACTIONS_MAX))
-            if not any(next(each, None) for each in (named, used, segments)):
+            if not (has_long_lots(goods) or any(next(it, None) for it in (named, used, segments))):
                 return {(name, it) for name, each in recall_tokens(goods).items() for _, it in each}
     return set(MATCH_ANY)
 

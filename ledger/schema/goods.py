@@ -878,6 +878,8 @@ STOCKED: Final = Table("stocked/", HoldingEntry, terminated("member") + text("cl
 OUTCOME: Final = Table("outcome/", OutcomeEntry, terminated("source") + text("class"))
 """The lots that were made from each source lot or product (`01/GTIN/`), as one linked list per
 source. The head of each list is stored under the source and an empty lot name."""
+MADE_LABEL: Final = Table("made-label/", LotFacts, text("class"))
+"""The lot number on the labels of each lot `made/NUMBER`, by which medical records name it."""
 RECORDED_LINKS: Final = Table("recorded-links/", LinksEntry, uint64("event"))
 """What each recorded transformation has linked, so that it can be reversed. Also has the output
 lots of any other that consumed items, because their packing may be reported late."""

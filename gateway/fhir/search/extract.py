@@ -15,6 +15,7 @@ from typing import Final, TypeVar
 from client.bundle import objects_at
 from client.fhir_json import Number, Value, compact
 from gateway.fhir.goods import (
+    LIST,
     RESULT_CODE,
     Goods,
     goods_copied,
@@ -78,6 +79,7 @@ REMEMBERED_MAX: Final = 1_024
 _REMEMBERED_BYTES_MAX: Final = 1_024
 _VALUES_CUT: Final = (VALUES_MAX, 64, 16, 4, 1, 0)
 _NAME_CHARACTERS_MAX: Final = 64
+_LOT_TEXT_MAX: Final = 16_384
 _NAME_PARTS: Final = ("family", "given", "prefix", "suffix", "text")
 _ADDRESS_PARTS: Final = ("text", "line", "city", "district", "state", "postalCode", "country")
 _DOSE_TYPES: Final = USING_TYPES - {"Device", *DRUG_TYPES}
@@ -109,7 +111,7 @@ def goods_tokens(goods: Goods) -> set[tuple[str, Token]]:
 
 def recall_tokens(goods: Collection[Goods]) -> dict[str, set[Token]]:
     """Returns the values by which recalls find `goods`, for each search parameter."""
-    lots = {lot[:CODE_CHARACTERS_MAX] for _, lot, _ in goods if lot}
+    lots = () if has_long_lots(goods) else {lot[:CODE_CHARACTERS_MAX] for _, lot, _ in goods if lot}
     return {
         ANY_GTIN: {("", gtin) for gtin, _, _ in goods if gtin},
         ANY_SERIAL: {("", fold_code(serial)) for _, _, serial in goods if serial},
@@ -117,6 +119,14 @@ def recall_tokens(goods: Collection[Goods]) -> dict[str, set[Token]]:
         WITHOUT_LOT: {("", gtin) for gtin, lot, _ in goods if gtin and not lot},
         WITHOUT_GTIN: {("", "true") for gtin, _, serial in goods if serial and not gtin},
     }
+
+
+def has_long_lots(goods: Collection[Goods]) -> bool:
+    """Returns True if the lots of `goods` have too much text for `recall_tokens` to read it all.
+    Every recall must then find these goods."""
+    lots = {lot for _, lot, _ in goods}
+    parts = (it for lot in lots for it in LIST.split(lot))
+    return sum(map(len, lots)) > _LOT_TEXT_MAX or any(len(it) > CODE_CHARACTERS_MAX for it in parts)
 
 
 def recall_terms_of(resource_type: str, resource: dict[str, Value]) -> set[tuple[str, str]]:
@@ -274,12 +284,13 @@ class _Extraction:
         named = {it for it in used if max(map(len, it)) <= CODE_CHARACTERS_MAX}
         stated = list(islice(goods_in(resource), self.values_max + 1))
         found = chain(stated, *map(goods_named, goods_copied(resource)))
+        kept = list(islice(found, self.values_max))
         self.goods = tuple(
             (gtin, lot[:CODE_CHARACTERS_MAX], serial[:CODE_CHARACTERS_MAX])
-            for gtin, lot, serial in islice(found, self.values_max)
+            for gtin, lot, serial in kept
         )
         marks = {"some"} if self.goods else set()
-        if next(found, None) or len(named) > self.values_max:
+        if next(found, None) or len(named) > self.values_max or has_long_lots(kept):
             self.cut += [each.name for each in GOODS]
             marks = {"some", "cut"}
         tokens = {

@@ -14,7 +14,7 @@ from client.supply.recall_records import RecordCaution
 from gateway.fhir.goods import Goods, bare, bare_lot, is_placeholder, readings, serial_readings
 from gateway.fhir.search.parameters import ANY_GTIN, ANY_SERIAL, LOT_READING, WITHOUT_LOT
 from gateway.fhir.search.text import fold_code
-from ledger.schema.goods import ITEM, PRODUCT
+from ledger.schema.goods import ITEM, MADE_LABEL, PRODUCT
 from ledger.state import DecodedState
 from ledger.supply.naming import (
     ANY_GOODS,
@@ -70,6 +70,8 @@ class RecalledGoods:
         self.lacks_key = False
         """True if `terms` had to skip serial numbers for lack of a product's key."""
         self._parts: defaultdict[str, _Part] = defaultdict(_Part)
+        self._made = _Part()
+        """The lots of products without a GTIN, such as compounded infusions."""
 
     def add_recall(self, recall: bytes, packings: RecordedPackings) -> set[Kits]:
         """Adds a recall's goods, and returns the groups of kits that recorded `packings` may have
@@ -79,6 +81,7 @@ class RecalledGoods:
         unmarked = unmarked_lots(state, recall)
         for name in (*marked, *sorted(unmarked)):
             if (gtin := gtin_of(name)) is None:
+                self._made.lots.update(self._labels(name))
                 continue
             part = self._parts[gtin]
             if is_product(name):
@@ -90,7 +93,7 @@ class RecalledGoods:
                 part.items.add(fold_code(name))
                 part.bare_items.add(bare(unquote(name)))
                 part.item_lots.add(bare_lot(self._lot_of(name)))
-        for part in self._parts.values():
+        for part in (*self._parts.values(), self._made):
             part.bare_lots.update(map(bare_lot, part.lots))
         products = list(map(product_name, self._parts))
         unlabeled = {it for each in products for it in packaging_levels(each)}
@@ -105,23 +108,30 @@ class RecalledGoods:
                 part.is_case &= kits.are_cases
                 part.is_any_lot |= is_product(name)
                 part.bare_lots.add(bare_lot(_lot_number(name)))
+            else:
+                self._made.bare_lots.update(map(bare_lot, self._labels(name)))
 
     def terms(self, serials: Serials) -> Iterator[tuple[str, str]]:
         """Yields the (search parameter, code) pairs that find all records that may be affected."""
+        for part in (*self._parts.values(), self._made):
+            yield from ((LOT_READING, each) for each in part.bare_lots | part.item_lots)
+            # A lot that has only punctuation is indexed as it is.
+            yield from ((LOT_READING, each) for each in part.lots if not bare(each))
         for gtin, part in self._parts.items():
             for serial in map(unquote, self._possible_packs(gtin, serials)):
                 if self._match(gtin, ("", "", serial)) is not None:
                     yield ANY_SERIAL, fold_code(serial)
-            yield from ((LOT_READING, each) for each in part.bare_lots | part.item_lots)
-            # A lot that has only punctuation is indexed as it is.
-            yield from ((LOT_READING, each) for each in part.lots if not bare(each))
             name = ANY_GTIN if part.is_whole or part.is_any_lot or part.items else WITHOUT_LOT
             for each in packaging_levels(product_name(gtin)):
                 yield name, each.removeprefix("01/")
 
     def matches(self, goods: Goods) -> Iterator[Cautions]:
         """Yields what is uncertain for each recalled product that `goods` may belong to."""
-        stated = goods[0]
+        stated, lot = goods[0], fold_code(goods[1])
+        if not stated and lot in self._made.lots:
+            yield ("product_unknown",)
+        elif not stated and readings(lot) & self._made.bare_lots:
+            yield "product_unknown", "lot_unknown"
         for gtin, part in self._parts.items():
             if stated not in {"", gtin} and (
                 part.is_case or not is_same_trade_item(product_name(stated), product_name(gtin))
@@ -176,6 +186,11 @@ class RecalledGoods:
             return item.text
         key = self._key_of(gtin)
         return "" if key is None else hidden_name(item, key, "serialNumber")
+
+    def _labels(self, name: str) -> list[str]:
+        """Returns the lot number on the labels of a generated lot, if its maker has stated one."""
+        label = MADE_LABEL.get(self._state, name)
+        return [fold_code(unquote(label.lot))] if label else []
 
     def _lot_of(self, item: str) -> str:
         entry = ITEM.get(self._state, item) if item else None

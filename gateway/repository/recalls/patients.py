@@ -303,6 +303,9 @@ def _matches(
                 for it, use in (*index.naming(entry), *users)
                 if use.type in USING_TYPES or CONTAINS_USE in use.tokens
             ]
+            if entry.type == "Device":  # A procedure may name only the `parent` of a component.
+                parents = index.entries(list(map(bytes.fromhex, entry.targets)), "Device")
+                pending[:0] = [(unsure.used_by(*it), it[1]) for it in parents.items()]
         statuses = (code for _, code in entry.tokens.get("status", ()))
         is_given = CONTAINS_USE in entry.tokens or NOT_GIVEN.isdisjoint(statuses)
         if is_given and not (is_drug and uses):

@@ -21,6 +21,7 @@ from ledger.schema.goods import (
     IMPLIED,
     ITEM,
     LOT,
+    MADE_LABEL,
     PART,
     RECORDED_LINKS,
     RECORDED_OUTPUT,
@@ -74,6 +75,7 @@ def transform(context: EventContext) -> None:
         context.check_class(shared, "transformation")
     made += _recorded_lots(context)
     _link(context, used, made, 1)
+    _note_label(context, made)
     if context.onsets.recalled:
         _extend_recalls(context, list(context.onsets.recalled), made)
     _link_recordings(context, made)
@@ -243,7 +245,15 @@ def record(context: EventContext) -> None:
         LOT.put(context.state, lot, entry=lot_or_new(context.request, lot))
     RECORDED_LINKS.put(context.state, context.number, entry=LinksEntry(tuple(used), tuple(made)))
     _link(context, used, made, 1, context.number)
+    _note_label(context, made)
     _extend_recalls(context, sources, made)
+
+
+def _note_label(context: EventContext, made: list[str]) -> None:
+    """Stores the event's lot number for those output lots whose generated names omit it."""
+    for lot in made if context.action.lot else ():
+        if gtin_of(lot) is None and MADE_LABEL.get(context.state, lot) is None:
+            MADE_LABEL.put(context.state, lot, entry=context.action.lot)
 
 
 def _extend_recalls(context: EventContext, sources: list[str], made: list[str]) -> None:

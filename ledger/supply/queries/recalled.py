@@ -36,6 +36,7 @@ from ledger.supply.events.steps import RETURNED, is_packing, rule_of
 from ledger.supply.histories import latest
 from ledger.supply.naming import (
     ANY_GOODS,
+    MADE,
     SOME_PACKS,
     is_class,
     is_lot,
@@ -227,7 +228,8 @@ def doubtful_lots(
     goods which may have been among them."""
     kits = kit_lots(state, recall, unmarked)
     _, made = _vague_names(state, recall, names, unmarked, kits)
-    return kits | set(filter(is_lot, {it.removesuffix(SOME_PACKS) for it in made} - unmarked))
+    lots = {it.removesuffix(SOME_PACKS) for it in made} - unmarked
+    return kits | {it for it in lots if is_lot(it) or it.startswith(MADE)}
 
 
 def _vague_names(

@@ -122,6 +122,8 @@ CHARGE = use("ChargeItem", status="billed", code=coded(""), productCodeableConce
 SUPPLY = device(resourceType="SupplyDelivery", suppliedItem={"itemCodeableConcept": coded(PRODUCT)})
 SCAN = {"url": "https://example.org/scan", "extension": [{"url": "lotNumber", "valueString": "L1"}]}
 BATCH = {"url": "https://example.org/lotNumber", "valueIdentifier": {"value": "L1"}}
+STENT = {"manipulated": {"display": "Stent"}, "extension": [BATCH]}
+SCREW = {"manipulated": {"display": "Screw", "extension": [BATCH]}}
 LOT_IDENTIFIER = {"type": {"coding": [{"code": "LOT"}]}, "value": "L1"}
 PUBLIC = {"meta": {"tag": [{"system": "urn:medlock:category", "code": "public"}]}}
 SCANNED = b64encode(f"]d201{PRODUCT}10L1\x1d21{SERIAL}".encode()).decode()
@@ -246,6 +248,12 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Lettered": ([shot("MMLKXD", PRODUCT)], None, "", None),
     "Dash": ([implant(ALONE, lotNumber="-")], "", "", ""),
     "Worded": ([implant(f"https://example.com/gtin/{PRODUCT}/lot/L1/")], "", "", NO_SERIAL),
+    "Focal": ([use("Procedure", focalDevice=[STENT])], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Deep": ([use("Procedure", focalDevice=[SCREW])], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Lines": ([noted(valueString="Z9\nL1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Screws": ([shot("Z9 " * 40 + "L1", PRODUCT)], NO_LOT, "", NO_SERIAL),
+    "Listed": ([shot("Z9, " * 200 + "Z8")], None, None, None),
+    "Wordy": ([shot("Z9 " * 200 + "L1")], *("partly_indexed",) * 3),
     "Flood": ([shot(",".join(map(str, range(300))))], *("partly_indexed",) * 3),
 }
 
@@ -321,7 +329,8 @@ async def test_finds_a_lot_however_it_was_typed(market: Market) -> None:
         "21A/045": ["21A/045 exp 06/2031", "Lot 21A 045 (left arm)"],
         "K#9": ["Pfizer K#9"],
         "D7": ["Z9^Pfizer Inc^MVX^exp 06/30/2031 + diluent D7 0.5ml"],
-        "EW0182": ["EW 0182 exp 6/31"],
+        "EW0182": ["EW 0182 exp 6/31", "EW0182-2031-06", "EW0182EXP0631", "Ch.-B.EW0182"],
+        "FD-4555": ["XY77_FD-4555", "FD4555-01", "XY77\\FD4555", "XY77\u3001FD4555"],
         "0012345": ["12345"],
         "77123": ["077123"],
     }
@@ -342,6 +351,72 @@ async def test_finds_a_lot_however_it_was_typed(market: Market) -> None:
     for lot, families in expected.items():
         recall = await market.recall(f"01/{PRODUCT}/10/{quote(lot, safe='')}")
         assert set((await listed(market, recall))[0]) == families
+
+
+@pytest.mark.parametrize("is_hidden", [False, True])
+@pytest.mark.parametrize(("serial", "typed"), [("0012345", "12345"), ("12345", "012345")])
+async def test_finds_a_serial_number_whose_leading_zeros_differ(
+    market: Market, serial: str, typed: str, is_hidden: bool
+) -> None:
+    pack = names.pack(PRODUCT, serial)
+    if is_hidden:
+        await market.share(secret := await market.hide(), B)
+        serial = hidden_serial(secret, PRODUCT, serial)
+    else:
+        await market.register(PRODUCT)
+    await market.a.captured(commissioning(pack))
+    for family, text in (("Typed", typed), ("Spared", f"{typed}0")):
+        await write(market, family, device(type=coded(PRODUCT), lotNumber="L1", serialNumber=text))
+    found, _ = await listed(market, await market.recall(names.pack(PRODUCT, serial)))
+    assert {name: it["cautions"] for name, (it,) in found.items()} == {"Typed": [NO_SERIAL]}
+
+
+async def test_a_recalled_component_leads_to_its_device(market: Market) -> None:
+    async def shared(**more: Any) -> Any:
+        reply = await market.harness.b.post("/Device", {"resourceType": "Device"} | PUBLIC | more)
+        assert reply.status == 201, reply.body
+        return {"reference": f"Device/{reply.document['id']}"}
+
+    for family, lot in (("Affected", "L1"), ("Spared", "L2")):
+        system = await shared()
+        await shared(parent=await shared(parent=system), lotNumber=lot, type=coded(PRODUCT))
+        await write(market, family, use("Procedure", focalDevice=[{"manipulated": system}]))
+    found, _ = await listed(market, await recalled_lot(market))
+    assert {name: it["cautions"] for name, (it,) in found.items()} == {"Affected": [NO_LOT]}
+
+
+@pytest.mark.parametrize("is_recalled_first", [False, True])
+@pytest.mark.parametrize("used", [PACK, LOT, f"01/{PRODUCT}"])
+@pytest.mark.parametrize("steps", [1, 2])
+async def test_finds_a_compounded_bag_by_the_lot_on_its_label(
+    market: Market, steps: int, used: str, is_recalled_first: bool
+) -> None:
+    await market.register(PRODUCT)
+    await market.a.captured(commissioning(), events.shipping("manufacturer", [PACK], B, AT_MS))
+    await market.b.captured(events.receiving(B, [PACK], AT_MS))
+    await write(market, "Typed", shot(f"Lot CMP{steps}"))
+    await write(market, "Spared", shot("CMP9"), shot(f"CMP{steps}", OTHER))
+    data = message("RAS^O17", 1, pid("1"), "ORC|RE", f"RXA|0|1|20230201||1^Bag{'|' * 10}cmp{steps}")
+    await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
+    recall = await market.recall(LOT) if is_recalled_first else ""
+    url = market.harness.b.runner.url + SUPPLY_ALERTS.path
+    assert "recall.dispensed" not in str((await market.b.get(url)).document)
+
+    inputs: Any = {"inputQuantityList": [{"epcClass": names.link(used), "quantity": 1}]}
+    inputs = {"inputEPCList": [names.link(PACK)]} if used == PACK else inputs
+    for step in range(1, steps + 1):
+        mixing = {name: commissioning()[name] for name in ("eventTime", "eventTimeZoneOffset")} | {
+            "type": "TransformationEvent",
+            "outputEPCList": [f"urn:bag:{step}"],
+            "ilmd": {"cbvmda:lotNumber": f"CMP{step}"},
+        }
+        await market.b.capture(mixing | inputs)
+        inputs = {"inputEPCList": mixing["outputEPCList"]}
+    found, _ = await listed(market, recall or await market.recall(LOT))
+    doubts = [NO_PRODUCT] if used in {PACK, LOT} else [NO_PRODUCT, NO_LOT]
+    expected = {"Ames": doubts, "Typed": [NO_PRODUCT, NO_LOT]}
+    assert {name: it["cautions"] for name, (it,) in found.items()} == expected
+    assert "recall.dispensed" in str((await market.b.get(url)).document)
 
 
 async def test_follows_references_to_shared_drugs_and_devices(market: Market) -> None:
