@@ -34,7 +34,7 @@ from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.records.writing import RecordWriter
 from ledger.schema.goods import EventEntry
-from limits.usage import Producer, Usage
+from limits.usage import Usage
 from node.backend import Busy
 
 QUERIES_NAMESPACE: Final = "queries"
@@ -148,7 +148,7 @@ class Supply:
     def usage(self) -> Iterator[Usage]:
         for table in (self.captures, self.queries, self.subscriptions):
             yield table.usage()
-        yield self.captures.waiting.budget.usage("waiting events", Producer.CALLERS)
+        yield self.captures.waiting.usage()
 
     def document(self) -> dict[str, Any]:
         """Returns the `gateway.epcis` section of the node status."""

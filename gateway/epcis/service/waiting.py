@@ -32,6 +32,7 @@ from ledger.supply.naming import is_class, wider_class
 from ledger.supply.quality.roles import classes_in
 from ledger.supply.queries.evidence import CORRECTIVE
 from limits.budget import FairBudget
+from limits.usage import Producer, Usage
 
 WAITING_BYTES_MAX: Final = 256 << 20
 """Memory limit for all waiting events."""
@@ -45,8 +46,8 @@ TURN_FAILURES: Final = 16
 """After this many failed attempts, a caller's woken batches let those of other callers go first."""
 RECHECK_S: Final = 3_600
 """A batch is tried this often even if its fingerprint, which omits histories, stays the same."""
-_RESERVE: Final = 32
-"""Reports may exceed their caller's share by a 32nd of the limit."""
+_RESERVE_BYTES: Final = 16 << 20
+"""Further room for the reports of callers whose share is full."""
 _ERROR_BYTES: Final = 1_000
 _ITEM_BYTES: Final = 400
 _WATCH_BYTES: Final = 1_000
@@ -331,9 +332,11 @@ class WaitingEvents:
 
     def __init__(self, chain: Chain) -> None:
         self.budget = FairBudget(WAITING_BYTES_MAX)
+        self.reserve = FairBudget(_RESERVE_BYTES)
         self.agenda = Agenda()
         self.watches = Watches[Batch](chain)
-        self._batches: set[Batch] = set()
+        self._batches: dict[Batch, FairBudget] = {}
+        """The budget that each batch is charged to."""
         self._by_id: dict[str, dict[Batch, None]] = {}
         self._queues: dict[str, list[tuple[int, int, Batch]]] = {}
         """The batches that name each item, sorted by event time and arrival."""
@@ -344,15 +347,22 @@ class WaitingEvents:
     def __len__(self) -> int:
         return len(self._batches)
 
+    def usage(self) -> Usage:
+        used, total = self.budget.used + self.reserve.used, self.budget.total + self.reserve.total
+        return Usage("waiting events", Producer.CALLERS, used, total // 2, total)
+
     def in_order(self) -> list[Batch]:
         """Returns all batches by event time."""
         return sorted(self._batches, key=lambda each: each.order)
 
     def has_room(self, batch: Batch) -> bool:
         """Returns whether `batch` may wait. A flood of other events must not displace a report."""
-        reserve = self.budget.total // _RESERVE if batch.reported else 0
-        room = self.budget.available((batch.progress.job.caller,)) + reserve
-        return batch.is_waiting or room >= batch.size
+        return batch.is_waiting or self._budget_for(batch) is not None
+
+    def _budget_for(self, batch: Batch) -> FairBudget | None:
+        budgets = (self.budget, self.reserve) if batch.reported else (self.budget,)
+        caller = (batch.progress.job.caller,)
+        return next((it for it in budgets if it.available(caller) >= batch.size), None)
 
     def count_errors(self, progress: Progress) -> None:
         """Charges a job's caller for its errors, which stay in memory for as long as it waits."""
@@ -363,8 +373,8 @@ class WaitingEvents:
     def put(self, batch: Batch, wait: Wait) -> None:
         """Adds `batch`, or changes what it waits for."""
         if not batch.is_waiting:
-            self._batches.add(batch)
-            self.budget.take((batch.progress.job.caller,), batch.size)
+            budget = self._batches[batch] = self._budget_for(batch) or self.budget
+            budget.take((batch.progress.job.caller,), batch.size)
             for each in batch.events:
                 self._by_id.setdefault(each.id, {})[batch] = None
             for item, time_ms in batch.items.items():
@@ -396,11 +406,10 @@ class WaitingEvents:
         batch.progress.has_changed = True
         if batch.progress.waiting.pop(batch, None) is None:
             return
-        self._batches.remove(batch)
+        self._batches.pop(batch).give_back((batch.progress.job.caller,), batch.size)
         self._waits = None
         self.agenda.discard(batch)
         self.watches.discard(batch)
-        self.budget.give_back((batch.progress.job.caller,), batch.size)
         for event_id in {each.id for each in batch.events}:
             del self._by_id[event_id][batch]
             if not self._by_id[event_id]:

@@ -458,7 +458,8 @@ async def test_any_waiting_report_notices_each_of_its_goods(market: Market, shap
 
 async def test_skipped_items_count_toward_the_limit_for_waiting_events(market: Market) -> None:
     at_ms = await deliver(market) + 65 * MINUTE_MS  # The scanner's clock is fast.
-    market.b.hospital.gateway.supply.captures.waiting.budget.total = 4 * BATCH_BYTES_MIN
+    queue = market.b.hospital.gateway.supply.captures.waiting
+    queue.budget.total = queue.reserve.total = 2 * BATCH_BYTES_MIN
     reports = [report_of([ONE, names.pack(PRODUCT, it)], at_ms) for it in "XYZ"]
     assert [await send(market.b, it) for it in reports] == [201, 201, "epcis.waiting_full"]
     found = (await read(market.b, "supply/waiting"))["items"]

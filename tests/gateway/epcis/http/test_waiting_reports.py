@@ -181,10 +181,13 @@ async def test_a_transformation_does_not_wait_for_its_own_hold(market: Market) -
     assert market.item("urn:mixture").holds
 
 
-async def test_a_flood_leaves_room_for_reports(market: Market) -> None:
+@pytest.mark.parametrize("other_callers", [0, 2])
+async def test_a_flood_leaves_room_for_reports(market: Market, other_callers: int) -> None:
     await make(market)
     budget = market.b.hospital.gateway.supply.captures.waiting.budget
     budget.take((market.b.hospital.staff["service"].principal,), budget.total // 2)
+    for caller in range(other_callers):
+        budget.take((caller,), budget.available((caller,)))
     job = await market.b.capture(seen("receiving", 2, LOST))
     assert [each["code"] for each in job["errors"]] == ["epcis.waiting_full"]
     assert (await market.b.capture(damaged("receiving", *THREE)))["waiting"]
