@@ -70,8 +70,6 @@ safely covers the most common clock error, which is one hour."""
 VALIDITY_MS: Final = 300_000
 """How long a transaction signed by `Client.commit` stays valid by default."""
 UPLOAD_CHUNK_BYTES: Final = 1 << 18
-ALERT_BLOCKS: Final = 1_000
-"""The number of recent blocks that `Client.supply_alerts` searches for rejected transactions."""
 
 Wait = Literal["none", "accepted", "committed"]
 Argument: TypeAlias = bytes | str | int
@@ -466,12 +464,10 @@ class Client:
         self, from_height: int | None = None, organization: str | None = None
     ) -> SupplyAlerts:
         """Returns an organization's open supply chain alerts (by default the caller's), and all
-        members' rejected supply chain transactions since `from_height` (default: recent blocks)."""
-        if from_height is None:
-            from_height = max(1, (await self.get(endpoints.TIME)).height - ALERT_BLOCKS + 1)
+        members' rejected supply chain transactions since `from_height` (default: 30 days ago)."""
         read = partial(self.get, endpoints.SUPPLY_ALERTS, organization=organization)
-        height, after = from_height, ""
-        pages = [await read(from_=height)]
+        pages = [await read(from_=from_height)]
+        height, after = pages[0].from_height, ""
         while (page := pages[-1]).next_alerts or page.next:
             following = (height, page.next_alerts) if page.next_alerts else (page.next or 0, after)
             if following <= (height, after):
@@ -484,7 +480,8 @@ class Client:
             alerts=tuple(dict.fromkeys(it for each in pages for it in each.alerts)),
             attempts=tuple(it for each in pages if not each.next_alerts for it in each.attempts),
             current=all(each.current for each in pages),
-            from_height=from_height,
+            from_height=pages[0].from_height,
+            truncated=pages[0].truncated,
             product_names=dict(it for each in pages for it in each.product_names.items()),
         )
 

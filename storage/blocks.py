@@ -4,6 +4,7 @@ Headers are also stored separately, so that scanning them does not read the bloc
 """
 
 from collections.abc import Iterator, Sequence
+from itertools import islice
 from struct import Struct
 from typing import Annotated, Final
 
@@ -64,6 +65,9 @@ def block_changes(
         (at_height(keyspace.TRANSACTION_IDS, height), b"".join(transaction_ids)),
         (keyspace.HEIGHT_OF_BLOCK + block.header.hash, height.to_bytes(8, "big")),
     ]
+    if not all(each.ok for each in results):
+        timestamp = block.header.timestamp_ms.to_bytes(8, "big")
+        changes.append((at_height(keyspace.REJECTING, height), timestamp))
     if certificate is not None:
         raw = CERTIFICATE.encode(certificate)
         changes.append((at_height(keyspace.CERTIFICATE, height), raw))
@@ -106,6 +110,15 @@ class BlockReader:
     def results(self, height: int) -> tuple[Result, ...] | None:
         raw = self._pairs.get(at_height(keyspace.RESULTS, height))
         return None if raw is None else RESULTS.decode(raw).results
+
+    def rejecting_blocks(
+        self, first: int, limit: int, *, backwards: bool = False
+    ) -> list[tuple[int, int]]:
+        start = at_height(keyspace.REJECTING, first)
+        rows = self._pairs.scan(
+            start, keyspace.after_prefix(keyspace.REJECTING), backwards=backwards
+        )
+        return [(keyspace.height_in(key), int.from_bytes(raw)) for key, raw in islice(rows, limit)]
 
     def history_root(self, parent: Header) -> bytes:
         """Returns the history root for the block after `parent`, which need not be stored yet."""

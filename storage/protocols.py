@@ -127,6 +127,12 @@ class Store(Protocol):
 
     def results(self, height: int) -> tuple[Result, ...] | None: ...
 
+    def rejecting_blocks(
+        self, first: int, limit: int, *, backwards: bool = False
+    ) -> list[tuple[int, int]]:
+        """Returns (height, timestamp in milliseconds) for up to `limit` blocks from height `first`
+        on that have a rejected transaction. With `backwards`, it returns the newest first."""
+
     def history_root(self, parent: Header) -> bytes:
         """Returns the history root for the block after `parent`, which need not be stored yet."""
 

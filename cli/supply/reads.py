@@ -113,7 +113,9 @@ async def trace(session: Session, *, subject: Scanned, documents: bool, after: i
 
 @click.command()
 @click.option(
-    "--since", type=click.IntRange(min=0), help="Show rejected attempts starting at this height."
+    "--since",
+    type=click.IntRange(min=0),
+    help="Show rejected attempts and unannounced goods from this height on (default: 30 days ago).",
 )
 @click.option("--of", "organization", help="Show this organization's alerts (default: your own).")
 @member_command
@@ -346,6 +348,11 @@ def _alert_lines(result: dict[str, Any]) -> Iterator[str]:
         when="since_ms",
         details="details",
     )
+    if result["truncated"]:
+        yield (
+            "earlier attempts and unannounced goods are not shown, because there are too many "
+            "rejections; pass a lower height as --since"
+        )
 
 
 def _format_items(items: list[str]) -> str:

@@ -428,7 +428,10 @@ class WaitingEvent(Record, frozen=True):
 class SupplyAlerts(GoodsReport, frozen=True):
     """An organization's open `alerts`, and all members' rejected supply chain transactions
     (`attempts`) since block `from_height`, oldest first. `next` is the `from_height` of the next
-    page, or null on the last one.
+    page, or null on the last one. The `shipment.unannounced` alerts come from the same blocks.
+
+    By default, the blocks of the last 30 days are searched. `truncated` is true if those have too
+    many rejections, so that `from_height` is later. Pass an earlier height as `from` to see more.
 
     The most serious alerts come first. Unless `next_alerts` is null, pass it as `after` to get more
     of them, even if this page has none.
@@ -440,3 +443,4 @@ class SupplyAlerts(GoodsReport, frozen=True):
     from_height: Height
     next: Height | None
     next_alerts: str | None
+    truncated: bool = False

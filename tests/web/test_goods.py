@@ -368,9 +368,11 @@ def test_alerts_and_blocks_show_a_rejected_attempt(
 def test_alerts_continue_after_an_empty_page(devices: Devices) -> None:
     page = devices.open("hospital-a-administrator", "network/blocks")
     empty: dict[str, Any] = {"alerts": [], "attempts": [], "next": None, "next_alerts": "00"}
-    page.route(re.compile(r"/supply/alerts\?from=\d+$"), lambda route: route.fulfill(json=empty))
+    empty |= {"from_height": 1, "truncated": True}
+    page.route(re.compile(r"/supply/alerts$"), lambda route: route.fulfill(json=empty))
     page.get_by_role("link", name="Alerts").click()
     expect(page.get_by_role("main")).to_contain_text("You have expired goods")
+    expect(page.get_by_role("main")).to_contain_text("There are too many rejections")
 
 
 def test_searches_long_patient_lists_only_at_the_own_node(

@@ -182,7 +182,7 @@ SupplyAlertKind = Literal[
   member has an unverified surplus that may have come out of it. A member also gets the alert if it
   has shipped packs and kept fewer than it gave by lot. That lasts for at least 30 days.
 - `shipment.unannounced`: a receiving event was rejected because its goods were not shipped. These
-  alerts come from recent blocks, because a rejected event leaves no state.
+  alerts come from the blocks of the last 30 days, because a rejected event leaves no state.
 - `quarantine`: without details, the ledger had to guess how much of the lot to hold
 - `suspect.not_held`: an item that the member reported has reached it, and needs another report
 - `stock.low`: the member has less than seven days of supply

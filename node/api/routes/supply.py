@@ -12,6 +12,7 @@ from typing import Any, Final, Literal
 
 from chain.errors import InvalidMessage
 from chain.transaction import BODY, SIGNED
+from chain.types import DAY_MS
 from client import endpoints
 from client.epcis.keys import from_elements
 from client.models.paging import EventGaps, Page, RecallPage
@@ -59,7 +60,6 @@ from ledger.supply.queries.inventory import lots_of
 from ledger.supply.queries.stocks import Stock, has_held_goods, stocks
 from ledger.supply.queries.trace import ActionAt, is_unmeasured, trace
 from node.api.auth.access import COMMON_DATA, Scope
-from node.api.routes.blocks import tip_header
 from node.api.routes.stock_alerts import stock_alerts
 from node.api.routes.verdict import STEPS, Examiner, not_compared, year_of
 from node.api.server.calls import Call
@@ -82,8 +82,9 @@ ROUTES: Final = Router()
 ALERTS_LISTED_MAX: Final = 1_000
 OUTCOMES_LISTED_MAX: Final = 1_000
 BLOCKS_MAX: Final = 1_000
-"""The maximum number of blocks that one API response scans for rejected supply chain
-transactions."""
+"""How many blocks with rejected transactions one API response searches for attempts."""
+ATTEMPTS_MS: Final = 30 * DAY_MS
+"""For how long an attempt is listed by default."""
 ATTEMPTS_MAX: Final = 200
 """The target page size when listing rejected supply chain transactions. A page can exceed it,
 because a block is never split across pages."""
@@ -520,18 +521,14 @@ async def list_verifications(call: Call) -> Page[Any]:
 @ROUTES.get(
     endpoints.SUPPLY_ALERTS,
     COMMON_DATA,
-    number("from", 0, 2**63 - 1, "the first height to search for rejected attempts", 0),
+    number("from", 0, 2**63 - 1, "the first height to search for attempts (default: 30 days ago)"),
     named("after", matching("([0-9a-f]{2}){1,512}"), "the previous page's `next_alerts`"),
     ORGANIZATION,
 )
 async def list_supply_alerts(call: Call) -> SupplyAlerts:
     """Lists an organization's open supply chain alerts, and the rejected transactions that suggest
     counterfeit or misused goods."""
-    first, member, store = (
-        call.arguments["from"],
-        await requested_organization(call),
-        call.backend.store,
-    )
+    member, store = await requested_organization(call), call.backend.store
 
     def read(state: StateSnapshot) -> SupplyAlerts:
         after, now_ms = bytes.fromhex(call.arguments["after"]), call.next_block_ms(state)
@@ -544,20 +541,39 @@ async def list_supply_alerts(call: Call) -> SupplyAlerts:
             state, member, now_ms, ALERTS_LISTED_MAX, after, of_stock, recorded=recorded
         )
         alerts = tuple(SupplyAlert(*each) for each in page.alerts)
-        attempts: list[RejectedAttempt] = []
-        height, end = max(first, 1), min(first + BLOCKS_MAX, state.header.height + 1)
-        while height < end and len(attempts) < ATTEMPTS_MAX:
-            attempts += _attempts_at(store, state, height)
-            height += 1
-        height = min(height, end)
-        following = height if height <= tip_header(store).height else None
+        first, is_cut = call.arguments["from"], False
+        if first is None:
+            first, is_cut = _recent_height(store, now_ms)
+        attempts, following = _attempts_from(store, state, first)
         more = None if page.next is None else page.next.hex()
         if more is None:
             alerts += _unannounced(state, member, attempts)
         attempts = [each for each in attempts if each.kind != UNANNOUNCED]
-        return SupplyAlerts(member, tuple(attempts), alerts, first, following, more)
+        return SupplyAlerts(member, tuple(attempts), alerts, first, following, more, is_cut)
 
     return await read_state(call, read)
+
+
+def _recent_height(store: Store, now_ms: int) -> tuple[int, bool]:
+    """Returns the height at which the recent attempts begin, and whether that omits some. Any
+    member can cause rejections, so their number is limited too."""
+    newest = store.rejecting_blocks(0, BLOCKS_MAX + 1, backwards=True)
+    for count, (height, at_ms) in enumerate(newest):
+        if (is_old := at_ms < now_ms - ATTEMPTS_MS) or count == BLOCKS_MAX:
+            return height + 1, not is_old
+    return 1, False
+
+
+def _attempts_from(
+    store: Store, state: StateSnapshot, first: int
+) -> tuple[list[RejectedAttempt], int | None]:
+    """Returns a page of the attempts from height `first` on, and the next page's height, if any."""
+    attempts: list[RejectedAttempt] = []
+    for count, (height, _) in enumerate(store.rejecting_blocks(first, BLOCKS_MAX + 1)):
+        if count == BLOCKS_MAX or len(attempts) >= ATTEMPTS_MAX or height > state.header.height:
+            return attempts, height
+        attempts += _attempts_at(store, state, height)
+    return attempts, None
 
 
 async def requested_organization(call: Call) -> str:

@@ -11,7 +11,6 @@ import { Reasons } from "./reasons.js";
 /** @typedef {{text: string, about?: string, link?: string}} Alert */
 
 const EVERY_MS = 15_000;
-const BLOCKS_BACK = 1000;
 const ATTEMPTS_SHOWN = 50;
 const UNANNOUNCED = "shipment.unannounced";
 const ABOUT_A_LOT = new Set(["export.reported", "shipment.corrected", "shipment.unbacked"]);
@@ -40,17 +39,19 @@ export default function Alerts({ session }) {
             )}
           </ul>`,
     )}
+    ${load.data?.isCut && html`<p class="muted">${t("network.alerts.cut")}</p>`}
   <//>`;
 }
 
 /** @param {Session} session */
 async function alertsFor(session) {
-  const [status, { proposals }] = await Promise.all([
+  const [status, { proposals }, found] = await Promise.all([
     session.get("/v1/status"),
     proposalsFor(session),
+    supplyAlerts(session),
   ]);
-  const found = await supplyAlerts(session, Math.max(0, status.height - BLOCKS_BACK + 1));
   return {
+    isCut: found.isCut,
     reasons: status.reasons,
     node: nodeAlerts(session, status),
     votes: proposals
@@ -68,25 +69,27 @@ async function alertsFor(session) {
 }
 
 /**
- * Returns all open alerts, most serious first, and the latest attempts since the height `from`.
- * @param {Session} session @param {number | null} from
+ * Returns all open alerts, most serious first, the latest attempts, and whether earlier ones
+ * are omitted.
+ * @param {Session} session
  */
-async function supplyAlerts(session, from) {
+async function supplyAlerts(session) {
   const alerts = new Map();
   /** @type {any[]} */
   let attempts = [];
-  let after = "";
-  while (from !== null) {
-    const page = await session.get(`/v1/supply/alerts?from=${from}${after}`);
+  let page = await session.get("/v1/supply/alerts");
+  let [after, isCut] = ["", page.truncated];
+  for (;;) {
     // A page that continues one of the two lists repeats the other.
     for (const each of page.alerts) alerts.set(JSON.stringify(each), each);
     if (page.next_alerts) after = `&after=${page.next_alerts}`;
-    else {
-      attempts = attempts.concat(page.attempts).slice(-ATTEMPTS_SHOWN);
-      from = page.next;
-    }
+    else attempts = attempts.concat(page.attempts);
+    isCut ||= attempts.length > ATTEMPTS_SHOWN;
+    attempts = attempts.slice(-ATTEMPTS_SHOWN);
+    const from = page.next_alerts ? page.from_height : page.next;
+    if (from === null) return { alerts: [...alerts.values()], attempts, isCut };
+    page = await session.get(`/v1/supply/alerts?from=${from}${after}`);
   }
-  return { alerts: [...alerts.values()], attempts };
 }
 
 /** @param {string[]} names */

@@ -1,12 +1,21 @@
 """Ordinary business is accepted and never called an attempt, and discrepancies raise alerts."""
 
+import asyncio
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any
 
+import pytest
+
 from chain.types import DAY_MS
+from node.api.routes import supply
 from testnet.goods import events, names
+from tests.cli.member_commands import settings
+from tests.cli.terminal import Terminal
 from tests.gateway.epcis.epcis_client import EpcisClient, document, problem
 from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, A, B, Market
+from tests.gateway.http.decision_table import Person
+from tests.gateway.http.helpers import save_wallets
 
 PACKS = [names.pack(PRODUCT, f"S{number}") for number in range(6)]
 PALLET, *CASES = (names.sscc(number) for number in range(4))
@@ -104,6 +113,50 @@ async def test_a_pack_that_was_never_shipped_is_unannounced(market: Market) -> N
     await market.third.captured(events.receiving(THIRD, PACKS[:1], AT_MS + 3))
     for member in (B, THIRD):
         assert await alerts(market, member) == ([], [])
+
+
+async def receive_unannounced(market: Market) -> None:
+    await market.register(PRODUCT)
+    await market.a.captured(events.commissioning("manufacturer", PACKS, "L1", EXPIRY, AT_MS))
+    for pack in PACKS:
+        assert not (await market.b.capture(events.receiving(B, [pack], AT_MS + 1)))["success"]
+
+
+async def test_rejections_are_listed_for_30_days(market: Market) -> None:
+    await receive_unannounced(market)
+    for days, count in ((29, len(PACKS)), (2, 0)):
+        await market.pass_time(days * DAY_MS / 1_000)
+        found = await read(market, "/v1/supply/alerts")
+        assert (len(found["alerts"]), found["next"], found["truncated"]) == (count, None, False)
+    assert len((await read(market, "/v1/supply/alerts", **{"from": "0"}))["alerts"]) == len(PACKS)
+
+
+@pytest.mark.parametrize(
+    ("blocks_max", "options", "count"), [(6, (), 6), (2, (), 2), (2, ("--since", "0"), 6)]
+)
+async def test_only_other_rejections_displace_one_and_the_command_says_so(
+    market: Market,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+    blocks_max: int,
+    options: tuple[str, ...],
+    count: int,
+) -> None:
+    harness = market.harness
+    harness.clock.follow_real_time()
+    await market.pass_time(0)
+    await receive_unannounced(market)
+    for number in range(supply.BLOCKS_MAX):
+        await market.register(names.gtin(30_000 + number))
+    monkeypatch.setattr(supply, "BLOCKS_MAX", blocks_max)
+    (folder := tmp_path / "commands").mkdir()
+    save_wallets(folder, harness, [Person("own", harness.b, harness.b.gateway.chain.wallet)])
+    with settings(folder, harness.b.runner.url):
+        line = ("supply", "alerts", "--as", "own", *options)
+        shown = (await asyncio.to_thread(Terminal(capsys).run, *line)).out
+    assert shown.count("shipment.unannounced") == count
+    assert ("are not shown" in shown) == (count < len(PACKS))
 
 
 async def test_a_quantity_is_unannounced_until_its_receipt_is_accepted(market: Market) -> None:
