@@ -1,4 +1,4 @@
-"""Hashes an event's content, so that an error declaration can be matched with its event."""
+"""Hashes an event's content, so that an error declaration or a stand-in can be matched with it."""
 
 from hashlib import sha256
 from typing import Final
@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from chain.codec import Codec
 from chain.transaction import ACTION_BYTES_MAX
-from ledger.schema.goods import EventContent, SupplyCapture
+from ledger.schema.goods import EventContent, EventEntry, SupplyCapture
 from ledger.supply.events.steps import rule_of
 
 _CAPTURE: Final = Codec[SupplyCapture](SupplyCapture, name="capture", bytes_max=ACTION_BYTES_MAX)
@@ -39,3 +39,30 @@ def whole_of(action: SupplyCapture, member: str) -> bytes | None:
     bare = replace(action, items=(), quantities=(), outputs=(), output_quantities=(), devices=())
     shared = facts_of(replace(bare, tag=None, shipper=None, lot=None))
     return sha256(action.part_of + shared + f"{rule_of(action).effect} {member}".encode()).digest()
+
+
+def key_of(event: bytes, facts: bytes) -> bytes:
+    """Returns what a stand-in calls its report. Two reports of different goods can have the same
+    `facts`, and a corrected report can have the same ID."""
+    return sha256(event + facts).digest()
+
+
+def replaces(report: EventEntry, stand_in: EventEntry) -> bool:
+    """Returns True if `report` says all that `stand_in` does. Otherwise, a member could hide
+    damage, readings or a release from traces by letting them stand in for another event."""
+    readings = stand_in.min_mc, stand_in.max_mc
+    return (
+        key_of(report.event, report.facts) == stand_in.stands_for
+        and report.organization == stand_in.organization
+        and report.binding
+        and stand_in.binding
+        and not stand_in.declares_error
+        and report.event_time_ms == stand_in.event_time_ms
+        and (stand_in.kind, stand_in.action) == ("object", "OBSERVE")
+        and stand_in.step in {"holding", "inspecting"}
+        and stand_in.disposition in {None, report.disposition, *report.conditions}
+        and all(it in report.conditions for it in stand_in.conditions)
+        and report.excursion >= stand_in.excursion
+        and report.reports_problem >= stand_in.reports_problem
+        and readings in {(None, None), (report.min_mc, report.max_mc)}
+    )

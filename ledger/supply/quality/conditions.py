@@ -170,6 +170,11 @@ def is_defect_write_off(event: SupplyCapture | EventEntry) -> bool:
     return rule_of(event).status == "decommissioned" and any(it not in _ABSENCES for it in reasons)
 
 
+def is_sound_write_off(event: SupplyCapture | EventEntry) -> bool:
+    """Returns True if an event decommissions its goods without reporting a defect."""
+    return rule_of(event).status == "decommissioned" and not is_defect_write_off(event)
+
+
 def holds_after_return(event: SupplyCapture | EventEntry) -> bool:
     """Returns True if an event takes its items out of stock as unusable, so that they must be on
     hold even if their return has arrived first."""

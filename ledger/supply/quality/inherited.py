@@ -20,7 +20,7 @@ from ledger.supply.events.picking import custody
 from ledger.supply.events.steps import rule_of
 from ledger.supply.late.relocating import ITEM_COST, alert_about_lots, holder_of
 from ledger.supply.quality.cold_chain import Limits, exceeds
-from ledger.supply.quality.conditions import is_release
+from ledger.supply.quality.conditions import is_release, is_sound_write_off
 from ledger.supply.quality.holds import lift_hold
 from ledger.supply.quality.late_reports import events_since, hold_stay, mark_held
 from ledger.supply.quality.readings import limits_ever
@@ -69,7 +69,8 @@ def _may_differ(context: EventContext, item: str, before: EntryReader) -> bool:
         return False
     if (found := custody_of(before, item)) is None:
         return False
-    if context.verdict == "release" and found.holds & HELD_BY_EVENT:
+    may_lift = context.verdict == "release" or is_sound_write_off(context.action)
+    if may_lift and found.holds & HELD_BY_EVENT:
         return True
     if _was_lifted_since(context, item):
         return True

@@ -20,8 +20,10 @@ from ledger.schema.goods import CONTAINER, NEVER, REMARK, EventEntry
 from ledger.schema.quality import LIFTS, LIFTS_MAX
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.state import Overlay
+from ledger.supply.events.facts import replaces
 from ledger.supply.events.steps import IN_STOCK, is_export, rule_of
-from ledger.supply.quality.conditions import holds_after_return, is_release
+from ledger.supply.naming import is_pack
+from ledger.supply.quality.conditions import holds_after_return, is_release, is_sound_write_off
 from ledger.supply.quality.roles import OBSERVER_ROLES
 from ledger.supply.timeline import (
     CLOCK_ERROR_MS,
@@ -214,6 +216,8 @@ class Reports:
 
     def _span(self, item: str, report: Report) -> _Span:
         """Finds the first of an item's releases that answers a report."""
+        if report.event.stands_for and self._is_replaced(item, report.event):
+            return _Span(report, report.since_ms, report.since_ms)
         releases, doubted_ms = self._read(item)[1], NEVER
         reporter, found_ms = report.event.organization, time_of(report.event)
         lifts = found.lifts if (found := LIFTS.get(self._state, item)) else ()
@@ -237,6 +241,13 @@ class Reports:
             if follows:
                 doubted_ms = min(doubted_ms, release.at_ms)
         return _Span(report, doubted_ms, NEVER)
+
+    def _is_replaced(self, pack: str, stand_in: EventEntry) -> bool:
+        """Returns True if `stand_in` has held a pack only while its write-off was waiting. Unless
+        that reports a defect, it would have placed no hold if it had arrived in order."""
+        moves = self.timeline.after(pack, time_of(stand_in) - 1)[:1] if is_pack(pack) else ()
+        events = (self.timeline.events(pack)[it.number] for it in moves)
+        return any(is_sound_write_off(it) and replaces(it, stand_in) for it in events)
 
     def _was_kept(self, item: str, reporter: str, release: _Release) -> bool:
         """Returns True if `reporter` had handled an item again when a late `release` arrived. Its

@@ -5,23 +5,15 @@ goods (`client.epcis.planning`). That stand-in gives way to the report once this
 member gains nothing by a false stand-in, because it can release its own quantities anyway.
 """
 
-from hashlib import sha256
-
 from msgspec.structs import replace
 
-from ledger.schema.goods import STAND_IN, EventEntry, NumberEntry
+from ledger.schema.goods import STAND_IN, NumberEntry
 from ledger.schema.stock import UNMATCHED, HoldLogEntry
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.events.facts import facts_of
+from ledger.supply.events.facts import facts_of, key_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import save_held
-
-
-def key_of(event: bytes, facts: bytes) -> bytes:
-    """Returns what a stand-in calls its report. Two reports of different goods can have the same
-    `facts`, and a corrected report can have the same ID."""
-    return sha256(event + facts).digest()
 
 
 def remember(context: EventContext) -> None:
@@ -65,24 +57,3 @@ def _withdraw(context: EventContext, lot: str, count: int) -> None:
             log.reduce(line, count)
             save_held(state, lot, member, log)
             return
-
-
-def replaces(report: EventEntry, stand_in: EventEntry) -> bool:
-    """Returns True if `report` says all that `stand_in` does. Otherwise, a member could hide
-    damage, readings or a release from traces by letting them stand in for another event."""
-    readings = stand_in.min_mc, stand_in.max_mc
-    return (
-        key_of(report.event, report.facts) == stand_in.stands_for
-        and report.organization == stand_in.organization
-        and report.binding
-        and stand_in.binding
-        and not stand_in.declares_error
-        and report.event_time_ms == stand_in.event_time_ms
-        and (stand_in.kind, stand_in.action) == ("object", "OBSERVE")
-        and stand_in.step in {"holding", "inspecting"}
-        and stand_in.disposition in {None, report.disposition, *report.conditions}
-        and all(it in report.conditions for it in stand_in.conditions)
-        and report.excursion >= stand_in.excursion
-        and report.reports_problem >= stand_in.reports_problem
-        and readings in {(None, None), (report.min_mc, report.max_mc)}
-    )

@@ -35,10 +35,10 @@ from ledger.schema.goods import (
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Reading
 from ledger.state import StateReader, decoded
 from ledger.supply.events.event_context import PACKING
+from ledger.supply.events.facts import key_of, replaces
 from ledger.supply.events.steps import NESTING, is_export, is_given, rule_of
 from ledger.supply.histories import latest, numbers_between
 from ledger.supply.naming import names_in
-from ledger.supply.quality.stand_ins import key_of, replaces
 from ledger.supply.timeline import (
     HANDED_OVER,
     LATE_MS,

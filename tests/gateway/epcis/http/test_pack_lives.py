@@ -159,3 +159,10 @@ async def test_every_short_life(market: Market, batch: str) -> None:
 async def test_longer_lives(market: Market, start: str, _round: int) -> None:
     story, pack = STARTS[start]
     await check(market, story, rng.sample(lives(pack, 4), BATCH))
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=[""])
+@pytest.mark.parametrize("start", ["loose", "packed"])
+async def test_a_waiting_write_off_leaves_no_hold(market: Market, start: str) -> None:
+    steps = ("dispensing", "decommissioning unknown", BACK, "dispensing")
+    await check(market, STARTS[start][0], [it for it in lives(Pack(), 4) if it.steps == steps])

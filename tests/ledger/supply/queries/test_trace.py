@@ -8,8 +8,7 @@ import pytest
 from chain.block import OK
 from ledger.schema.goods import RECENT_EVENTS_MAX
 from ledger.schema.supply_fields import READINGS_MAX, Reading
-from ledger.supply.events.facts import facts_of
-from ledger.supply.quality.stand_ins import key_of
+from ledger.supply.events.facts import facts_of, key_of
 from ledger.supply.queries.items import exports
 from ledger.supply.queries.quality import temperature_range
 from ledger.supply.queries.trace import LEGS_MAX, STEPS_MAX, Trace, trace
