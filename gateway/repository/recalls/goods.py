@@ -16,6 +16,7 @@ from gateway.fhir.search.parameters import ANY_GTIN, ANY_SERIAL, LOT_READING, WI
 from gateway.fhir.search.text import fold_code
 from ledger.schema.goods import ITEM, MADE_LABEL, PRODUCT
 from ledger.state import DecodedState
+from ledger.supply.lineage import has_had
 from ledger.supply.naming import (
     ANY_GOODS,
     gtin_of,
@@ -26,7 +27,7 @@ from ledger.supply.naming import (
     product_name,
 )
 from ledger.supply.queries.given import Kits, RecordedPackings, divide_kits
-from ledger.supply.queries.inventory import lots_of
+from ledger.supply.queries.inventory import inventory_of, lots_of
 from ledger.supply.queries.recalled import covered, doubtful_lots, unmarked_lots
 
 Cautions = tuple[RecordCaution, ...]
@@ -61,11 +62,14 @@ class Serials:
 
 
 class RecalledGoods:
-    """The goods that one recall covers. `key_of` returns the key that hides a GTIN's serial
-    numbers, if this organization has it. All methods are blocking."""
+    """The goods that one recall covers, for the records of `member`. `key_of` returns the key that
+    hides a GTIN's serial numbers, if the member has it. All methods are blocking."""
 
-    def __init__(self, state: DecodedState, key_of: Callable[[str], bytes | None]) -> None:
+    def __init__(
+        self, state: DecodedState, member: str, key_of: Callable[[str], bytes | None]
+    ) -> None:
         self._state = state
+        self._member = member
         self._key_of = cache(key_of)
         self.lacks_key = False
         """True if `terms` had to skip serial numbers for lack of a product's key."""
@@ -188,9 +192,15 @@ class RecalledGoods:
         return "" if key is None else hidden_name(item, key, "serialNumber")
 
     def _labels(self, name: str) -> list[str]:
-        """Returns the lot number on the labels of a generated lot, if its maker has stated one."""
-        label = MADE_LABEL.get(self._state, name)
-        return [fold_code(unquote(label.lot))] if label else []
+        """Returns the lot number on the labels of a generated lot, if the member has made it or
+        been sent some. Any member can choose any such number, and pharmacies number by date."""
+        state, member = self._state, self._member
+        if (label := MADE_LABEL.get(state, name)) is None:
+            return []
+        is_known = has_had(state, member, name) or any(
+            member in (it.member, it.receiver) for it in inventory_of(state, name)
+        )
+        return [fold_code(unquote(label.lot))] if is_known else []
 
     def _lot_of(self, item: str) -> str:
         entry = ITEM.get(self._state, item) if item else None

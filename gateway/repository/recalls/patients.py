@@ -61,13 +61,15 @@ _PLACE_DIGITS: Final = 32
 
 class _Match(NamedTuple):
     """A `record` that states `goods`, or whose references lead to them. `changed_ms` is when any
-    record on that way was last written, because each of them can cause the match."""
+    record on that way was last written, because each of them can cause the match. `is_parent`
+    is true if the way leads from a component to its device."""
 
     record: bytes
     type: str
     goods: Goods
     cautions: Cautions
     changed_ms: int = -1
+    is_parent: bool = False
 
     def used_by(self, record: bytes, entry: Entry) -> "_Match":
         """Returns the match of a record that refers to this one."""
@@ -164,12 +166,12 @@ def recall_alerts(  # noqa: PLR0913 - the gateway binds all but two
 
     @cache  # Any member can record packings that concern every recall.
     def newest_kit_ms(kits: Kits) -> int | None:
-        (goods := RecalledGoods(view, noted_key_of)).add_kits(kits)
+        (goods := RecalledGoods(view, member, noted_key_of)).add_kits(kits)
         return newest_ms(goods, kit_terms)
 
     def alert(recall: bytes, since_ms: int) -> SupplyAlertKind | None:
         goods, inputs = (
-            RecalledGoods(decoded(own := NotingState(state)), noted_key_of),
+            RecalledGoods(decoded(own := NotingState(state)), member, noted_key_of),
             set[Input](),
         )
         try:
@@ -218,7 +220,7 @@ def _people(
     store = context.store
     by_ids: defaultdict[tuple[bytes, ...], list[_Match]] = defaultdict(list)
     with store.chain.snapshot() as state:
-        recalled = RecalledGoods(state, key_of)
+        recalled = RecalledGoods(state, store.chain.member, key_of)
         for kits in recalled.add_recall(recall, RecordedPackings(state, store.chain.member)):
             recalled.add_kits(kits)
         terms = set(recalled.terms(_serials(store.record_index)))
@@ -293,6 +295,8 @@ def _matches(
             names = (identifier_term(it) for _, it in entry.tokens.get("identifier", ()))
             references[match.record] = (record_term(match.record), *names)
             users = list(index.referring_to(match.record))
+            if match.is_parent:  # Its other components have lots of their own.
+                users = [(it, use) for it, use in users if use.type != "Device"]
             uses = [(match.used_by(it, use), use) for it, use in users if use.type in USING_TYPES]
             pending += uses
             # These are only possible matches. Other batches may have the same identifier, and the
@@ -303,14 +307,22 @@ def _matches(
                 for it, use in (*index.naming(entry), *users)
                 if use.type in USING_TYPES or CONTAINS_USE in use.tokens
             ]
-            if entry.type == "Device":  # A procedure may name only the `parent` of a component.
-                parents = index.entries(list(map(bytes.fromhex, entry.targets)), "Device")
-                pending[:0] = [(unsure.used_by(*it), it[1]) for it in parents.items()]
         statuses = (code for _, code in entry.tokens.get("status", ()))
         is_given = CONTAINS_USE in entry.tokens or NOT_GIVEN.isdisjoint(statuses)
         if is_given and not (is_drug and uses):
             found.append(match)
+            pending[:0] = _parents(index, match, entry)
     return sorted(found), references
+
+
+def _parents(index: RecordIndex, match: _Match, entry: Entry) -> list[tuple[_Match, Entry]]:
+    """Returns the devices that a matching one is part of, because a procedure may name only those.
+    They must have the same owner, or one record could list all the patients of a shared console."""
+    targets = map(bytes.fromhex, entry.targets if entry.type == "Device" else ())
+    owned = [it for it in targets if owner_of(it) == owner_of(match.record)]
+    unsure = match._replace(cautions=_doubted(match.cautions), is_parent=True)
+    found = index.entries(owned, "Device") if owned else {}
+    return [(unsure.used_by(record, it), it) for record, it in found.items()]
 
 
 def _is_stated(goods: Goods, entry: Entry) -> bool:

@@ -45,6 +45,7 @@ from ledger.supply.events.finishing import (
 )
 from ledger.supply.histories import numbers_between
 from ledger.supply.late.relocating import Place, place_of, relocate
+from ledger.supply.lineage import add_sources
 from ledger.supply.naming import ANY_GOODS, SOME_PACKS, gtin_of, is_class, is_pack, names_in
 from ledger.supply.outcomes import (
     LINKS_MAX,
@@ -254,6 +255,7 @@ def _note_label(context: EventContext, made: list[str]) -> None:
     for lot in made if context.action.lot else ():
         if gtin_of(lot) is None and MADE_LABEL.get(context.state, lot) is None:
             MADE_LABEL.put(context.state, lot, entry=context.action.lot)
+            add_sources(context.state, context.organization, [lot])  # A recording has no stock.
 
 
 def _extend_recalls(context: EventContext, sources: list[str], made: list[str]) -> None:

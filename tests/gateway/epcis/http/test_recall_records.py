@@ -371,18 +371,51 @@ async def test_finds_a_serial_number_whose_leading_zeros_differ(
     assert {name: it["cautions"] for name, (it,) in found.items()} == {"Typed": [NO_SERIAL]}
 
 
-async def test_a_recalled_component_leads_to_its_device(market: Market) -> None:
-    async def shared(**more: Any) -> Any:
-        reply = await market.harness.b.post("/Device", {"resourceType": "Device"} | PUBLIC | more)
+async def test_a_recalled_component_leads_only_to_its_own_device(market: Market) -> None:
+    async def shared(hospital: Any = market.harness.b, **more: Any) -> Any:
+        reply = await hospital.post("/Device", {"resourceType": "Device"} | PUBLIC | more)
         assert reply.status == 201, reply.body
         return {"reference": f"Device/{reply.document['id']}"}
 
-    for family, lot in (("Affected", "L1"), ("Spared", "L2")):
-        system = await shared()
-        await shared(parent=await shared(parent=system), lotNumber=lot, type=coded(PRODUCT))
-        await write(market, family, use("Procedure", focalDevice=[{"manipulated": system}]))
+    async def operated(family: str, **more: Any) -> Any:
+        found = await shared(**more)
+        await write(market, family, use("Procedure", focalDevice=[{"manipulated": found}]))
+        return found
+
+    recalled: Any = {"lotNumber": "L1", "type": coded(PRODUCT)}
+    system = await operated("Affected")
+    await shared(parent=await shared(parent=system), **recalled)
+    await operated("Sibling", parent=system, lotNumber="L2")
+    await shared(parent=await operated("Mistaken"), status="entered-in-error", **recalled)
+    await shared(market.harness.a, parent=await operated("Framed"), **recalled)
+    await write(market, "Wearer", device(parent=await operated("Bystander"), **recalled))
     found, _ = await listed(market, await recalled_lot(market))
-    assert {name: it["cautions"] for name, (it,) in found.items()} == {"Affected": [NO_LOT]}
+    cautions = {name: it["cautions"] for name, (it,) in found.items()}
+    assert cautions == {"Affected": [NO_LOT], "Wearer": []}
+
+
+def compounding(inputs: Any, bag: str, lot: str) -> Any:
+    timed = {name: commissioning()[name] for name in ("eventTime", "eventTimeZoneOffset")}
+    outputs = {"outputEPCList": [bag], "ilmd": {"cbvmda:lotNumber": lot}}
+    return timed | {"type": "TransformationEvent"} | inputs | outputs
+
+
+@pytest.mark.parametrize("is_shipped", [False, True])
+async def test_another_members_bag_counts_only_if_it_was_sent_here(
+    market: Market, is_shipped: bool
+) -> None:
+    await market.register(PRODUCT)
+    inputs = {"inputEPCList": [names.link(PACK)]}
+    await market.a.captured(commissioning(), compounding(inputs, "urn:bag:1", "CMP1"))
+    await market.third.capture(compounding(inputs, "urn:bag:2", "CMP2"))
+    if is_shipped:
+        shipping = events.shipping("manufacturer", [], B, AT_MS + 1)
+        await market.a.captured(shipping | {"epcList": ["urn:bag:1"]})
+    for lot in ("CMP1", "CMP2"):
+        await write(market, lot, shot(lot))
+    assert set((await listed(market, await market.recall(LOT)))[0]) == (
+        {"CMP1"} if is_shipped else set()
+    )
 
 
 @pytest.mark.parametrize("is_recalled_first", [False, True])
@@ -405,13 +438,8 @@ async def test_finds_a_compounded_bag_by_the_lot_on_its_label(
     inputs: Any = {"inputQuantityList": [{"epcClass": names.link(used), "quantity": 1}]}
     inputs = {"inputEPCList": [names.link(PACK)]} if used == PACK else inputs
     for step in range(1, steps + 1):
-        mixing = {name: commissioning()[name] for name in ("eventTime", "eventTimeZoneOffset")} | {
-            "type": "TransformationEvent",
-            "outputEPCList": [f"urn:bag:{step}"],
-            "ilmd": {"cbvmda:lotNumber": f"CMP{step}"},
-        }
-        await market.b.capture(mixing | inputs)
-        inputs = {"inputEPCList": mixing["outputEPCList"]}
+        await market.b.capture(compounding(inputs, f"urn:bag:{step}", f"CMP{step}"))
+        inputs = {"inputEPCList": [f"urn:bag:{step}"]}
     found, _ = await listed(market, recall or await market.recall(LOT))
     doubts = [NO_PRODUCT] if used in {PACK, LOT} else [NO_PRODUCT, NO_LOT]
     expected = {"Ames": doubts, "Typed": [NO_PRODUCT, NO_LOT]}
@@ -1279,7 +1307,7 @@ def test_the_index_terms_find_every_record_that_matches(scope: str) -> None:
     chain.recall(f"01/{PRODUCT}{scope}")
     state = decoded(chain.state)
     ((recall, _),) = RECALL.scan(state)
-    recalled = RecalledGoods(state, lambda _: None)
+    recalled = RecalledGoods(state, "hospital", lambda _: None)
     for kits in recalled.add_recall(recall, RecordedPackings(state, "hospital")):
         recalled.add_kits(kits)
     gtins, serials = ("", PRODUCT, CASE, KIT, OTHER), ("", "S1", "s1", "S2", "S9", "K", "ä")
