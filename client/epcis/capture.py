@@ -73,10 +73,9 @@ from ledger.schema.goods import (
 )
 from ledger.schema.identity import ORGANIZATION_KEY
 from ledger.schema.supply_fields import NAMES_MAX, Amount
-from ledger.supply.events.facts import facts_of
+from ledger.supply.events.facts import facts_of, key_of
 from ledger.supply.events.steps import is_given, rule_of
 from ledger.supply.naming import subjects_at
-from ledger.supply.quality import stand_ins
 from ledger.supply.queries.evidence import EARLY
 
 T = TypeVar("T")
@@ -663,7 +662,7 @@ async def _report_key(ledger: Ledger, event: PlannedEvent) -> bytes | None:
         (pending,) = await _prepare(ledger, [event])
         with _blaming(event):
             named = event_key(event.id, await ledger.write_key(pending.readers, ledger.builder()))
-        return await ledger.in_thread(lambda: stand_ins.key_of(named, facts_of(pending.action())))
+        return await ledger.in_thread(lambda: key_of(named, facts_of(pending.action())))
     except (CaptureFailed, InvalidMessage):
         return None
 

@@ -46,7 +46,7 @@ from ledger.supply.events.receiving import return_all
 from ledger.supply.events.restocking import return_by_lot, reverse_restock
 from ledger.supply.events.resuming import forget_use, resume, resumed
 from ledger.supply.events.shipping import reverse_shipment
-from ledger.supply.events.steps import RETURNED, is_count, is_ending, rule_of
+from ledger.supply.events.steps import RETURNED, USED, is_count, is_ending, rule_of
 from ledger.supply.events.transforming import is_draw, reverse_recording, reverse_transformation
 from ledger.supply.histories import numbers_between
 from ledger.supply.hold_log import HoldLog
@@ -204,16 +204,20 @@ def _check_repeats(
             if late is None or not is_effective(late):
                 continue
             is_needed = _rests_on(context, entry, late, remark.kind)
-            if is_needed and not _is_superseded(context, item, late):
+            if is_needed and not _is_superseded(context, item, late, resuming[item]):
                 raise Rejected("supply.not_undoable", "event")
     return list(found)
 
 
-def _is_superseded(context: EventContext, item: str, late: EventEntry) -> bool:
-    """Returns True if `item` was returned or written off between the event `late`, which used it
-    up, and the one that is being reversed. The late event then needs only that other event."""
+def _is_superseded(
+    context: EventContext, item: str, late: EventEntry, resuming: list[Move]
+) -> bool:
+    """Returns True if `item` was returned, used or written off after the event `late`, which used
+    it up, and that stands: it precedes the reversed event, or is among the `resuming` moves. The
+    late event then needs only that other event."""
     moves = context.timeline.after(item, time_of(late))[:1] if is_ending(late) else ()
-    return any((it.is_return or it.rule.is_write_off) and it.at_ms < context.at_ms for it in moves)
+    ends = (it for it in moves if it.is_return or it.rule.is_write_off or it.status in USED)
+    return any(it.at_ms < context.at_ms or it in resuming for it in ends)
 
 
 def _check_overdue(context: EventContext) -> None:

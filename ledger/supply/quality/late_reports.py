@@ -263,6 +263,9 @@ def _concerns(context: EventContext, timeline: Timeline, named: str, stay: Stay)
     the event's ordinary verdict does not reach them."""
     state, member = context.state, context.organization
     found = custody(context, named) if stay.goods == named else None
+    is_given = found and found.status == "administered" and context.rule.is_write_off
+    if is_given and all(it.rule.is_write_off for it in timeline.after(named, context.at_ms)):
+        return False  # The pack was already empty.
     is_used = found and (found.status in HANDED_OVER or context.has_ended(named))
     if found and not is_used and may_hold(state, found.outer, member):
         return False

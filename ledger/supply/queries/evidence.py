@@ -15,15 +15,16 @@ from chain.block import Result
 from chain.errors import Rejected
 from ledger.actions import Action
 from ledger.ids import organization_owner
-from ledger.schema.goods import HELD_BY_EVENT, HOLDING, SupplyCapture
+from ledger.schema.goods import DISPENSING, EVENT, HELD_BY_EVENT, HOLDING, SupplyCapture
 from ledger.schema.quality import QUARANTINE
 from ledger.schema.stock import CORRECTED, UNMATCHED
 from ledger.schema.supply_fields import Hold
 from ledger.state import DecodedState, Overlay
 from ledger.supply.amounts import millionths
 from ledger.supply.contradictions import is_taken_from
-from ledger.supply.custody import ORDER, container_of, custody_of, item_of
-from ledger.supply.events.steps import RETURNED, Effect, is_count, rule_of
+from ledger.supply.custody import ORDER, Custody, container_of, custody_of, item_of
+from ledger.supply.events.facts import facts_of
+from ledger.supply.events.steps import RETURNED, Effect, applies_to, is_count, rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import amount_at, ended, routes_to
 from ledger.supply.lineage import has_had
@@ -183,7 +184,7 @@ def may_be_innocent(
         return _is_hold_excused(state, member, action, names)
     return (
         _lacks_return(state, member, action, result.code, names)
-        or (result.code == "supply.final" and _has_turned_up(state, member, action, names))
+        or (result.code == "supply.final" and _has_turned_up(state, member, action))
         or (result.code == "supply.not_enough" and _lacks_serials(state, member, action, names))
     )
 
@@ -203,21 +204,34 @@ def _is_hold_excused(
     return all(hold == "expired" and age_ms < _WESTMOST_MS for hold, age_ms in begun)
 
 
-def _has_turned_up(
-    state: DecodedState, member: str, action: SupplyCapture, names: tuple[str, ...]
-) -> bool:
-    """Returns True if an event uses a pack that `member` has written off without a defect, as a
-    count or the EU's verification does. Dispensing it a second time still suggests a clone."""
+def _has_turned_up(state: DecodedState, member: str, action: SupplyCapture) -> bool:
+    """Returns True if an event uses packs that `member` has written off without a defect, as a
+    count or the EU's verification does, and the member has all of its other items."""
     rule = rule_of(action)
-    is_use = rule.who == "dispenser" or rule.effect == "transform"
-    for found in filter(None, (custody_of(state, it) for it in names if is_use)):
-        entry, events = found.entry, events_of(state, found.item)
-        is_sound = events and not (found.holds or any(map(is_defect_write_off, events)))
-        is_unused = not (entry.uses and rule.status == "dispensed")
-        is_own = (found.custodian, found.status) == (member, "decommissioned")
-        if is_own and entry.lot and not entry.contains and is_sound and is_unused:
-            return True
-    return False
+    if action.parent or not (rule.who == "dispenser" or rule.effect == "transform"):
+        return False
+    items = [custody_of(state, it) for it in names_in(action.items)]
+    return all(
+        it
+        and it.custodian == member
+        and not (it.holds or it.shipment)
+        and (applies_to(rule, it.entry, it.status) or _is_missing(state, it, action))
+        for it in items
+    ) and any(it and _is_missing(state, it, action) for it in items)
+
+
+def _is_missing(state: DecodedState, found: Custody, action: SupplyCapture) -> bool:
+    """Returns True for a pack that was written off without a defect, unless `action` dispenses it
+    for the second time. A rejected dispensing has only been recorded."""
+    if found.status != "decommissioned" or found.entry.contains or not found.entry.lot:
+        return False
+    events = events_of(state, found.item)
+    if not events or any(map(is_defect_write_off, events)):
+        return False
+    rows = Overlay(state).scan(DISPENSING.prefix_for(found.item, found.custodian), DISPENSING)
+    recorded = filter(None, (EVENT.get(state, int.from_bytes(key[-8:])) for key, _ in rows))
+    others = (it for it in recorded if it.error is None and it.facts != facts_of(action))
+    return rule_of(action).status != "dispensed" or not (found.entry.uses or any(others))
 
 
 def _lacks_return(

@@ -321,6 +321,8 @@ DISCARD = "H destroying #a"
 EMPTY_PACKS = {
     f"{DOSE}, {DISCARD}b": 1,
     f"{DOSE}, {AGAIN} unknown, {DISCARD}": 2,
+    f"{DOSE}, {AGAIN} disposed": 2,
+    f"{DOSE}, {AGAIN} damaged": 2,
     f"H dispensing 1, {DOSE}, {DISCARD}": 2,
     f"H dispensing case, {DOSE}, {DISCARD}": 1,
     f"H dispensing case, {DOSE}, {AGAIN} unknown": 1,
@@ -345,18 +347,39 @@ async def test_an_empty_packs_write_off_changes_nothing_in_any_order(
 
 
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
-@pytest.mark.parametrize("order", [(0, 1), (1, 0)], ids=str)
-@pytest.mark.parametrize(
-    ("withdrawn", "status"), [("0", "destroyed"), ("1", "administered"), ("01", "active")]
-)
+@pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)
+@pytest.mark.parametrize("first", ["H dispensing #a", "H storing #a"])
+@pytest.mark.parametrize("withdrawn", ["1", "2", "12", "21"])
 async def test_a_dose_or_its_empty_packs_write_off_can_be_withdrawn(
-    market: Market, order: tuple[int, ...], withdrawn: str, status: str
+    market: Market, order: tuple[int, ...], first: str, withdrawn: str
 ) -> None:
     assert [it async for it in play(market, STOCKED)] == []
-    story = ", ".join([DOSE, DISCARD, *(f"H undo {it}" for it in withdrawn)])
-    await play_in_order(market, story, (*order, *range(2, 2 + len(withdrawn))))
+    story = ", ".join([first, DOSE, DISCARD, *(f"H undo {it}" for it in withdrawn)])
+    await play_in_order(market, story, (*order, *range(3, 3 + len(withdrawn))))
+    before = "dispensed" if "dispensing" in first else "active"
+    status = {"1": "destroyed", "2": "administered"}.get(withdrawn, before)
     assert market.item(names.pack(PRODUCT, "a")).status == status
     assert await stock(market.b) == (3 + (status == "active"), 0, 0)
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize(
+    ("story", "published"),
+    [
+        ("H dispensing #a @p", 0),
+        ("H dispensing #ab @p", 0),
+        ("H dispensing #a @p, H dispensing #a @q", 1),
+        ("H administering #b @p, H dispensing #ab @q", 1),
+        ("H dispensing #az @p", 1),
+        ("H dispensing #ae @p", 1),
+    ],
+)
+async def test_a_pack_that_turns_up_hides_no_clone(
+    market: Market, story: str, published: int
+) -> None:
+    assert [it async for it in play(market, STOCKED)] == []
+    await play_in_order(market, f"{AGAIN} inactive, {story}", tuple(range(story.count(",") + 2)))
+    assert bool(await attempts(market)) == published
 
 
 # The packs that each story uses in the three days since their delivery.
