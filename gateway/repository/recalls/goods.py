@@ -76,6 +76,9 @@ class RecalledGoods:
         self._parts: defaultdict[str, _Part] = defaultdict(_Part)
         self._made = _Part()
         """The lots of products without a GTIN, such as compounded infusions."""
+        self._made_elsewhere = set[str]()
+        """The `bare_lot` numbers of such lots that the member has neither made nor been shipped.
+        Any member can choose those, so they match only a record's whole lot."""
 
     def add_recall(self, recall: bytes, packings: RecordedPackings) -> set[Kits]:
         """Adds a recall's goods, and returns the groups of kits that recorded `packings` may have
@@ -85,7 +88,7 @@ class RecalledGoods:
         unmarked = unmarked_lots(state, recall)
         for name in (*marked, *sorted(unmarked)):
             if (gtin := gtin_of(name)) is None:
-                self._made.lots.update(self._labels(name))
+                self._add_made(name, is_certain=True)
                 continue
             part = self._parts[gtin]
             if is_product(name):
@@ -97,7 +100,7 @@ class RecalledGoods:
                 part.items.add(fold_code(name))
                 part.bare_items.add(bare(unquote(name)))
                 part.item_lots.add(bare_lot(self._lot_of(name)))
-        for part in (*self._parts.values(), self._made):
+        for part in self._parts.values():
             part.bare_lots.update(map(bare_lot, part.lots))
         products = list(map(product_name, self._parts))
         unlabeled = {it for each in products for it in packaging_levels(each)}
@@ -113,10 +116,11 @@ class RecalledGoods:
                 part.is_any_lot |= is_product(name)
                 part.bare_lots.add(bare_lot(_lot_number(name)))
             else:
-                self._made.bare_lots.update(map(bare_lot, self._labels(name)))
+                self._add_made(name, is_certain=False)
 
     def terms(self, serials: Serials) -> Iterator[tuple[str, str]]:
         """Yields the (search parameter, code) pairs that find all records that may be affected."""
+        yield from ((LOT_READING, each) for each in self._made_elsewhere)
         for part in (*self._parts.values(), self._made):
             yield from ((LOT_READING, each) for each in part.bare_lots | part.item_lots)
             # A lot that has only punctuation is indexed as it is.
@@ -134,7 +138,9 @@ class RecalledGoods:
         stated, lot = goods[0], fold_code(goods[1])
         if not stated and lot in self._made.lots:
             yield ("product_unknown",)
-        elif not stated and readings(lot) & self._made.bare_lots:
+        elif not stated and (
+            readings(lot) & self._made.bare_lots or bare_lot(lot) in self._made_elsewhere
+        ):
             yield "product_unknown", "lot_unknown"
         for gtin, part in self._parts.items():
             if stated not in {"", gtin} and (
@@ -191,16 +197,18 @@ class RecalledGoods:
         key = self._key_of(gtin)
         return "" if key is None else hidden_name(item, key, "serialNumber")
 
-    def _labels(self, name: str) -> list[str]:
-        """Returns the lot number on the labels of a generated lot, if the member has made it or
-        been sent some. Any member can choose any such number, and pharmacies number by date."""
+    def _add_made(self, name: str, *, is_certain: bool) -> None:
+        """Adds the lot number on the labels of a generated lot, if its maker has stated one."""
         state, member = self._state, self._member
         if (label := MADE_LABEL.get(state, name)) is None:
-            return []
-        is_known = has_had(state, member, name) or any(
-            member in (it.member, it.receiver) for it in inventory_of(state, name)
-        )
-        return [fold_code(unquote(label.lot))] if is_known else []
+            return
+        lot = fold_code(unquote(label.lot))
+        places = (each for it in inventory_of(state, name) for each in (it.member, it.receiver))
+        if has_had(state, member, name) or member in places:
+            self._made.lots.update([lot] if is_certain else ())
+            self._made.bare_lots.add(bare_lot(lot))
+        elif bare(lot):  # Its delivery may be unreported, or rejected because of the recall.
+            self._made_elsewhere.add(bare_lot(lot))
 
     def _lot_of(self, item: str) -> str:
         entry = ITEM.get(self._state, item) if item else None

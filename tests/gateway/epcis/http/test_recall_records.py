@@ -400,22 +400,24 @@ def compounding(inputs: Any, bag: str, lot: str) -> Any:
     return timed | {"type": "TransformationEvent"} | inputs | outputs
 
 
-@pytest.mark.parametrize("is_shipped", [False, True])
-async def test_another_members_bag_counts_only_if_it_was_sent_here(
-    market: Market, is_shipped: bool
+@pytest.mark.parametrize("case", ["shipped", "unreported", "recalled"])
+async def test_another_members_bag_needs_the_whole_lot_unless_it_was_shipped_here(
+    market: Market, case: str
 ) -> None:
     await market.register(PRODUCT)
-    inputs = {"inputEPCList": [names.link(PACK)]}
-    await market.a.captured(commissioning(), compounding(inputs, "urn:bag:1", "CMP1"))
-    await market.third.capture(compounding(inputs, "urn:bag:2", "CMP2"))
-    if is_shipped:
-        shipping = events.shipping("manufacturer", [], B, AT_MS + 1)
-        await market.a.captured(shipping | {"epcList": ["urn:bag:1"]})
-    for lot in ("CMP1", "CMP2"):
-        await write(market, lot, shot(lot))
-    assert set((await listed(market, await market.recall(LOT)))[0]) == (
-        {"CMP1"} if is_shipped else set()
-    )
+    await market.a.captured(commissioning())
+    recall = await market.recall(LOT) if case == "recalled" else ""
+    await market.pass_time(3_600)
+    shipping = events.shipping("manufacturer", [], B, int(market.harness.clock.now_s * 1_000))
+    inputs = {"inputEPCList": [names.link(PACK)], "eventTime": shipping["eventTime"]}
+    job = await market.a.capture(compounding(inputs, "urn:bag:1", "2027"))
+    assert job["success"] == (case != "recalled")
+    if case != "unreported":
+        await market.a.capture(shipping | {"epcList": ["urn:bag:1"]})
+    for family, lot in (("Whole", "2027"), ("Part", "2027-01-04")):
+        await write(market, family, shot(lot))
+    found, _ = await listed(market, recall or await market.recall(LOT))
+    assert set(found) == ({"Whole", "Part"} if case == "shipped" else {"Whole"})
 
 
 @pytest.mark.parametrize("is_recalled_first", [False, True])
