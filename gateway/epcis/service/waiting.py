@@ -46,8 +46,8 @@ TURN_FAILURES: Final = 16
 """After this many failed attempts, a caller's woken batches let those of other callers go first."""
 RECHECK_S: Final = 3_600
 """A batch is tried this often even if its fingerprint, which omits histories, stays the same."""
-_RESERVE_BYTES: Final = 16 << 20
-"""Further room for the reports of callers whose share is full."""
+_RESERVE: Final = 16
+"""The reports of callers whose share is full may use a further 16th of the limit."""
 _ERROR_BYTES: Final = 1_000
 _ITEM_BYTES: Final = 400
 _WATCH_BYTES: Final = 1_000
@@ -152,6 +152,8 @@ class Batch:
         reports = dict.fromkeys(each.index for each in events if each.is_report)
         self.reported = tuple(dict.fromkeys(it for each in reports for it in self.goods[each]))
         """The goods of the batch's reports. Each may have to go on hold as soon as it arrives."""
+        self.may_use_reserve = not self.doses.issuperset(reports)
+        """False if only doses are reported, which are recorded even if they cannot wait."""
         self.retries = -PROMPT_RETRIES * len(self.reported[1:])  # They can arrive separately.
         self.is_item_report = _is_item_report(events)
         size = sum(len(each.document) + len(each.file) for each in events)
@@ -332,7 +334,7 @@ class WaitingEvents:
 
     def __init__(self, chain: Chain) -> None:
         self.budget = FairBudget(WAITING_BYTES_MAX)
-        self.reserve = FairBudget(_RESERVE_BYTES)
+        self.reserve = FairBudget(WAITING_BYTES_MAX // _RESERVE)
         self.agenda = Agenda()
         self.watches = Watches[Batch](chain)
         self._batches: dict[Batch, FairBudget] = {}
@@ -360,7 +362,7 @@ class WaitingEvents:
         return batch.is_waiting or self._budget_for(batch) is not None
 
     def _budget_for(self, batch: Batch) -> FairBudget | None:
-        budgets = (self.budget, self.reserve) if batch.reported else (self.budget,)
+        budgets = (self.budget, self.reserve) if batch.may_use_reserve else (self.budget,)
         caller = (batch.progress.job.caller,)
         return next((it for it in budgets if it.available(caller) >= batch.size), None)
 
