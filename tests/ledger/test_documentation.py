@@ -25,6 +25,7 @@ from ledger.schema.goods import (
 )
 from ledger.schema.identity import KeyRotate
 from ledger.schema.stock import NoticePost
+from ledger.schema.supply_fields import LotFacts
 from ledger.state import DecodedState, Overlay
 from ledger.supply.cards import ask_for_count
 from tests.ledger.care_scenario import care_scenario
@@ -153,6 +154,7 @@ def supply_scenario(chain: SupplyHarness) -> None:
         "x",
         quantities=bulk,
         outputs=groups(["urn:bag"]),
+        lot=LotFacts("BAG", None),
         part_of=bytes(32),
         transformation=bytes(32),
     )
