@@ -10,7 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from ledger.authority import organization_of
-from ledger.schema.goods import EXPORT_RETURN, HELD_BY_EVENT, NEVER, DispensingEntry, ItemEntry
+from ledger.schema.goods import EXPORT_RETURN, HELD_BY_EVENT, DispensingEntry, EventEntry, ItemEntry
 from ledger.schema.stock import CardLine, DoseLine
 from ledger.schema.supply_fields import Status
 from ledger.supply.amounts import amount_of, millionths
@@ -23,9 +23,8 @@ from ledger.supply.events.vouching import break_up
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import doses_at, ended, note_doses
 from ledger.supply.packed_amounts import containers_at, update_index
-from ledger.supply.quality.conditions import is_defect_write_off
+from ledger.supply.quality.conditions import is_defect_write_off, is_release
 from ledger.supply.quality.holds import place_hold
-from ledger.supply.quality.verdicts import first_release_ms
 from ledger.supply.tallies import Tally
 from ledger.supply.timeline import events_of, time_of
 
@@ -139,8 +138,15 @@ def hold_if_defective(context: EventContext, item: str) -> None:
 def is_defective(context: EventContext, item: str) -> bool:
     """Returns True if an item was, or may have been, written off as unusable and not released."""
     events = events_of(context.state, item)
-    times = [time_of(it) for it in events or () if is_defect_write_off(it)]
-    return events is None or (bool(times) and first_release_ms(context, item, max(times)) == NEVER)
+    return events is None or has_defect(events, context.organization)
+
+
+def has_defect(events: list[EventEntry], member: str) -> bool:
+    """Returns True if an item's `events` write it off as unusable, and `member` has not released it
+    since."""
+    released = (time_of(it) for it in events if is_release(it) and it.organization == member)
+    released_ms = max(released, default=-1)
+    return any(is_defect_write_off(it) and time_of(it) >= released_ms for it in events)
 
 
 def complete_return(context: EventContext, member: str, lot: str, line: CardLine) -> None:

@@ -8,6 +8,7 @@ pack is as informative as a suspect report.
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import islice
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
@@ -24,16 +25,17 @@ from ledger.supply.amounts import millionths
 from ledger.supply.contradictions import is_taken_from
 from ledger.supply.custody import ORDER, Custody, container_of, custody_of, item_of
 from ledger.supply.events.facts import facts_of
+from ledger.supply.events.restocking import has_defect
 from ledger.supply.events.steps import RETURNED, Effect, applies_to, is_count, rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import amount_at, ended, routes_to
 from ledger.supply.lineage import has_had
 from ledger.supply.naming import is_class, is_product, names_in, subjects_at, wider_class
-from ledger.supply.quality.conditions import is_defect_write_off, is_unsellable
+from ledger.supply.quality.conditions import is_unsellable
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.quality.onsets import held_since
 from ledger.supply.quality.roles import classes_in, manufacturer_of_item
-from ledger.supply.timeline import Timeline, events_of
+from ledger.supply.timeline import LOOK_BACK_MAX, Timeline, events_of, time_of
 from ledger.supply.usage import PIECE
 
 _CREATING: Final[tuple[Effect, ...]] = ("commission", "transform")
@@ -184,7 +186,7 @@ def may_be_innocent(
         return _is_hold_excused(state, member, action, names)
     return (
         _lacks_return(state, member, action, result.code, names)
-        or (result.code == "supply.final" and _has_turned_up(state, member, action))
+        or (result.code == "supply.final" and _are_only_written_off(state, member, action))
         or (result.code == "supply.not_enough" and _lacks_serials(state, member, action, names))
     )
 
@@ -204,34 +206,64 @@ def _is_hold_excused(
     return all(hold == "expired" and age_ms < _WESTMOST_MS for hold, age_ms in begun)
 
 
-def _has_turned_up(state: DecodedState, member: str, action: SupplyCapture) -> bool:
-    """Returns True if an event uses packs that `member` has written off without a defect, as a
-    count or the EU's verification does, and the member has all of its other items."""
+def _are_only_written_off(state: DecodedState, member: str, action: SupplyCapture) -> bool:
+    """Returns True if only the write-offs of `member` keep it from using an event's items."""
     rule = rule_of(action)
     if action.parent or not (rule.who == "dispenser" or rule.effect == "transform"):
         return False
-    items = [custody_of(state, it) for it in names_in(action.items)]
-    return all(
-        it
-        and it.custodian == member
-        and not (it.holds or it.shipment)
-        and (applies_to(rule, it.entry, it.status) or _is_missing(state, it, action))
-        for it in items
-    ) and any(it and _is_missing(state, it, action) for it in items)
+    timeline, is_explained = Timeline(state), False
+    for name in names_in(action.items):
+        found = custody_of(state, name)
+        if found is None or found.custodian != member or found.holds or found.shipment:
+            return False
+        if found.status in {"decommissioned", "destroyed"}:
+            if not _was_usable(state, timeline, found, action) or _is_repeat(state, found, action):
+                return False
+            is_explained = True
+        elif not applies_to(rule, found.entry, found.status):
+            return False
+    return is_explained
 
 
-def _is_missing(state: DecodedState, found: Custody, action: SupplyCapture) -> bool:
-    """Returns True for a pack that was written off without a defect, unless `action` dispenses it
-    for the second time. A rejected dispensing has only been recorded."""
-    if found.status != "decommissioned" or found.entry.contains or not found.entry.lot:
+def _was_usable(
+    state: DecodedState, timeline: Timeline, found: Custody, action: SupplyCapture
+) -> bool:
+    """Returns True if a written-off item was fit for use at the time of `action`. Either it has
+    only been discarded since, or it is a pack that had been written off without a defect, as a
+    count or the EU's verification does."""
+    member, at_ms = found.custodian, action.event_time_ms
+    try:
+        last, _ = timeline.locate(found.item, at_ms)
+        later = list(timeline.moves_since(found.item, at_ms))
+    except Rejected:  # A member must not escape blame by flooding a history.
         return False
     events = events_of(state, found.item)
-    if not events or any(map(is_defect_write_off, events)):
+    if last is None or last.holder != member or events is None:
         return False
-    rows = Overlay(state).scan(DISPENSING.prefix_for(found.item, found.custodian), DISPENSING)
-    recorded = filter(None, (EVENT.get(state, int.from_bytes(key[-8:])) for key, _ in rows))
-    others = (it for it in recorded if it.error is None and it.facts != facts_of(action))
-    return rule_of(action).status != "dispensed" or not (found.entry.uses or any(others))
+    is_missing = last.status == "decommissioned" and found.entry.lot and not found.entry.contains
+    return (
+        bool(is_missing or applies_to(rule_of(action), found.entry, last.status))
+        and all(it.member == member and it.rule.is_write_off for it in later)
+        and not has_defect([it for it in events if time_of(it) <= at_ms], member)
+        and all(since_ms > at_ms for _, since_ms in _onsets(state, member, [found.item]))
+    )
+
+
+def _is_repeat(state: DecodedState, found: Custody, action: SupplyCapture) -> bool:
+    """Returns True if `action` and another use of an item cannot both be true. That use may have
+    been rejected too, and only been recorded."""
+    if rule_of(action).status == "dispensed" and found.entry.uses:
+        return True
+    names, view = (found.item, *found.containers), Overlay(state)
+    scans = (view.scan(DISPENSING.prefix_for(it, found.custodian), DISPENSING) for it in names)
+    rows = list(islice((it for each in scans for it in each), LOOK_BACK_MAX))
+    for other in filter(None, (EVENT.get(state, int.from_bytes(key[-8:])) for key, _ in rows)):
+        first, second = map(rule_of, sorted((other, action), key=lambda it: it.event_time_ms))
+        may_follow = first.status in second.before or second.fits_after(first.status)
+        is_another = other.error is None and other.facts != facts_of(action)
+        if is_another and second.spends_goods and not may_follow:
+            return True
+    return len(rows) == LOOK_BACK_MAX
 
 
 def _lacks_return(

@@ -382,6 +382,54 @@ async def test_a_pack_that_turns_up_hides_no_clone(
     assert bool(await attempts(market)) == published
 
 
+DISCARDED = "H destroying case"
+# Each row says whether a use must be published, although the write-off that follows it is honest.
+DISPOSALS = {
+    f"H administering case @p, {DISCARDED}": False,
+    f"H administering case @p, {DISCARDED} damaged": False,
+    f"H administering case #c @p, {DISCARDED}": False,
+    f"H dispensing case, H administering case @p, {DISCARDED}": False,
+    f"H dispensing case @p, H administering case @p, {DISCARDED}": False,
+    f"H dispensing case, {DOSE}, {DISCARDED}": False,
+    f"H dispensing case, {DOSE}, H destroying pallet": False,
+    f"{AGAIN} damaged, H inspecting #a conformant, H dispensing #a @p": False,
+    f"H administering case @p, H administering case @q, {DISCARDED}": True,
+    f"H dispensing case @p, H dispensing case @q, {DISCARDED}": True,
+    f"H administering case @p, H dispensing case @q, {DISCARDED}": True,
+    f"H administering case #z @p, {DISCARDED}": True,
+    f"{AGAIN} damaged, H decommissioning #b inactive, H administering #ab @p": True,
+}
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize(
+    ("story", "order"),
+    [(it, order) for it in DISPOSALS for order in permutations(range(it.count(",") + 1))],
+    ids=str,
+)
+async def test_a_write_off_decides_no_accusation_by_arriving_first(
+    market: Market, story: str, order: tuple[int, ...]
+) -> None:
+    assert [it async for it in play(market, PALLET)] == []
+    await play_in_order(market, story, order)
+    alerts = (await read(market.b, "/v1/supply/alerts"))["alerts"]
+    is_doubted = "shipment.unbacked" in [it["kind"] for it in alerts]
+    # Of two uses that the ledger has both accepted, neither is published.
+    assert bool(await attempts(market) or (DISPOSALS[story] and is_doubted)) == DISPOSALS[story]
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize("was", ["recalled", "destroyed"])
+async def test_a_destruction_excuses_no_dose_of_unusable_goods(market: Market, was: str) -> None:
+    assert [it async for it in play(market, PALLET)] == []
+    if was == "recalled":
+        await market.recall(names.lot(PRODUCT, "L1"))
+        await play_in_order(market, f"H administering case @p, {DISCARDED}", (1, 0))
+    else:
+        await play_in_order(market, f"{DISCARDED}, H administering case @p", (0, 1))
+    assert await attempts(market) == ["rejected.not_free"]
+
+
 # The packs that each story uses in the three days since their delivery.
 DAILY_USE = {
     f"H dispensing case, {DOSE}": 2,
