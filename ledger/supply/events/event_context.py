@@ -80,6 +80,7 @@ from ledger.supply.events.steps import (
     is_export,
     is_on_ward,
     keeps_packed,
+    may_follow,
     spares_held,
 )
 from ledger.supply.histories import append_event, newest_first
@@ -424,7 +425,7 @@ class EventContext:
         if entry is None or entry.contains:
             return False  # The decommissioning of a container may only put it on hold.
         last, _ = self.timeline.locate(item, self.at_ms)
-        if last is None or not applies_to(self.rule, entry, last.status):
+        if last is None or not may_follow(self.rule, entry, last.status):
             return False
         if last.status == "active" and not last.is_underway:
             return True

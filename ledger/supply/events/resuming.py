@@ -40,7 +40,8 @@ def resumed(context: EventContext, pack: str) -> list[Move]:
     if is_return:
         decides = last.status in RETURNABLE and last.at_ms < context.at_ms
     else:
-        is_ending = last.effect == "finish" and last.status in rule.before
+        is_repeat = last.status == rule.status == "decommissioned"
+        is_ending = last.effect == "finish" and (last.status in rule.before or is_repeat)
         decides = is_ending or (last.is_return and not last.is_applied)
     if not decides or last.member != context.organization:
         return []

@@ -213,6 +213,13 @@ def applies_to(rule: Rule, entry: ItemEntry, status: Status) -> bool:
     return status in rule.before and (is_whole or is_product)
 
 
+def may_follow(rule: Rule, entry: ItemEntry, status: Status) -> bool:
+    """Like `applies_to`, but also True for a second decommissioning of a pack. That changes
+    nothing, but a count and a verification system can both report one."""
+    is_repeat = status == rule.status == "decommissioned" and not entry.contains
+    return is_repeat or applies_to(rule, entry, status)
+
+
 def spares_held(step: str, disposition: str | None) -> bool:
     """Returns True if a write-off of a quantity takes usable goods before those on hold. A loss
     or a sample does not say which goods are gone, so assume that those on hold are still here."""

@@ -34,7 +34,7 @@ from ledger.supply.events.event_context import FUTURE_MS, EventContext, alert_co
 from ledger.supply.events.observing import Observer
 from ledger.supply.events.packing import parent_of
 from ledger.supply.events.picking import custody, is_as_left, pick
-from ledger.supply.events.steps import IN_STOCK, RETURNED, USED, applies_to, is_export, rule_of
+from ledger.supply.events.steps import IN_STOCK, RETURNED, USED, is_export, may_follow, rule_of
 from ledger.supply.late.draws import drawn_from, is_drawn_later
 from ledger.supply.late.fillings import empty_late, level_at
 from ledger.supply.late.handovers import goods_at
@@ -690,7 +690,7 @@ class Late:
         entry = context.known(item)
         is_verdict = self._effect == "observe" and bool(context.verdict or context.action.readings)
         was_kept = bool(entry.lot) and move.status in vials.KEPT
-        return (is_verdict and was_kept) or applies_to(context.rule, entry, move.status)
+        return (is_verdict and was_kept) or may_follow(context.rule, entry, move.status)
 
     def _locate(self, item: str) -> tuple[Move | None, list[str]]:
         """Returns where an item was at the event's time. If its pallet had left, the member may
@@ -758,7 +758,7 @@ class Late:
             may_follow_use or not self._timeline.is_unreturned(item, self._context.at_ms)
         )
         entry, status = self._context.known(item), self._context.rule.status
-        return is_back or (status != "active" and applies_to(first.rule, entry, status))
+        return is_back or (status != "active" and may_follow(first.rule, entry, status))
 
     def _may_come_back(self, item: str) -> bool:
         """Returns True if the event can end the contents of a tote that was refilled later. If it

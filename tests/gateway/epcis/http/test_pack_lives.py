@@ -61,6 +61,7 @@ def next_steps(pack: Pack) -> Iterator[tuple[str, Pack]]:
     if not is_damaged:
         yield "administering", Pack("administered")
     if status == "decommissioned":
+        yield "decommissioning inactive", pack  # Another system reports that too.
         return
     yield "decommissioning damaged", Pack("decommissioned", True, is_used)
     if not is_damaged:
