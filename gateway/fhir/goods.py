@@ -13,7 +13,8 @@ from client.bundle import objects_at
 from client.epcis.keys import SERIAL_CHARS_MAX, check_digit
 from client.fhir_json import Number
 from client.supply.scanned import SPELLED_SEPARATOR, scan
-from gateway.fhir.names import GOODS_USED, SHARED_DRUG, Resource, part
+from gateway.fhir.names import EXTENSION, GOODS_USED, SHARED_DRUG, Resource, part
+from gateway.fhir.supported import DRUG_TYPES, NOT_GIVEN, USING_TYPES
 
 Goods: TypeAlias = tuple[str, str, str]
 """A 14-digit GTIN, a lot number and a serial number. Each is `""` if it is not stated."""
@@ -31,10 +32,13 @@ _SCANNED: Final = re.compile(
     rf"{_START}\(?(1[017]|21).*{_LATER_GTIN}|"
     rf"{_LEADING_GTIN.pattern}|urn:epc:|(?:\]..)?(?i:http).*/(01|gtin)/[0-9]{{8}}"
 )
-_LOT_EXTENSION: Final = re.compile(r"((lot|batch)[-_]?number|[-_/](lot|batch))$", re.IGNORECASE)
-"""R4 has no element for the lot of an administration, so vendors define their own."""
+_LOT_EXTENSION: Final = re.compile(
+    r"(?i)((lot|batch)[-_]?number|(^|[-_/])(lot|batch)|chargen(bezeichnung|nummer))$"
+)
+"""R4 has no element for the lot of an administration, so vendors and countries define their own."""
 _INNER: Final = ("contained", "entry.resource", "component")
 """The parts of a resource that are read like resources of their own."""
+_DOSE_TYPES: Final = USING_TYPES - {"Device", *DRUG_TYPES}
 _NEXT_FIELD: Final = re.compile(".(10.|21.|1[17][0-9]{6}|3[07][0-9]{1,8}$)")
 _RUNS_ON: Final = "\u2026"
 """Marks a scanned lot whose end is unknown, because the barcode's next field may be part of it."""
@@ -102,8 +106,26 @@ def goods_in(resource: Resource) -> Iterator[Goods]:
     for used in goods_used(resource):
         yield from goods_named(used)
     for _, inner in objects_at(resource, _INNER):
-        yield from goods_in(inner)
-        yield from (it for used in goods_copied(inner) for it in goods_named(used))
+        if not _is_abandoned(inner) or contains_use(inner):
+            yield from goods_in(inner)
+            yield from (it for used in goods_copied(inner) for it in goods_named(used))
+
+
+def contains_use(resource: Resource) -> bool:
+    """Returns whether a resource such as an Encounter contains a dose or procedure that took
+    place, whatever its own status is. It returns False for orders."""
+    inner = (it for _, it in objects_at(resource, ("contained",)))
+    return "intent" not in resource and any(_is_dose(it) and not _is_abandoned(it) for it in inner)
+
+
+def _is_dose(resource: Resource) -> bool:
+    return str(resource.get("resourceType")) in _DOSE_TYPES
+
+
+def _is_abandoned(resource: Resource) -> bool:
+    """Returns whether `resource` is a dose, procedure or order that did not take place."""
+    is_care = _is_dose(resource) or "intent" in resource
+    return is_care and not NOT_GIVEN.isdisjoint(_texts(resource, "status"))
 
 
 def goods_named(used: Resource) -> Iterator[Goods]:
@@ -219,6 +241,10 @@ def readings(lot: str) -> set[str]:
     words = _runs(re.split(r"[\s/#:+&()\[\]|]+", lot))
     pieces = _runs(re.split(r"(?i)[\W_]+|exp(?=[0-9])", lot))
     words += (it for it in pieces if len(it) >= _LOT_PIECE_MIN)
+    # A second barcode has only the lot, after the number of its field.
+    words += [
+        it for it in re.findall(r"^(?:\]..)?10(.*)", lot) if len(bare_lot(it)) >= _LOT_PIECE_MIN
+    ]
     words.append(lot.partition("^")[0])  # An HL7 v2 field can have further components.
     trimmed = [re.sub(each, "", lot) for each in (_DATED_LOT, _TITLE, _LAST_DATE)]
     trimmed += (lot[: it.start()] for it in re.finditer(_EXTRA_FIELD, lot[:SERIAL_CHARS_MAX]))
@@ -283,7 +309,8 @@ def _loose(resource: Resource, codes: set[str]) -> Iterator[Goods]:
     for each in (pending := [it for name, it in resource.items() if name not in inner]):
         if isinstance(each, list):
             pending += each
-        elif isinstance(each, dict):
+        # The gateway's own extensions also have the lots of doses that were not given.
+        elif isinstance(each, dict) and not str(each.get("url")).startswith(EXTENSION):
             pending += each.values()
             if "url" in each and _LOT_EXTENSION.search(str(each["url"])):
                 yield from _combined([], _texts(each, *_VALUES), [], [])
@@ -307,7 +334,9 @@ def _scanned(barcode: str) -> Goods:
     """Reads a GS1 barcode or URI. Of a malformed barcode, it reads only a leading GTIN and a lot
     that runs on, and of a link with a malformed query, only the path."""
     barcode = re.sub(r"(<GS>|\x1d)\Z", "", barcode)
-    for text in dict.fromkeys((barcode, re.sub(r"^(\w+://[^?]*).*", r"\1", barcode))):
+    path = re.sub(r"^(\w+://[^?]*).*", r"\1", barcode)
+    # In HL7 v2, an identifier's issuer follows it. No barcode has that delimiter.
+    for text in dict.fromkeys((barcode, path, barcode.partition("^")[0])):
         with suppress(InvalidMessage):
             read = scan(text, _ANY_YEAR)
             return read.identifier.gtin, read.lot or "", read.identifier.serial

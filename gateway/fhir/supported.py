@@ -102,10 +102,10 @@ DRUG_TYPES: Final = frozenset({"Medication", "Substance"})
 USING_TYPES: Final = DRUG_TYPES | {
     *("AdverseEvent", "ChargeItem", "Claim", "Device", "DeviceUseStatement"),
     *("ExplanationOfBenefit", "Immunization", "MedicationAdministration", "MedicationDispense"),
-    *("MedicationStatement", "Procedure", "SupplyDelivery"),
+    *("MedicationStatement", "Procedure", "SupplyDelivery", "Invoice"),
 }
 """The types whose reference to a drug or device means that it was used, and not merely ordered."""
-NOT_GIVEN: Final = frozenset({"cancelled", "declined", "entered-in-error", "not-done"})
+NOT_GIVEN: Final = frozenset({"cancelled", "declined", "entered-in-error", "not-done", "not-taken"})
 """The statuses with which those types say that it was not used after all."""
 GOODS_TYPES: Final = USING_TYPES | {"Bundle", "Observation"}
 """The types in which goods are indexed."""

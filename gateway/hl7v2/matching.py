@@ -132,8 +132,12 @@ class Matcher:
 
     def with_key(self, converted: Converted, key: str) -> bytes | None:
         """Returns the patient's record that has `key` and the type and sender of `converted`."""
+        return min(self.all_with_key(converted, key), default=None)
+
+    def all_with_key(self, converted: Converted, key: str) -> list[bytes]:
+        """Like `with_key`, but returns all such records. A merged patient can have several."""
         name = (converted.type, converted.key_system, key)
-        return min(own_records(self._store, name, self._ids), default=None) if key else None
+        return sorted(own_records(self._store, name, self._ids)) if key else []
 
     def original_of(self, document: Converted) -> bytes | None:
         """Returns the record of the document that `document` appends to or replaces."""

@@ -5,6 +5,9 @@ description is an extension that every write renews. A `display` would keep the 
 client changes only the reference. The description also has the batch, so that a recall finds the
 patient even after the Medication's author, who may be another member, has changed or deleted it.
 Earlier batches therefore stay in the description until the reference changes.
+
+Another patient's Medication counts as shared too, because an import gives a Medication to the first
+patient who gets it, and that patient may have it erased.
 """
 
 from collections.abc import Mapping
@@ -38,26 +41,27 @@ _GOODS_MAX: Final = VALUES_MAX + 1
 """One more than the index takes, so that a recall knows if goods are missing."""
 
 
-def keeps_batches(state: StateReader, resource: Resource) -> bool:
-    """Returns whether `resource` records the use of a shared Medication."""
+def keeps_batches(state: StateReader, record: bytes, resource: Resource) -> bool:
+    """Returns whether `resource`, the content of `record`, records a shared Medication's use."""
     link = resource.get("medicationReference")
     is_use = isinstance(link, dict) and resource["resourceType"] in USING_TYPES
-    return is_use and _shared_record(state, _reference(resource)) is not None
+    return is_use and _shared_record(state, record, resource) is not None
 
 
 async def with_shared_drug(
     context: Context,
+    record: bytes,
     resource: Resource,
     written: Mapping[bytes, Resource | None],
     stored: Opened | ReadError | None,
 ) -> Resource:
     """Returns `resource` with the description of its shared Medication, if it has one that the
     caller can read. `written` has the resources of the same transaction, by record, and `stored`
-    is the version that `resource` replaces."""
+    is the version of `record` that `resource` replaces."""
     if not isinstance(resource.get("medicationReference"), dict):
         return resource
-    drug = await _shared_drug(context, _reference(resource), written) or {}
-    if not keeps_batches(context.store.chain.state, resource):
+    drug = await _shared_drug(context, record, resource, written) or {}
+    if not keeps_batches(context.store.chain.state, record, resource):
         return with_drug_description(resource, _parts(drug))
     return await context.in_thread(partial(_with_batches, resource, drug, stored))
 
@@ -85,18 +89,21 @@ def _reference(resource: Resource) -> str:
     return str(link.get("reference")) if isinstance(link, dict) else ""
 
 
-def _shared_record(state: StateReader, reference: str) -> bytes | None:
-    local = relative(reference)
-    record = to_record(local[1]) if local and local[0] == "Medication" else None
-    return record if record and queries.organization_of_owner(state, owner_of(record)) else None
+def _shared_record(state: StateReader, user: bytes, resource: Resource) -> bytes | None:
+    """Returns the shared Medication that `resource`, the content of record `user`, refers to."""
+    local = relative(_reference(resource))
+    if not (record := to_record(local[1]) if local and local[0] == "Medication" else None):
+        return None
+    is_foreign = owner_of(record) != owner_of(user)
+    return record if is_foreign or queries.organization_of_owner(state, owner_of(record)) else None
 
 
 async def _shared_drug(
-    context: Context, reference: str, written: Mapping[bytes, Resource | None]
+    context: Context, user: bytes, resource: Resource, written: Mapping[bytes, Resource | None]
 ) -> Resource | None:
-    if (record := _shared_record(context.store.chain.state, reference)) is None:
+    if (record := _shared_record(context.store.chain.state, user, resource)) is None:
         return None
-    version = reference.partition("/_history/")[2]
+    version = _reference(resource).partition("/_history/")[2]
     if record in written and not version:
         return written[record]
     (stored,) = await context.read_stored([(record, int(version) if version.isdecimal() else None)])

@@ -301,13 +301,17 @@ class Transaction:
         updates = [
             it.record
             for it in self.changes
-            if it.version > 1 and it.step.resource and keeps_batches(state, it.step.resource)
+            if it.version > 1
+            and it.step.resource
+            and keeps_batches(state, it.record, it.step.resource)
         ]
         read = await self._context.read_stored([(it, None) for it in updates]) if updates else ()
         replaced = dict(zip(updates, read, strict=True))
         for index, each in enumerate(self.changes):
             posted, earlier = each.step.resource, replaced.get(each.record)
-            resource = posted and await with_shared_drug(self._context, posted, written, earlier)
+            resource = posted and await with_shared_drug(
+                self._context, each.record, posted, written, earlier
+            )
             if resource != posted:
                 change = replace(each, content=canonical(resource), described=resource)
                 if stored := queries.record(state, each.record):

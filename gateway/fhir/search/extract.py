@@ -18,6 +18,7 @@ from gateway.fhir.goods import (
     LIST,
     RESULT_CODE,
     Goods,
+    contains_use,
     goods_copied,
     goods_in,
     goods_named,
@@ -61,7 +62,7 @@ from gateway.fhir.search.ranges import (
 )
 from gateway.fhir.search.references import read_reference
 from gateway.fhir.search.text import TEXT_CHARACTERS_MAX, fold, fold_code, soundex_codes
-from gateway.fhir.supported import DRUG_TYPES, GOODS_TYPES, NOT_GIVEN, TRAILS, USING_TYPES
+from gateway.fhir.supported import GOODS_TYPES, TRAILS
 from ledger.ids import owner_of
 
 _T = TypeVar("_T")
@@ -82,7 +83,6 @@ _NAME_CHARACTERS_MAX: Final = 64
 _LOT_TEXT_MAX: Final = 16_384
 _NAME_PARTS: Final = ("family", "given", "prefix", "suffix", "text")
 _ADDRESS_PARTS: Final = ("text", "line", "city", "district", "state", "postalCode", "country")
-_DOSE_TYPES: Final = USING_TYPES - {"Device", *DRUG_TYPES}
 _MAY_NAME_GOODS: Final = frozenset({"contained", "valueCodeableConcept", "valueString"})
 
 SECURITY_CONTEXT: Final = "securityContext"
@@ -135,16 +135,6 @@ def recall_terms_of(resource_type: str, resource: dict[str, Value]) -> set[tuple
     names = (*recall_tokens(()), HAS_GOODS, USED_IDENTIFIER) if found.tokens else ()
     terms = {(name, code) for name in names for _, code in found.tokens.get(name, ())}
     return terms - {(HAS_GOODS, "some")}
-
-
-def contains_use(resource: dict[str, Value]) -> bool:
-    """Returns whether a resource such as an Encounter contains a dose or procedure that took
-    place. It returns False for orders, and for `USING_TYPES`, which count without that."""
-    if "intent" in resource or _text(resource.get("resourceType")) in USING_TYPES:
-        return False
-    inner = (it for _, it in objects_at(resource, ("contained",)))
-    given = (it for it in inner if _text(it.get("status")) not in NOT_GIVEN)
-    return any(_text(it.get("resourceType")) in _DOSE_TYPES for it in given)
 
 
 def _is_measurement(result: dict[str, Value]) -> bool:

@@ -14,12 +14,12 @@ from chain.errors import MedlockError
 from client.bundle import objects_at
 from client.fhir_json import Value, check_values
 from gateway.fhir.bundles import ENTRIES_MAX
-from gateway.fhir.goods import as_used
+from gateway.fhir.goods import as_used, contains_use
 from gateway.fhir.identity import to_record
 from gateway.fhir.names import Resource
 from gateway.fhir.patches import patch_in
 from gateway.fhir.references import REFERENCE_LENGTH_MAX
-from gateway.fhir.search.extract import VALUES_MAX, contains_use, recall_terms_of
+from gateway.fhir.search.extract import VALUES_MAX, recall_terms_of
 from gateway.fhir.supported import DRUG_TYPES, GOODS_TYPES, SUPPORTED, USING_TYPES
 from gateway.index.cleared_recalls import MATCH_ANY
 from gateway.index.rejected_messages import Note, identifier_term, record_term

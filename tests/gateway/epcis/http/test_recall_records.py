@@ -27,7 +27,7 @@ from gateway.fhir.goods import as_used, goods_in
 from gateway.fhir.names import extensions
 from gateway.fhir.search.extract import Extractor
 from gateway.hl7v2.history import MessageHistory
-from gateway.hl7v2.message import parse
+from gateway.hl7v2.message import Rejected, parse
 from gateway.index import cleared_recalls
 from gateway.index.record_index_follower import RecordIndexUpdater
 from gateway.index.search import stamps
@@ -132,6 +132,9 @@ INFUSION["effectiveDateTime"] = "2023"
 ALONE, FOREIGN = f"(01){PRODUCT}(21){SERIAL}", f"(01){OTHER}(10)Z9(21)Z8"
 SISTER = f"(01){PRODUCT}(10)L2(21)S2"
 CARRIERS = [{"carrierHRF": f"(01){PRODUCT}(10)L2"}, {"carrierHRF": f"(01){OTHER}(10)L1"}]
+DOSED = given({"reference": "#d"}, contained=[DRUG | {"id": "d"}])
+MEDICINE = {"resourceType": "Medication", "id": "d", "extension": [BATCH | {"url": "batch"}]}
+INVOICE = use("Invoice", status="issued", extension=[BATCH | {"url": "urn:DAV-Chargenbezeichnung"}])
 NO_PRODUCT, NO_LOT, NO_SERIAL = "product_unknown", "lot_unknown", "serial_unknown"
 NEITHER = f"{NO_PRODUCT} {NO_SERIAL}"
 
@@ -178,7 +181,7 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Numbered": ([device(serialNumber=f"01{PRODUCT}21{SERIAL}")], "", "", ""),
     "Batch": ([RAW_DRUG, given(FIRST)], "", "", NO_SERIAL),
     "Hibcc": ([implant("+H123/$$7L1", lotNumber="L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
-    "Contained": ([given({"reference": "#d"}, contained=[DRUG | {"id": "d"}])], "", "", NO_SERIAL),
+    "Contained": ([DOSED], "", "", NO_SERIAL),
     "Mixed": ([DRUG, MIXTURE, given(SECOND)], "", "", NO_SERIAL),
     "Withdrawn": ([DRUG, given(FIRST, status="entered-in-error")], None, None, None),
     "Diluent": ([shot("V7, L1", OTHER)], NO_PRODUCT, NO_PRODUCT, NEITHER),
@@ -251,6 +254,17 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Focal": ([use("Procedure", focalDevice=[STENT])], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Deep": ([use("Procedure", focalDevice=[SCREW])], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Lines": ([noted(valueString="Z9\nL1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Bare": ([DOSED | {"contained": [MEDICINE]}], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Invoiced": ([INVOICE], NO_PRODUCT, NO_PRODUCT, NEITHER),
+    "Abandoned": ([around("Procedure", shot("L1", PRODUCT), status="not-done")], "", "", NO_SERIAL),
+    "Unattempted": ([around("Procedure", DRUG, status="not-done")], None, None, None),
+    "Struck": ([around("Procedure", shot("L1", PRODUCT, status="not-done"))], None, None, None),
+    "Untaken": (
+        [DRUG, use("MedicationStatement", status="not-taken", medicationReference=FIRST)],
+        *(None, None, None),
+    ),
+    "Identifier": ([noted("74711-3", valueString=f"{ALONE}^^1.2.3^ISO")], "", "", ""),
+    "Assigned": ([noted("74711-3", valueString=f"{SISTER}^^1.2.3^ISO")], None, "", None),
     "Screws": ([shot("Z9 " * 40 + "L1", PRODUCT)], NO_LOT, "", NO_SERIAL),
     "Listed": ([shot("Z9, " * 200 + "Z8")], None, None, None),
     "Wordy": ([shot("Z9 " * 200 + "L1")], *("partly_indexed",) * 3),
@@ -330,6 +344,7 @@ async def test_finds_a_lot_however_it_was_typed(market: Market) -> None:
         "K#9": ["Pfizer K#9"],
         "D7": ["Z9^Pfizer Inc^MVX^exp 06/30/2031 + diluent D7 0.5ml"],
         "EW0182": ["EW 0182 exp 6/31", "EW0182-2031-06", "EW0182EXP0631", "Ch.-B.EW0182"],
+        "PL1234": ["10PL1234", "]C110PL1234"],
         "FD-4555": ["XY77_FD-4555", "FD4555-01", "XY77\\FD4555", "XY77\u3001FD4555"],
         "0012345": ["12345"],
         "77123": ["077123"],
@@ -780,6 +795,10 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
     def dose(barcode: str, lot: str = "", action: str = "", at: int = 1) -> Any:
         return "VXU^V04", at, f"RXA|0|1|20230201||03^^CVX{'|' * 10}{lot}||||||{action}||||{barcode}"
 
+    def vaccine(code: str, lot: str = "", action: str = "", at: int = 1) -> Any:
+        kind, _, rxa = dose("", lot, action)
+        return kind, at, rxa.replace("^CVX", f"^CVX^{code}^^GTIN" if code else "^CVX")
+
     def result(equipment: str, *more: str, status: str = "F", at: int = 1) -> Any:
         obx = f"OBX|1|NM|RATE||{at}||||||{status}|||||||{equipment}"
         return "ORU^R01", at, "OBR|1||NUMBER|PANEL", obx, *more
@@ -813,6 +832,14 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
         "Late": ("", dose(good, at=2), dose(bad)),
         "Corrected": (None, dose(bad), dose(good, action="U", at=2)),
         "Deleted": (None, dose(bad), dose("", action="D", at=2)),
+        "Encoded": ("", vaccine(bad), vaccine(good, at=2)),
+        "Together": ("", (*vaccine(bad), vaccine(good)[2])),
+        "Recoded": ("", vaccine(PRODUCT, "L1"), vaccine(OTHER, at=2)),
+        "Uncoded": (NO_PRODUCT, vaccine("", "L1"), vaccine(OTHER, at=2)),
+        "Omitted": (NO_LOT, vaccine(PRODUCT), vaccine("", action="U", at=2)),
+        "Relotted": (None, vaccine(PRODUCT, "L1"), vaccine("", "L2", "U", at=2)),
+        "Rescanned": (None, vaccine(bad), vaccine(good, action="U", at=2)),
+        "Uncrossed": (None, vaccine(PRODUCT, "L2"), vaccine(OTHER, at=2)),
         "Measured": ("", result(f"ANALYZER~{bad}^^2.16.840.1.113883.3.3719^ISO")),
         "Crossed": (None, result(f"{good}~(01){OTHER}(10)L1")),
         "Finalized": ("", result(bad, status="P"), result("", at=2)),
@@ -980,26 +1007,90 @@ DOSES = [
 ]
 
 
-async def test_only_a_correction_of_its_dose_removes_a_lot(market: Market) -> None:
+# Like DOSES, but the first two messages are about two patients, who are then merged.
+MERGED_DOSES = [
+    ("L1/CP/A/1 L2/CP/A/2 L3/CP/U/1", "L2 L3", False),
+    ("L1/CP/A/1 L2/CP/A/2 L3/CP/U/2", "L1 L3", False),
+    ("L1/CP/A/1 L2/CP/A/2 //D/1", "L2", False),
+    ("L1/CP/A/1 L2/CP/A/2 L2//D/2", "L1", False),
+    ("L1/CP/A/1 L2/CP/A/2 L3/CP/U/1+//D/2", "L3", False),
+    ("L1/CP/A/1 L2/CP/A/2 L1/CP/A/1+L2/CP/A/2 //D/1 //D/2", "", False),
+    ("L1/CP/A/1 L1/CP/A/1 L3/CP/U/1", "L3", False),
+    ("L1/CP/A/1 L2/CP/A/2 L3/CP/U/3", "L1 L2 L3", True),
+    ("L1 L2 L3", "L1 L2 L3", False),
+    ("L1 L2 L3//U", "L1 L2 L3", True),
+    ("L1 L2 //D", "L1 L2", True),
+    ("L1 L2 /RE/U", "L1 L2", True),
+    ("L1 L2 L1//D", "L2", False),
+    ("L1 L2 L2//D", "L1", False),
+    ("L1 L1 L1//D", "L1", True),
+]
+
+
+@pytest.mark.parametrize("is_merged", [False, True])
+async def test_only_a_correction_of_its_dose_removes_a_lot(market: Market, is_merged: bool) -> None:
     def segments(dose: str) -> str:
         lot, status, action, order = f"{dose}///".split("/")[:4]
         return f"ORC|RE||{order}\rRXA|0|1|20230201||03^^CVX{'|' * 10}{lot}|||||{status}|{action}"
 
-    warned = {}
-    for row, (sent, _, _) in enumerate(DOSES):
+    async def send(data: bytes) -> str:
+        return str(await market.harness.b.gateway.intake.accept(ADT, data, parse(data)))
+
+    warned, table = {}, MERGED_DOSES if is_merged else DOSES
+    for row, (sent, _, _) in enumerate(table):
         for minute, each in enumerate(sent.split(), 2):
             doses = map(segments, each.lstrip("<").split("+"))
-            person = pid(str(row), f"{row}^Al")
+            person = pid(f"X{row}" if is_merged and minute == 2 else str(row), f"{row}^Al")
             data = message("VXU^V04", 1 if "<" in each else minute, person, *doses)
-            warnings = await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
-            warned[sent] = "hl7v2.kept_both" in str(warnings)
+            warned[sent] = "hl7v2.kept_both" in await send(data)
+            if is_merged and minute == 3:
+                await send(merge(minute, person, f"X{row}"))
     await market.register(PRODUCT)
-    lots: list[list[str]] = [[] for _ in DOSES]
+    lots: list[list[str]] = [[] for _ in table]
     for lot in ("L1", "L2", "L3", "UNKNOWN"):
         for name in (await listed(market, await market.recall(names.lot(PRODUCT, lot))))[0]:
             lots[int(name)].append(lot)
-    found = [(it[0], " ".join(lots[row]), warned[it[0]]) for row, it in enumerate(DOSES)]
-    assert [each for each in found if each not in DOSES] == []
+    found = [(it[0], " ".join(lots[row]), warned[it[0]]) for row, it in enumerate(table)]
+    assert [each for each in found if each not in table] == []
+
+
+@pytest.mark.parametrize("code", [PRODUCT, f"(01){PRODUCT}(10)L1"], ids=["GTIN", "barcode"])
+async def test_a_message_keeps_the_goods_in_a_stored_vaccines_code(
+    market: Market, code: str
+) -> None:
+    data = message("ADT^A28", 1, pid("1"))
+    await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
+    (entry,) = (await market.harness.b.get("/Patient?identifier=1", who="service")).document[
+        "entry"
+    ]
+    cvx = {"system": "http://hl7.org/fhir/sid/cvx", "code": "03"}
+    stored = {
+        "resourceType": "Immunization",
+        "status": "completed",
+        "patient": {"reference": f"Patient/{entry['resource']['id']}"},
+        "occurrenceDateTime": "2023-02-01",
+        "vaccineCode": {"coding": [cvx, {"system": GS1, "code": code}]},
+    }
+    assert (await market.harness.b.post("/Immunization", stored)).status == 201
+    data = message("VXU^V04", 2, pid("1"), "RXA|0|1|20230201||03^^CVX")
+    await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
+    found, _ = await listed(market, await recalled_lot(market))
+    assert [it["cautions"] for it in found["Ames"]] == [[NO_LOT] if code == PRODUCT else []]
+
+
+async def test_a_lot_beside_a_reason_for_refusal_needs_a_status(market: Market) -> None:
+    data = message("VXU^V04", 1, pid("1"), f"RXA|0|1|20230201||03^^CVX{'|' * 10}L1|||CP")
+    with pytest.raises(Rejected, match="RXA-20"):
+        await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
+
+
+async def test_an_erasure_leaves_other_patients_their_drugs_lot(market: Market) -> None:
+    hospital, recall = market.harness.b, await recalled_lot(market)
+    ames = await write(market, "Ames", DRUG, given(FIRST))
+    (entry,) = (await hospital.get("/Medication?lot=L1", who="service")).document["entry"]
+    await write(market, "Bell", given({"reference": f"Medication/{entry['resource']['id']}"}))
+    await erase(replace(market.harness, a=hospital, b=market.harness.a), ames)
+    assert set((await listed(market, recall))[0]) == {"Bell"}
 
 
 async def test_records_raise_an_alert_for_their_organization_only(market: Market) -> None:
