@@ -48,6 +48,7 @@ nav:
           - late-events.md
           - late-event-limits.md
           - outside-partners.md
+          - recalls.md
           - patient-api.md
           - testing-on-medlock.md
       - Patients and staff: [web-app.md]

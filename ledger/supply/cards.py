@@ -37,6 +37,7 @@ _KEPT: Final[tuple[Status, ...]] = (
     *("dispensed", "administered", "destroyed", "decommissioned", "consumed"),
 )
 """The final statuses of goods that a member has not passed on to another company."""
+_MATCHED: Final[tuple[Status, ...]] = ("administered", "dispensed")
 
 
 def card_of(state: EntryReader, member: str, lot: str) -> CardEntry:
@@ -299,6 +300,7 @@ def post(  # noqa: PLR0913 - the options are keywords
     loans = tuple([each for each in card.loans if each.at_ms > opening.at_ms])
     voidings = tuple([each for each in card.voidings if each.until_ms > opening.at_ms])
     is_dropped = (loans, voidings) != (card.loans, card.voidings)
+    is_dropped = is_dropped or _is_out_of_reach(state, moves, member, lot, card)
     if is_dropped or any(it.awaited for it in card.lines[:-CARD_LINES_MAX]):
         ask_for_count(state, member, lot, opening.at_ms)  # The doubt outlasts its line.
     card = CardEntry(
@@ -318,6 +320,19 @@ def post(  # noqa: PLR0913 - the options are keywords
         ask_for_count(state, member, lot, 0)
     CARD.put(state, member, lot, entry=card)
     return unverified
+
+
+def _is_out_of_reach(
+    state: EntryReader, moves: Moves, member: str, lot: str, card: CardEntry
+) -> bool:
+    """Returns True if a dispensing or dose is older than all other lines of `card`, and the lines
+    that it would have to be matched with may be gone."""
+    line = card.lines[0] if card.lines else None
+    if line is None or line.at_ms > card.opening.at_ms:
+        return False
+    # A dose that came from a ward has stayed `dispensed`.
+    given, issued = (moves.after(state, lot, ended(member, it))[0] for it in _MATCHED)
+    return bool((line.dispensed and given) or (line.administered and issued))
 
 
 def check_surplus(

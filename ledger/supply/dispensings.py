@@ -20,6 +20,7 @@ from ledger.schema.goods import (
 from ledger.schema.table import Table
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.kits import kit_lots_of
 from ledger.supply.events.steps import is_export, is_given, names_patient
 from ledger.supply.lineage import ANY_ITEM, add_sources
 from ledger.supply.naming import ANY_GOODS, is_pack, wider_class
@@ -69,9 +70,12 @@ def bounded(given: Tally) -> tuple[Content, ...]:
 
 
 def _with_passed(context: EventContext, given: Tally) -> Tally:
-    """Returns `given` and the items that a late event gave without moving them."""
+    """Returns `given`, the items that a late event gave without moving them, and the kits that its
+    items came in."""
     found = Tally(given.contents())
     found.add(bounded(context.passed_goods))
+    for lot in sorted({*kit_lots_of(context)} - {*found.classes()}):
+        found.count(lot)
     context.check_lots(len(found.classes()) - len(given.classes()))
     return found
 

@@ -270,7 +270,7 @@ class EventContext:
         """The items and lots that the event does not move (`ledger.supply.events.implied`)."""
         self.foreign_prefixes: tuple[str, ...] | None = None
         """The company prefixes of the other members, once an intake has looked them up."""
-        self._class_holds: dict[tuple[str, Origin], Hold | None] = {}
+        self._class_holds: dict[tuple[str, Origin, bool], Hold | None] = {}
         self._containers: dict[str, None] = {}
         self._scan_times: dict[str, int] = {}
 
@@ -616,28 +616,32 @@ class EventContext:
             if found := RECORDED_OUTPUT.get(self.state, maker, label):
                 self.check_class(own_lot(found.number))
 
-    def check_class(self, item_class: str, field: str = "", origin: Origin = None) -> None:
+    def check_class(
+        self, item_class: str, field: str = "", origin: Origin = None, *, is_around: bool = False
+    ) -> None:
         """Rejects the event if the organization's goods of a lot are on quality hold. `origin`
-        lists the members that brought the goods in from outside the consortium, if known."""
+        lists the members that brought the goods in from outside the consortium, if known. If the
+        lot only `is_around` the goods, they have an expiry date of their own."""
         origin = origin or origin_at(self.state, item_class, self.organization)
-        hold = self._class_hold(item_class, origin)
+        hold = self._class_hold(item_class, origin, may_expire=not is_around)
         if self.action.despite_hold:
             holding = HOLDING.get(self.state, item_class, self.organization)
             self.is_held = self.is_held or bool(hold or (holding and holding.held))
         elif hold is not None:
             self._refuse(rejection_for(hold, field))
 
-    def _class_hold(self, item_class: str, origin: Origin) -> Hold | None:
+    def _class_hold(self, lot: str, origin: Origin, *, may_expire: bool = True) -> Hold | None:
         """Returns the most serious quality hold on goods of a lot, or None. The result is cached.
         `origin` lists the members that brought the goods in from outside the consortium."""
-        if (item_class, origin) not in self._class_holds:
+        if (key := (lot, origin, may_expire)) not in self._class_holds:
             # A dose that was given in time has not expired, however late that is reported. Other
             # events keep goods in circulation, so their date is believed only for a day.
             is_given = self.rule.who == "dispenser"
             at_ms = self.at_ms if is_given else max(self.at_ms, self.now_ms - DAY_MS)
-            holds = holds_of_class(self.state, item_class, at_ms, origin, self.organization)
-            self._class_holds[item_class, origin] = self._first_hold(item_class, holds)
-        return self._class_holds[item_class, origin]
+            holds = holds_of_class(self.state, lot, at_ms, origin, self.organization)
+            holds = tuple([it for it in holds if may_expire or it != "expired"])
+            self._class_holds[key] = self._first_hold(lot, holds)
+        return self._class_holds[key]
 
     def _first_hold(self, name: str, holds: tuple[Hold, ...]) -> Hold | None:
         """Returns the first of the `holds` on an item or lot that stops this event, or None."""

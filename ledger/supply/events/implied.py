@@ -37,6 +37,7 @@ from ledger.supply.debts import unbacked
 from ledger.supply.events.commissioning import class_of
 from ledger.supply.events.delivering import pass_on_holds
 from ledger.supply.events.event_context import DISPENSER_ROLES, PACKING, EventContext, is_empty
+from ledger.supply.events.kits import check_kits
 from ledger.supply.events.packing import Unpacker
 from ledger.supply.events.picking import custody, pick
 from ledger.supply.events.receiving import Arrivals, receivable, shipping_of
@@ -209,6 +210,8 @@ class _Steps:
                 self._plan(each)
         if parent is not None and parent != context.borrowed:
             self._plan_parent(parent)
+        member = context.organization  # Taking another member's item has its own rejection.
+        check_kits(context, (it for it in found if it.containers and self._holder(it) == member))
         self._pick(subjects)
         self._receive()
 
@@ -317,6 +320,9 @@ class _Steps:
     def _receiver(self, found: Custody) -> str | None:
         shipment = found.shipment
         return None if shipment is None else read_shipment(self._context.state, shipment).receiver
+
+    def _holder(self, found: Custody) -> str:
+        return self._receiver(found) or found.custodian
 
     def _repeats(self, found: Custody) -> bool:
         """Returns True if the ledger already knows what the event says about the item `found`."""

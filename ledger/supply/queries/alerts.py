@@ -101,7 +101,7 @@ from ledger.supply.outcomes import last_linked
 from ledger.supply.quality.roles import manufacturer_of_class, manufacturer_of_item, may_hold
 from ledger.supply.quality.suspects import is_open, missed_report, suspicions_cleared
 from ledger.supply.queries.given import Index, RecordedPackings, Row, possible_outcomes, reachable
-from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of
+from ledger.supply.queries.inventory import IN_HAND, IN_TRANSIT, inventory_of, is_packaging
 from ledger.supply.queries.items import recording_of
 from ledger.supply.queries.recalled import (
     CLAIMS_READ_MAX,
@@ -110,6 +110,7 @@ from ledger.supply.queries.recalled import (
     claimed,
     indexed,
     listed,
+    without_packaging,
 )
 from ledger.supply.queries.surpluses import Surpluses
 from ledger.supply.timeline import Timeline, long_timeline
@@ -359,11 +360,11 @@ def _of_recall(
     state, unmarked = decoded(view.state), (lot for at, lot, _ in names if at == UNCERTAIN)
     linked = (it for it in unmarked if answer and last_linked(state, it) > answer.events)
     newly_linked = set(reachable(linked, partial(possible_outcomes, state), set()))
+    stocked = _stocked(view, {lot for _, lot, is_recalled in names if is_recalled})
     for position, lot, is_recalled in names:
         if not is_recalled and is_product(lot) and _has_without_lot(view, lot):
             lots["recall.unclear"][lot] = None
-        may_have = is_recalled and (lot in view.lots or is_pack(lot))
-        for each in inventory_of(view.state, lot) if may_have else ():
+        for each in inventory_of(view.state, lot) if lot in stocked else ():
             if each.state == IN_HAND and each.member == view.member:
                 lots.setdefault("recall.held", {})[lot] = None
             elif each.state == IN_TRANSIT and each.receiver == view.member:
@@ -386,6 +387,13 @@ def _of_recall(
         for kind, found in lots.items()
         if found
     )
+
+
+def _stocked(view: View, recalled: set[str]) -> set[str]:
+    """Returns the `recalled` lots and packs that may count among the member's goods."""
+    found = {it for it in recalled if it in view.lots or is_pack(it)}
+    has_cases = any(is_packaging(view.state, it) for it in found)
+    return found & without_packaging(view.state, recalled) if has_cases else found
 
 
 def _has_without_lot(view: View, product: str) -> bool:

@@ -26,7 +26,7 @@ from ledger.supply.contradictions import is_taken_from
 from ledger.supply.custody import ORDER, Custody, container_of, custody_of, item_of
 from ledger.supply.events.facts import facts_of
 from ledger.supply.events.restocking import has_defect
-from ledger.supply.events.steps import RETURNED, Effect, applies_to, is_count, rule_of
+from ledger.supply.events.steps import RETURNED, Effect, Rule, applies_to, is_count, rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.holdings import amount_at, ended, routes_to
 from ledger.supply.lineage import has_had
@@ -35,7 +35,7 @@ from ledger.supply.quality.conditions import is_unsellable
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.quality.onsets import held_since
 from ledger.supply.quality.roles import classes_in, manufacturer_of_item
-from ledger.supply.timeline import LOOK_BACK_MAX, Timeline, events_of, time_of
+from ledger.supply.timeline import LOOK_BACK_MAX, Timeline, is_effective, long_timeline, time_of
 from ledger.supply.usage import PIECE
 
 _CREATING: Final[tuple[Effect, ...]] = ("commission", "transform")
@@ -186,7 +186,7 @@ def may_be_innocent(
         return _is_hold_excused(state, member, action, names)
     return (
         _lacks_return(state, member, action, result.code, names)
-        or (result.code == "supply.final" and _are_only_written_off(state, member, action))
+        or (result.code == "supply.final" and _had_usable_goods(state, member, action))
         or (result.code == "supply.not_enough" and _lacks_serials(state, member, action, names))
     )
 
@@ -206,62 +206,68 @@ def _is_hold_excused(
     return all(hold == "expired" and age_ms < _WESTMOST_MS for hold, age_ms in begun)
 
 
-def _are_only_written_off(state: DecodedState, member: str, action: SupplyCapture) -> bool:
-    """Returns True if only the write-offs of `member` keep it from using an event's items."""
+def _had_usable_goods(state: DecodedState, member: str, action: SupplyCapture) -> bool:
+    """Returns True if `member` really could have used an event's items, although its own events
+    have given some of them a final status."""
     rule = rule_of(action)
     if action.parent or not (rule.who == "dispenser" or rule.effect == "transform"):
         return False
-    timeline, is_explained = Timeline(state), False
+    timeline, is_explained = long_timeline(state), False
     for name in names_in(action.items):
         found = custody_of(state, name)
         if found is None or found.custodian != member or found.holds or found.shipment:
             return False
-        if found.status in {"decommissioned", "destroyed"}:
+        if found.status == "dispensed" and "dispensed" in rule.before:
+            # A ward has the item, but can only use it whole if it is a container.
+            is_explained |= not applies_to(rule, found.entry, found.status)
+        elif found.status != "active":
             if not _was_usable(state, timeline, found, action) or _is_repeat(state, found, action):
                 return False
             is_explained = True
-        elif not applies_to(rule, found.entry, found.status):
-            return False
     return is_explained
 
 
 def _was_usable(
     state: DecodedState, timeline: Timeline, found: Custody, action: SupplyCapture
 ) -> bool:
-    """Returns True if a written-off item was fit for use at the time of `action`. Either it has
-    only been discarded since, or it is a pack that had been written off without a defect, as a
-    count or the EU's verification does."""
-    member, at_ms = found.custodian, action.event_time_ms
+    """Returns True if an item was fit for use at the time of `action`, and its later events can
+    follow that. So is a pack that was written off without a defect, as a count or the EU's
+    verification does."""
+    member, at_ms, rule = found.custodian, action.event_time_ms, rule_of(action)
     try:
         last, _ = timeline.locate(found.item, at_ms)
         later = list(timeline.moves_since(found.item, at_ms))
+        events = [it for it in timeline.events(found.item).values() if is_effective(it)]
     except Rejected:  # A member must not escape blame by flooding a history.
         return False
-    events = events_of(state, found.item)
-    if last is None or last.holder != member or events is None:
+    if last is None or last.holder != member or timeline.is_cut(found.item):
         return False
-    is_missing = last.status == "decommissioned" and found.entry.lot and not found.entry.contains
+    entry, is_resold = found.entry, rule.status == "dispensed" and found.entry.uses
+    is_missing = last.status == "decommissioned" and entry.lot and not (entry.contains or is_resold)
     return (
-        bool(is_missing or applies_to(rule_of(action), found.entry, last.status))
-        and all(it.member == member and it.rule.is_write_off for it in later)
+        bool(is_missing or applies_to(rule, entry, last.status))
+        and all(it.member == member and _may_follow(rule, it.rule) for it in later)
         and not has_defect([it for it in events if time_of(it) <= at_ms], member)
         and all(since_ms > at_ms for _, since_ms in _onsets(state, member, [found.item]))
     )
 
 
+def _may_follow(first: Rule, second: Rule) -> bool:
+    """Returns True if an event with the rule `second` can use or discard what `first` has left."""
+    is_use = second.spends_goods and first.status in second.before
+    return is_use or second.is_write_off or second.fits_after(first.status)
+
+
 def _is_repeat(state: DecodedState, found: Custody, action: SupplyCapture) -> bool:
     """Returns True if `action` and another use of an item cannot both be true. That use may have
     been rejected too, and only been recorded."""
-    if rule_of(action).status == "dispensed" and found.entry.uses:
-        return True
     names, view = (found.item, *found.containers), Overlay(state)
     scans = (view.scan(DISPENSING.prefix_for(it, found.custodian), DISPENSING) for it in names)
     rows = list(islice((it for each in scans for it in each), LOOK_BACK_MAX))
     for other in filter(None, (EVENT.get(state, int.from_bytes(key[-8:])) for key, _ in rows)):
         first, second = map(rule_of, sorted((other, action), key=lambda it: it.event_time_ms))
-        may_follow = first.status in second.before or second.fits_after(first.status)
         is_another = other.error is None and other.facts != facts_of(action)
-        if is_another and second.spends_goods and not may_follow:
+        if is_another and second.spends_goods and not _may_follow(first, second):
             return True
     return len(rows) == LOOK_BACK_MAX
 

@@ -36,14 +36,10 @@ class Inventory(NamedTuple):
 
 
 def inventory_of(state: StateReader, item_class: str) -> Iterator[Inventory]:
-    """Yields a lot's quantity at each location, in name order.
-    Yields nothing for a lot of cases that only package other products, as those are not stock.
+    """Yields a lot's quantity at each location, in name order, even if the lot is only packaging.
     The name of a pack yields that pack alone."""
     if is_pack(item_class):
         yield from _pack_inventory(state, item_class)
-        return
-    lot = LOT.get(decoded(state), item_class)
-    if lot is not None and lot.is_packaging:
         return
     prefix = HOLDING.prefix_for(item_class)
     places = {key[len(prefix) :].decode(): HOLDING.decode(raw) for key, raw in state.scan(prefix)}
@@ -69,6 +65,12 @@ def inventory_of(state: StateReader, item_class: str) -> Iterator[Inventory]:
             holding.held,
             holding.packed,
         )
+
+
+def is_packaging(state: StateReader, name: str) -> bool:
+    """Returns True for a lot of cases that only package other products, and so are not stock."""
+    lot = LOT.get(decoded(state), name)
+    return lot is not None and lot.is_packaging
 
 
 def _pack_inventory(state: StateReader, pack: str) -> Iterator[Inventory]:

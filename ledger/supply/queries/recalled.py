@@ -38,6 +38,7 @@ from ledger.supply.naming import (
     ANY_GOODS,
     MADE,
     SOME_PACKS,
+    gtin_of,
     is_class,
     is_lot,
     is_pack,
@@ -67,6 +68,7 @@ from ledger.supply.queries.inventory import (
     IN_TRANSIT,
     Inventory,
     inventory_of,
+    is_packaging,
     lots_of,
     other_spellings,
 )
@@ -374,9 +376,10 @@ def progress_of(state: StateReader, recall: bytes, viewer: str = "") -> Overview
     sums: dict[Place, dict[str, int]] = {place: {} for place in get_args(Place)}
     found: dict[str, _Figures] = {}
     names, cut = checked_lots(state, recall)
-    for _, lot, is_recalled in names:
+    counted = without_packaging(state, (lot for _, lot, is_recalled in names if is_recalled))
+    for _, lot, _ in names:
         manufacturer = manufacturer_of_class(decoded(state), lot)
-        for each in inventory_of(state, lot) if is_recalled else ():
+        for each in inventory_of(state, lot) if lot in counted else ():
             if (place := _place_of(each, manufacturer, answers)) is not None:
                 _add(sums[place], each.pieces, each.amount)
             figures = found.setdefault(each.receiver or each.member, _Figures())
@@ -418,15 +421,26 @@ def _place_of(
     return "unanswered" if answers.get(goods.member) is None else "held"
 
 
+def without_packaging(state: StateReader, lots: Iterable[str]) -> set[str]:
+    """Returns `lots` without the cases whose contents are among them. Other cases stay, because the
+    ledger cannot tell them from kits, and nothing else would show that they are recalled."""
+    names = set(lots)
+    if not (cases := {it for it in names if is_packaging(state, it)}):
+        return names
+    goods = {it for it in names - cases if LOT.get(decoded(state), it)}
+    products = {each for it in goods if gtin_of(it) for each in packaging_levels(wider_class(it))}
+    filled = {it for it in cases if wider_class(it) in products}
+    return names - filled - (cases & set(in_kits(state, goods)))
+
+
 def quantity_of(state: StateReader, lots: Iterable[str]) -> tuple[Amount, ...]:
-    """Returns the total commissioned quantity of `lots`, by unit. Skips lots that are only
-    packaging."""
+    """Returns the total commissioned quantity of `lots`, `without_packaging`, by unit."""
     sums: dict[str, int] = {}
-    for name in lots:
+    for name in without_packaging(state, lots):
         if is_pack(name) and lot_of_pack(state, name):
             _add(sums, 1, None)
         lot = LOT.get(decoded(state), name)
-        if lot is not None and not lot.is_packaging:
+        if lot is not None:
             _add(sums, lot.pieces, lot.amount)
     return totals_of(sums)
 

@@ -10,7 +10,7 @@ from ledger.supply.amounts import millionths, total_of
 from ledger.supply.cards import card_of
 from ledger.supply.custody import holds_of_class, lot_for, origin_at
 from ledger.supply.holdings import free_at, loose_at
-from ledger.supply.queries.inventory import IN_HAND, Inventory, inventory_of, lots_of
+from ledger.supply.queries.inventory import IN_HAND, Inventory, inventory_of, is_packaging, lots_of
 
 
 class Stock(NamedTuple):
@@ -33,7 +33,7 @@ def stocks(state: StateReader, item_class: str, now_ms: int) -> tuple[Stock, ...
     reader = decoded(state)
     found: dict[str, Stock] = {}
     for lot in lots_of(state, (item_class,)):
-        for each in inventory_of(state, lot):
+        for each in () if is_packaging(state, lot) else inventory_of(state, lot):
             entry = lot_for(reader, lot, each.member)
             expires_ms = None if entry is None else entry.expires_ms
             sorted_ms = NEVER if expires_ms is None else expires_ms

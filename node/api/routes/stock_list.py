@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from chain.types import DAY_MS
 from client.models.stock import Notice, StockLot, StockRow
-from ledger.schema.goods import LOT, PRODUCT, SHIPMENT, SHIPMENT_TO, STOCKED, ProductEntry
+from ledger.schema.goods import PRODUCT, SHIPMENT, SHIPMENT_TO, STOCKED, ProductEntry
 from ledger.schema.stock import BLOCKED, DEBTS, NOTICE, NOTICE_END, NoticeKind
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
@@ -24,6 +24,7 @@ from ledger.supply.custody import gtin_of, holds_of_class, lot_for, origin_at
 from ledger.supply.debts import unbacked
 from ledger.supply.naming import is_product, product_name
 from ledger.supply.queries.daily_use import UNUSED, USAGE_DAYS, Recent
+from ledger.supply.queries.inventory import is_packaging
 from ledger.supply.usage import PIECE, measures, usable_until
 
 _GTIN_LENGTH: Final = 14
@@ -85,7 +86,7 @@ def _products(
     in_use: Counter[tuple[str, str]] = Counter()
     for gtin in gtins or recent.products:
         for (name, unit), count in recent.products.get(gtin, UNUSED).used.items():
-            if not _is_packaging(state, name):
+            if not is_packaging(state, name):
                 in_use[gtin, unit] += count
     for at in sorted({*lots, *(it for it in (*incoming, *in_use) if not gtins or it[0] in gtins)}):
         entry, use = PRODUCT.get(decoded(state), at[0]), recent.products.get(at[0], UNUSED)
@@ -104,11 +105,6 @@ def _products(
         yield at[1], _Product(at[0], entry, lots[at], incoming[at], used, stocked)
 
 
-def _is_packaging(state: StateReader, name: str) -> bool:
-    lot = LOT.get(decoded(state), name)
-    return lot is not None and lot.is_packaging
-
-
 def _incoming(state: StateReader, member: str) -> Counter[tuple[str, str]]:
     """Returns the quantities on their way to the member, in millionths, by (GTIN, unit)."""
     found: Counter[tuple[str, str]] = Counter()
@@ -116,7 +112,7 @@ def _incoming(state: StateReader, member: str) -> Counter[tuple[str, str]]:
         shipment = SHIPMENT.get(decoded(state), int.from_bytes(number))
         assert shipment is not None, "an indexed shipment is missing from the state"
         for each in shipment.open:
-            if not _is_packaging(state, each.item_class):
+            if not is_packaging(state, each.item_class):
                 found[gtin_of(each.item_class), ""] += each.pieces * PIECE
                 if each.amount is not None:
                     found[gtin_of(each.item_class), each.amount.unit] += millionths(each.amount)

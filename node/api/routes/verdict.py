@@ -5,7 +5,7 @@ explains a rejection. The command line and the web app both show its verdict.
 """
 
 import datetime as dt
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 from urllib.parse import unquote
@@ -20,7 +20,7 @@ from ledger.codes import REJECTIONS
 from ledger.schema.goods import Amendment, LotEntry
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
-from ledger.supply.custody import ORDER, lot_for, origin_at, origin_of
+from ledger.supply.custody import ORDER, item_of, lot_for, origin_at, origin_of
 from ledger.supply.events.steps import is_ending
 from ledger.supply.naming import is_lot
 from ledger.supply.queries import items
@@ -141,8 +141,11 @@ class Examiner:
         found = item_summary(self.state, name, self.now_ms)
         if found is None:
             return Examined((self._unknown(label),))
-        reasons = tuple(dict.fromkeys((*found.reasons, *self._reasons_inside(found))))
-        problems = self._problems(found, reasons)
+        others = dict.fromkeys(self._reasons_inside(found), "contain")
+        others |= dict.fromkeys(self._reasons_around(found), "are packed in")
+        others = {reason: how for reason, how in others.items() if reason not in found.reasons}
+        reasons = (*dict.fromkeys(found.reasons), *others)
+        problems = self._problems(found, _hold_findings(reasons, others))
         findings = (
             *self._given_out(found),
             *self._label_findings(label, found),
@@ -207,7 +210,7 @@ class Examiner:
             return Examined((Finding("no_lot", message),), name)
         origin = origin_at(base, name, self.organization)
         reasons = tuple(class_reasons(base, name, lot, self.now_ms, self.organization, origin))
-        problems = _hold_findings(reasons)
+        problems = _hold_findings(reasons, {})
         if self._has_only_packs(name, lot):
             # The label lacks the serial number, by which a held or copied pack is recognized.
             message = "packs of this lot have serial numbers: scan the full barcode"
@@ -256,6 +259,15 @@ class Examiner:
                 origin = origin_of(found.custody.entry) or origin_at(base, name, member)
                 yield from class_reasons(base, name, lot, self.now_ms, member, origin)
 
+    def _reasons_around(self, found: ItemSummary) -> Iterator[Reason]:
+        """Yields the reasons for holds on the lots of the kits that a pack is in."""
+        base, member = decoded(self.state), found.custody.custodian
+        for kit in filter(None, (item_of(base, it) for it in found.custody.containers)):
+            if kit.lot and (lot := lot_for(base, kit.lot, member, origin_of(kit))):
+                origin = origin_of(kit) or origin_at(base, kit.lot, member)
+                reasons = class_reasons(base, kit.lot, lot, self.now_ms, member, origin)
+                yield from (it for it in reasons if it.hold != "expired")
+
     def _unknown(self, label: Scanned) -> Finding:
         """Returns the finding for a pack that the ledger does not know.
 
@@ -281,12 +293,12 @@ class Examiner:
             yield self._wrong_lot(label.lot, _lot_of(found))
         yield from _expiry_findings(label, found.lot)
 
-    def _problems(self, found: ItemSummary, reasons: Sequence[Reason]) -> Iterator[Finding]:
-        """Describes a rejected pack's status, holds and custody, where they are unusual."""
+    def _problems(self, found: ItemSummary, holds: Iterable[Finding]) -> Iterator[Finding]:
+        """Describes a rejected pack's status, `holds` and custody, where they are unusual."""
         custody = found.custody
         if custody.status != "active":
             yield self._ended(custody.status, found)
-        yield from _hold_findings(reasons, set(reasons) - set(found.reasons))
+        yield from holds
         if found.shipment is not None:
             receiver = found.shipment[1].receiver
             if receiver != self.organization:
@@ -333,17 +345,18 @@ def _expiry_findings(label: Scanned, lot: LotEntry | None) -> Iterator[Finding]:
         yield Finding("expiry_differs", message + format_expiry(expires_ms))
 
 
-def _hold_findings(reasons: Sequence[Reason], inside: Container[Reason] = ()) -> list[Finding]:
-    """Describes the holds that `reasons` explain, most serious first. The reasons that are also in
-    `inside` concern the contents of the scanned goods."""
+def _hold_findings(reasons: Sequence[Reason], others: Mapping[Reason, str]) -> list[Finding]:
+    """Describes the holds that `reasons` explain, most serious first. `others` has the reasons that
+    concern other goods, each with a verb for how the scanned goods are related to those."""
     by_hold = {hold: [each for each in reasons if each.hold == hold] for hold in ORDER}
-    return [_hold_finding(hold, own, inside) for hold, own in by_hold.items() if own]
+    return [_hold_finding(hold, own, others) for hold, own in by_hold.items() if own]
 
 
-def _hold_finding(hold: Hold, own: Sequence[Reason], inside: Container[Reason]) -> Finding:
+def _hold_finding(hold: Hold, own: Sequence[Reason], others: Mapping[Reason, str]) -> Finding:
     message = HOLDS[hold]
-    if contents := dict.fromkeys(each.subject for each in own if each in inside):
-        message += f": they contain {', '.join(contents)}"
+    for verb in dict.fromkeys(others[each] for each in own if each in others):
+        subjects = dict.fromkeys(each.subject for each in own if others.get(each) == verb)
+        message += f": they {verb} {', '.join(subjects)}"
     if sources := dict.fromkeys(each.source for each in own if each.source):
         message += f": they were made from {', '.join(sources)}"
     given = [f"{each.reason}, according to {each.organization}" for each in own if each.reason]

@@ -383,7 +383,7 @@ async def test_a_pack_that_turns_up_hides_no_clone(
 
 
 DISCARDED = "H destroying case"
-# Each row says whether a use must be published, although the write-off that follows it is honest.
+# Each row says whether one of its uses is improper.
 DISPOSALS = {
     f"H administering case @p, {DISCARDED}": False,
     f"H administering case @p, {DISCARDED} damaged": False,
@@ -413,9 +413,11 @@ async def test_a_write_off_decides_no_accusation_by_arriving_first(
     assert [it async for it in play(market, PALLET)] == []
     await play_in_order(market, story, order)
     alerts = (await read(market.b, "/v1/supply/alerts"))["alerts"]
-    is_doubted = "shipment.unbacked" in [it["kind"] for it in alerts]
-    # Of two uses that the ledger has both accepted, neither is published.
-    assert bool(await attempts(market) or (DISPOSALS[story] and is_doubted)) == DISPOSALS[story]
+    if DISPOSALS[story]:  # A use that was accepted before its problem was known raises an alert.
+        doubts = {"shipment.corrected", "shipment.unbacked"} & {it["kind"] for it in alerts}
+        assert doubts or await attempts(market)
+    else:
+        assert await attempts(market) == []
 
 
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
@@ -428,6 +430,44 @@ async def test_a_destruction_excuses_no_dose_of_unusable_goods(market: Market, w
     else:
         await play_in_order(market, f"{DISCARDED}, H administering case @p", (0, 1))
     assert await attempts(market) == ["rejected.not_free"]
+
+
+PART = "H administering #a partially_dispensed @4711"
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize(
+    ("late", "repeated", "last"),
+    [(PART, PART, DISCARD), ("H dispensing #a", "H cycle_counting #a", DOSE)],
+)
+async def test_a_long_history_does_not_get_a_late_event_published(
+    market: Market, late: str, repeated: str, last: str
+) -> None:
+    assert [it async for it in play(market, STOCKED)] == []
+    story = ", ".join([late, *[repeated] * 70, last])
+    await play_in_order(market, story, (*range(1, 72), 0), 60_000)
+    assert (await stock(market.b), await attempts(market)) == ((3, 0, 0), [])
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize(
+    ("late", "repeated", "count", "is_uncertain"),
+    [
+        ("H dispensing 200", "H administering 1 @p", 120, False),
+        ("H dispensing 200", "H administering 1 @p", 140, True),
+        ("H administering 50 @p", "H dispensing 1", 140, True),
+        ("H dispensing 200", "H dispensing 1 @p", 140, False),
+    ],
+)
+async def test_asks_for_a_count_if_a_dispensing_and_its_doses_are_too_far_apart(
+    market: Market, late: str, repeated: str, count: int, is_uncertain: bool
+) -> None:
+    start = "M commissioning 500, M shipping 500 >H, H receiving 500"
+    story = ", ".join([start, late, *[repeated] * count])
+    await market.register(PRODUCT)
+    await play_in_order(market, story, (0, 1, 2, *range(4, 4 + count), 3), 40_000)
+    alerts = (await read(market.b, "/v1/supply/alerts"))["alerts"]
+    assert ("stock.uncertain" in [it["kind"] for it in alerts]) == is_uncertain
 
 
 # The packs that each story uses in the three days since their delivery.

@@ -1,0 +1,141 @@
+"""A hold on a kit's lot concerns the packs that came in it, but not the rest of their lot."""
+
+from typing import Any
+
+import pytest
+
+from chain.ownership import owned
+from ledger.schema.quality import QuarantinePlace, RecallOpen
+from testnet.goods import events, names
+from tests.gateway.epcis.http.market import AT_MS, PRODUCT, B, Market, attempts, read
+from tests.gateway.epcis.http.stories import FIELDS, PARTIES, WRONG
+
+MAKER = "manufacturer"
+OWN, BOUGHT = (names.gtin(20_998), PRODUCT), ("04012345123456", "04012345654325")
+WAYS = ["assembled", "packed", "bought", "nested"]
+
+
+class Kits:
+    """A hospital has got four kits with a vial in each, and a fifth vial by itself."""
+
+    def __init__(self, market: Market, way: str) -> None:
+        self._market, self._way = market, way
+        self._gtins = kit, vial = BOUGHT if way == "bought" else OWN
+        self.lot = names.lot(kit, "K1")
+        self.kits = [names.pack(kit, f"K{at}") for at in range(4)]
+        self.vials = [names.pack(vial, f"V{at}") for at in range(5)]
+
+    async def deliver(self) -> None:
+        market, kind = self._market, {"type": "AssociationEvent"} if self._way != "packed" else {}
+        made = [
+            events.commissioning(MAKER, self.kits, "K1", "2031-06-30", AT_MS),
+            events.commissioning(MAKER, self.vials, "L1", "2031-06-30", AT_MS),
+        ]
+        contents = self.vials[:4]
+        if self._way == "nested":
+            await market.register(tray := names.gtin(20_997))
+            contents = [names.pack(tray, f"T{at}") for at in range(4)]
+            made.append(events.commissioning(MAKER, contents, "T1", "2031-06-30", AT_MS))
+            for each, vial in zip(contents, self.vials, strict=False):
+                made.append(events.packing(MAKER, each, [vial], AT_MS + 1) | kind)
+        for kit, each in zip(self.kits, contents, strict=True):
+            packing = events.packing(MAKER, kit, [each], AT_MS + 2)
+            made.append(packing if self._way == "bought" else packing | kind)
+        goods = [*self.kits, self.vials[4]]
+        shipping = events.shipping(MAKER, goods, B, AT_MS + 3)
+        if self._way == "bought":
+            shipping["sourceList"] = [{"type": "owning_party", "source": PARTIES["supplier"]}]
+            assert (await market.b.capture(*made, shipping, **{"Medlock-Intake": "true"}))[
+                "success"
+            ]
+        else:
+            for gtin in self._gtins:
+                await market.register(gtin)
+            await market.a.captured(*made, shipping)
+        await market.b.captured(events.receiving(B, goods, AT_MS + 4))
+
+    async def hold(self, kind: str, name: str = "") -> str:
+        """Places a recall or quarantine, and returns the ID that a recall has."""
+        harness = self._market.harness
+        sender = (harness.b if self._way == "bought" else harness.a).staff["administrator"]
+        recall, name = owned(bytes(16), sender.principal), name or self.lot
+        if kind == "quarantined":
+            await harness.submit(sender, QuarantinePlace(name, "other", None))
+        else:
+            await harness.submit(sender, RecallOpen(recall, (name,), False, "I", None))
+        return recall.hex()
+
+    async def unpack(self, at: int) -> None:
+        await self._market.b.captured(events.unpacking(B, self.kits[at], AT_MS + 5))
+
+    async def give(self, item: str, patient: str, **more: Any) -> list[str]:
+        """Administers `item`, and returns the codes of its errors."""
+        dose = events.dispensing(B, [item], AT_MS + 6) | FIELDS["administering"] | more
+        job = await self._market.b.capture(dose, **{"Medlock-Patient": patient})
+        return [it["code"] for it in job["errors"]]
+
+    async def findings(self, item: str) -> dict[str, str]:
+        verdict = await read(self._market.b, "/v1/supply/verdict", code=names.link(item))
+        return {it["code"]: it["message"] for it in verdict["findings"]}
+
+
+async def delivered(market: Market, way: str) -> Kits:
+    await (kits := Kits(market, way)).deliver()
+    return kits
+
+
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("hold", ["recalled", "quarantined"])
+async def test_a_vial_is_held_until_it_is_unpacked(market: Market, way: str, hold: str) -> None:
+    kits = await delivered(market, way)
+    await kits.hold(hold)
+    await kits.unpack(1)
+    assert kits.lot in (await kits.findings(kits.vials[0]))[hold]
+    assert await kits.give(kits.vials[0], "Ann") == [f"supply.{hold}"]
+    for vial in (kits.vials[1], kits.vials[4]):
+        assert await kits.findings(vial) == {}
+        assert await kits.give(vial, "Bob") == []
+    back = events.shipping(B, [kits.vials[2]], MAKER, AT_MS + 7) | {"disposition": "returned"}
+    await market.b.captured(back)
+
+
+@pytest.mark.parametrize("way", ["assembled", "bought", "nested"])
+async def test_a_recall_lists_the_patients_of_its_kits_vials(market: Market, way: str) -> None:
+    kits = await delivered(market, way)
+    await kits.unpack(1)
+    for at, patient in ((0, "Packed"), (1, "Unpacked"), (2, "Mistaken"), (4, "Spared")):
+        assert await kits.give(kits.vials[at], patient, eventID=f"urn:dose:{at}") == []
+    assert await kits.give(kits.vials[2], "Mistaken", eventID="urn:dose:2", **WRONG) == []
+    recall = await kits.hold("recalled")
+    assert await kits.give(kits.vials[3], "Refused") == ["supply.recalled"]
+    rows = await market.patients(recall, ["Packed", "Unpacked", "Mistaken", "Refused", "Spared"])
+    assert sorted(it["patient"] for it in rows) == ["Packed", "Refused", "Unpacked"]
+
+
+@pytest.mark.parametrize("way", WAYS)
+async def test_a_recall_counts_kits_whose_contents_it_does_not_cover(
+    market: Market, way: str
+) -> None:
+    kits = await delivered(market, way)
+    recall = await kits.hold("recalled")
+    (progress,) = (await read(market.b, f"/v1/recalls/{recall}"))["progress"]
+    assert [it["mantissa"] for it in progress["held"]] == [4]
+    alerts = (await read(market.b, "/v1/supply/alerts"))["alerts"]
+    assert "recall.held" in [it["kind"] for it in alerts]
+
+
+@pytest.mark.parametrize("way", ["packed", "bought"])
+async def test_a_recall_does_not_count_both_a_case_and_its_packs(market: Market, way: str) -> None:
+    kits = await delivered(market, way)
+    await kits.hold("recalled")
+    recall = await kits.hold("recalled", f"{kits.vials[0].partition('/21/')[0]}/10/L1")
+    (progress,) = (await read(market.b, f"/v1/recalls/{recall}"))["progress"]
+    assert [it["mantissa"] for it in progress["held"]] == [5]
+
+
+async def test_a_partial_dose_of_a_wards_kit_is_not_published(market: Market) -> None:
+    kits = await delivered(market, "assembled")
+    issue = events.dispensing(B, kits.kits[:1], AT_MS + 5)
+    assert (await market.b.capture(issue, **{"Medlock-No-Patient": "true"}))["success"]
+    assert await kits.give(kits.kits[0], "Ann", disposition="partially_dispensed") != []
+    assert await attempts(market) == []
