@@ -265,7 +265,9 @@ def _is_repeat(state: DecodedState, found: Custody, action: SupplyCapture) -> bo
     scans = (view.scan(DISPENSING.prefix_for(it, found.custodian), DISPENSING) for it in names)
     rows = list(islice((it for each in scans for it in each), LOOK_BACK_MAX))
     for other in filter(None, (EVENT.get(state, int.from_bytes(key[-8:])) for key, _ in rows)):
-        first, second = map(rule_of, sorted((other, action), key=lambda it: it.event_time_ms))
+        first, second = rule_of(other), rule_of(action)
+        if action.event_time_ms < other.event_time_ms:
+            first, second = second, first
         is_another = other.error is None and other.facts != facts_of(action)
         if is_another and second.spends_goods and not _may_follow(first, second):
             return True
