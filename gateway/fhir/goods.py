@@ -294,7 +294,9 @@ def _stated(resource: Resource) -> Iterator[Goods]:
     for name, found in (("lot", lots), ("serial", serials)):
         found.extend(_texts(resource, *_VALUES) if name in parts else ())
     if "identifier" in parts:
-        values = _texts(resource, *_VALUES)
+        # In HL7 v2, an identifier's issuer follows it. No barcode has that delimiter.
+        parted = ((it, [*filter(is_scanned, it.split("^"))]) for it in _texts(resource, *_VALUES))
+        values = [it for text, scans in parted for it in scans or [text]]
         barcodes += values
         codes.update(it.strip() for each in values for it in re.split(r"[\n,;~]| (?=\(01\))", each))
     # A retail barcode is only a GTIN. Other digits can look like one, so it must rule nothing out.
@@ -334,9 +336,7 @@ def _scanned(barcode: str) -> Goods:
     """Reads a GS1 barcode or URI. Of a malformed barcode, it reads only a leading GTIN and a lot
     that runs on, and of a link with a malformed query, only the path."""
     barcode = re.sub(r"(<GS>|\x1d)\Z", "", barcode)
-    path = re.sub(r"^(\w+://[^?]*).*", r"\1", barcode)
-    # In HL7 v2, an identifier's issuer follows it. No barcode has that delimiter.
-    for text in dict.fromkeys((barcode, path, barcode.partition("^")[0])):
+    for text in dict.fromkeys((barcode, re.sub(r"^(\w+://[^?]*).*", r"\1", barcode))):
         with suppress(InvalidMessage):
             read = scan(text, _ANY_YEAR)
             return read.identifier.gtin, read.lot or "", read.identifier.serial

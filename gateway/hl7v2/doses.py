@@ -5,70 +5,84 @@ Immunization lists its RXAs in extensions, to tell which of them a later one is 
 """
 
 from collections.abc import Sequence
-from itertools import islice
 from typing import Final, NamedTuple
 
 from client.bundle import objects_at
 from client.fhir_json import Value, canonical
 from gateway.fhir.goods import as_used, goods_in, goods_used, is_placeholder
 from gateway.fhir.names import EXTENSION, Resource, part
-from gateway.fhir.search.extract import VALUES_MAX
 
 DOSE: Final = f"{EXTENSION}dose"
 _GIVEN: Final = "completed"
 
 
 class Dose(NamedTuple):
-    """One RXA, with `""` for what it does not state. The lot `""` deletes the stored lots."""
+    """One RXA, with `""` for what it does not state. The lot `""` deletes the stored lots. `code`
+    is a GTIN or barcode among the codes of its vaccine."""
 
     order: str
     action: str
     status: str
     lots: Sequence[str]
     goods: Sequence[Resource]
-    gtin: str
+    code: str
 
     @property
     def is_given(self) -> bool:
         return self.action != "D" and self.status in ("", _GIVEN)
 
     @property
-    def names_goods(self) -> bool:
-        return bool(self.lots or self.goods or self.gtin)
+    def is_addition(self) -> bool:
+        return self.is_given and self.action != "U"
 
-    def has_order_of(self, other: "Dose") -> bool:
-        return bool(self.order) and self.order == other.order
+    @property
+    def names_goods(self) -> bool:
+        return bool(self.lots or self.goods or self.code)
 
     def includes(self, other: "Dose") -> bool:
-        has_lots = set(other.lots) <= set(self.lots) and other.gtin in ("", self.gtin)
+        # Senders state the GTIN only sometimes, so the lot decides if there is one.
+        has_code = other.code in ("", self.code) or (not self.code and bool(other.lots))
+        has_lots = has_code and set(other.lots) <= set(self.lots)
         return has_lots and set(map(canonical, other.goods)) <= set(map(canonical, self.goods))
 
-
-def goods_of_code(code: Value) -> tuple[list[Resource], str]:
-    """Returns the `goods` and `gtin` of a dose whose vaccine has this `code`."""
-    found = list(islice(goods_in({"vaccineCode": code}), VALUES_MAX + 1))
-    if len(found) == 1 and not any(found[0][1:]):
-        return [], found[0][0]
-    return list(map(as_used, found)), ""
+    def repeats(self, doses: Sequence["Dose"]) -> bool:
+        ordered = (it for it in doses if self.order in ("", it.order))
+        return any(it.is_given and it.includes(self) for it in ordered)
 
 
-def divide(sent: Sequence[Dose], stored: Sequence[Resource]) -> tuple[list[list[Dose]], bool]:
+_ERASED: Final = Dose("erased", "", _GIVEN, ["erased"], [], "")
+"""Stands for the doses of an erased Immunization, so that their corrections hit no other dose."""
+
+
+def goods_code(concept: Value) -> str:
+    """Returns the barcode, or else the GTIN, among the codes of a vaccine. It is `""` if none."""
+    codings = (it for _, it in objects_at({"code": concept}, ("code.coding",)))
+    codes = (str(it.get("code")) for it in codings if any(goods_in({"code": {"coding": it}})))
+    return max(codes, key=len, default="")
+
+
+def divide(
+    sent: Sequence[Dose], stored: Sequence[Resource], *, has_erased: bool
+) -> tuple[list[list[Dose]], bool]:
     """Divides the RXAs `sent` among the Immunizations that a merged patient has for one vaccine and
-    day. Also returns whether one of them may have meant a dose that stays."""
+    day, as if those were one. Also returns whether an RXA may have meant a dose that stays."""
+    if len(stored) == 1 and not has_erased:
+        return [list(sent)], False
     known, is_unclear = list(map(_stored_doses, stored)), False
+    distinct = {canonical(_extension(it)): it for each in known for it in each}
+    doses = [*distinct.values(), *([_ERASED] if has_erased else ())]
     shares: list[list[Dose]] = [[] for _ in stored]
     for new in sent:
-        ordered = [at for at, doses in enumerate(known) if any(map(new.has_order_of, doses))]
-        alike = [at for at, doses in enumerate(known) if any(it.includes(new) for it in doses)]
-        if ordered or (len(alike) == 1 and (new.lots or new.goods)):
-            for at in ordered or alike:
+        fits = [] if new.is_addition else _corrected(doses, new, sent)
+        if len(fits) == 1 and fits != [_ERASED]:
+            for at in (at for at, each in enumerate(known) if fits[0] in each):
                 shares[at].append(new)
-        elif new.action not in ("U", "D"):
-            shares[min(alike, default=0)].append(new)
-        else:
-            is_unclear = True
-            if new.is_given:
-                shares[min(alike, default=0)].append(new._replace(action=""))
+            continue
+        is_doubtful = not new.is_addition and any(it.is_given for it in doses)
+        is_unclear |= is_doubtful
+        if new.is_given or not is_doubtful:
+            added = new._replace(action="") if is_doubtful else new
+            shares[next((at for at, it in enumerate(known) if new.repeats(it)), 0)].append(added)
     return shares, is_unclear
 
 
@@ -93,7 +107,7 @@ def with_doses(
         return {}, False
     if is_given and not any(each.is_given for each in sent):
         changes = {name: each for name, each in changes.items() if name == "identifier"}
-    after = _summary(doses, (stored | changes).get("vaccineCode"))
+    after = _summary(doses, goods_code((stored | changes).get("vaccineCode")))
     if is_given and any(each.status == "not-done" for each in (*doses, *sent)):
         after["statusReason"] = None
     goods = after.pop("extension", goods_used(changes) or goods_used(stored))
@@ -103,12 +117,14 @@ def with_doses(
 
 def _add(doses: list[Dose], new: Dose, sent: Sequence[Dose]) -> bool:
     """Applies `new` to `doses`. Returns False if it is neither a new dose nor corrects one."""
-    if doses and new.action in ("", "U") and not (new.status or new.lots or new.goods):
+    is_news = (
+        new.status or new.lots or new.goods or new.code not in ("", *(it.code for it in doses))
+    )
+    if doses and new.action in ("", "U") and not is_news:
         return True
-    if new.is_given and new.action != "U":
+    if new.is_addition:
         new = new._replace(action="", status=_GIVEN, lots=[*filter(None, new.lots)])
-        repeated = (it for it in doses if new.order in ("", it.order) and it.includes(new))
-        if not any(it.is_given for it in repeated):
+        if not new.repeats(doses):
             doses.append(new)
         return True
     fits = _corrected(doses, new, sent)
@@ -122,7 +138,7 @@ def _add(doses: list[Dose], new: Dose, sent: Sequence[Dose]) -> bool:
             new.status or old.status,
             [*dict.fromkeys((*kept, *new.lots))],
             new.goods or old.goods,
-            new.gtin or old.gtin,
+            new.code or old.code,
         )
     if (new := new._replace(lots=[*filter(None, new.lots)])) not in doses:
         doses.append(new)
@@ -131,7 +147,7 @@ def _add(doses: list[Dose], new: Dose, sent: Sequence[Dose]) -> bool:
 
 def _corrected(doses: list[Dose], new: Dose, sent: Sequence[Dose]) -> list[Dose]:
     """Returns the doses that `new`, which is an update, a deletion or not given, may be about."""
-    ordered = [it for it in doses if new.has_order_of(it)]
+    ordered = [it for it in doses if new.order and it.order == new.order]
     if not ordered and new.action not in ("U", "D"):
         return []
     live = [it for it in ordered or doses if it.action != "D"]
@@ -142,19 +158,20 @@ def _corrected(doses: list[Dose], new: Dose, sent: Sequence[Dose]) -> list[Dose]
     if not fits:  # Another lot is a correction, unless the message has more RXAs for that dose.
         is_alone = sum(it.order == new.order or not ordered for it in sent) == 1
         may_replace = is_alone and (new.is_given or (ordered and new.action in ("U", "D")))
-        fits = [it for it in live if may_replace or not (it.lots or it.goods)]
+        bare = [it for it in live if not (it.lots or it.goods) and it.code in ("", new.code)]
+        fits = live if may_replace else bare
     alike = [it for it in fits if new.status in ("", it.status or _GIVEN)]
     return alike if alike or (new.action == "D" and not ordered) else fits
 
 
-def _summary(doses: Sequence[Dose], code: Value) -> Resource:
-    """Returns what `doses` say about an Immunization whose vaccine has this `code`."""
+def _summary(doses: Sequence[Dose], code: str) -> Resource:
+    """Returns what `doses` say about an Immunization whose vaccine has this `goods_code`."""
     if given := [each for each in doses if each.is_given]:
         lots = dict.fromkeys(lot for each in given for lot in each.lots)
         used = [it for each in given for it in each.goods]
         # The code is that of the latest RXA, and must not hide another dose's product.
-        if {each.gtin for each in given} != {goods_of_code(code)[1]}:
-            stated = ((each.gtin, it, "") for each in given for it in each.lots or [""])
+        if {each.code for each in given} != {code}:
+            stated = ((each.code, it, "") for each in given for it in each.lots or [""])
             used += map(as_used, filter(any, stated))
         goods: list[Value] = [*{canonical(it): it for it in used}.values()]
         return {"status": _GIVEN, "lotNumber": ", ".join(lots) or None, "extension": goods}
@@ -163,7 +180,7 @@ def _summary(doses: Sequence[Dose], code: Value) -> Resource:
 
 def _extension(dose: Dose) -> Resource:
     texts = [*zip(Dose._fields, dose[:3], strict=False), *(("lot", it) for it in dose.lots)]
-    texts.append(("gtin", dose.gtin))
+    texts.append(("code", dose.code))
     parts: list[Value] = [part(name, valueString=text) for name, text in texts if text]
     return {"url": DOSE, "extension": [*parts, *dose.goods]}
 
@@ -176,18 +193,19 @@ def _stored_doses(stored: Resource) -> list[Dose]:
             parts = [
                 (it["url"], it.get("valueString")) for _, it in objects_at(each, ("extension",))
             ]
-            names = ("order", "action", "status", "gtin")
-            order, action, status, gtin = (str(dict(parts).get(it) or "") for it in names)
+            names = ("order", "action", "status", "code")
+            order, action, status, code = (str(dict(parts).get(it) or "") for it in names)
             lots = [str(text) for name, text in parts if name == "lot"]
-            doses.append(Dose(order, action, status, lots, goods_used(each), gtin))
+            doses.append(Dose(order, action, status, lots, goods_used(each), code))
     current = stored | {"extension": [*(goods := goods_used(stored))]}
-    summary = _summary(doses, code := stored.get("vaccineCode"))
-    if not stored or (doses and all(current.get(it) == to for it, to in summary.items())):
-        return doses
-    coded, gtin = goods_of_code(code)
-    goods += coded
+    code = goods_code(stored.get("vaccineCode"))
+    # A client that changes only the code leaves the doses their order numbers.
+    for listed in (doses, [it._replace(code=code) for it in doses]):
+        summary = _summary(listed, code)
+        if not stored or (listed and all(current.get(it) == to for it, to in summary.items())):
+            return listed
     lots = [*filter(None, str(stored.get("lotNumber") or "").split(", "))]
     if stored.get("status") != _GIVEN:
         action = "U" if stored.get("status") == "not-done" else "D"
-        return [Dose("", action, "not-done" if action == "U" else "", lots, goods, gtin)]
-    return [Dose("", "", _GIVEN, each, goods, gtin) for each in [[it] for it in lots] or [[]]]
+        return [Dose("", action, "not-done" if action == "U" else "", lots, goods, code)]
+    return [Dose("", "", _GIVEN, each, goods, code) for each in [[it] for it in lots] or [[]]]

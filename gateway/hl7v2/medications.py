@@ -5,11 +5,12 @@ from datetime import timedelta
 from typing import Final
 
 from client.fhir_json import Number
+from gateway.fhir.goods import is_placeholder
 from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import Builder, comment, is_restricted, key_of, known_code, required
 from gateway.hl7v2.datatypes import Element, identity, quantity, unit_name, words
 from gateway.hl7v2.devices import unread_goods
-from gateway.hl7v2.doses import Dose, goods_of_code
+from gateway.hl7v2.doses import Dose, goods_code
 from gateway.hl7v2.message import Field, Message, Rejected, Segment
 from gateway.hl7v2.resources import UNNAMED, Fact
 from gateway.hl7v2.results import add_observations
@@ -61,16 +62,15 @@ def _add_vaccination(builder: Builder, group: Message, orc: Segment, options: El
     status = builder.code(rxa, 20, codes.VACCINATION_STATUSES)
     lots = [""] if rxa.is_null(15) else [it for it in builder.each(rxa, 15, words) if it.strip()]
     if not status and identity(rxa.field(18)):
-        if any(lots):
+        if not all(map(is_placeholder, lots)):
             text = "the dose has both a lot and a reason for refusal; say in RXA-20 if it was given"
             raise Rejected(rxa.problem("hl7v2.malformed", text, 20))
         status = "not-done"  # The patient declined it.
-    goods, gtin = goods_of_code(code := builder.to_concept(rxa.field(5)))
-    goods += unread_goods(group.split("OBX")[0].segments)
+    goods = list(unread_goods(group.split("OBX")[0].segments))
     elements = {
         "extension": goods,
         "statusReason": builder.concept(rxa, 18),
-        "vaccineCode": code,
+        "vaccineCode": builder.to_concept(rxa.field(5)),
         "patient": builder.patient,
         "occurrenceDateTime": builder.time(rxa, 3) or day,
         "primarySource": builder.one(rxa, 9, lambda field: field.component() == "00"),
@@ -87,7 +87,8 @@ def _add_vaccination(builder: Builder, group: Message, orc: Segment, options: El
         elements["doseQuantity"] = builder.one(rxa, 6, lambda _: _vaccine_dose(builder, rxa))
     number = orc.value(3) or orc.value(2)
     order = "" if number in _NO_ORDER else key_of(builder.sender.name, number)
-    dose = Dose(order, rxa.value(21), status if isinstance(status, str) else "", lots, goods, gtin)
+    code = goods_code(elements["vaccineCode"])
+    dose = Dose(order, rxa.value(21), status if isinstance(status, str) else "", lots, goods, code)
     fact = Fact(by_code=True, doses=(dose,))
     added = builder.add(group, "Immunization", key, elements, fact=fact, **options)
     add_observations(builder, group, key, {"partOf": [added]}, **options)

@@ -128,6 +128,9 @@ class _Replay(Comparison):
         before = self._progress.replayed.get(stored.record) if stored else None
         return before and without_future_time(before, converted, self._source.stored_ms)
 
+    def _may_concern(self, name: str) -> bool:
+        return self._stored[name].record in self._source.records  # A merge may have come later.
+
     def _patient_writes(self, known: Known | None) -> tuple[dict[str, Resource], list[Converted]]:  # noqa: ARG002
         return {}, []
 

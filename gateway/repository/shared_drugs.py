@@ -6,8 +6,8 @@ client changes only the reference. The description also has the batch, so that a
 patient even after the Medication's author, who may be another member, has changed or deleted it.
 Earlier batches therefore stay in the description until the reference changes.
 
-Another patient's Medication counts as shared too, because an import gives a Medication to the first
-patient who gets it, and that patient may have it erased.
+An import gives a Medication to the first patient who gets it, and that patient may have it erased.
+Its batch is therefore copied too, but not its text, which may be about that patient.
 """
 
 from collections.abc import Mapping
@@ -28,8 +28,10 @@ from gateway.records.reading import Opened
 from gateway.repository.context import Context
 from gateway.repository.resources import resource_of, with_drug_description
 from ledger import queries
+from ledger.access.decision import is_restricted
+from ledger.identity.links import person_of
 from ledger.ids import owner_of
-from ledger.state import StateReader
+from ledger.state import StateReader, decoded
 
 _COPIED: Final = {
     "code": "valueCodeableConcept",
@@ -60,16 +62,19 @@ async def with_shared_drug(
     is the version of `record` that `resource` replaces."""
     if not isinstance(resource.get("medicationReference"), dict):
         return resource
-    drug = await _shared_drug(context, record, resource, written) or {}
-    if not keeps_batches(context.store.chain.state, record, resource):
-        return with_drug_description(resource, _parts(drug))
-    return await context.in_thread(partial(_with_batches, resource, drug, stored))
+    state = context.store.chain.state
+    shared = _shared_record(state, record, resource)
+    drug = (shared and await _shared_drug(context, shared, _reference(resource), written)) or {}
+    parts = _parts(drug) if shared and _is_public(state, shared) else []
+    if not keeps_batches(state, record, resource):
+        return with_drug_description(resource, parts)
+    return await context.in_thread(partial(_with_batches, resource, drug, parts, stored))
 
 
 def _with_batches(
-    resource: Resource, drug: Resource, stored: Opened | ReadError | None
+    resource: Resource, drug: Resource, parts: list[Value], stored: Opened | ReadError | None
 ) -> Resource:
-    parts, kept = _parts(drug), list[Resource]()
+    kept = list[Resource]()
     if isinstance(stored, Opened) and SHARED_DRUG.encode() in stored.content:
         earlier = resource_of(stored, describes_drug=True)
         kept = goods_copied(earlier) if _reference(earlier) == _reference(resource) else []
@@ -94,16 +99,23 @@ def _shared_record(state: StateReader, user: bytes, resource: Resource) -> bytes
     local = relative(_reference(resource))
     if not (record := to_record(local[1]) if local and local[0] == "Medication" else None):
         return None
-    is_foreign = owner_of(record) != owner_of(user)
-    return record if is_foreign or queries.organization_of_owner(state, owner_of(record)) else None
+    if _is_public(state, record):
+        return record
+    owner, view = owner_of(user), decoded(state)
+    if owner_of(record) == owner or resource["resourceType"] not in USING_TYPES:
+        return None
+    is_own = owner_of(record) in person_of(view, owner).merged(owner)
+    return None if is_own or is_restricted(view, record) else record
+
+
+def _is_public(state: StateReader, record: bytes) -> bool:
+    return queries.organization_of_owner(state, owner_of(record)) is not None
 
 
 async def _shared_drug(
-    context: Context, user: bytes, resource: Resource, written: Mapping[bytes, Resource | None]
+    context: Context, record: bytes, reference: str, written: Mapping[bytes, Resource | None]
 ) -> Resource | None:
-    if (record := _shared_record(context.store.chain.state, user, resource)) is None:
-        return None
-    version = _reference(resource).partition("/_history/")[2]
+    version = reference.partition("/_history/")[2]
     if record in written and not version:
         return written[record]
     (stored,) = await context.read_stored([(record, int(version) if version.isdecimal() else None)])

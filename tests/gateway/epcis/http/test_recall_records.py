@@ -264,6 +264,7 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
         *(None, None, None),
     ),
     "Identifier": ([noted("74711-3", valueString=f"{ALONE}^^1.2.3^ISO")], "", "", ""),
+    "Careted": ([noted("74711-3", valueString=f"{SISTER}^{ALONE}")], "", "", ""),
     "Assigned": ([noted("74711-3", valueString=f"{SISTER}^^1.2.3^ISO")], None, "", None),
     "Screws": ([shot("Z9 " * 40 + "L1", PRODUCT)], NO_LOT, "", NO_SERIAL),
     "Listed": ([shot("Z9, " * 200 + "Z8")], None, None, None),
@@ -795,8 +796,8 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
     def dose(barcode: str, lot: str = "", action: str = "", at: int = 1) -> Any:
         return "VXU^V04", at, f"RXA|0|1|20230201||03^^CVX{'|' * 10}{lot}||||||{action}||||{barcode}"
 
-    def vaccine(code: str, lot: str = "", action: str = "", at: int = 1) -> Any:
-        kind, _, rxa = dose("", lot, action)
+    def vaccine(code: str, lot: str = "", action: str = "", at: int = 1, barcode: str = "") -> Any:
+        kind, _, rxa = dose(barcode, lot, action)
         return kind, at, rxa.replace("^CVX", f"^CVX^{code}^^GTIN" if code else "^CVX")
 
     def result(equipment: str, *more: str, status: str = "F", at: int = 1) -> Any:
@@ -839,6 +840,10 @@ async def test_finds_the_barcodes_and_devices_in_hl7_messages(market: Market) ->
         "Omitted": (NO_LOT, vaccine(PRODUCT), vaccine("", action="U", at=2)),
         "Relotted": (None, vaccine(PRODUCT, "L1"), vaccine("", "L2", "U", at=2)),
         "Rescanned": (None, vaccine(bad), vaccine(good, action="U", at=2)),
+        "Belated": (NO_LOT, vaccine(OTHER, "L2", at=2), vaccine(PRODUCT)),
+        "Undone": (None, vaccine("", "L1"), vaccine(PRODUCT, "L1", "D", at=2)),
+        "Diluted": ("", vaccine(FOREIGN, barcode=bad), vaccine(FOREIGN, action="U", at=2)),
+        "Unrelated": (NO_LOT, vaccine(PRODUCT), vaccine(OTHER, "L2", "D", at=2)),
         "Uncrossed": (None, vaccine(PRODUCT, "L2"), vaccine(OTHER, at=2)),
         "Measured": ("", result(f"ANALYZER~{bad}^^2.16.840.1.113883.3.3719^ISO")),
         "Crossed": (None, result(f"{good}~(01){OTHER}(10)L1")),
@@ -1023,7 +1028,10 @@ MERGED_DOSES = [
     ("L1 L2 /RE/U", "L1 L2", True),
     ("L1 L2 L1//D", "L2", False),
     ("L1 L2 L2//D", "L1", False),
-    ("L1 L1 L1//D", "L1", True),
+    ("L1 L1 L1//D", "", False),
+    ("L1/CP/A/1 L2/CP/A/1 L2//D/1", "L1", False),
+    ("L1/CP/A/1 L2/CP/A/1 L1/CP/U/1", "L1 L2", False),
+    ("L1/CP/A/1 L2/CP/A/1 //D/1", "L1 L2", True),
 ]
 
 
@@ -1086,11 +1094,15 @@ async def test_a_lot_beside_a_reason_for_refusal_needs_a_status(market: Market) 
 
 async def test_an_erasure_leaves_other_patients_their_drugs_lot(market: Market) -> None:
     hospital, recall = market.harness.b, await recalled_lot(market)
-    ames = await write(market, "Ames", DRUG, given(FIRST))
+    named = DRUG | {"code": DRUG["code"] | {"text": "Mixed for Ames"}}
+    ames = await write(market, "Ames", named, given(FIRST))
     (entry,) = (await hospital.get("/Medication?lot=L1", who="service")).document["entry"]
-    await write(market, "Bell", given({"reference": f"Medication/{entry['resource']['id']}"}))
+    dose = given({"reference": f"Medication/{entry['resource']['id']}"})
+    bell = await write(market, "Bell", dose)
     await erase(replace(market.harness, a=hospital, b=market.harness.a), ames)
     assert set((await listed(market, recall))[0]) == {"Bell"}
+    chart = (await hospital.get(f"/Patient/{bell.hex()}/$everything")).body
+    assert (b'"L1"' in chart, b"Ames" in chart) == (True, False)
 
 
 async def test_records_raise_an_alert_for_their_organization_only(market: Market) -> None:
