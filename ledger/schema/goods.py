@@ -693,11 +693,13 @@ class OutcomeEntry(Record, frozen=True):
 class DispensingEntry(Record, frozen=True):
     """The quantity of a lot that one event dispensed to a patient or shipped out of the consortium.
     A pack counts even if only part of it was dispensed. If another event, such as a late packing,
-    has `added` goods to it, that is the latest one."""
+    has `added` goods to it, that is the latest one. With `is_from_kit`, the `pieces` are packs of
+    other lots that came in kits of this one."""
 
     pieces: Unsigned
     amount: Amount | None
     added: EventNumber = 0
+    is_from_kit: bool = False
 
 
 class ShipmentEntry(Record, frozen=True):

@@ -20,7 +20,7 @@ from ledger.schema.goods import (
 from ledger.schema.table import Table
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.events.kits import kit_lots_of
+from ledger.supply.events.kits import kits_of
 from ledger.supply.events.steps import is_export, is_given, names_patient
 from ledger.supply.lineage import ANY_ITEM, add_sources
 from ledger.supply.naming import ANY_GOODS, is_pack, wider_class
@@ -38,7 +38,12 @@ def add_dispensing(context: EventContext, given: Tally) -> None:
     given = _with_passed(context, given)
     kept = (context.timeline.seemed_inside(it, context.number) for it in context.named())
     is_counted = context.whole and context.action.items and all(kept)
+    kits = kits_of(context)
     for index in indexes_of(context.action):
+        for lot, pieces in kits.items():  # The event's own goods of such a lot take precedence.
+            entry = DispensingEntry(pieces, None, is_from_kit=True)
+            index.put(state, lot, member, context.number, entry=entry)
+            add_sources(state, member, [lot])
         for content in bounded(given) or (() if is_counted else (Content(ANY_GOODS, 1, None),)):
             entry = DispensingEntry(content.pieces, content.amount)
             index.put(state, content.item_class, member, context.number, entry=entry)
@@ -54,7 +59,7 @@ def remove_dispensing(context: EventContext, number: EventNumber, given: Tally) 
     """Undoes `add_dispensing` for the reversed event `number`, whose goods are in `given`."""
     given = _with_passed(context, given)
     # A non-binding event may have named goods that were commissioned only later.
-    names = [*given.classes(), *map(wider_class, given.classes()), ANY_GOODS]
+    names = [*given.classes(), *map(wider_class, given.classes()), ANY_GOODS, *kits_of(context)]
     names += () if context.action.binding else context.named()
     for index in indexes_of(context.action):
         for name in names:
@@ -70,12 +75,9 @@ def bounded(given: Tally) -> tuple[Content, ...]:
 
 
 def _with_passed(context: EventContext, given: Tally) -> Tally:
-    """Returns `given`, the items that a late event gave without moving them, and the kits that its
-    items came in."""
+    """Returns `given` and the items that a late event gave without moving them."""
     found = Tally(given.contents())
     found.add(bounded(context.passed_goods))
-    for lot in sorted({*kit_lots_of(context)} - {*found.classes()}):
-        found.count(lot)
     context.check_lots(len(found.classes()) - len(given.classes()))
     return found
 

@@ -76,12 +76,6 @@ def next_outcome(state: EntryReader, source: str, after: str = _END) -> tuple[st
     return entry.next, found.events > 0
 
 
-def is_linked(state: EntryReader, source: str, outcome: str) -> bool:
-    """Returns True if `outcome` is among the `outcomes_of` the lot `source`."""
-    found = OUTCOME.get(state, source, outcome)
-    return found is not None and found.events > 0
-
-
 def outcomes_of(state: EntryReader, source: str) -> Iterator[str]:
     """Yields the lots that were made directly from `source`."""
     found = next_outcome(state, source)

@@ -175,7 +175,7 @@ def _without_paperwork(moves: list[Move]) -> list[Move]:
 class Timeline:
     """Reads each item's history once. Raises `Rejected` after more than `reads_max` entries. With
     `before`, it ignores the event with that number and those that arrived after it. It reads the
-    latest `look_back` events of an item. The running event, if any, pays for the reads."""
+    latest `look_back` events of an item. If it `is_metered`, the running event pays for them."""
 
     _CLOCK_ERROR: ClassVar[int] = CLOCK_ERROR_MS
 
@@ -185,7 +185,10 @@ class Timeline:
         before: int | None = None,
         look_back: int | None = None,
         reads_max: int | None = None,
+        *,
+        is_metered: bool = True,
     ) -> None:
+        self._is_metered = is_metered
         self._reads_max = reads_max or READS_MAX
         self._look_back = look_back or LOOK_BACK_MAX
         self._before = before
@@ -652,7 +655,7 @@ class Timeline:
 
     def _count_reads(self, count: int) -> None:
         self.reads += count
-        if isinstance(self._state, Overlay) and self._state.history_meter:
+        if self._is_metered and isinstance(self._state, Overlay) and self._state.history_meter:
             self._state.history_meter.spend(count)
         if self.reads > self._reads_max:
             raise Rejected("supply.overtaken", "items")

@@ -123,7 +123,7 @@ class Late:
                 self._add_to_history(item, 1)
                 REMARK.put(context.state, context.number, item, entry=RemarkEntry("passed"))
 
-        if context.rule.fits_after("consumed") and context.action.parent is None:
+        if (self._effect == "use" or context.rule.is_write_off) and context.action.parent is None:
             context.each(context.action.items, "items", take)
         return set(context.passed)
 

@@ -35,7 +35,14 @@ from ledger.supply.quality.conditions import is_unsellable
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.quality.onsets import held_since
 from ledger.supply.quality.roles import classes_in, manufacturer_of_item
-from ledger.supply.timeline import LOOK_BACK_MAX, Timeline, is_effective, long_timeline, time_of
+from ledger.supply.timeline import (
+    LOOK_BACK_MAX,
+    Move,
+    Timeline,
+    is_effective,
+    long_timeline,
+    time_of,
+)
 from ledger.supply.usage import PIECE
 
 _CREATING: Final[tuple[Effect, ...]] = ("commission", "transform")
@@ -236,7 +243,10 @@ def _was_usable(
     member, at_ms, rule = found.custodian, action.event_time_ms, rule_of(action)
     try:
         last, _ = timeline.locate(found.item, at_ms)
-        later = list(timeline.moves_since(found.item, at_ms))
+        later = [
+            *timeline.moves_since(found.item, at_ms),
+            *_inner_moves(timeline, found.item, at_ms),
+        ]
         events = [it for it in timeline.events(found.item).values() if is_effective(it)]
     except Rejected:  # A member must not escape blame by flooding a history.
         return False
@@ -250,6 +260,18 @@ def _was_usable(
         and not has_defect([it for it in events if time_of(it) <= at_ms], member)
         and all(since_ms > at_ms for _, since_ms in _onsets(state, member, [found.item]))
     )
+
+
+def _inner_moves(timeline: Timeline, container: str, at_ms: int) -> Iterator[Move]:
+    """Yields the later moves of the items that were in `container` at `at_ms`, at any depth."""
+    waiting, seen = [container], {container}
+    for each in waiting:
+        items = timeline.contents(each, at_ms, lambda it: it.contains or it.dated_ms > at_ms)
+        for item in timeline.packed_before(each, at_ms) if items is None else items:
+            if item not in seen:
+                seen.add(item)
+                waiting.append(item)
+                yield from timeline.after(item, at_ms)
 
 
 def _may_follow(first: Rule, second: Rule) -> bool:

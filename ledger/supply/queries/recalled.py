@@ -331,19 +331,20 @@ def listed(
     state: StateReader, recall: bytes, index: Index, name: str, member: str, rows: Iterable[Row]
 ) -> Iterator[tuple[int, DispensingEntry, EventEntry]]:
     """Yields those `rows` from `indexed` that a recall lists, counts and alerts on, each with its
-    event. It omits reversed and superseded events, and the unknown goods of an event that it lists
-    for recalled goods anyway."""
+    event. It omits reversed and superseded events, and the unknown goods and kits of an event that
+    it lists for recalled goods anyway."""
 
     @cache
     def certain() -> set[int]:
         lots = islice(covered_lots(state, recall), LOTS_READ_MAX)
-        return {number for _, lot in lots for number, _ in indexed(state, index, lot, member)}
+        found = (row for _, lot in lots for row in indexed(state, index, lot, member))
+        return {number for number, it in found if not it.is_from_kit}
 
     for number, entry in rows:
         captured = event(state, number)
         assert captured is not None, "an indexed event is missing from the state"
         stands = captured.error is None and not _is_superseded(state, index, name, captured)
-        if stands and (name != ANY_GOODS or number not in certain()):
+        if stands and not ((name == ANY_GOODS or entry.is_from_kit) and number in certain()):
             yield number, entry, captured
 
 

@@ -22,6 +22,7 @@ class Kits:
         self._market, self._way = market, way
         self._gtins = kit, vial = BOUGHT if way == "bought" else OWN
         self.lot = names.lot(kit, "K1")
+        self.vial_lot = names.lot(vial, "L1")
         self.kits = [names.pack(kit, f"K{at}") for at in range(4)]
         self.vials = [names.pack(vial, f"V{at}") for at in range(5)]
 
@@ -99,7 +100,7 @@ async def test_a_vial_is_held_until_it_is_unpacked(market: Market, way: str, hol
     await market.b.captured(back)
 
 
-@pytest.mark.parametrize("way", ["assembled", "bought", "nested"])
+@pytest.mark.parametrize("way", WAYS)
 async def test_a_recall_lists_the_patients_of_its_kits_vials(market: Market, way: str) -> None:
     kits = await delivered(market, way)
     await kits.unpack(1)
@@ -108,8 +109,34 @@ async def test_a_recall_lists_the_patients_of_its_kits_vials(market: Market, way
     assert await kits.give(kits.vials[2], "Mistaken", eventID="urn:dose:2", **WRONG) == []
     recall = await kits.hold("recalled")
     assert await kits.give(kits.vials[3], "Refused") == ["supply.recalled"]
-    rows = await market.patients(recall, ["Packed", "Unpacked", "Mistaken", "Refused", "Spared"])
+    patients = ["Packed", "Unpacked", "Mistaken", "Refused", "Spared"]
+    rows = await market.patients(recall, patients)
     assert sorted(it["patient"] for it in rows) == ["Packed", "Refused", "Unpacked"]
+    await kits.hold("recalled", kits.vial_lot)
+    rows = await market.patients(recall, patients)
+    assert sorted(it["patient"] for it in rows) == ["Packed", "Refused", "Spared", "Unpacked"]
+
+
+@pytest.mark.parametrize(("count", "was_inside"), [(2, False), (2, True), (70, False), (70, True)])
+async def test_a_vials_earlier_holder_cannot_hide_or_add_a_patient(
+    market: Market, count: int, was_inside: bool
+) -> None:
+    kit, vial = OWN
+    kits, pack = [names.pack(kit, f"K{at}") for at in range(count)], names.pack(vial, "V")
+    made = [events.commissioning(MAKER, [pack], "L1", "2031-06-30", AT_MS)]
+    for at, (outer, inner) in enumerate(zip(kits, [pack, *kits], strict=False)):
+        at_ms, child = AT_MS + 3 * at, pack if was_inside else inner
+        made.append(events.commissioning(MAKER, [outer], f"K{at}", "2031-06-30", at_ms))
+        made.append(events.packing(MAKER, outer, [child], at_ms + 1) | {"type": "AssociationEvent"})
+        made.append(events.unpacking(MAKER, outer, at_ms + 2))
+    for gtin in OWN:
+        await market.register(gtin)
+    made.append(events.shipping(MAKER, [pack], B, AT_MS + 1_000))
+    assert (await market.a.capture(*made, behaviour="proceed"))["success"]
+    dose = events.dispensing(B, [pack], AT_MS + 2_000)
+    assert (await market.b.capture(dose, **{"Medlock-Patient": "Ann"}))["success"]
+    for lot, is_listed in ((names.lot(vial, "L1"), True), (names.lot(kit, "K1"), was_inside)):
+        assert len(await market.patients(await market.recall(lot), ["Ann"])) == is_listed
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -128,7 +155,7 @@ async def test_a_recall_counts_kits_whose_contents_it_does_not_cover(
 async def test_a_recall_does_not_count_both_a_case_and_its_packs(market: Market, way: str) -> None:
     kits = await delivered(market, way)
     await kits.hold("recalled")
-    recall = await kits.hold("recalled", f"{kits.vials[0].partition('/21/')[0]}/10/L1")
+    recall = await kits.hold("recalled", kits.vial_lot)
     (progress,) = (await read(market.b, f"/v1/recalls/{recall}"))["progress"]
     assert [it["mantissa"] for it in progress["held"]] == [5]
 

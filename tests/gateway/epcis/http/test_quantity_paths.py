@@ -396,6 +396,7 @@ DISPOSALS = {
     f"H administering case @p, H administering case @q, {DISCARDED}": True,
     f"H dispensing case @p, H dispensing case @q, {DISCARDED}": True,
     f"H administering case @p, H dispensing case @q, {DISCARDED}": True,
+    f"H dispensing case @p, H dispensing #a @q, {DISCARDED}": True,
     f"H administering case #z @p, {DISCARDED}": True,
     f"{AGAIN} damaged, H decommissioning #b inactive, H administering #ab @p": True,
 }
@@ -414,8 +415,8 @@ async def test_a_write_off_decides_no_accusation_by_arriving_first(
     await play_in_order(market, story, order)
     alerts = (await read(market.b, "/v1/supply/alerts"))["alerts"]
     if DISPOSALS[story]:  # A use that was accepted before its problem was known raises an alert.
-        doubts = {"shipment.corrected", "shipment.unbacked"} & {it["kind"] for it in alerts}
-        assert doubts or await attempts(market)
+        doubts = {"shipment.unbacked"} | ({"shipment.corrected"} if "damaged" in story else set())
+        assert doubts & {it["kind"] for it in alerts} or await attempts(market)
     else:
         assert await attempts(market) == []
 
