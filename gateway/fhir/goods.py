@@ -242,9 +242,8 @@ def readings(lot: str) -> set[str]:
     pieces = _runs(re.split(r"(?i)[\W_]+|exp(?=[0-9])", lot))
     words += (it for it in pieces if len(it) >= _LOT_PIECE_MIN)
     # A second barcode has only the lot, after the number of its field.
-    words += [
-        it for it in re.findall(r"^(?:\]..)?10(.*)", lot) if len(bare_lot(it)) >= _LOT_PIECE_MIN
-    ]
+    numbered = re.findall(r"^(?:\]..)?10(.*)", lot)
+    words += (it for it in numbered if len(bare_lot(it)) >= _LOT_PIECE_MIN)
     words.append(lot.partition("^")[0])  # An HL7 v2 field can have further components.
     trimmed = [re.sub(each, "", lot) for each in (_DATED_LOT, _TITLE, _LAST_DATE)]
     trimmed += (lot[: it.start()] for it in re.finditer(_EXTRA_FIELD, lot[:SERIAL_CHARS_MAX]))

@@ -40,14 +40,15 @@ class Dose(NamedTuple):
         return bool(self.lots or self.goods or self.code)
 
     def includes(self, other: "Dose") -> bool:
-        # Senders state the GTIN only sometimes, so the lot decides if there is one.
-        has_code = other.code in ("", self.code) or (not self.code and bool(other.lots))
+        has_code = not self.code or other.code in ("", self.code)  # Senders omit it at times.
         has_lots = has_code and set(other.lots) <= set(self.lots)
         return has_lots and set(map(canonical, other.goods)) <= set(map(canonical, self.goods))
 
     def repeats(self, doses: Sequence["Dose"]) -> bool:
         ordered = (it for it in doses if self.order in ("", it.order))
-        return any(it.is_given and it.includes(self) for it in ordered)
+        # Without a lot, a new GTIN may be that of another product.
+        alike = (it for it in ordered if self.lots or self.code in ("", it.code))
+        return any(it.is_given and it.includes(self) for it in alike)
 
 
 _ERASED: Final = Dose("erased", "", _GIVEN, ["erased"], [], "")
@@ -69,20 +70,20 @@ def divide(
     if len(stored) == 1 and not has_erased:
         return [list(sent)], False
     known, is_unclear = list(map(_stored_doses, stored)), False
-    distinct = {canonical(_extension(it)): it for each in known for it in each}
-    doses = [*distinct.values(), *([_ERASED] if has_erased else ())]
     shares: list[list[Dose]] = [[] for _ in stored]
     for new in sent:
-        fits = [] if new.is_addition else _corrected(doses, new, sent)
-        if len(fits) == 1 and fits != [_ERASED]:
-            for at in (at for at, each in enumerate(known) if fits[0] in each):
-                shares[at].append(new)
-            continue
-        is_doubtful = not new.is_addition and any(it.is_given for it in doses)
-        is_unclear |= is_doubtful
-        if new.is_given or not is_doubtful:
-            added = new._replace(action="") if is_doubtful else new
-            shares[next((at for at, it in enumerate(known) if new.repeats(it)), 0)].append(added)
+        distinct = {repr(it): it for each in known for it in each}
+        doses = [*distinct.values(), *([_ERASED] if has_erased else ())]
+        fits, applied = [] if new.is_addition else _corrected(doses, new, sent), new
+        targets = [at for at, each in enumerate(known) if len(fits) == 1 and fits[0] in each]
+        if not targets:
+            targets = [next((at for at, each in enumerate(known) if new.repeats(each)), 0)]
+            if not new.is_addition and any(it.is_given for it in doses):
+                is_unclear, applied = True, new._replace(action="")
+                targets = targets if new.is_given else []
+        for at in targets:
+            shares[at].append(applied)
+            _add(known[at], applied, sent)
     return shares, is_unclear
 
 
@@ -117,10 +118,9 @@ def with_doses(
 
 def _add(doses: list[Dose], new: Dose, sent: Sequence[Dose]) -> bool:
     """Applies `new` to `doses`. Returns False if it is neither a new dose nor corrects one."""
-    is_news = (
-        new.status or new.lots or new.goods or new.code not in ("", *(it.code for it in doses))
-    )
-    if doses and new.action in ("", "U") and not is_news:
+    has_new_code = new.code not in ("", *(it.code for it in doses))
+    says_nothing = not (new.status or new.lots or new.goods or has_new_code)
+    if doses and new.action in ("", "U") and says_nothing:
         return True
     if new.is_addition:
         new = new._replace(action="", status=_GIVEN, lots=[*filter(None, new.lots)])
@@ -153,7 +153,7 @@ def _corrected(doses: list[Dose], new: Dose, sent: Sequence[Dose]) -> list[Dose]
     live = [it for it in ordered or doses if it.action != "D"]
     if new.order and not (ordered or new.is_given or new.lots or new.goods):
         # Nothing connects it to a lot that was given under another order number.
-        live = [it for it in live if not (it.order and it.is_given and it.names_goods)]
+        live = [it for it in live if not (it.order and it.is_given and (it.lots or it.goods))]
     fits = [it for it in live if it.includes(new)]
     if not fits:  # Another lot is a correction, unless the message has more RXAs for that dose.
         is_alone = sum(it.order == new.order or not ordered for it in sent) == 1

@@ -4,9 +4,10 @@ A recall of a kit's lot cannot cover the lots inside, which are also sold by the
 their packs only until they are unpacked, because a recall may say to use the other components.
 """
 
+from bisect import bisect_right
 from collections import Counter
-from collections.abc import Iterable, Iterator
-from functools import cache
+from collections.abc import Iterable
+from functools import cache, partial
 from itertools import islice, zip_longest
 from typing import Final
 
@@ -14,7 +15,7 @@ from chain.errors import Rejected
 from ledger.schema.goods import NEVER
 from ledger.supply.custody import Custody, gtin_of, item_of, origin_of
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.naming import ANY_GOODS
+from ledger.supply.naming import ANY_GOODS, is_same_trade_item
 from ledger.supply.outcomes import next_outcome, packed_lot
 from ledger.supply.timeline import Timeline
 
@@ -23,6 +24,8 @@ _KITS_MAX: Final = 16
 _LOTS_MAX: Final = 64
 """Under how many lots of kits one event is listed."""
 _READS_PER_ITEM: Final = 32
+_Stay = tuple[str, int, int]
+"""A kit, and the times at which an item entered and left it."""
 
 
 def check_kits(context: EventContext, items: Iterable[Custody]) -> None:
@@ -47,32 +50,42 @@ def kits_of(context: EventContext) -> Counter[str]:
     that takes too much work. This must never reject the event, or an earlier holder could keep a
     patient out of all recalls by giving a pack a long history."""
     state, found = context.state, Counter[str]()
+    lot_of = cache(lambda item: entry.lot if (entry := item_of(state, item)) else "")
     was_packed = cache(lambda lot: next_outcome(state, packed_lot(lot)) is not None)
     # Few lots have been in a kit, so most events need not read any history.
-    entries = ((it, item_of(state, it)) for it in dict.fromkeys(context.named()) if gtin_of(it))
-    items = [item for item, entry in entries if entry and entry.lot and was_packed(entry.lot)]
+    packs = filter(gtin_of, dict.fromkeys(context.named()))
+    items = [it for it in packs if lot_of(it) and was_packed(lot_of(it))]
     timeline = Timeline(state, reads_max=_READS_PER_ITEM * (len(items) + 8), is_metered=False)
+    stays = cache(partial(_stays, timeline))
+
+    @cache
+    def around(item: str, from_ms: int, until_ms: int) -> list[_Stay]:
+        """Returns those parts of an item's stays that are within a period."""
+        cut = ((kit, max(start, from_ms), min(end, until_ms)) for kit, start, end in stays(item))
+        return [it for it in cut if it[1] <= it[2]]
+
     for item in items:
+        kits = [(item, -1, NEVER)]
         try:
-            kits = list(islice(_kits(timeline, item, -1, NEVER), _KITS_MAX + 1))
+            for stay in islice(kits, _KITS_MAX + 1):  # The list grows as outer kits are found.
+                kits += around(*stay)
         except Rejected:
-            kits = None
-        lots = {it.lot for it in map(context.known, kits or ()) if it.lot}
-        if kits is None or len(kits) > _KITS_MAX or len(lots | found.keys()) > _LOTS_MAX:
-            lots = {ANY_GOODS}
-        found.update(sorted(lots))
+            found[ANY_GOODS] += 1
+            continue
+        # A recall covers the other packaging levels of a product anyway.
+        lots = {lot_of(kit) for kit, _, _ in kits if not is_same_trade_item(kit, item)} - {""}
+        is_cut = len(kits) > _KITS_MAX + 1 or len(lots | found.keys()) > _LOTS_MAX
+        found.update([ANY_GOODS] if is_cut else sorted(lots))
     return found
 
 
-def _kits(timeline: Timeline, item: str, from_ms: int, until_ms: int) -> Iterator[str]:
-    """Yields the kits that were around `item` at some time in a period."""
+def _stays(timeline: Timeline, item: str) -> list[_Stay]:
+    """Returns the periods in which `item` was directly in a kit."""
     moves = [it for it in timeline.after(item, -1) if not (it.is_rescan or it.is_filling)]
+    found = []
     for move, following in zip_longest(moves, moves[1:]):
-        if (kit := move.container) and gtin_of(kit) and move.at_ms <= until_ms:
-            ends = [
-                *filter(None, [following]),
-                *(it for it in timeline.emptyings(kit) if it > move),
-            ]
-            if (left_ms := min([until_ms, *(it.at_ms for it in ends)])) >= from_ms:
-                yield kit
-                yield from _kits(timeline, kit, max(from_ms, move.at_ms), left_ms)
+        if (kit := move.container) and gtin_of(kit):
+            emptyings = timeline.emptyings(kit)
+            ends = filter(None, [following, *emptyings[bisect_right(emptyings, move) :][:1]])
+            found.append((kit, move.at_ms, min((it.at_ms for it in ends), default=NEVER)))
+    return found

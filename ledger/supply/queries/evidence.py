@@ -36,7 +36,7 @@ from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.quality.onsets import held_since
 from ledger.supply.quality.roles import classes_in, manufacturer_of_item
 from ledger.supply.timeline import (
-    LOOK_BACK_MAX,
+    READS_MAX,
     Move,
     Timeline,
     is_effective,
@@ -219,7 +219,7 @@ def _had_usable_goods(state: DecodedState, member: str, action: SupplyCapture) -
     rule = rule_of(action)
     if action.parent or not (rule.who == "dispenser" or rule.effect == "transform"):
         return False
-    timeline, is_explained = long_timeline(state), False
+    timeline, is_explained, ended_goods = long_timeline(state), False, dict[str, None]()
     for name in names_in(action.items):
         found = custody_of(state, name)
         if found is None or found.custodian != member or found.holds or found.shipment:
@@ -228,10 +228,11 @@ def _had_usable_goods(state: DecodedState, member: str, action: SupplyCapture) -
             # A ward has the item, but can only use it whole if it is a container.
             is_explained |= not applies_to(rule, found.entry, found.status)
         elif found.status != "active":
-            if not _was_usable(state, timeline, found, action) or _is_repeat(state, found, action):
+            if not _was_usable(state, timeline, found, action):
                 return False
             is_explained = True
-    return is_explained
+            ended_goods |= dict.fromkeys((name, *found.containers))
+    return is_explained and not _is_repeat(state, member, ended_goods, action)
 
 
 def _was_usable(
@@ -256,7 +257,7 @@ def _was_usable(
     is_missing = last.status == "decommissioned" and entry.lot and not (entry.contains or is_resold)
     return (
         bool(is_missing or applies_to(rule, entry, last.status))
-        and all(it.member == member and _may_follow(rule, it.rule) for it in later)
+        and all(it.member == member and _are_compatible(rule, it.rule) for it in later)
         and not has_defect([it for it in events if time_of(it) <= at_ms], member)
         and all(since_ms > at_ms for _, since_ms in _onsets(state, member, [found.item]))
     )
@@ -274,26 +275,29 @@ def _inner_moves(timeline: Timeline, container: str, at_ms: int) -> Iterator[Mov
                 yield from timeline.after(item, at_ms)
 
 
-def _may_follow(first: Rule, second: Rule) -> bool:
+def _are_compatible(first: Rule, second: Rule) -> bool:
     """Returns True if an event with the rule `second` can use or discard what `first` has left."""
     is_use = second.spends_goods and first.status in second.before
     return is_use or second.is_write_off or second.fits_after(first.status)
 
 
-def _is_repeat(state: DecodedState, found: Custody, action: SupplyCapture) -> bool:
-    """Returns True if `action` and another use of an item cannot both be true. That use may have
+def _is_repeat(
+    state: DecodedState, member: str, items: Iterable[str], action: SupplyCapture
+) -> bool:
+    """Returns True if `action` and another use of `items` cannot both be true. That use may have
     been rejected too, and only been recorded."""
-    names, view = (found.item, *found.containers), Overlay(state)
-    scans = (view.scan(DISPENSING.prefix_for(it, found.custodian), DISPENSING) for it in names)
-    rows = list(islice((it for each in scans for it in each), LOOK_BACK_MAX))
-    for other in filter(None, (EVENT.get(state, int.from_bytes(key[-8:])) for key, _ in rows)):
+    view, facts = Overlay(state), facts_of(action)
+    scans = (view.scan(DISPENSING.prefix_for(it, member), DISPENSING) for it in items)
+    keys = list(islice((key for each in scans for key, _ in each), READS_MAX))
+    numbers = {int.from_bytes(key[-8:]) for key in keys}
+    for other in filter(None, (EVENT.get(state, it) for it in numbers)):
         first, second = rule_of(other), rule_of(action)
         if action.event_time_ms < other.event_time_ms:
             first, second = second, first
-        is_another = other.error is None and other.facts != facts_of(action)
-        if is_another and second.spends_goods and not _may_follow(first, second):
+        is_another = other.error is None and other.facts != facts
+        if is_another and second.spends_goods and not _are_compatible(first, second):
             return True
-    return len(rows) == LOOK_BACK_MAX
+    return len(keys) == READS_MAX
 
 
 def _lacks_return(

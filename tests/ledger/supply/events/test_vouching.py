@@ -499,3 +499,18 @@ def test_a_dose_can_be_dated_before_the_suppliers_events(
     for hours in (0, 2, 4, 6, 8):  # A copy of the pack is still caught.
         is_accepted = chain.dispense("hospital", dose, **ago(hours)).ok
         assert not is_accepted or "shipment.unbacked" in alerted(chain, "regulator")
+
+
+def test_a_withdrawn_kit_does_not_block_the_packs_that_came_in_it(chain: SupplyHarness) -> None:
+    assert chain.commission("manufacturer", vial := pack("a")).ok
+    assert chain.ship("manufacturer", "pharmacy", vial).ok
+    assert vouch(chain, "pharmacy", A).ok
+    assert chain.pack("pharmacy", A, vial).ok
+    assert chain.capture("pharmacy", chain.event("aggregation", "DELETE", "x", [], parent=A)).ok
+    assert chain.ship("pharmacy", "hospital", vial).ok
+    claim = chain.event("object", "ADD", "x", [A], lot=LotFacts("L1", None), vouched=True)
+    assert chain.capture("wholesaler", claim).ok
+    assert chain.submit("regulator-admin", ClaimDecide("wholesaler", facts_of(claim), True)).ok
+    assert chain.capture("wholesaler", claim).ok
+    assert chain.declare("wholesaler", claim).ok
+    assert chain.dispense("hospital", vial).ok
