@@ -28,7 +28,7 @@ from node.clock import SystemClock
 from node.operator.hl7_senders import Sender
 from node.workers import ThreadWorkers
 from tests.gateway.harness import Hospitals
-from tests.gateway.http.harness import Harness, hospital, patient, served
+from tests.gateway.http.harness import Harness, Reply, hospital, patient, served
 
 MRN = "urn:hospital-a"
 ADT = Sender("admissions", master=True, numbers={"": MRN}, placeholder_names=("Trauma",))
@@ -185,3 +185,9 @@ async def with_keys(ward: Ward, number: str = "1") -> bytes:
     """Registers the patient of `pid(number)` by FHIR, which gives them a demo wallet."""
     resource = patient("Ames", identifier=[{"system": MRN, "value": number}])
     return bytes.fromhex((await ward.harness.a.post("/Patient", resource)).document["id"])[:16]
+
+
+async def ask(ward: Ward, patient: bytes, who: str = "service", verb: str = "messages") -> Reply:
+    a = ward.harness.a
+    url = f"{a.runner.url}/v1/gateway/patients/{patient.hex()}/{verb}"
+    return await a.ask("GET" if verb == "messages" else "POST", url, who=who)

@@ -8,8 +8,7 @@ import pytest
 
 from ledger.access.task_queries import identity_changes_open
 from tests.gateway.harness import Hospitals
-from tests.gateway.hl7v2.feeds import ADT, Ward, merge, message, open_ward, pid, with_keys
-from tests.gateway.hl7v2.test_sources import ask
+from tests.gateway.hl7v2.feeds import ADT, Ward, ask, merge, message, open_ward, pid, with_keys
 from tests.gateway.http.helpers import erase
 from tests.gateway.http.patients import agree, approve
 

@@ -29,6 +29,7 @@ from tests.gateway.hl7v2.feeds import (
     LAB,
     Ward,
     adt,
+    ask,
     merge,
     message,
     open_ward,
@@ -39,7 +40,7 @@ from tests.gateway.hl7v2.feeds import (
 from tests.gateway.http.apps import enroll_app
 from tests.gateway.http.decision_table import Person
 from tests.gateway.http.exports import exported
-from tests.gateway.http.harness import Reply, settled
+from tests.gateway.http.harness import settled
 from tests.gateway.http.helpers import approve_parts, erase, save_wallets
 from tests.gateway.http.patients import repaired
 
@@ -63,12 +64,6 @@ async def ward(hospitals: Hospitals, tmp_path: Path) -> AsyncIterator[Ward]:
 async def send(ward: Ward, *messages: bytes) -> None:
     for each in messages:
         assert (await ward.send(each)).startswith("AA")
-
-
-async def ask(ward: Ward, patient: bytes, who: str = "service", verb: str = "messages") -> Reply:
-    a = ward.harness.a
-    url = f"{a.runner.url}/v1/gateway/patients/{patient.hex()}/{verb}"
-    return await a.ask("GET" if verb == "messages" else "POST", url, who=who)
 
 
 async def readable(ward: Ward, patient: bytes, who: str = "service") -> set[bytes]:
