@@ -435,13 +435,14 @@ def without_packaging(state: StateReader, lots: Iterable[str]) -> set[str]:
 
 
 def quantity_of(state: StateReader, lots: Iterable[str]) -> tuple[Amount, ...]:
-    """Returns the total commissioned quantity of `lots`, `without_packaging`, by unit."""
+    """Returns the total commissioned quantity of `lots`, by unit. Skips lots that are only
+    packaging, so that a recall's author is warned if it would not cover their contents."""
     sums: dict[str, int] = {}
-    for name in without_packaging(state, lots):
+    for name in lots:
         if is_pack(name) and lot_of_pack(state, name):
             _add(sums, 1, None)
         lot = LOT.get(decoded(state), name)
-        if lot is not None:
+        if lot is not None and not lot.is_packaging:
             _add(sums, lot.pieces, lot.amount)
     return totals_of(sums)
 
