@@ -65,7 +65,7 @@ async def with_shared_drug(
     state = context.store.chain.state
     shared = _shared_record(state, record, resource)
     drug = (shared and await _shared_drug(context, shared, _reference(resource), written)) or {}
-    parts = _parts(drug) if shared and _is_public(state, shared) else []
+    parts = _parts(drug) if shared and _belongs_to_organization(state, shared) else []
     if not keeps_batches(state, record, resource):
         return with_drug_description(resource, parts)
     return await context.in_thread(partial(_with_batches, resource, drug, parts, stored))
@@ -99,7 +99,7 @@ def _shared_record(state: StateReader, user: bytes, resource: Resource) -> bytes
     local = relative(_reference(resource))
     if not (record := to_record(local[1]) if local and local[0] == "Medication" else None):
         return None
-    if _is_public(state, record):
+    if _belongs_to_organization(state, record):
         return record
     owner, view = owner_of(user), decoded(state)
     if owner_of(record) == owner or resource["resourceType"] not in USING_TYPES:
@@ -108,7 +108,7 @@ def _shared_record(state: StateReader, user: bytes, resource: Resource) -> bytes
     return None if is_own or is_restricted(view, record) else record
 
 
-def _is_public(state: StateReader, record: bytes) -> bool:
+def _belongs_to_organization(state: StateReader, record: bytes) -> bool:
     return queries.organization_of_owner(state, owner_of(record)) is not None
 
 

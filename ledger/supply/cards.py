@@ -37,7 +37,6 @@ _KEPT: Final[tuple[Status, ...]] = (
     *("dispensed", "administered", "destroyed", "decommissioned", "consumed"),
 )
 """The final statuses of goods that a member has not passed on to another company."""
-_MATCHED: Final[tuple[Status, ...]] = ("administered", "dispensed")
 
 
 def card_of(state: EntryReader, member: str, lot: str) -> CardEntry:
@@ -300,8 +299,8 @@ def post(  # noqa: PLR0913 - the options are keywords
     loans = tuple([each for each in card.loans if each.at_ms > opening.at_ms])
     voidings = tuple([each for each in card.voidings if each.until_ms > opening.at_ms])
     is_dropped = (loans, voidings) != (card.loans, card.voidings)
-    is_dropped = is_dropped or _is_out_of_reach(state, moves, member, lot, card)
-    if is_dropped or any(it.awaited for it in card.lines[:-CARD_LINES_MAX]):
+    is_awaited = any(it.awaited for it in card.lines[:-CARD_LINES_MAX])
+    if is_dropped or is_awaited or _is_out_of_reach(state, moves, member, lot, card):
         ask_for_count(state, member, lot, opening.at_ms)  # The doubt outlasts its line.
     card = CardEntry(
         opening,
@@ -330,9 +329,10 @@ def _is_out_of_reach(
     line = card.lines[0] if card.lines else None
     if line is None or line.at_ms > card.opening.at_ms:
         return False
-    # A dose that came from a ward has stayed `dispensed`.
-    given, issued = (moves.after(state, lot, ended(member, it))[0] for it in _MATCHED)
-    return bool((line.dispensed and given) or (line.administered and issued))
+    # Only the doses that no dispensing has matched count as `administered`.
+    unmatched, _ = moves.after(state, lot, ended(member, "administered"))
+    dispensed, _ = moves.after(state, lot, ended(member, "dispensed"))
+    return bool((line.dispensed and unmatched) or (line.administered and dispensed))
 
 
 def check_surplus(

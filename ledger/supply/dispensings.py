@@ -40,7 +40,7 @@ def add_dispensing(context: EventContext, given: Tally) -> None:
     is_counted = context.whole and context.action.items and all(kept)
     kits = kits_of(context)
     for index in indexes_of(context.action):
-        for lot, pieces in kits.items():  # The event's own goods of such a lot take precedence.
+        for lot, pieces in kits.items():  # The next loop overwrites a kit that the event names.
             entry = DispensingEntry(pieces, None, is_from_kit=True)
             index.put(state, lot, member, context.number, entry=entry)
             add_sources(state, member, [lot])

@@ -617,13 +617,13 @@ class EventContext:
                 self.check_class(own_lot(found.number))
 
     def check_class(
-        self, item_class: str, field: str = "", origin: Origin = None, *, is_around: bool = False
+        self, item_class: str, field: str = "", origin: Origin = None, *, is_kit: bool = False
     ) -> None:
         """Rejects the event if the organization's goods of a lot are on quality hold. `origin`
-        lists the members that brought the goods in from outside the consortium, if known. If the
-        lot only `is_around` the goods, they have an expiry date of their own."""
+        lists the members that brought the goods in from outside the consortium, if known. With
+        `is_kit`, the lot is that of the goods' kit, whose expiry date does not apply to them."""
         origin = origin or origin_at(self.state, item_class, self.organization)
-        hold = self._class_hold(item_class, origin, may_expire=not is_around)
+        hold = self._class_hold(item_class, origin, may_expire=not is_kit)
         if self.action.despite_hold:
             holding = HOLDING.get(self.state, item_class, self.organization)
             self.is_held = self.is_held or bool(hold or (holding and holding.held))

@@ -48,6 +48,7 @@ from ledger.supply.events.vials import has_remainder, is_fresh
 from ledger.supply.holdings import doses_at, free_at, holdings_of, location_of, loose_at, routes_to
 from ledger.supply.late import draws, fillings
 from ledger.supply.late.recounting import containers_of, lots_in
+from ledger.supply.late.relocating import holder_of
 from ledger.supply.late.sources import Source, Sources
 from ledger.supply.naming import names_in
 from ledger.supply.packed_amounts import containers_at, incoming, update_index
@@ -210,8 +211,9 @@ class _Steps:
                 self._plan(each)
         if parent is not None and parent != context.borrowed:
             self._plan_parent(parent)
-        member = context.organization  # Taking another member's item has its own rejection.
-        check_kits(context, (it for it in found if it.containers and self._holder(it) == member))
+        # Another member's item must be rejected for its custody, not for a hold.
+        packed = (it for it in found if it.containers)
+        check_kits(context, (it for it in packed if holder_of(context, it) == context.organization))
         self._pick(subjects)
         self._receive()
 
@@ -320,9 +322,6 @@ class _Steps:
     def _receiver(self, found: Custody) -> str | None:
         shipment = found.shipment
         return None if shipment is None else read_shipment(self._context.state, shipment).receiver
-
-    def _holder(self, found: Custody) -> str:
-        return self._receiver(found) or found.custodian
 
     def _repeats(self, found: Custody) -> bool:
         """Returns True if the ledger already knows what the event says about the item `found`."""

@@ -22,7 +22,7 @@ from ledger.supply.timeline import Timeline
 _KITS_MAX: Final = 16
 """How many kits are followed for one item."""
 _LOTS_MAX: Final = 64
-"""Under how many lots of kits one event is listed."""
+"""The most kit lots under which one event is listed."""
 _READS_PER_ITEM: Final = 32
 _Stay = tuple[str, int, int]
 """A kit, and the times at which an item entered and left it."""
@@ -35,7 +35,7 @@ def check_kits(context: EventContext, items: Iterable[Custody]) -> None:
 
     def check(item: str) -> None:
         for kit in map(context.known, kits.get(item, ())):
-            context.check_class(kit.lot, origin=origin_of(kit) or None, is_around=True)
+            context.check_class(kit.lot, origin=origin_of(kit) or None, is_kit=True)
 
     if may_be_held or not kits:
         return

@@ -225,7 +225,7 @@ def _had_usable_goods(state: DecodedState, member: str, action: SupplyCapture) -
         if found is None or found.custodian != member or found.holds or found.shipment:
             return False
         if found.status == "dispensed" and "dispensed" in rule.before:
-            # A ward has the item, but can only use it whole if it is a container.
+            # A ward may report part of a kit, although the ledger accepts only the whole.
             is_explained |= not applies_to(rule, found.entry, found.status)
         elif found.status != "active":
             if not _was_usable(state, timeline, found, action):
@@ -239,8 +239,8 @@ def _was_usable(
     state: DecodedState, timeline: Timeline, found: Custody, action: SupplyCapture
 ) -> bool:
     """Returns True if an item was fit for use at the time of `action`, and its later events can
-    follow that. So is a pack that was written off without a defect, as a count or the EU's
-    verification does."""
+    follow that use. A pack that was written off without a defect, as by a count or the EU's
+    verification, is still fit for use."""
     member, at_ms, rule = found.custodian, action.event_time_ms, rule_of(action)
     try:
         last, _ = timeline.locate(found.item, at_ms)
@@ -253,10 +253,11 @@ def _was_usable(
         return False
     if last is None or last.holder != member or timeline.is_cut(found.item):
         return False
-    entry, is_resold = found.entry, rule.status == "dispensed" and found.entry.uses
-    is_missing = last.status == "decommissioned" and entry.lot and not (entry.contains or is_resold)
+    entry = found.entry
+    was_missing = last.status == "decommissioned" and entry.lot and not entry.contains
+    is_dispensed_again = rule.status == "dispensed" and entry.uses
     return (
-        bool(is_missing or applies_to(rule, entry, last.status))
+        bool((was_missing and not is_dispensed_again) or applies_to(rule, entry, last.status))
         and all(it.member == member and _are_compatible(rule, it.rule) for it in later)
         and not has_defect([it for it in events if time_of(it) <= at_ms], member)
         and all(since_ms > at_ms for _, since_ms in _onsets(state, member, [found.item]))

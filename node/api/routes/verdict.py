@@ -17,7 +17,7 @@ from client.supply.pending import Pending
 from client.supply.phrases import HOLDS, format_expiry, format_time_ago
 from client.supply.scanned import Scanned, scan
 from ledger.codes import REJECTIONS
-from ledger.schema.goods import Amendment, LotEntry
+from ledger.schema.goods import Amendment, ItemEntry, LotEntry
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.custody import ORDER, item_of, lot_for, origin_at, origin_of
@@ -252,21 +252,23 @@ class Examiner:
 
     def _reasons_inside(self, found: ItemSummary) -> Iterator[Reason]:
         """Yields the reasons for holds on the lots inside a kit or case."""
-        base, member = decoded(self.state), found.custody.custodian
         for content in () if found.container is None else found.container.contents:
-            name = content.item_class
-            if lot := lot_for(base, name, member, origin_of(found.custody.entry)):
-                origin = origin_of(found.custody.entry) or origin_at(base, name, member)
-                yield from class_reasons(base, name, lot, self.now_ms, member, origin)
+            yield from self._lot_reasons(content.item_class, found.custody.entry, found)
 
     def _reasons_around(self, found: ItemSummary) -> Iterator[Reason]:
         """Yields the reasons for holds on the lots of the kits that a pack is in."""
-        base, member = decoded(self.state), found.custody.custodian
+        base = decoded(self.state)
         for kit in filter(None, (item_of(base, it) for it in found.custody.containers)):
-            if kit.lot and (lot := lot_for(base, kit.lot, member, origin_of(kit))):
-                origin = origin_of(kit) or origin_at(base, kit.lot, member)
-                reasons = class_reasons(base, kit.lot, lot, self.now_ms, member, origin)
-                yield from (it for it in reasons if it.hold != "expired")
+            reasons = self._lot_reasons(kit.lot, kit, found) if kit.lot else ()
+            yield from (it for it in reasons if it.hold != "expired")
+
+    def _lot_reasons(self, name: str, kit: ItemEntry, found: ItemSummary) -> Iterator[Reason]:
+        """Yields the reasons for holds on the lot `name`, which came with `kit` to the custodian of
+        the scanned goods."""
+        base, member = decoded(self.state), found.custody.custodian
+        if lot := lot_for(base, name, member, origin_of(kit)):
+            origin = origin_of(kit) or origin_at(base, name, member)
+            yield from class_reasons(base, name, lot, self.now_ms, member, origin)
 
     def _unknown(self, label: Scanned) -> Finding:
         """Returns the finding for a pack that the ledger does not know.

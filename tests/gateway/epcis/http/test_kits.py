@@ -7,7 +7,7 @@ import pytest
 from chain.ownership import owned
 from ledger.schema.quality import QuarantinePlace, RecallOpen
 from testnet.goods import events, names
-from tests.gateway.epcis.http.market import AT_MS, PRODUCT, B, Market, attempts, read
+from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, B, Market, attempts, read
 from tests.gateway.epcis.http.stories import FIELDS, PARTIES, WRONG
 
 MAKER = "manufacturer"
@@ -96,6 +96,9 @@ async def test_a_vial_is_held_until_it_is_unpacked(market: Market, way: str, hol
     for vial in (kits.vials[1], kits.vials[4]):
         assert await kits.findings(vial) == {}
         assert await kits.give(vial, "Bob") == []
+    await market.pass_time(3_600)
+    sale = events.shipping(B, [kits.vials[3]], THIRD, int(market.harness.clock.now_s * 1_000))
+    assert [it["code"] for it in (await market.b.capture(sale))["errors"]] == [f"supply.{hold}"]
     back = events.shipping(B, [kits.vials[2]], MAKER, AT_MS + 7) | {"disposition": "returned"}
     await market.b.captured(back)
 
