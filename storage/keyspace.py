@@ -2,7 +2,7 @@
 
 from typing import Final
 
-FORMAT_VERSION: Final = 48
+FORMAT_VERSION: Final = 49
 """The format version that a new store gets. See `storage.formats`."""
 FORMAT: Final = b"m/format"
 GENESIS: Final = b"m/genesis"

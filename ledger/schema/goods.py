@@ -690,16 +690,19 @@ class OutcomeEntry(Record, frozen=True):
     linked: Unsigned = 0
 
 
+KIT_PRODUCTS_MAX: Final = 16
+
+
 class DispensingEntry(Record, frozen=True):
     """The quantity of a lot that one event dispensed to a patient or shipped out of the consortium.
     A pack counts even if only part of it was dispensed. If another event, such as a late packing,
-    has `added` goods to it, that is the latest one. With `is_from_kit`, the `pieces` are packs of
-    other lots that came in kits of this one."""
+    has `added` goods to it, that is the latest one. If there are `kit_products`, the `pieces` are
+    packs of those products that came in kits of this lot. The list may be incomplete."""
 
     pieces: Unsigned
     amount: Amount | None
     added: EventNumber = 0
-    is_from_kit: bool = False
+    kit_products: Annotated[tuple[Item, ...], Meta(max_length=KIT_PRODUCTS_MAX)] = ()
 
 
 class ShipmentEntry(Record, frozen=True):

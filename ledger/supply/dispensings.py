@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from ledger.schema.goods import (
     DISPENSING,
     EXPORT,
+    KIT_PRODUCTS_MAX,
     Content,
     DispensingEntry,
     EventEntry,
@@ -40,8 +41,9 @@ def add_dispensing(context: EventContext, given: Tally) -> None:
     is_counted = context.whole and context.action.items and all(kept)
     kits = kits_of(context)
     for index in indexes_of(context.action):
-        for lot, pieces in kits.items():  # The next loop overwrites a kit that the event names.
-            entry = DispensingEntry(pieces, None, is_from_kit=True)
+        for lot, packs in kits.items():  # The next loop overwrites a kit that the event names.
+            products = tuple(dict.fromkeys(map(wider_class, packs)))[:KIT_PRODUCTS_MAX]
+            entry = DispensingEntry(len(packs), None, kit_products=products)
             index.put(state, lot, member, context.number, entry=entry)
             add_sources(state, member, [lot])
         for content in bounded(given) or (() if is_counted else (Content(ANY_GOODS, 1, None),)):

@@ -5,7 +5,7 @@ their packs only until they are unpacked, because a recall may say to use the ot
 """
 
 from bisect import bisect_right
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Iterable
 from functools import cache, partial
 from itertools import islice, zip_longest
@@ -45,11 +45,11 @@ def check_kits(context: EventContext, items: Iterable[Custody]) -> None:
         context.at("parent", check, context.action.parent)
 
 
-def kits_of(context: EventContext) -> Counter[str]:
-    """Counts the event's items by the lots of the kits that they have been in, or as `ANY_GOODS` if
+def kits_of(context: EventContext) -> dict[str, list[str]]:
+    """Lists the event's packs under the lots of the kits that they have been in, or `ANY_GOODS` if
     that takes too much work. This must never reject the event, or an earlier holder could keep a
     patient out of all recalls by giving a pack a long history."""
-    state, found = context.state, Counter[str]()
+    state, found = context.state, defaultdict[str, list[str]](list)
     lot_of = cache(lambda item: entry.lot if (entry := item_of(state, item)) else "")
     was_packed = cache(lambda lot: next_outcome(state, packed_lot(lot)) is not None)
     # Few lots have been in a kit, so most events need not read any history.
@@ -70,12 +70,13 @@ def kits_of(context: EventContext) -> Counter[str]:
             for stay in islice(kits, _KITS_MAX + 1):  # The list grows as outer kits are found.
                 kits += around(*stay)
         except Rejected:
-            found[ANY_GOODS] += 1
+            found[ANY_GOODS].append(item)
             continue
         # A recall covers the other packaging levels of a product anyway.
         lots = {lot_of(kit) for kit, _, _ in kits if not is_same_trade_item(kit, item)} - {""}
         is_cut = len(kits) > _KITS_MAX + 1 or len(lots | found.keys()) > _LOTS_MAX
-        found.update([ANY_GOODS] if is_cut else sorted(lots))
+        for lot in [ANY_GOODS] if is_cut else sorted(lots):
+            found[lot].append(item)
     return found
 
 

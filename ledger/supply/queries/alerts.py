@@ -106,10 +106,10 @@ from ledger.supply.queries.items import recording_of
 from ledger.supply.queries.recalled import (
     CLAIMS_READ_MAX,
     UNCERTAIN,
+    RecallFilter,
     checked_lots,
     claimed,
     indexed,
-    listed,
     without_packaging,
 )
 from ledger.supply.queries.surpluses import Surpluses
@@ -361,6 +361,7 @@ def _of_recall(
     linked = (it for it in unmarked if answer and last_linked(state, it) > answer.events)
     newly_linked = set(reachable(linked, partial(possible_outcomes, state), set()))
     stocked = _stocked(view, {lot for _, lot, is_recalled in names if is_recalled})
+    of_recall = RecallFilter(view.state, recall)
     for position, lot, is_recalled in names:
         if not is_recalled and is_product(lot) and _has_without_lot(view, lot):
             lots["recall.unclear"][lot] = None
@@ -377,7 +378,7 @@ def _of_recall(
         for kind, index in _GIVEN_OUT.items():
             rows = indexed(view.state, index, lot, view.member, packings=packings)
             new = _unanswered(view.state, rows, after)
-            if any(listed(view.state, recall, index, lot, view.member, new)):
+            if any(of_recall.listed(index, lot, view.member, new)):
                 lots.setdefault(kind, {})[lot.removesuffix(SOME_PACKS)] = None
     since_ms = answer.acknowledged_ms if answer and answer.covered == entry.covered else 0
     if view.recorded and (of_records := view.recorded.alert(recall, since_ms)):

@@ -500,14 +500,21 @@ def _rows_after(
 
 
 def index_rows(
-    state: StateReader, index: Index, name: str, member: str, after: int = 0
+    state: StateReader,
+    index: Index,
+    name: str,
+    member: str,
+    after: int = 0,
+    *,
+    with_kit_packs: bool = False,
 ) -> Iterator[Row]:
-    """Yields (event number, quantity) for a member's entries under `name`, after event `after`."""
+    """Yields (event number, quantity) for a member's entries under `name`, after event `after`.
+    With `with_kit_packs`, an event that names a kit's contents counts as `SOME_PACKS` of it."""
     lot = name.removesuffix(SOME_PACKS)
     prefix = index.prefix_for(lot, member)
     for key, raw in state.scan(prefix, index.key(lot, member, after)):
         entry = index.decode(raw)
-        if lot == name or entry.amount is not None:
+        if lot == name or entry.amount is not None or (with_kit_packs and entry.kit_products):
             yield int.from_bytes(key[len(prefix) :], "big"), entry
 
 

@@ -43,6 +43,7 @@ from ledger.supply.naming import (
     is_lot,
     is_pack,
     is_product,
+    is_same_trade_item,
     packaging_levels,
     wider_class,
 )
@@ -257,9 +258,14 @@ def _vague_names(
 def kit_lots(state: StateReader, recall: bytes, unmarked: set[str]) -> set[str]:
     """Returns the other lots in which a kit, case or assembly has contained a recall's goods.
     `unmarked` are its `unmarked_lots`."""
-    names = {lot for _, lot in covered_lots(state, recall)} | unmarked
-    lots = {(lot_of_pack(state, it) if is_pack(it) else None) or it for it in names}
+    lots = _lots_concerned(state, recall, unmarked)
     return set(in_kits(state, lots)) - lots
+
+
+def _lots_concerned(state: StateReader, recall: bytes, unmarked: set[str]) -> set[str]:
+    """Returns a recall's lots, including the `unmarked` ones and those of its single packs."""
+    names = {lot for _, lot in covered_lots(state, recall)} | unmarked
+    return {(lot_of_pack(state, it) if is_pack(it) else None) or it for it in names}
 
 
 def unmarked_lots(state: StateReader, recall: bytes) -> set[str]:
@@ -318,7 +324,7 @@ def indexed(
             for number, added in handovers_of(state, index, name, member, own_lot)
         }
     else:
-        stored = index_rows(state, index, name, member, after)
+        stored = index_rows(state, index, name, member, after, with_kit_packs=True)
         derived = packings.rows(index, lot) if packings and lot == wider_class(lot) else {}
     # An event that has both kinds of row is yielded once.
     for number, entry in merge(stored, sorted(derived.items()), key=itemgetter(0)):
@@ -327,25 +333,47 @@ def indexed(
             after = number
 
 
-def listed(
-    state: StateReader, recall: bytes, index: Index, name: str, member: str, rows: Iterable[Row]
-) -> Iterator[tuple[int, DispensingEntry, EventEntry]]:
-    """Yields those `rows` from `indexed` that a recall lists, counts and alerts on, each with its
-    event. It omits reversed and superseded events, and the unknown goods and kits of an event that
-    it lists for recalled goods anyway."""
+class RecallFilter:
+    """Selects the events that a recall lists, counts and alerts on. It caches what it reads, so use
+    it for one query only."""
 
-    @cache
-    def certain() -> set[int]:
-        lots = islice(covered_lots(state, recall), LOTS_READ_MAX)
-        found = (row for _, lot in lots for row in indexed(state, index, lot, member))
-        return {number for number, it in found if not it.is_from_kit}
+    def __init__(self, state: StateReader, recall: bytes) -> None:
+        self._state, self._recall = state, recall
+        self._certain = cache(self._find_certain)
+        self._kits = cache(self._find_kits)
+        self._lots = cache(lambda: _lots_concerned(state, recall, unmarked_lots(state, recall)))
 
-    for number, entry in rows:
-        captured = event(state, number)
-        assert captured is not None, "an indexed event is missing from the state"
-        stands = captured.error is None and not _is_superseded(state, index, name, captured)
-        if stands and not ((name == ANY_GOODS or entry.is_from_kit) and number in certain()):
-            yield number, entry, captured
+    def listed(
+        self, index: Index, name: str, member: str, rows: Iterable[Row]
+    ) -> Iterator[tuple[int, DispensingEntry, EventEntry]]:
+        """Yields those `rows` from `indexed` that the recall concerns, each with its event. It
+        omits reversed and superseded events, and the unknown goods and kits of an event that it
+        lists for recalled goods anyway."""
+        state, lot = self._state, name.removesuffix(SOME_PACKS)
+        for number, entry in rows:
+            if entry.kit_products and lot != name and lot not in self._kits(entry.kit_products):
+                continue
+            captured = event(state, number)
+            assert captured is not None, "an indexed event is missing from the state"
+            if captured.error is not None or _is_superseded(state, index, name, captured):
+                continue
+            is_vague = name == ANY_GOODS or entry.kit_products
+            if not (
+                is_vague and number in self._certain(index, member, with_kit_packs=lot != name)
+            ):
+                yield number, entry, captured
+
+    def _find_certain(self, index: Index, member: str, *, with_kit_packs: bool) -> set[int]:
+        lots = islice(covered_lots(self._state, self._recall), LOTS_READ_MAX)
+        found = (row for _, lot in lots for row in indexed(self._state, index, lot, member))
+        return {number for number, it in found if with_kit_packs or not it.kit_products}
+
+    def _find_kits(self, products: tuple[str, ...]) -> set[str]:
+        """Returns the lots of the kits that may be recalled, or may have had recalled goods other
+        than `products`. An event names its packs of those, so the rest of their case is irrelevant.
+        """
+        lots = (it for it in self._lots() if not any(is_same_trade_item(it, p) for p in products))
+        return {each for it in in_kits(self._state, lots) for each in (it, wider_class(it))}
 
 
 def _dispensers(state: StateReader, name: str) -> Iterator[str]:
@@ -372,7 +400,7 @@ def claimed(state: StateReader, recall: bytes, member: str) -> tuple[list[Conten
 def progress_of(state: StateReader, recall: bytes, viewer: str = "") -> Overview:  # noqa: C901 - one sum per source
     """Returns each member's progress in a recall, and where the recalled goods are. Rejected
     packings are followed only for the member `viewer`, so that no other can make this slow."""
-    packings = {viewer: RecordedPackings(state, viewer)}
+    packings, of_recall = {viewer: RecordedPackings(state, viewer)}, RecallFilter(state, recall)
     answers = dict(acknowledgments(state, recall))
     sums: dict[Place, dict[str, int]] = {place: {} for place in get_args(Place)}
     found: dict[str, _Figures] = {}
@@ -391,7 +419,7 @@ def progress_of(state: StateReader, recall: bytes, viewer: str = "") -> Overview
         packers = [viewer] if viewer and not is_lot(lot) else []
         for member in dict.fromkeys([*_dispensers(state, lot), *packers]):
             rows = indexed(state, DISPENSING, lot, member, packings=packings.get(member))
-            for number, _, it in listed(state, recall, DISPENSING, lot, member, rows):
+            for number, _, it in of_recall.listed(DISPENSING, lot, member, rows):
                 found.setdefault(member, _Figures()).dispensings.add(it.whole or number)
     result = []
     for name, acknowledgment in answers.items():
@@ -476,13 +504,17 @@ def dispensings(
     with one result per event and lot. `after` is the previous page's cursor. If `index` is the
     table `EXPORT`, it lists shipments out of the consortium instead."""
     found: list[Dispensing] = []
-    cursor, packings = after, RecordedPackings(state, member)
+    cursor, packings, of_recall = (
+        after,
+        RecordedPackings(state, member),
+        RecallFilter(state, recall),
+    )
     for examined, (position, lot) in enumerate(_from(state, recall, after)):
         if examined > LOTS_READ_MAX:
             return DispensingsPage(tuple(found), cursor)
         start = after.number if lot == after.lot else 0
         rows = indexed(state, index, lot, member, start, packings=packings)
-        for number, entry, captured in listed(state, recall, index, lot, member, rows):
+        for number, entry, captured in of_recall.listed(index, lot, member, rows):
             if len(found) == limit:
                 return DispensingsPage(tuple(found), cursor)
             is_unconfirmed = is_product(lot) and not index.get(decoded(state), lot, member, number)

@@ -120,6 +120,64 @@ async def test_a_recall_lists_the_patients_of_its_kits_vials(market: Market, way
     assert sorted(it["patient"] for it in rows) == ["Packed", "Refused", "Spared", "Unpacked"]
 
 
+@pytest.mark.parametrize("way", ["assembled", "nested"])
+async def test_a_recall_of_one_kit_lists_the_patient_of_its_vial(market: Market, way: str) -> None:
+    kits = await delivered(market, way)
+    for item, patient in ((kits.vials[0], "Ann"), (kits.kits[1], "Bob"), (kits.vials[4], "Cem")):
+        assert await kits.give(item, patient) == []
+    rows = await market.patients(await kits.hold("recalled", kits.kits[0]), ["Ann", "Bob", "Cem"])
+    assert {it["patient"] for it in rows} == {"Ann"}
+
+
+@pytest.mark.parametrize("is_serialized", [True, False])
+@pytest.mark.parametrize(
+    ("scope", "expected"),
+    [
+        ("lot W1", {"Ann", "Bob"}),
+        ("lot W2", {"Cem"}),
+        ("water", {"Ann", "Bob", "Cem"}),
+        ("lot L1", {"Ann", "Dan"}),
+        ("lot L2", {"Bob", "Cem"}),
+        ("Ann's vial", {"Ann"}),
+        ("lots L1 and W1", {"Ann", "Bob", "Dan"}),
+    ],
+)
+async def test_a_dose_from_a_kit_may_have_used_its_other_products(
+    market: Market, is_serialized: bool, scope: str, expected: set[str]
+) -> None:
+    """Each patient's event names only a vial. Dan's did not come in a kit with a diluent."""
+    (kit, vial), water = OWN, names.gtin(20_996)
+    for gtin in (*OWN, water):
+        await market.register(gtin)
+    given = {"Ann": "L1 K1 W1", "Bob": "L2 K1 W1", "Cem": "L2 K2 W2", "Dan": "L1"}
+    made, goods = [], []
+    for patient, lots in given.items():
+        packs = [names.pack(it, patient) for it in (vial, kit, water)][: len(lots.split())]
+        for pack, lot in zip(packs, lots.split(), strict=True):
+            made.append(events.commissioning(MAKER, [pack], lot, "2031-06-30", AT_MS))
+        if len(packs) > 1:
+            packing = events.packing(MAKER, packs[1], packs[::2], AT_MS + 1)
+            if not is_serialized:
+                made[-1] = events.making(
+                    MAKER, names.lot(water, lot), "2", "MLT", "2031-06-30", AT_MS
+                )
+                packing = events.packing(MAKER, packs[1], packs[:1], AT_MS + 1)
+                packing["childQuantityList"] = made[-1]["quantityList"]
+            made.append(packing | {"type": "AssociationEvent"})
+        goods.append(packs[:2][-1])
+    await market.a.captured(*made, events.shipping(MAKER, goods, B, AT_MS + 2))
+    await market.b.captured(events.receiving(B, goods, AT_MS + 3))
+    for patient in given:
+        dose = events.dispensing(B, [names.pack(vial, patient)], AT_MS + 4)
+        assert (await market.b.capture(dose, **{"Medlock-Patient": patient}))["success"]
+    others = {"water": [f"01/{water}"], "Ann's vial": [names.pack(vial, "Ann")]}
+    lots = [names.lot(vial if it[0] == "L" else water, it) for it in scope.split()[1::2]]
+    rows = await market.patients(await market.recall(*others.get(scope, lots)), list(given))
+    assert sorted(it["patient"] for it in rows) == sorted(expected)
+    alerts = (await read(market.b, "/v1/supply/alerts"))["alerts"]
+    assert "recall.dispensed" in [it["kind"] for it in alerts]
+
+
 @pytest.mark.parametrize(("count", "was_inside"), [(2, False), (2, True), (70, False), (70, True)])
 async def test_a_vials_earlier_holder_cannot_hide_or_add_a_patient(
     market: Market, count: int, was_inside: bool
