@@ -6,6 +6,7 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from chain.codec import Record
+from chain.genesis import MEMBERS_MAX
 from chain.types import CategoryId, Hash, MemberId, Milliseconds, PrincipalId, Unsigned
 from ledger.schema.fields import KeyCommitment
 from ledger.schema.supply_fields import (
@@ -690,6 +691,12 @@ class OutcomeEntry(Record, frozen=True):
     linked: Unsigned = 0
 
 
+class SuppliersEntry(Record, frozen=True):
+    """The `members` from which another one has got goods of a lot."""
+
+    members: Annotated[tuple[MemberId, ...], Meta(max_length=MEMBERS_MAX)]
+
+
 KIT_PRODUCTS_MAX: Final = 16
 
 
@@ -924,6 +931,10 @@ EXPORT_RETURN: Final = Table(
 """Events in which a customer outside the consortium returned goods without serial numbers."""
 VOUCHED: Final = Table("vouched/", Content, terminated("class") + text("member"))
 """The quantity of a lot that each member has brought in from outside the consortium."""
+SUPPLIERS: Final = Table(
+    "suppliers/", SuppliersEntry, terminated("class") + text("member"), LARGE_ENTRY_BYTES_MAX
+)
+"""Who has supplied each member with a lot that came from outside the consortium."""
 OWN_EXPIRY: Final = Table("own-expiry/", NumberEntry, terminated("class") + text("member"))
 """When a member's goods of a lot from outside the consortium expire, if intakes disagree."""
 CLAIM: Final = Table("claim/", ClaimEntry, terminated("member") + binary("facts"))

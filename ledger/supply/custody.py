@@ -26,6 +26,7 @@ from ledger.schema.goods import (
     LOT,
     OWN_EXPIRY,
     PRODUCT,
+    SUPPLIERS,
     VOUCHED,
     ClaimEntry,
     ContainerEntry,
@@ -211,10 +212,16 @@ def origin_of(entry: ItemEntry) -> Origin:
     return () if entry.vouch is None else (entry.vouch.member, entry.vouch.exporter)
 
 
-def origin_at(state: EntryReader, item_class: str, member: str) -> Origin:
-    """Returns who brought a member's unserialized goods of a lot in from outside the consortium:
-    `(member,)` if that member itself brought in some of the lot, or else None for unknown."""
-    return None if VOUCHED.get(state, item_class, member) is None else (member,)
+def _importers(state: EntryReader, lot: str, member: str) -> Origin:
+    """Returns the members whose intakes may have supplied `member` with goods of a lot, directly or
+    through others, or None if there are none. It ignores the order of the deliveries, so that a
+    late one has the same effect."""
+    members, seen = [member], {member}
+    for each in members:  # The list grows as suppliers are found.
+        known = SUPPLIERS.get(state, lot, each)
+        members += (new := [it for it in known.members if it not in seen] if known else [])
+        seen.update(new)
+    return tuple([it for it in members if VOUCHED.get(state, lot, it)]) or None
 
 
 def is_held_by(recalled: Recalled, origin: Origin) -> bool:
@@ -232,14 +239,14 @@ def class_holds(
     """Collects the expiry, recalls and quality holds that apply to goods of a lot.
 
     `origin` lists the members that brought the goods in from outside the consortium, because a
-    recall may cover only one importer's goods. A quarantine that `member` placed on its own stock
-    is included.
+    recall may cover only one importer's goods. Without it, the goods are `member`'s whole stock of
+    the lot. A quarantine that `member` placed on its own stock is included.
     """
     lot, product = lot_for(state, item_class, member, origin), product_of(state, item_class)
     expires_ms = None if lot is None else lot.expires_ms
-    recalls = () if lot is None else blocking_recalls(state, item_class, lot, origin)
+    recalls = () if lot is None else blocking_recalls(state, item_class, lot, origin, member)
     if product is not None and product.recalls:
-        recalls += blocking_recalls(state, f"01/{gtin_of(item_class)}", product, origin)
+        recalls += blocking_recalls(state, item_class, product, origin, member)
     bits = (0 if lot is None else lot.holds) | (0 if product is None else product.holds)
     if bits & HELD_BY_CUSTODIAN:
         # On a lot or product, this flag only says that some member has quarantined its own stock.
@@ -256,18 +263,20 @@ def has_quarantined(state: EntryReader, member: str, lot: str) -> bool:
 
 
 def blocking_recalls(
-    state: EntryReader, name: str, entry: LotEntry | ProductEntry, origin: Origin
+    state: EntryReader, lot: str, entry: LotEntry | ProductEntry, origin: Origin, member: str
 ) -> tuple[Recalled, ...]:
-    """Returns the recalls in the `entry` of the lot or product `name` that block goods of `origin`.
-    If there are none, returns one for which the entry had no room, if any."""
+    """Returns the recalls in the `entry` of a `lot` or its product that block goods of `origin`, or
+    `member`'s stock if that is None. If there are none, returns one for which the entry had no
+    room, if any."""
     if not entry.recalls:
         return ()
+    origin = _importers(state, lot, member) if origin is None else origin
     if found := active_recalls(state, tuple(it for it in entry.recalls if is_held_by(it, origin))):
         return found
+    is_product = isinstance(entry, ProductEntry)
+    name = f"01/{gtin_of(lot)}" if is_product else lot
     for voucher in (None, *(origin or ())):
-        if mark := next(
-            Overflow(name, isinstance(entry, ProductEntry), voucher).marks(state), None
-        ):
+        if mark := next(Overflow(name, is_product, voucher).marks(state), None):
             return (mark,)
     return ()
 

@@ -16,7 +16,15 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.request import Request
-from ledger.schema.goods import HOLDING, STOCKED, Content, HoldingEntry
+from ledger.schema.goods import (
+    HOLDING,
+    LOT,
+    STOCKED,
+    SUPPLIERS,
+    Content,
+    HoldingEntry,
+    SuppliersEntry,
+)
 from ledger.schema.stock import (
     CARD,
     HOLD_LOG,
@@ -270,6 +278,18 @@ def _count_unnamed(request: Request, member: str, lot: str) -> None:
         open_inquiry(state, contradiction_kinds(request.block.timestamp_ms)[0], lot)
 
 
+def _note_suppliers(state: Overlay, moves: Iterable[tuple[str, str, str]]) -> None:
+    """Notes who got imported goods from whom in the (lot, source, target) `moves`, so that an
+    importer's recall holds them. Goods in transit still belong to their sender, or any member could
+    block another's stock by announcing a delivery and recalling it."""
+    for lot, source, target in moves:
+        supplier, member = parts_of(source)[0], parts_of(target)[0]
+        if supplier != member and (entry := LOT.get(state, lot)) and not entry.from_manufacturer:
+            known = SUPPLIERS.get(state, lot, member) or SuppliersEntry(())
+            if supplier not in known.members:
+                SUPPLIERS.put(state, lot, member, entry=SuppliersEntry((*known.members, supplier)))
+
+
 class Moves:
     """Accumulates the quantities that an event moves, so each lot and location is written once."""
 
@@ -278,6 +298,7 @@ class Moves:
         "_changes",
         "_explained",
         "_holds",
+        "_moved",
         "_reports",
         "_targets",
         "_units",
@@ -292,6 +313,8 @@ class Moves:
         self._explained: dict[tuple[str, str], int] = {}
         """The unverified goods that the moves replace, by (lot, location)."""
         self._units: dict[str, str] = {}
+        self._moved: list[tuple[str, str, str]] = []
+        """The (lot, source, target) of each move."""
         self._targets: dict[tuple[str, str], str] = {}
         """The destination of unpacked goods that this event moves, by (lot, source location)."""
         self._holds: dict[tuple[str, str], list[HoldLine]] = {}
@@ -311,19 +334,16 @@ class Moves:
                 self._blocked.append((location, tally.blocked, sign))
         self._units.update(tally.units)
         for item_class, pieces in tally.pieces.items():
-            self._change(item_class, source, -pieces, 0, 0)
-            self._change(item_class, target, pieces, 0, 0)
+            self._move(item_class, source, target, pieces, 0, 0)
         for item_class, count in tally.amounts.items():
-            self._change(item_class, source, 0, -count, -count)
-            self._change(item_class, target, 0, count, count)
+            self._move(item_class, source, target, 0, count, count)
 
     def move_loose(self, tally: Tally, source: Location, target: Location) -> None:
         """Moves unpacked goods without serial numbers from the stock location `source` to `target`.
         `tally` has their quantities by lot, and must not count any serialized items."""
         self._units.update(tally.units)
         for item_class, count in tally.amounts.items():
-            self._change(item_class, source, 0, -count, 0)
-            self._change(item_class, target, 0, count, 0)
+            self._move(item_class, source, target, 0, count, 0)
             if source is not None and target is not None:
                 start, end = (source, target) if count > 0 else (target, source)
                 self._targets[item_class, start] = end
@@ -332,8 +352,7 @@ class Moves:
         """Moves `count` millionths of an unpacked amount, or moves them back if it is negative."""
         if count:
             self._units.setdefault(lot, unit)
-            self._change(lot, source, 0, -count, 0)
-            self._change(lot, target, 0, count, 0)
+            self._move(lot, source, target, 0, count, 0)
             if source is NOWHERE and count < 0:
                 self._explained[lot, target] = -count
             elif source is not None and parts_of(source)[2] == "decommissioned":
@@ -406,6 +425,14 @@ class Moves:
     def sources(self) -> list[tuple[str, str]]:
         """Returns each (lot, location) from which goods are moved."""
         return [at for at, change in self._changes.items() if min(change[:2]) < 0]
+
+    def _move(
+        self, lot: str, source: Location, target: Location, pieces: int, count: int, packed: int
+    ) -> None:
+        self._change(lot, source, -pieces, -count, -packed)
+        self._change(lot, target, pieces, count, packed)
+        if source and target and pieces + count > 0:
+            self._moved.append((lot, source, target))
 
     def _change(
         self, item_class: str, location: Location, pieces: int, count: int, packed: int
@@ -495,6 +522,7 @@ class Moves:
             _count_unnamed(request, at[1], at[0])
         for (lot, member), count in (+outdated).items():
             hold_written_off(state, lot, member, count, at_ms)
+        _note_suppliers(state, self._moved)
         for member, contents, sign in self._blocked:
             count_blocked(state, member, contents, sign)
 

@@ -16,7 +16,7 @@ from ledger.schema.stock import (
     NoticeEntry,
     NoticePost,
 )
-from ledger.supply.custody import gtin_of, holds_of_class, origin_at, product_of
+from ledger.supply.custody import gtin_of, holds_of_class, product_of
 from ledger.supply.naming import is_lot, is_product
 from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.usage import measures
@@ -66,7 +66,7 @@ def _has_usable(request: Request, subject: str, unit: str) -> bool:
         parts = measures(holding, BLOCKED.get(state, member, lot))
         is_free = any(free for each, _, free in parts if each == unit)
         is_named = is_product(subject) or lot == subject
-        holds = holds_of_class(state, lot, now_ms, origin_at(state, lot, member), member)
+        holds = holds_of_class(state, lot, now_ms, member=member)
         if is_named and is_free and not holds:
             return True
     return len(found) > LOTS_CHECKED_MAX

@@ -10,7 +10,7 @@ from ledger.schema.quality import RECALL
 from ledger.schema.stock import BlockedEntry
 from ledger.state import EntryReader
 from ledger.supply.amounts import millionths
-from ledger.supply.custody import class_holds, origin_at
+from ledger.supply.custody import class_holds
 
 PIECE: Final = 1_000_000
 """The quantity that represents one pack, because quantities are counted in millionths of a unit."""
@@ -51,7 +51,7 @@ def usable_until(state: EntryReader, member: str, lot: str) -> int:
     Returns `NEVER` if neither applies. Returns 0 if the lot has any other quality hold, because the
     lot's entry does not say when that hold began.
     """
-    found = class_holds(state, lot, origin_at(state, lot, member), member)
+    found = class_holds(state, lot, member=member)
     recalls = [RECALL.get(state, each.recall) for each in found.recalls]
     ends = [each.opened_ms for each in recalls if each is not None]
     return 0 if found.bits else min([found.expires_ms or NEVER, *ends])

@@ -64,7 +64,6 @@ from ledger.supply.custody import (
     holds_of_class,
     item_of,
     lot_of,
-    origin_at,
     origin_of,
     product_of,
     resolve_emptied,
@@ -622,7 +621,6 @@ class EventContext:
         """Rejects the event if the organization's goods of a lot are on quality hold. `origin`
         lists the members that brought the goods in from outside the consortium, if known. With
         `is_kit`, the lot is that of the goods' kit, whose expiry date does not apply to them."""
-        origin = origin or origin_at(self.state, item_class, self.organization)
         hold = self._class_hold(item_class, origin, may_expire=not is_kit)
         if self.action.despite_hold:
             holding = HOLDING.get(self.state, item_class, self.organization)

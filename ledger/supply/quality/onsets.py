@@ -37,7 +37,7 @@ from ledger.schema.stock import UNMATCHED
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX, Hold
 from ledger.state import Overlay
 from ledger.supply.cards import balance_at, card_of
-from ledger.supply.custody import active_recalls, class_holds, item_of, origin_at
+from ledger.supply.custody import active_recalls, class_holds, item_of
 from ledger.supply.events.steps import rule_of
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.naming import is_class, wider_class
@@ -59,7 +59,7 @@ def held_since(state: Overlay, member: str, name: str, hold: Hold) -> Iterator[i
     that an event placed, or that an item inherited, has no date."""
     holds = None
     if is_class(name):
-        holds = class_holds(state, name, origin_at(state, name, member), member)
+        holds = class_holds(state, name, member=member)
     if hold == "recalled":
         recalls = holds.recalls if holds else active_recalls(state, recalls_on(state, name))
         yield from (it.opened_ms for each in recalls if (it := RECALL.get(state, each.recall)))
@@ -287,10 +287,9 @@ class Onsets:
 
     def _recalls_follow(self, name: str) -> bool:
         state = self._request.state
-        for mark in active_recalls(state, recalls_on(state, name)):
-            # Once a quantity has moved, the ledger no longer knows which importer brought it in.
-            if mark.voucher is not None and not mark.sole:
-                return False
-            if self._transforms and not ((it := RECALL.get(state, mark.recall)) and it.outcomes):
+        for mark in active_recalls(state, recalls_on(state, name)) if self._transforms else ():
+            # Outputs do not inherit the hold of only one of a lot's importers.
+            is_partial = mark.voucher is not None and not mark.sole
+            if is_partial or not ((it := RECALL.get(state, mark.recall)) and it.outcomes):
                 return False
         return True

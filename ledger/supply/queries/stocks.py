@@ -8,7 +8,7 @@ from ledger.schema.supply_fields import Amount, Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths, total_of
 from ledger.supply.cards import card_of
-from ledger.supply.custody import holds_of_class, lot_for, origin_at
+from ledger.supply.custody import holds_of_class, lot_for
 from ledger.supply.holdings import free_at, loose_at
 from ledger.supply.queries.inventory import IN_HAND, Inventory, inventory_of, is_packaging, lots_of
 
@@ -37,8 +37,7 @@ def stocks(state: StateReader, item_class: str, now_ms: int) -> tuple[Stock, ...
             entry = lot_for(reader, lot, each.member)
             expires_ms = None if entry is None else entry.expires_ms
             sorted_ms = NEVER if expires_ms is None else expires_ms
-            origin = origin_at(reader, lot, each.member)
-            holds = holds_of_class(reader, lot, now_ms, origin, each.member)
+            holds = holds_of_class(reader, lot, now_ms, member=each.member)
             unit = "" if each.amount is None else each.amount.unit
             # Locations contain no spaces, and a space sorts before any character that they can
             # contain.

@@ -153,11 +153,15 @@ def class_reasons(
     if lot.expires_ms is not None and lot.expires_ms <= now_ms:
         yield Reason("expired", item_class, since_ms=lot.expires_ms)
     yield from _marked_class(state, item_class, lot.holds, member)
-    yield from _recalled(state, item_class, blocking_recalls(state, item_class, lot, origin))
+    yield from _recalled(
+        state, item_class, blocking_recalls(state, item_class, lot, origin, member)
+    )
     if product is not None:
         name = f"01/{gtin}"
         yield from _marked_class(state, name, product.holds, member)
-        yield from _recalled(state, name, blocking_recalls(state, name, product, origin))
+        yield from _recalled(
+            state, name, blocking_recalls(state, item_class, product, origin, member)
+        )
 
 
 def _recalled(state: DecodedState, subject: str, recalls: tuple[Recalled, ...]) -> Iterator[Reason]:

@@ -20,7 +20,7 @@ from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths
 from ledger.supply.cards import held_surplus
-from ledger.supply.custody import gtin_of, holds_of_class, lot_for, origin_at
+from ledger.supply.custody import gtin_of, holds_of_class, lot_for
 from ledger.supply.debts import unbacked
 from ledger.supply.naming import is_product, product_name
 from ledger.supply.queries.daily_use import UNUSED, USAGE_DAYS, Recent
@@ -137,7 +137,7 @@ def _lots(
         expires_ms = inf if lot.expires_ms is None else lot.expires_ms
         holds: tuple[Hold, ...] = ()
         if lot.holds or lot.recalls or entry.holds or entry.recalls or expires_ms <= now_ms:
-            holds = holds_of_class(reader, name, now_ms, origin_at(reader, name, member), member)
+            holds = holds_of_class(reader, name, now_ms, member=member)
         holding = STOCKED.decode(raw)
         for unit, total, unheld in measures(holding, blocked.get(name)):
             in_hand, free = total, unheld

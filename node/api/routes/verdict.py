@@ -20,7 +20,7 @@ from ledger.codes import REJECTIONS
 from ledger.schema.goods import Amendment, ItemEntry, LotEntry
 from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
-from ledger.supply.custody import ORDER, item_of, lot_for, origin_at, origin_of
+from ledger.supply.custody import ORDER, item_of, lot_for, origin_of
 from ledger.supply.events.steps import is_ending
 from ledger.supply.naming import is_lot
 from ledger.supply.queries import items
@@ -208,8 +208,7 @@ class Examiner:
                 return Examined((Finding("unknown", message),))
             message = "the code does not include a lot: scan the full barcode"
             return Examined((Finding("no_lot", message),), name)
-        origin = origin_at(base, name, self.organization)
-        reasons = tuple(class_reasons(base, name, lot, self.now_ms, self.organization, origin))
+        reasons = tuple(class_reasons(base, name, lot, self.now_ms, self.organization))
         problems = _hold_findings(reasons, {})
         if self._has_only_packs(name, lot):
             # The label lacks the serial number, by which a held or copied pack is recognized.
@@ -267,8 +266,7 @@ class Examiner:
         the scanned goods."""
         base, member = decoded(self.state), found.custody.custodian
         if lot := lot_for(base, name, member, origin_of(kit)):
-            origin = origin_of(kit) or origin_at(base, name, member)
-            yield from class_reasons(base, name, lot, self.now_ms, member, origin)
+            yield from class_reasons(base, name, lot, self.now_ms, member, origin_of(kit) or None)
 
     def _unknown(self, label: Scanned) -> Finding:
         """Returns the finding for a pack that the ledger does not know.

@@ -76,12 +76,13 @@ def event(line: str, gtin: str, at_ms: int) -> dict[str, Any]:
     return found | {"eventID": f"urn:example:{who}:{at_ms}"}
 
 
-async def play(market: Market, story: str) -> AsyncIterator[str]:
+async def play(market: Market, story: str, gtin: str = "") -> AsyncIterator[str]:
     """Captures the documents in `story`, and yields the code of each rejection. `;` joins the
     events of one document. `announces` is a supplier's file, `buys` adds its receipt, and
     `undo` declares the document with that position an error."""
-    gtin, sent = IMPORT if story.split()[1] == "buys" else PRODUCT, list[Any]()
-    await market.register(PRODUCT)
+    gtin, sent = gtin or (IMPORT if story.split()[1] == "buys" else PRODUCT), list[Any]()
+    if gtin == PRODUCT:
+        await market.register(PRODUCT)
     for text in story.split(", "):
         who, step, amount, *cases = text.split()
         client, headers = {"M": market.a, "H": market.b, "W": market.third}[who], {}
