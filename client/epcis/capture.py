@@ -225,16 +225,17 @@ class Outcome:
 
 @dataclass(slots=True, repr=False)
 class _Pending:
-    """An event with what the ledger knows about it. An error declaration `corrects` the event with
-    that ledger key. `addressed_ms` is when a destination GLN last got a new owner. `weight` and
-    `size`, in bytes, are those of its action."""
+    """An event with what the ledger knows about it. An error declaration `corrects` an event, and
+    any other event `replaces` its recording. `addressed_ms` is when a destination GLN last got a
+    new owner. `weight` and `size`, in bytes, are those of its action."""
 
     planned: PlannedEvent
     event: Event
     parties: Mapping[str, str]
     product_keys: Mapping[str, bytes | None]
     involved: Readers
-    corrects: bytes | None = None
+    corrects: EventEntry | None = None
+    replaces: EventEntry | None = None
     addressed_ms: int = 0
     captured: Captured | None = None
     weight: int = 0
@@ -256,6 +257,11 @@ class _Pending:
                 raise CaptureFailed(not_shared(gtin), self.planned)
             hidden[gtin] = secret
         action = self.planned.action(self.event, named, content, self.parties, hidden)
+        if (earlier := self.corrects or self.replaces) and earlier.tag in self.planned.tags:
+            # The ledger compares tags, and the organization may have got a new key since.
+            action = structs.replace(action, tag=earlier.tag)
+        if self.replaces and self.replaces.event != named:
+            action = structs.replace(action, replaces=self.replaces.event)
         may_wait = action.may_wait and self.may_wait
         return structs.replace(action, heavy=self.heavy, may_wait=may_wait, part_of=self.part_of)
 
@@ -798,35 +804,32 @@ async def _missing(ledger: Ledger, pending: Sequence[_Pending]) -> list[_Pending
                     each.addressed_ms = max(each.addressed_ms, party.registered_ms)
             await ledger.in_thread(partial(_match, each, found))
             if each.captured is None and each.corrects is None and each.planned.binding:
-                each.captured = await _withdrawn_dose(ledger, each, found)
+                await _match_recordings(ledger, each, found)
     return [each for each in pending if each.captured is None]
 
 
-async def _withdrawn_dose(
-    ledger: Ledger, each: _Pending, found: Sequence[Stored]
-) -> Captured | None:
-    """Recognizes the repeat of a dose that was withdrawn before it took effect, or of its error
-    declaration. Such a dose must not start over. It could not be recorded again, and a repeated
-    declaration would reverse it."""
+async def _match_recordings(ledger: Ledger, each: _Pending, found: Sequence[Stored]) -> None:
+    """Finds the recording that a binding event replaces, which may have an older key or a derived
+    ID. Also recognizes the repeat of a dose that was withdrawn before it took effect, or of its
+    error declaration. Such a dose must not start over. It could not be recorded again, and a
+    repeated declaration would reverse it."""
     event = each.planned
-    if event.part_of:
-        return None  # The unchanged parts of a corrected event must still take effect.
-    if not is_given(await ledger.in_thread(partial(event.outline, each.event))):
-        return None
-    recording = structs.replace(event, binding=False) if event.declares_error else event
 
-    def is_ended(entry: EventEntry, document: bytes | None) -> bool:
-        if entry.binding or entry.error is None or entry.declares_error != event.declares_error:
+    def is_copy(entry: EventEntry, document: bytes | None) -> bool:
+        if entry.binding or entry.declares_error != event.declares_error or document is None:
             return False
-        is_copy = document is not None and is_same(event.document, document)
-        return is_copy and entry.tag in event.tags
+        return entry.tag in (event.tags or (None,)) and is_same(event.document, document)
 
-    ended = await ledger.in_thread(lambda: [it.entry for it in found if is_ended(*it)])
-    if not (ended or event.declares_error) and (derived := await _fallback(ledger, event)):
-        ended = [it for it in await _namesakes(ledger, derived) if it.error is not None]
-    if not ended:
-        return None
-    return Captured(recording, ended[0].event, is_new=False, is_withdrawn=not event.declares_error)
+    copies = await ledger.in_thread(lambda: [it.entry for it in found if is_copy(*it)])
+    if not event.declares_error and (derived := await _fallback(ledger, event)):
+        copies += await _namesakes(ledger, derived)
+    each.replaces = next((it for it in copies if it.error is None), None)
+    ended = next((it for it in copies if it.error is not None and is_given(it)), None)
+    if ended and not event.part_of:  # The unchanged parts of a corrected event must take effect.
+        recording = structs.replace(event, binding=False) if event.declares_error else event
+        each.captured = Captured(
+            recording, ended.event, is_new=False, is_withdrawn=not event.declares_error
+        )
 
 
 def _match(each: _Pending, found: Sequence[Stored]) -> None:
@@ -838,7 +841,7 @@ def _match(each: _Pending, found: Sequence[Stored]) -> None:
         # Each error declaration shares the ID of its event, but is a separate event.
         if entry.declares_error != (declaration is not None):
             if not entry.declares_error and entry.binding == event.binding:
-                each.corrects = entry.event
+                each.corrects = entry
             continue
         theirs = event_identity(document).declaration if declaration and document else None
         if theirs not in {None, canonical(declaration)}:
@@ -911,7 +914,8 @@ async def _write(ledger: Ledger, pending: Sequence[_Pending]) -> None:
         actions = {}
         for each in pending:
             event, index = each.planned, builder.size
-            content = EventToCapture(event.id, event.document, each.action, each.corrects)
+            corrects = each.corrects.event if each.corrects else None
+            content = EventToCapture(event.id, event.document, each.action, corrects)
             with _blaming(event):
                 added = add_event(builder, content, keys[each.readers])
             actions[index] = Captured(event, added.key, is_new=True)

@@ -194,7 +194,8 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     a rejected report `stands_for` the key of that report (`ledger.supply.quality.stand_ins`).
     The parts of a divided event have the same `part_of`. An item then stays in its container if an
     earlier part has listed that container. A gateway sets `from_device` if it relays a device's
-    event. Such an event releases no goods, and cannot be a count or an error declaration.
+    event. Such an event releases no goods, and cannot be a count or an error declaration. If an
+    event `replaces` its recording under another ledger key, queries count only one of the two.
 
     Sender: an administrator, clinician, device or service of an organization that may perform the
     event's business step.
@@ -234,6 +235,7 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
     stands_for: Hash | None = None
     part_of: Hash | None = None
     from_device: bool = False
+    replaces: EventKey | None = None
 
     @property
     def declares_error(self) -> bool:
@@ -743,6 +745,7 @@ class EventEntry(Record, frozen=True):
     `late` is true if it was put before events that had arrived first, and `only_devices` if it
     lists measuring devices but no goods. It `stands_for` the rejected report with that key.
     The parts of a divided event have the same `whole`. An event `from_device` releases nothing.
+    If the event's recording has another ledger key, the event `replaces` that key.
     """
 
     transaction: Hash
@@ -778,6 +781,7 @@ class EventEntry(Record, frozen=True):
     stands_for: Hash | None = None
     whole: Hash | None = None
     from_device: bool = False
+    replaces: EventKey | None = None
 
 
 class LinksEntry(Record, frozen=True):

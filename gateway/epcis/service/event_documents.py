@@ -18,7 +18,7 @@ from gateway.epcis.model.documents import ResultEvent
 from gateway.keys.keyring import Keyring
 from ledger.queries import principal
 from ledger.schema.goods import EVENT, EventEntry
-from ledger.supply.queries.items import event_number
+from ledger.supply.queries.items import event_number, recording_number
 from node.backend import Busy
 
 T = TypeVar("T")
@@ -84,9 +84,7 @@ class EventDocuments:
         found = {}
         with self._chain.snapshot() as state:
             for each in events:
-                first = event_number(
-                    state, each.entry.event, each.entry.organization, binding=False
-                )
+                first = recording_number(state, each.entry)
                 if first is not None and first < each.number:
                     found[each.number] = first
         return found

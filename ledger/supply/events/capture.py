@@ -329,6 +329,19 @@ def _perform(context: EventContext) -> None:  # noqa: C901, PLR0912 - one visibl
             assert_never(effect)
 
 
+def _replaced_key(context: EventContext) -> bytes | None:
+    """Returns the key of the recording that the event replaces, if the two have the same facts and
+    no other event has replaced it. The patient tag can differ, because it depends on the ID."""
+    action, state, author = context.action, context.state, context.request.author
+    if not (action.replaces and action.binding) or action.declares_error:
+        return None
+    recorded, taken = (EVENT_NUMBER.get(state, action.replaces, author, it) for it in (False, True))
+    entry = EVENT.get(state, recorded.number) if recorded else None
+    if entry is None or (taken and taken.number != context.number):
+        return None
+    return action.replaces if entry.facts == facts_of(replace(action, tag=entry.tag)) else None
+
+
 def _record(context: EventContext, error: int | None) -> None:
     action, request, state = context.action, context.request, context.state
     entry = EventEntry(
@@ -365,8 +378,11 @@ def _record(context: EventContext, error: int | None) -> None:
         stands_for=action.stands_for,
         whole=context.whole,
         from_device=action.from_device,
+        replaces=_replaced_key(context),
     )
     number = NumberEntry(context.number)
     EVENT.put(state, context.number, entry=entry)
     state.write(_number_key(context), EVENT_NUMBER, number)
+    if entry.replaces:
+        EVENT_NUMBER.put(state, entry.replaces, request.author, True, entry=number)
     EVENT_COUNT.put(state, entry=number)

@@ -26,7 +26,9 @@ def facts_of(action: SupplyCapture) -> bytes:
     )
     bare = replace(bare, binding=True, may_wait=False, awaits_sale=False, heavy=False)
     bare = replace(bare, despite_hold=False, disputes=False, was_refused=False, stands_for=None)
-    return sha256(_CAPTURE.encode(replace(bare, part_of=None, from_device=False))).digest()
+    return sha256(
+        _CAPTURE.encode(replace(bare, part_of=None, from_device=False, replaces=None))
+    ).digest()
 
 
 def whole_of(action: SupplyCapture, member: str) -> bytes | None:

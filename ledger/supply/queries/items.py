@@ -130,13 +130,19 @@ def is_replaced(state: StateReader, entry: EventEntry) -> bool:
     owner = organization_owner(entry.organization)
     twin = None if entry.binding else EVENT_NUMBER.get(decoded(state), entry.event, owner, True)
     accepted = None if twin is None else event(state, twin.number)
-    return accepted is not None and accepted.facts == entry.facts
+    return accepted is not None and (
+        accepted.facts == entry.facts or accepted.replaces == entry.event
+    )
+
+
+def recording_number(state: StateReader, entry: EventEntry) -> int | None:
+    """Returns the number of the recording that an event replaces, or else that has its key."""
+    return event_number(state, entry.replaces or entry.event, entry.organization, binding=False)
 
 
 def recording_of(state: StateReader, number: int) -> int | None:
     """Returns the number of the unreversed recording that the event `number` has replaced."""
-    entry = event(state, number)
-    twin = event_number(state, entry.event, entry.organization, binding=False) if entry else None
+    twin = recording_number(state, entry) if (entry := event(state, number)) else None
     found = event(state, twin) if twin else None
     return twin if found and found.error is None and is_replaced(state, found) else None
 
