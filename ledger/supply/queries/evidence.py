@@ -23,14 +23,21 @@ from ledger.schema.supply_fields import Hold
 from ledger.state import DecodedState, Overlay
 from ledger.supply.amounts import millionths
 from ledger.supply.contradictions import is_taken_from
-from ledger.supply.custody import ORDER, Custody, container_of, custody_of, item_of
+from ledger.supply.custody import ORDER, Custody, container_of, custody_of, item_of, lot_of
 from ledger.supply.events.facts import facts_of
 from ledger.supply.events.restocking import has_defect
 from ledger.supply.events.steps import RETURNED, Effect, Rule, applies_to, is_count, rule_of
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import amount_at, ended, routes_to
+from ledger.supply.holdings import amount_at, ended
 from ledger.supply.lineage import has_had
-from ledger.supply.naming import is_class, is_product, names_in, subjects_at, wider_class
+from ledger.supply.naming import (
+    is_class,
+    is_product,
+    names_in,
+    packaging_levels,
+    subjects_at,
+    wider_class,
+)
 from ledger.supply.quality.conditions import is_unsellable
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.quality.onsets import held_since
@@ -186,9 +193,12 @@ def may_be_innocent(
         return any(it and it.custodian == member for it in (custody_of(state, it) for it in names))
     if result.code == "supply.already_commissioned" and path["field"].startswith("outputs"):
         return any(Timeline(state).is_output(it, member) for it in names)  # It may be a correction.
-    if result.code == "supply.unknown_item":  # Some ward systems omit the lot.
-        products = filter(is_product, names) if rule_of(action).spends_goods else ()
-        return any(has_had(state, member, it) for it in products)
+    if result.code == "supply.unknown_item":
+        # Some ward systems omit the lot, or scan the barcode of a single dose instead of its box.
+        classes = filter(is_class, names) if rule_of(action).spends_goods else ()
+        levels = (it for name in classes for it in packaging_levels(name))
+        known = (it for it in levels if is_product(it) or lot_of(state, it))
+        return any(has_had(state, member, it) for it in known)
     if result.code in HOLD_CODES:
         return _is_hold_excused(state, member, action, names)
     return (
@@ -332,16 +342,15 @@ def _lacks_return(
 def _lacks_serials(
     state: DecodedState, member: str, action: SupplyCapture, names: tuple[str, ...]
 ) -> bool:
-    """Returns True if an event's quantity only counts the packs that it lists, or the serialized
-    packs that are on their way to `member` if it is a receipt."""
+    """Returns True if an event's quantity only counts serialized packs: those that it lists, or
+    that `member` has. For a receipt, all packs of the lot count, as its sender may do the same."""
     entries = (item_of(state, it) for it in names_in(action.items))
     listed = Counter(entry.lot for entry in entries if entry)
     is_receipt = rule_of(action).who == "receiver"
     for quantity in (it for it in action.quantities if it.item_class in names):
         lot = quantity.item_class
-        routes = routes_to(Overlay(state), lot, member) if is_receipt else ()
-        expected = sum([it.pieces for each in routes if (it := HOLDING.get(state, lot, each))])
-        if millionths(quantity.amount) <= PIECE * max(expected, listed[lot]):
+        packs = lot_of(state, lot) if is_receipt else HOLDING.get(state, lot, member)
+        if millionths(quantity.amount) <= PIECE * max(packs.pieces if packs else 0, listed[lot]):
             return True
     return False
 

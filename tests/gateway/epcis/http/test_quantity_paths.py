@@ -7,6 +7,7 @@ import pytest
 from gateway.epcis.service.supply import EpcisSettings
 from ledger.state import decoded
 from ledger.supply.custody import custody_of
+from ledger.supply.naming import packaging_levels
 from testnet.goods import names
 from tests.gateway.epcis.epcis_client import EpcisClient
 from tests.gateway.epcis.http.market import PRODUCT, THIRD, A, B, Market, attempts, read, stock
@@ -890,3 +891,36 @@ async def test_a_warm_container_ship_reaches_its_receiver(market: Market, made: 
     await market.b.captured(event("H receiving 50", PRODUCT, now_ms - 900_000))
     await market.a.captured(event("M transporting 50 alarm", PRODUCT, now_ms - 1_800_000))
     assert await alerted(market.b, "shipment.corrected") == [[A]]
+
+
+@pytest.mark.parametrize(
+    ("story", "published"),
+    [
+        ("H shipping 2 >W, W receiving 2", 0),
+        ("H shipping 3 >customer", 0),
+        ("H packing bin 2", 0),
+        ("H shipping 5 >W", 1),
+        ("W shipping 1 >H", 1),
+    ],
+)
+async def test_naming_ones_own_packs_by_lot_is_not_published(
+    market: Market, story: str, published: int
+) -> None:
+    codes = [it async for it in play(market, f"{STOCKED}, {story}")]
+    assert set(codes) == {"supply.not_enough"}
+    assert len(await attempts(market)) == published
+
+
+@pytest.mark.parametrize(("suffix", "published"), [("/10/L1", 0), ("", 0), ("/10/L2", 1)])
+async def test_a_dose_under_its_unit_barcode_is_not_published(
+    market: Market, suffix: str, published: int
+) -> None:
+    assert [it async for it in play(market, f"{STOCKED}, H dispensing #a")] == []
+    unit = packaging_levels(f"01/{PRODUCT}")[1]
+    dose = event("H administering 1", PRODUCT, int(market.harness.clock.now_s * 1_000))
+    dose["quantityList"][0]["epcClass"] = names.link(unit + suffix)
+    job = await market.b.capture(dose, **{"Medlock-Patient": "Ann"})
+    assert [it["code"] for it in job["errors"]] == ["supply.unknown_item"]
+    assert len(await attempts(market)) == published
+    rows = await market.patients(await market.recall(names.lot(PRODUCT, "L1")), ["Ann"])
+    assert published or "Ann" in [it["patient"] for it in rows]
