@@ -694,24 +694,24 @@ class OutcomeEntry(Record, frozen=True):
 
 
 class SuppliersEntry(Record, frozen=True):
-    """The `members` from which another one has got goods of a lot."""
+    """The members whose goods of a lot another one has `received`, and those that have `shipped` it
+    any, whether or not they have arrived."""
 
-    members: Annotated[tuple[MemberId, ...], Meta(max_length=MEMBERS_MAX)]
-
-
-KIT_PRODUCTS_MAX: Final = 16
+    received: Annotated[tuple[MemberId, ...], Meta(max_length=MEMBERS_MAX)] = ()
+    shipped: Annotated[tuple[MemberId, ...], Meta(max_length=MEMBERS_MAX)] = ()
 
 
 class DispensingEntry(Record, frozen=True):
     """The quantity of a lot that one event dispensed to a patient or shipped out of the consortium.
     A pack counts even if only part of it was dispensed. If another event, such as a late packing,
-    has `added` goods to it, that is the latest one. If there are `kit_products`, the `pieces` are
-    packs of those products that came in kits of this lot. The list may be incomplete."""
+    has `added` goods to it, that is the latest one. If the event names packs that came in kits of
+    this lot, `kit_product` is their product, or `*` if they have several. Unless the event also
+    names such a kit, the `pieces` count those packs."""
 
     pieces: Unsigned
     amount: Amount | None
     added: EventNumber = 0
-    kit_products: Annotated[tuple[Item, ...], Meta(max_length=KIT_PRODUCTS_MAX)] = ()
+    kit_product: ItemOrEmpty = ""
 
 
 class ShipmentEntry(Record, frozen=True):

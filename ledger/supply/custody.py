@@ -35,8 +35,10 @@ from ledger.schema.goods import (
     Packed,
     ProductEntry,
     Recalled,
+    SuppliersEntry,
 )
 from ledger.schema.quality import QUARANTINE, RECALL
+from ledger.schema.stock import CARD
 from ledger.schema.supply_fields import Hold, Status
 from ledger.state import EntryReader
 from ledger.supply.overflow import Overflow
@@ -212,15 +214,21 @@ def origin_of(entry: ItemEntry) -> Origin:
     return () if entry.vouch is None else (entry.vouch.member, entry.vouch.exporter)
 
 
-def _importers(state: EntryReader, lot: str, member: str) -> Origin:
+def importers(state: EntryReader, lot: str, member: str) -> Origin:
     """Returns the members whose intakes may have supplied `member` with goods of a lot, directly or
     through others, or None if there are none. It ignores the order of the deliveries, so that a
     late one has the same effect."""
     members, seen = [member], {member}
     for each in members:  # The list grows as suppliers are found.
-        known = SUPPLIERS.get(state, lot, each)
-        members += (new := [it for it in known.members if it not in seen] if known else [])
-        seen.update(new)
+        known, card = (
+            SUPPLIERS.get(state, lot, each) or SuppliersEntry(),
+            CARD.get(state, each, lot),
+        )
+        # A count's surplus may be a delivery. Otherwise, its announcement must not count, or any
+        # member could block another's stock by announcing goods and recalling them.
+        suppliers = {*known.received, *(known.shipped if card and card.unverified else ())}
+        members += sorted(suppliers - seen)
+        seen |= suppliers
     return tuple([it for it in members if VOUCHED.get(state, lot, it)]) or None
 
 
@@ -270,7 +278,7 @@ def blocking_recalls(
     room, if any."""
     if not entry.recalls:
         return ()
-    origin = _importers(state, lot, member) if origin is None else origin
+    origin = importers(state, lot, member) if origin is None else origin
     if found := active_recalls(state, tuple(it for it in entry.recalls if is_held_by(it, origin))):
         return found
     is_product = isinstance(entry, ProductEntry)

@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from ledger.schema.goods import (
     DISPENSING,
     EXPORT,
-    KIT_PRODUCTS_MAX,
     Content,
     DispensingEntry,
     EventEntry,
@@ -39,17 +38,17 @@ def add_dispensing(context: EventContext, given: Tally) -> None:
     given = _with_passed(context, given)
     kept = (context.timeline.seemed_inside(it, context.number) for it in context.named())
     is_counted = context.whole and context.action.items and all(kept)
-    kits = kits_of(context)
+    entries = {}
+    for lot, packs in kits_of(context).items():
+        product, *others = set(map(wider_class, packs))
+        entries[lot] = DispensingEntry(len(packs), None, 0, ANY_GOODS if others else product)
+    for content in bounded(given) or (() if is_counted else (Content(ANY_GOODS, 1, None),)):
+        product = known.kit_product if (known := entries.get(content.item_class)) else ""
+        entries[content.item_class] = DispensingEntry(content.pieces, content.amount, 0, product)
     for index in indexes_of(context.action):
-        for lot, packs in kits.items():  # The next loop overwrites a kit that the event names.
-            products = tuple(dict.fromkeys(map(wider_class, packs)))[:KIT_PRODUCTS_MAX]
-            entry = DispensingEntry(len(packs), None, kit_products=products)
+        for lot, entry in entries.items():
             index.put(state, lot, member, context.number, entry=entry)
             add_sources(state, member, [lot])
-        for content in bounded(given) or (() if is_counted else (Content(ANY_GOODS, 1, None),)):
-            entry = DispensingEntry(content.pieces, content.amount)
-            index.put(state, content.item_class, member, context.number, entry=entry)
-            add_sources(state, member, [content.item_class])
         for item in context.named():
             if not context.action.binding:
                 index.put(state, item, member, context.number, entry=DispensingEntry(1, None))

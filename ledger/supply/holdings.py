@@ -279,15 +279,19 @@ def _count_unnamed(request: Request, member: str, lot: str) -> None:
 
 
 def _note_suppliers(state: Overlay, moves: Iterable[tuple[str, str, str]]) -> None:
-    """Notes who got imported goods from whom in the (lot, source, target) `moves`, so that an
-    importer's recall holds them. Goods in transit still belong to their sender, or any member could
-    block another's stock by announcing a delivery and recalling it."""
+    """Notes who has supplied whom in the (lot, source, target) `moves`, for the lots that an
+    importer can recall or has recalled."""
     for lot, source, target in moves:
-        supplier, member = parts_of(source)[0], parts_of(target)[0]
-        if supplier != member and (entry := LOT.get(state, lot)) and not entry.from_manufacturer:
-            known = SUPPLIERS.get(state, lot, member) or SuppliersEntry(())
-            if supplier not in known.members:
-                SUPPLIERS.put(state, lot, member, entry=SuppliersEntry((*known.members, supplier)))
+        holder, receiver, _ = parts_of(target)
+        supplier, member = (holder, receiver) if receiver else (parts_of(source)[0], holder)
+        entry = LOT.get(state, lot) if supplier != member else None
+        if entry and (entry.recalls or not entry.from_manufacturer):
+            known = SUPPLIERS.get(state, lot, member) or SuppliersEntry()
+            field = "shipped" if receiver else "received"
+            if supplier not in (listed := getattr(known, field)):
+                SUPPLIERS.put(
+                    state, lot, member, entry=replace(known, **{field: (*listed, supplier)})
+                )
 
 
 class Moves:
@@ -431,8 +435,8 @@ class Moves:
     ) -> None:
         self._change(lot, source, -pieces, -count, -packed)
         self._change(lot, target, pieces, count, packed)
-        if source and target and pieces + count > 0:
-            self._moved.append((lot, source, target))
+        if source and target and (change := pieces + count):
+            self._moved.append((lot, source, target) if change > 0 else (lot, target, source))
 
     def _change(
         self, item_class: str, location: Location, pieces: int, count: int, packed: int

@@ -595,6 +595,8 @@ class EventContext:
             container = self.container(item)
             for content in container.contents:
                 self.check_class(content.item_class, origin=origin_of(entry) or None)
+                if entry.vouch:  # Some of the contents may have come from other importers.
+                    self.check_class(content.item_class, may_expire=False)
             if container.held and not self.onsets.passes_contents:
                 raise Rejected("supply.held_inside")
             if not entry.lot and is_empty(container):
@@ -616,12 +618,11 @@ class EventContext:
                 self.check_class(own_lot(found.number))
 
     def check_class(
-        self, item_class: str, field: str = "", origin: Origin = None, *, is_kit: bool = False
+        self, item_class: str, field: str = "", origin: Origin = None, *, may_expire: bool = True
     ) -> None:
         """Rejects the event if the organization's goods of a lot are on quality hold. `origin`
-        lists the members that brought the goods in from outside the consortium, if known. With
-        `is_kit`, the lot is that of the goods' kit, whose expiry date does not apply to them."""
-        hold = self._class_hold(item_class, origin, may_expire=not is_kit)
+        lists the members that brought the goods in from outside the consortium, if known."""
+        hold = self._class_hold(item_class, origin, may_expire=may_expire)
         if self.action.despite_hold:
             holding = HOLDING.get(self.state, item_class, self.organization)
             self.is_held = self.is_held or bool(hold or (holding and holding.held))

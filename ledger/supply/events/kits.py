@@ -35,7 +35,7 @@ def check_kits(context: EventContext, items: Iterable[Custody]) -> None:
 
     def check(item: str) -> None:
         for kit in map(context.known, kits.get(item, ())):
-            context.check_class(kit.lot, origin=origin_of(kit) or None, is_kit=True)
+            context.check_class(kit.lot, origin=origin_of(kit) or None, may_expire=False)
 
     if may_be_held or not kits:
         return

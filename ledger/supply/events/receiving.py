@@ -355,6 +355,8 @@ class Arrivals:
             meant = self._forgotten(quantity, draws) + meant
         at_ms = context.action.event_time_ms
         left = wanted - self._confirm(quantity, wanted, [it for it in meant if it.at_ms > at_ms])
+        if context.action.awaits_sale:  # An outside supplier's delivery is one from the member.
+            left -= self._draw(member, lot, left, member)
         left -= self._draw(member, lot, left, sender, only_returns=only_returns)
         if not only_returns:
             left -= self._confirm(quantity, left, [it for it in meant if it.at_ms <= at_ms])

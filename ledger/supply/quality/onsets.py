@@ -288,8 +288,6 @@ class Onsets:
     def _recalls_follow(self, name: str) -> bool:
         state = self._request.state
         for mark in active_recalls(state, recalls_on(state, name)) if self._transforms else ():
-            # Outputs do not inherit the hold of only one of a lot's importers.
-            is_partial = mark.voucher is not None and not mark.sole
-            if is_partial or not ((it := RECALL.get(state, mark.recall)) and it.outcomes):
+            if not ((it := RECALL.get(state, mark.recall)) and it.outcomes):
                 return False
         return True

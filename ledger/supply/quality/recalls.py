@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.authority import is_regulator
 from ledger.request import Request
-from ledger.schema.goods import EVENT_COUNT, HELD_RECALLED, VOUCHED, Recalled
+from ledger.schema.goods import EVENT, EVENT_COUNT, HELD_RECALLED, VOUCHED, Recalled
 from ledger.schema.quality import (
     ACKNOWLEDGMENT,
     RECALL,
@@ -30,10 +30,20 @@ from ledger.schema.quality import (
     RecallOpen,
 )
 from ledger.state import EntryReader, Overlay
-from ledger.supply.custody import active_recalls, custody_of, item_of, lot_of, origin_of, product_of
+from ledger.supply.custody import (
+    active_recalls,
+    custody_of,
+    importers,
+    is_held_by,
+    item_of,
+    lot_of,
+    origin_of,
+    product_of,
+)
 from ledger.supply.lineage import ANY_ITEM, add_recall, end_recall
 from ledger.supply.naming import (
     ANY_GOODS,
+    MADE,
     SOME_PACKS,
     is_class,
     is_pack,
@@ -150,7 +160,7 @@ def recall_outputs(request: Request, sources: Iterable[str], lots: Sequence[str]
     # One source per recall is enough, and all pairs would cost far more than the event's weight.
     marks = {mark.recall: (mark, it) for it in sources for mark in _passed_on(request.state, it)}
     found = (
-        (lot, _inherited(mark, source, lot))
+        (lot, _inherited(request, mark, source, lot))
         for mark, source in marks.values()
         if (entry := _read(request, mark.recall)).outcomes and not entry.lifted
         for lot in lots
@@ -212,17 +222,29 @@ def _as_voucher(request: Request, recalled: Recalled, item_class: str, field: st
     return replace(recalled, voucher=request.member, sole=sole)
 
 
-def _inherited(mark: Recalled, source: str, outcome: str) -> Recalled:
+def _inherited(request: Request, mark: Recalled, source: str, outcome: str) -> Recalled:
     """Returns the `Recalled` entry that extends a recall to the lot `outcome`, which was made from
     `source` or packed in it. `mark` is the recall's entry on `source`.
 
     Normally the recall blocks all of `outcome`. The exception is a member's recall of goods that it
-    brought in from outside the consortium, if those were only part of `source`, or if `source` is
-    just the cases around `outcome`. Such a recall alerts all holders of `outcome`, but blocks only
-    the goods that this member brought in.
+    brought in from outside the consortium, if the maker of `outcome` has got none of those, or if
+    `source` is just the cases around `outcome`. Such a recall alerts all holders of `outcome`, but
+    blocks only the goods that this member brought in.
     """
-    is_whole = mark.sole and not is_same_trade_item(source, outcome)
+    origin = importers(request.state, source, _maker_of(request, outcome)) if mark.voucher else None
+    is_whole = (mark.sole or is_held_by(mark, origin)) and not is_same_trade_item(source, outcome)
     return Recalled(mark.recall, mark.source or source, None if is_whole else mark.voucher)
+
+
+def _maker_of(request: Request, lot: str) -> str:
+    """Returns the member that has made a derived lot, or `""` if that is unknown."""
+    if not lot.startswith(MADE):
+        return manufacturer_of_class(request.state, lot) or ""
+    name = lot.removeprefix(MADE).partition("/")[0]  # See `own_lot` and `shared_lot`.
+    if not name.isdigit():
+        return name
+    event = EVENT.get(request.state, int(name))
+    return event.organization if event else request.member  # The current event is not stored yet.
 
 
 def _follow(request: Request, recall: bytes, links: int) -> None:
@@ -245,7 +267,7 @@ def _follow(request: Request, recall: bytes, links: int) -> None:
             mark = _marks(state, source.item_class, recall)[0]
             if linked.endswith(SOME_PACKS):  # Another member may have vouched for those packs.
                 mark = replace(mark, sole=False)
-            _cover(request, outcome, _inherited(mark, source.item_class, outcome))
+            _cover(request, outcome, _inherited(request, mark, source.item_class, outcome))
     RECALL.put(state, recall, entry=replace(_read(request, recall), ahead=ahead))
 
 

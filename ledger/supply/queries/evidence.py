@@ -350,6 +350,10 @@ def _lacks_serials(
     for quantity in (it for it in action.quantities if it.item_class in names):
         lot = quantity.item_class
         packs = lot_of(state, lot) if is_receipt else HOLDING.get(state, lot, member)
+        if not is_receipt and any(
+            ms <= action.event_time_ms for _, ms in _onsets(state, member, [lot])
+        ):
+            packs = None  # Omitting the serial numbers must not hide the sale of a lot on hold.
         if millionths(quantity.amount) <= PIECE * max(packs.pieces if packs else 0, listed[lot]):
             return True
     return False

@@ -514,7 +514,7 @@ def index_rows(
     prefix = index.prefix_for(lot, member)
     for key, raw in state.scan(prefix, index.key(lot, member, after)):
         entry = index.decode(raw)
-        if lot == name or entry.amount is not None or (with_kit_packs and entry.kit_products):
+        if lot == name or entry.amount is not None or (with_kit_packs and entry.kit_product):
             yield int.from_bytes(key[len(prefix) :], "big"), entry
 
 

@@ -4,6 +4,7 @@ All recall figures come from here. They are read from the stock totals per lot a
 dispensing events, so the cost depends on the number of lots and members rather than packs.
 """
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from heapq import merge
@@ -47,7 +48,7 @@ from ledger.supply.naming import (
     packaging_levels,
     wider_class,
 )
-from ledger.supply.outcomes import outcomes_of
+from ledger.supply.outcomes import outcomes_of, packed_lot
 from ledger.supply.quality.classes import recalls_on
 from ledger.supply.quality.recalls import links_of
 from ledger.supply.quality.roles import manufacturer_of_class
@@ -340,8 +341,7 @@ class RecallFilter:
     def __init__(self, state: StateReader, recall: bytes) -> None:
         self._state, self._recall = state, recall
         self._certain = cache(self._find_certain)
-        self._kits = cache(self._find_kits)
-        self._lots = cache(lambda: _lots_concerned(state, recall, unmarked_lots(state, recall)))
+        self._contents = cache(self._find_contents)
 
     def listed(
         self, index: Index, name: str, member: str, rows: Iterable[Row]
@@ -351,13 +351,16 @@ class RecallFilter:
         lists for recalled goods anyway."""
         state, lot = self._state, name.removesuffix(SOME_PACKS)
         for number, entry in rows:
-            if entry.kit_products and lot != name and lot not in self._kits(entry.kit_products):
-                continue
+            if entry.kit_product and lot != name and entry.amount is None:
+                # The event names its packs of that product, so others of it are irrelevant.
+                inside = self._contents().get(lot, ())
+                if all(is_same_trade_item(it, entry.kit_product) for it in inside):
+                    continue
             captured = event(state, number)
             assert captured is not None, "an indexed event is missing from the state"
             if captured.error is not None or _is_superseded(state, index, name, captured):
                 continue
-            is_vague = name == ANY_GOODS or entry.kit_products
+            is_vague = name == ANY_GOODS or entry.kit_product
             if not (
                 is_vague and number in self._certain(index, member, with_kit_packs=lot != name)
             ):
@@ -366,14 +369,22 @@ class RecallFilter:
     def _find_certain(self, index: Index, member: str, *, with_kit_packs: bool) -> set[int]:
         lots = islice(covered_lots(self._state, self._recall), LOTS_READ_MAX)
         found = (row for _, lot in lots for row in indexed(self._state, index, lot, member))
-        return {number for number, it in found if with_kit_packs or not it.kit_products}
+        return {number for number, it in found if with_kit_packs or not it.kit_product}
 
-    def _find_kits(self, products: tuple[str, ...]) -> set[str]:
-        """Returns the lots of the kits that may be recalled, or may have had recalled goods other
-        than `products`. An event names its packs of those, so the rest of their case is irrelevant.
-        """
-        lots = (it for it in self._lots() if not any(is_same_trade_item(it, p) for p in products))
-        return {each for it in in_kits(self._state, lots) for each in (it, wider_class(it))}
+    def _find_contents(self) -> dict[str, list[str]]:
+        """Maps the lots and products of kits to the recalled lots that they are or have contained.
+        Lots of two products are enough to tell, which keeps the work linear."""
+        state, found = decoded(self._state), defaultdict[str, list[str]](list)
+        lots = _lots_concerned(state, self._recall, unmarked_lots(state, self._recall))
+        waiting = [(it, it) for it in lots]
+        for kit, lot in waiting:  # The list grows as outer kits are found.
+            if len(known := found[kit]) < 2 and not any(
+                is_same_trade_item(it, lot) for it in known
+            ):
+                known.append(lot)
+                outer = (*outcomes_of(state, packed_lot(kit)), wider_class(kit))
+                waiting += ((it, lot) for it in outer)
+        return found
 
 
 def _dispensers(state: StateReader, name: str) -> Iterator[str]:

@@ -3,18 +3,22 @@
 import pytest
 
 from chain.ownership import owned
+from gateway.epcis.service.supply import EpcisSettings
 from ledger.schema.quality import RecallOpen
 from testnet.goods import names
 from tests.gateway.epcis.http.market import Market, read, stock
 from tests.gateway.epcis.http.stories import IMPORT, event, play
 
+pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=["grace"])
+
 LOT = names.lot(IMPORT, "L1")
 SUPPLIED = "W buys 30, W shipping 20 >H, H receiving 20"
+COUNT = "H stock_taking 20 completeness_verified"
 
 
 async def recall(market: Market) -> None:
     sender = market.third.hospital.staff["administrator"]
-    action = RecallOpen(owned(bytes(16), sender.principal), (LOT,), False, "I", None)
+    action = RecallOpen(owned(bytes(16), sender.principal), (LOT,), True, "I", None)
     await market.harness.submit(sender, action)
 
 
@@ -36,7 +40,15 @@ async def recall(market: Market) -> None:
         ),
         ("W buys 30, W shipping 20 >H, H dispensing 2", "M buys 1", True),
         ("W buys 30, W shipping 20 >H, M buys 1", "M buys 1", True),
+        (
+            f"W buys 30, W shipping 20 >H, {COUNT}",
+            "M buys 1, M shipping 1 >H, H receiving 1 <M",
+            True,
+        ),
+        (f"W buys 30, M buys 1, W shipping 20 >H, {COUNT}", "M buys 1", True),
         ("W buys 30", "H buys 20", False),
+        ("W buys 1, W shipping 1 >H", "H buys 20", False),
+        ("H buys 30, H shipping 5 >W, W receiving 5, W undo 2, W buys 1", "H buys 1", False),
         ("W buys 30, M buys 30, M shipping 20 >H", "H receiving 20", False),
         ("H buys 20, W buys 1, W shipping 1 >H", "M buys 1", False),
         ("H buys 30, H shipping 5 >W, W receiving 5, W buys 1", "H buys 1", False),
@@ -72,3 +84,58 @@ async def test_a_shipping_that_preceded_the_recall_arrives_on_hold(market: Marke
     await market.third.captured(shipping)
     assert [it async for it in play(market, "H receiving 20", IMPORT)] == []
     assert await stock(market.b) == (0, 20, 0)
+
+
+async def test_a_late_dose_that_needs_a_delivery_makes_its_sender_a_supplier(
+    market: Market,
+) -> None:
+    assert [it async for it in play(market, "W buys 30, H buys 10, W shipping 20 >H")] == []
+    await market.pass_time(900)
+    now_ms = int(market.harness.clock.now_s * 1_000)
+    for line, age_ms in (("H dispensing 7", 1_000), ("H dispensing 8", 2_000)):
+        dose = event(line, IMPORT, now_ms - age_ms)
+        assert (await market.b.capture(dose, **{"Medlock-Patient": "Ann"}))["success"]
+    await recall(market)
+    assert (await stock(market.b))[0] == 0
+
+
+async def test_an_imported_case_does_not_hide_another_importers_packs(market: Market) -> None:
+    box = names.link("00/395298760000000010")
+    assert [it async for it in play(market, "W buys #a, W shipping #a >H, H receiving #a")] == []
+    now_ms = int(market.harness.clock.now_s * 1_000)
+    steps = "commissioning #b, packing case #b, shipping <supplier >H, receiving, packing case #a"
+    made, packing, shipping, receipt, refill = (
+        event(f"H {it}", IMPORT, now_ms - 9 + at) for at, it in enumerate(steps.split(", "))
+    )
+    parent, listed = {"parentID": box}, {"epcList": [box]}
+    file = made, packing | parent, shipping | listed
+    assert (await market.b.capture(*file, **{"Medlock-Intake": "true"}))["success"]
+    await market.b.captured(receipt | listed, refill | parent)
+    await recall(market)
+    verdict = await read(market.b, "/v1/supply/verdict", code=box)
+    assert [it["code"] for it in verdict["findings"]] == ["recalled"]
+
+
+@pytest.mark.parametrize("is_recall_first", [False, True])
+@pytest.mark.parametrize(("supplier", "is_held"), [("W", True), ("M", False)])
+async def test_a_bag_is_held_if_its_ingredient_may_be_the_importers(
+    market: Market, supplier: str, is_held: bool, is_recall_first: bool
+) -> None:
+    story = f"W buys 30, M buys 30, {supplier} shipping 20 >H, H receiving 20"
+    assert [it async for it in play(market, story)] == []
+    await market.pass_time(900)
+    mixing = event("H commissioning 1", IMPORT, int(market.harness.clock.now_s * 1_000) - 60_000)
+    mixing = {name: it for name, it in mixing.items() if name not in {"action", "epcList", "ilmd"}}
+    mixing |= {"type": "TransformationEvent", "outputEPCList": ["urn:example:bag"]}
+    mixing["inputQuantityList"] = mixing.pop("quantityList")
+    if is_recall_first:
+        await recall(market)
+    await market.b.captured(mixing)
+    if not is_recall_first:
+        await recall(market)
+    await market.pass_time(900)
+    dose = event("H administering", IMPORT, int(market.harness.clock.now_s * 1_000))
+    job = await market.b.capture(
+        dose | {"epcList": ["urn:example:bag"]}, **{"Medlock-Patient": "1"}
+    )
+    assert [it["code"] for it in job["errors"]] == ["supply.recalled"] * is_held

@@ -129,6 +129,13 @@ async def test_a_recall_of_one_kit_lists_the_patient_of_its_vial(market: Market,
     assert {it["patient"] for it in rows} == {"Ann"}
 
 
+async def test_naming_another_kit_does_not_hide_a_vials_kit(market: Market) -> None:
+    kits = await delivered(market, "assembled")
+    listed = [names.link(it) for it in (kits.vials[0], kits.kits[1])]
+    assert await kits.give(kits.vials[0], "Ann", epcList=listed) == []
+    assert len(await market.patients(await kits.hold("recalled", kits.kits[0]), ["Ann"])) == 1
+
+
 @pytest.mark.parametrize("is_serialized", [True, False])
 @pytest.mark.parametrize(
     ("scope", "expected"),

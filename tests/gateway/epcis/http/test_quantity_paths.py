@@ -171,11 +171,14 @@ async def test_the_stock_matches_reality(market: Market, name: str) -> None:
         ),
         (f"{STOCKED}, H dispensing #a, H decommissioning #a, H dispensing #a", "supply.final", 1),
         (f"{PACKS}, H receiving 4", "supply.not_enough", 0),
-        (f"{PACKS}, H receiving 5", "supply.not_enough", 1),
+        (f"{PACKS}, W receiving 4", "supply.not_enough", 0),
+        (f"{PACKS}, H receiving 6", "supply.not_enough", 1),
         (f"{STOCKED}, H shipping #ab 2 >W", "supply.not_enough", 0),
-        (f"{STOCKED}, H shipping 4 >W", "supply.not_enough", 1),
-        (f"{STOCKED}, H shipping #ab 3 >W", "supply.not_enough", 1),
-        (f"{STOCKED}, H receiving 4", "supply.not_enough", 1),
+        (f"{STOCKED}, H shipping 4 >W", "supply.not_enough", 0),
+        (f"{STOCKED}, H shipping 4 >customer", "supply.not_enough", 0),
+        (f"{STOCKED}, H packing bin 2", "supply.not_enough", 0),
+        (f"{STOCKED}, H shipping 5 >W", "supply.not_enough", 1),
+        (f"{STOCKED}, W shipping 1 >H", "supply.not_enough", 1),
         (f"{SOLD}, M shipping case >supplier, H announces 100", "supply.sold_in_cases", 0),
         (f"{SOLD}, M shipping case >supplier, H announces 101", "supply.not_manufacturer", 1),
     ],
@@ -891,24 +894,6 @@ async def test_a_warm_container_ship_reaches_its_receiver(market: Market, made: 
     await market.b.captured(event("H receiving 50", PRODUCT, now_ms - 900_000))
     await market.a.captured(event("M transporting 50 alarm", PRODUCT, now_ms - 1_800_000))
     assert await alerted(market.b, "shipment.corrected") == [[A]]
-
-
-@pytest.mark.parametrize(
-    ("story", "published"),
-    [
-        ("H shipping 2 >W, W receiving 2", 0),
-        ("H shipping 3 >customer", 0),
-        ("H packing bin 2", 0),
-        ("H shipping 5 >W", 1),
-        ("W shipping 1 >H", 1),
-    ],
-)
-async def test_naming_ones_own_packs_by_lot_is_not_published(
-    market: Market, story: str, published: int
-) -> None:
-    codes = [it async for it in play(market, f"{STOCKED}, {story}")]
-    assert set(codes) == {"supply.not_enough"}
-    assert len(await attempts(market)) == published
 
 
 @pytest.mark.parametrize(("suffix", "published"), [("/10/L1", 0), ("", 0), ("/10/L2", 1)])
