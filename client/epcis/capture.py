@@ -260,6 +260,8 @@ class _Pending:
         if (earlier := self.corrects or self.replaces) and earlier.tag in self.planned.tags:
             # The ledger compares tags, and the organization may have got a new key since.
             action = structs.replace(action, tag=earlier.tag)
+        if self.corrects and self.addressed_ms > self.corrects.recorded_ms:
+            action = structs.replace(action, receiver=self.corrects.receiver)
         if self.replaces and self.replaces.event != named:
             action = structs.replace(action, replaces=self.replaces.event)
         may_wait = action.may_wait and self.may_wait
@@ -794,10 +796,13 @@ def _too_large(event: PlannedEvent, cause: str) -> CaptureFailed:
 async def _missing(ledger: Ledger, pending: Sequence[_Pending]) -> list[_Pending]:
     """Returns the events that are not on the chain yet with either visibility, and marks the others
     as captured. Raises `CaptureFailed` if a different event has the same ID."""
-    groups = dict.fromkeys(each.involved for each in pending)
-    keys = {readers: await ledger.keys(readers) for readers in groups}
+    member, keys = ledger.wallet.organization, dict[Readers, list[CategoryKey]]()
     for each in pending:
-        names = event_names(each.event, keys[each.involved])
+        # An outside customer may have become a member since the event was first sent.
+        receivers = {each.parties.get(it) for it in glns_of(each.event.destinations)} - {member}
+        groups = each.involved, tuple(it for it in each.involved if it not in receivers)
+        keys |= {it: await ledger.keys(it) for it in set(groups) - keys.keys()}
+        names = event_names(each.event, [key for it in groups for key in keys[it]])
         if found := await ledger.find(each.planned.id, names):
             for gln in glns_of(each.event.destinations):
                 if gln in each.parties and (party := await ledger.value(PARTY.key(gln), PARTY)):
@@ -809,10 +814,10 @@ async def _missing(ledger: Ledger, pending: Sequence[_Pending]) -> list[_Pending
 
 
 async def _match_recordings(ledger: Ledger, each: _Pending, found: Sequence[Stored]) -> None:
-    """Finds the recording that a binding event replaces, which may have an older key or a derived
-    ID. Also recognizes the repeat of a dose that was withdrawn before it took effect, or of its
-    error declaration. Such a dose must not start over. It could not be recorded again, and a
-    repeated declaration would reverse it."""
+    """Finds the recording that a binding event replaces, which may have an older key. Also
+    recognizes the repeat of a dose that was withdrawn before it took effect, or of its error
+    declaration. Such a dose must not start over. It could not be recorded again, and a repeated
+    declaration would reverse it."""
     event = each.planned
 
     def is_copy(entry: EventEntry, document: bytes | None) -> bool:
@@ -821,9 +826,9 @@ async def _match_recordings(ledger: Ledger, each: _Pending, found: Sequence[Stor
         return entry.tag in (event.tags or (None,)) and is_same(event.document, document)
 
     copies = await ledger.in_thread(lambda: [it.entry for it in found if is_copy(*it)])
+    each.replaces = next((it for it in copies if it.error is None), None)
     if not event.declares_error and (derived := await _fallback(ledger, event)):
         copies += await _namesakes(ledger, derived)
-    each.replaces = next((it for it in copies if it.error is None), None)
     ended = next((it for it in copies if it.error is not None and is_given(it)), None)
     if ended and not event.part_of:  # The unchanged parts of a corrected event must take effect.
         recording = structs.replace(event, binding=False) if event.declares_error else event

@@ -331,7 +331,7 @@ def _perform(context: EventContext) -> None:  # noqa: C901, PLR0912 - one visibl
 
 def _replaced_key(context: EventContext) -> bytes | None:
     """Returns the key of the recording that the event replaces, if the two have the same facts and
-    no other event has replaced it. The patient tag can differ, because it depends on the ID."""
+    no other event has replaced it."""
     action, state, author = context.action, context.state, context.request.author
     if not (action.replaces and action.binding) or action.declares_error:
         return None
@@ -339,7 +339,7 @@ def _replaced_key(context: EventContext) -> bytes | None:
     entry = EVENT.get(state, recorded.number) if recorded else None
     if entry is None or (taken and taken.number != context.number):
         return None
-    return action.replaces if entry.facts == facts_of(replace(action, tag=entry.tag)) else None
+    return action.replaces if entry.facts == facts_of(action) else None
 
 
 def _record(context: EventContext, error: int | None) -> None:

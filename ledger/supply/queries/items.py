@@ -130,9 +130,7 @@ def is_replaced(state: StateReader, entry: EventEntry) -> bool:
     owner = organization_owner(entry.organization)
     twin = None if entry.binding else EVENT_NUMBER.get(decoded(state), entry.event, owner, True)
     accepted = None if twin is None else event(state, twin.number)
-    return accepted is not None and (
-        accepted.facts == entry.facts or accepted.replaces == entry.event
-    )
+    return accepted is not None and accepted.facts == entry.facts
 
 
 def recording_number(state: StateReader, entry: EventEntry) -> int | None:

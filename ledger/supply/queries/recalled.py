@@ -74,7 +74,7 @@ from ledger.supply.queries.inventory import (
     lots_of,
     other_spellings,
 )
-from ledger.supply.queries.items import event, event_number, is_replaced
+from ledger.supply.queries.items import event, is_replaced
 from ledger.supply.queries.quality import acknowledgments
 from ledger.supply.queries.trace import ActionAt
 from ledger.supply.tallies import Tally
@@ -632,8 +632,7 @@ def unapplied_use(
     goods came back. Partial dispensings and those of final requests do not count.
     """
     for name in names:
-        numbers = (it for it, _ in index_rows(state, DISPENSING, name, member))
-        given = (event(state, it) for it in numbers if not _is_corrected(state, it))
+        given = (event(state, it) for it, _ in index_rows(state, DISPENSING, name, member))
         own = recordings_of(state, name, member).values()
         for found in (*given, *(it for it in own if it.kind == "transformation")):
             assert found is not None, "an indexed event is missing from the state"
@@ -643,15 +642,6 @@ def unapplied_use(
                 if action and action.may_wait and not _came_back(state, names, found):
                     return found
     return None
-
-
-def _is_corrected(state: StateReader, number: int) -> bool:
-    """Returns True if a later event with the ID and patient of the recording `number` has been
-    accepted, which is how a member corrects a waiting dose."""
-    it = event(state, number)
-    twin = it and event_number(state, it.event, it.organization, binding=True)
-    accepted = event(state, twin) if twin and twin > number else None
-    return it is not None and accepted is not None and accepted.tag == it.tag
 
 
 def _came_back(state: StateReader, names: Sequence[str], given: EventEntry) -> bool:

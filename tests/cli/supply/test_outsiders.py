@@ -6,6 +6,7 @@ from functools import partial
 
 import pytest
 
+from client.epcis.keys import check_digit
 from client.wallets.key_replacement import with_pending_organization_key
 from client.wallets.wallet import update_wallet
 from testnet.goods import events, names
@@ -52,6 +53,17 @@ def test_goods_come_from_outside_and_a_recall_follows_them_out(cli: SupplyComman
     assert "return.other_partner" in error["cause"]
     cli.capture("wholesaler", outsiders.came_back("wholesaler", [sold], CUSTOMER))
     assert cli.locate(sold)["holds"] == ["recalled"]
+
+
+def test_a_sale_stays_one_event_once_its_customer_is_a_member(cli: SupplyCommands) -> None:
+    pack, gln = names.pack("04012345123456", "sold"), "952114499999" + check_digit("952114499999")
+    cli.capture("wholesaler", outsiders.made([pack]), more=["--intake"])
+    cli.capture("wholesaler", sale := outsiders.sale("wholesaler", [pack], gln))
+    cli.ok("supply", "party", "register", gln, "--as", "hospital-b-administrator")
+    assert cli.capture("wholesaler", sale)["transaction"] is None
+    declared = {"errorDeclaration": {"declarationTime": "2024-01-01T00:00:00Z"}}
+    cli.capture("wholesaler", sale | declared)
+    assert cli.locate(pack)["status"] == "active"
 
 
 def test_recall_lists_warn_if_the_node_is_behind(

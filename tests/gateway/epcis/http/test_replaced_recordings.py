@@ -82,25 +82,13 @@ async def test_a_new_key_neither_doubles_a_dose_nor_prevents_its_reversal(
 
 
 @pytest.mark.parametrize(("wrong", "right"), [("#a", "#b"), ("30", "3")])
-async def test_a_correction_under_the_same_id_replaces_a_waiting_dose(
+async def test_a_waiting_dose_is_corrected_by_a_declaration_and_a_new_id(
     market: Market, wrong: str, right: str
 ) -> None:
     await make(market)
-    for goods in (wrong, right):
-        assert await give(market, goods, "consortium") == 202
-    await market.a.captured(event("M shipping #b 10 >H", PRODUCT, AT_MS + 1))
-    await market.retried()
-    await market.a.captured(event("M shipping #a >H", PRODUCT, AT_MS + 3))
-    await market.retried()
+    assert await give(market, wrong, "consortium") == 202
+    assert await give(market, wrong, "consortium", **WRONG) == 201
+    assert await give(market, right, "consortium", eventID="urn:example:other") == 202
+    await ship(market)
     assert await listed(market) == [("Ann", [])]
     assert await is_approved(market, "a")
-
-
-async def test_an_id_that_is_used_again_hides_no_dose(market: Market) -> None:
-    await make(market)
-    for patient in ("Ann", "Bob"):
-        assert await give(market, "3", "consortium", patient) == 202
-    await ship(market)
-    assert await give(market, "#a", "consortium") == 409
-    assert [patient for patient, _ in await listed(market)].count("Bob") == 1
-    assert await is_approved(market, "b")
