@@ -49,7 +49,23 @@ def doubted_ms(card: CardEntry) -> int:
     is_overdrawn = card.unverified and balance.stock < balance.packed
     times = (it.at_ms for it in card.lines if it.awaited or (is_overdrawn and it.counted is None))
     resent = (it.until_ms for it in card.voidings)
-    return max([0, *times, *resent, *(it.at_ms for it in card.loans)])
+    loans = (it.at_ms for it in card.loans)
+    return max([_unclear_voiding_ms(card, balance), *times, *resent, *loans])
+
+
+def _unclear_voiding_ms(card: CardEntry, balance: Balance) -> int:
+    """Returns the time of a voiding whose goods may explain why the latest count differed from the
+    card, or 0. A voiding does not say whether its goods never left, or came back after that count.
+    """
+    if (counted_ms := balance.counted_ms) is None or not (later := voided_after(card, counted_ms)):
+        return 0
+    before = [it for it in card.lines if it.at_ms <= counted_ms]
+    if before:
+        expected = balance_of(card.opening, [*before[:-1], replace(before[-1], counts=())])
+        if expected.stock == before[-1].counted:
+            return 0
+    earlier = {it.at_ms for it in card.lines if (it.shipped_ms or 0) <= counted_ms}
+    return max(earlier.intersection(later), default=0)
 
 
 def departed_ms(card: CardEntry) -> int:
@@ -315,7 +331,7 @@ def post(  # noqa: PLR0913 - the options are keywords
         card.substituted,
     )
     _check_range(card)
-    if gain > 0 or departed_ms(card):
+    if gain > 0 or departed_ms(card) or _unclear_voiding_ms(card, balance):
         ask_for_count(state, member, lot, 0)
     CARD.put(state, member, lot, entry=card)
     return unverified

@@ -285,13 +285,20 @@ def _note_suppliers(state: Overlay, moves: Iterable[tuple[str, str, str]]) -> No
         holder, receiver, _ = parts_of(target)
         supplier, member = (holder, receiver) if receiver else (parts_of(source)[0], holder)
         entry = LOT.get(state, lot) if supplier != member else None
-        if entry and (entry.recalls or not entry.from_manufacturer):
-            known = SUPPLIERS.get(state, lot, member) or SuppliersEntry()
-            field = "shipped" if receiver else "received"
-            if supplier not in (listed := getattr(known, field)):
-                SUPPLIERS.put(
-                    state, lot, member, entry=replace(known, **{field: (*listed, supplier)})
-                )
+        if entry is None or (entry.from_manufacturer and not entry.recalls):
+            continue
+        known, theirs = (
+            SUPPLIERS.get(state, lot, it) or SuppliersEntry() for it in (member, supplier)
+        )
+        is_delivered = parts_of(source)[1] == member or parts_of(source)[2] == "exported"
+        if receiver:
+            new = replace(known, shipped=tuple(dict.fromkeys((*known.shipped, supplier))))
+        elif is_delivered or member not in theirs.shipped:
+            new = replace(known, received=tuple(dict.fromkeys((*known.received, supplier))))
+        else:
+            continue  # A late event has shown that the member never sent these goods.
+        if new != known:
+            SUPPLIERS.put(state, lot, member, entry=new)
 
 
 class Moves:

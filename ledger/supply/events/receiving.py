@@ -530,7 +530,10 @@ class Arrivals:
                 context.moves.report(arrival.loose, custodian, self._refused_ms(number), 1)
             for name in (*arrival.carried.classes(), *arrival.loose.classes()):
                 _pass_on_expiry(context, name, shipment.sender, custodian)
-            for lot in arrival.loose.amounts:
+            for lot in {
+                **arrival.loose.amounts,
+                **(arrival.carried.amounts if self._returning else {}),
+            }:
                 shipped_ms = shipping_of(context.state, number).event_time_ms
                 line = CardLine(context.action.event_time_ms, shipped_ms=shipped_ms)
                 context.note(custodian, lot, line)

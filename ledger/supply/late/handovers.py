@@ -129,4 +129,5 @@ def _update(context: EventContext, handover: Move, lot: str, change: Tally) -> N
         amount = amount_of(min(max(count, 0), LOT_MILLIONTHS_MAX), change.units[lot])
     add_sources(context.state, handover.member, [lot])
     added = context.number if pieces > old.pieces or more > 0 else old.added
-    index.put(*key, entry=DispensingEntry(pieces, amount, added) if pieces or amount else None)
+    entry = DispensingEntry(pieces, amount, added, old.kit_product)
+    index.put(*key, entry=entry if pieces or amount or old.kit_product else None)

@@ -158,7 +158,11 @@ def recall_new_lots(request: Request, lots: Iterable[str]) -> None:
 def recall_outputs(request: Request, sources: Iterable[str], lots: Sequence[str]) -> None:
     """Extends the recalls of the packs and lots in `sources` to `lots`, which were made of them."""
     # One source per recall is enough, and all pairs would cost far more than the event's weight.
-    marks = {mark.recall: (mark, it) for it in sources for mark in _passed_on(request.state, it)}
+    marks = dict[bytes, tuple[Recalled, str]]()
+    for source in sources:
+        for mark in _passed_on(request.state, source):
+            if mark.recall not in marks or _blocks(request.state, mark, source, request.member):
+                marks[mark.recall] = mark, source
     found = (
         (lot, _inherited(request, mark, source, lot))
         for mark, source in marks.values()
@@ -231,9 +235,14 @@ def _inherited(request: Request, mark: Recalled, source: str, outcome: str) -> R
     `source` is just the cases around `outcome`. Such a recall alerts all holders of `outcome`, but
     blocks only the goods that this member brought in.
     """
-    origin = importers(request.state, source, _maker_of(request, outcome)) if mark.voucher else None
-    is_whole = (mark.sole or is_held_by(mark, origin)) and not is_same_trade_item(source, outcome)
+    is_held = _blocks(request.state, mark, source, _maker_of(request, outcome))
+    is_whole = is_held and not is_same_trade_item(source, outcome)
     return Recalled(mark.recall, mark.source or source, None if is_whole else mark.voucher)
+
+
+def _blocks(state: EntryReader, mark: Recalled, lot: str, member: str) -> bool:
+    """Returns True if the `mark` on a lot concerns what `member` has made from that lot."""
+    return mark.voucher is None or mark.sole or is_held_by(mark, importers(state, lot, member))
 
 
 def _maker_of(request: Request, lot: str) -> str:
@@ -264,7 +273,7 @@ def _follow(request: Request, recall: bytes, links: int) -> None:
         outcome, is_made = found
         ahead = replace(ahead, outcome=outcome)
         if is_made:
-            mark = _marks(state, source.item_class, recall)[0]
+            mark = min(_marks(state, source.item_class, recall), key=lambda it: bool(it.voucher))
             if linked.endswith(SOME_PACKS):  # Another member may have vouched for those packs.
                 mark = replace(mark, sole=False)
             _cover(request, outcome, _inherited(request, mark, source.item_class, outcome))
@@ -326,8 +335,11 @@ def _passed_on(state: Overlay, name: str) -> tuple[Recalled, ...]:
 
 def _is_covered(state: Overlay, name: str, recalled: Recalled) -> bool:
     """Returns True if the mark `recalled` would add nothing. Naming goods that a recall has reached
-    as derived goods does add something: their other packaging levels, or the product's lots."""
+    as derived goods does add something: their other packaging levels, or the product's lots. So
+    does blocking all of a derived lot, if only one importer's part was."""
     marks = _marks(state, name, recalled.recall)
+    if recalled.source and not recalled.voucher:
+        marks = [it for it in marks if it.voucher is None]
     return any(each.source is None or recalled.source is not None for each in marks)
 
 

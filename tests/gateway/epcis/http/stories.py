@@ -43,7 +43,7 @@ FIELDS: dict[str, dict[str, Any]] = {
 }
 
 
-def event(line: str, gtin: str, at_ms: int) -> dict[str, Any]:
+def event(line: str, gtin: str, at_ms: int, lot: str = "L1") -> dict[str, Any]:
     """Returns the event for a line such as `H receiving 5 damaged <M`, where `<` marks the source
     and `>` the destination. `+` marks a persistent term, and `#ab` the packs `a` and `b`.
     `fast` marks a clock that is five seconds ahead."""
@@ -52,10 +52,12 @@ def event(line: str, gtin: str, at_ms: int) -> dict[str, Any]:
     found = events.receiving(B, [], at_ms) | {"bizStep": step, "epcList": []}
     found.pop("disposition", None)
     found |= FIELDS.get(step, {})
+    if step == "commissioning":
+        found["ilmd"] = found["ilmd"] | {"cbvmda:lotNumber": lot}
     for word in words:
         if word.isdigit():
-            lot = names.link(names.lot(gtin, "L1"))
-            found["quantityList"] = [{"epcClass": lot, "quantity": int(word)}]
+            name = names.link(names.lot(gtin, lot))
+            found["quantityList"] = [{"epcClass": name, "quantity": int(word)}]
         elif word[0] == "#":
             found["epcList"] += [names.link(names.pack(gtin, it)) for it in word[1:]]
         elif word in CONTAINERS:
@@ -76,7 +78,7 @@ def event(line: str, gtin: str, at_ms: int) -> dict[str, Any]:
     return found | {"eventID": f"urn:example:{who}:{at_ms}"}
 
 
-async def play(market: Market, story: str, gtin: str = "") -> AsyncIterator[str]:
+async def play(market: Market, story: str, gtin: str = "", lot: str = "L1") -> AsyncIterator[str]:
     """Captures the documents in `story`, and yields the code of each rejection. `;` joins the
     events of one document. `announces` is a supplier's file, `buys` adds its receipt, and
     `undo` declares the document with that position an error."""
@@ -95,11 +97,13 @@ async def play(market: Market, story: str, gtin: str = "") -> AsyncIterator[str]
             headers = {"Medlock-Intake": "true"}
         await market.pass_time(900)
         now_ms = int(market.harness.clock.now_s * 1_000) - 60_000
-        listed = [event(it, gtin, now_ms + at) for at, it in enumerate(lines) if step != "undo"]
+        listed = [
+            event(it, gtin, now_ms + at, lot) for at, it in enumerate(lines) if step != "undo"
+        ]
         if step == "undo":
             listed, headers = [it | WRONG for it in sent[int(amount)][0]], sent[int(amount)][1]
         sent.append((listed, headers))
-        receipt = [event(f"{who} receiving {amount} <supplier", gtin, now_ms + 9)]
+        receipt = [event(f"{who} receiving {amount} <supplier", gtin, now_ms + 9, lot)]
         for each, its in (sent[-1], *([(receipt, {})] if step == "buys" else ())):
             reply = await client.post("/capture", document(*each), headers=its)
             assert reply.status == 202, reply.body
@@ -108,7 +112,7 @@ async def play(market: Market, story: str, gtin: str = "") -> AsyncIterator[str]
 
 
 async def play_in_order(
-    market: Market, story: str, order: tuple[int, ...], gap_ms: int = 900_000
+    market: Market, story: str, order: tuple[int, ...], gap_ms: int = 900_000, gtin: str = PRODUCT
 ) -> None:
     """Captures past events in an `order` of arrival. `@name` marks a patient, and a dispensing
     without one goes to a ward."""
@@ -120,7 +124,7 @@ async def play_in_order(
         line, _, patient = lines[position].partition(" @")
         headers = {"Medlock-No-Patient": "true"} if "dispensing" in line else {}
         client = {"M": market.a, "H": market.b, "W": market.third}[line[0]]
-        sent = event(line, PRODUCT, start_ms + position * gap_ms) | (WRONG if is_undone else {})
+        sent = event(line, gtin, start_ms + position * gap_ms) | (WRONG if is_undone else {})
         headers = {"Medlock-Patient": patient} if patient else headers
         reply = await client.post("/events", document(sent), headers=headers)
         assert reply.status < 300, reply.body

@@ -7,19 +7,39 @@ from gateway.epcis.service.supply import EpcisSettings
 from ledger.schema.quality import RecallOpen
 from testnet.goods import names
 from tests.gateway.epcis.http.market import Market, read, stock
-from tests.gateway.epcis.http.stories import IMPORT, event, play
+from tests.gateway.epcis.http.stories import IMPORT, event, play, play_in_order
 
 pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=["grace"])
 
-LOT = names.lot(IMPORT, "L1")
+LOT, BAG = names.lot(IMPORT, "L1"), "urn:example:bag"
 SUPPLIED = "W buys 30, W shipping 20 >H, H receiving 20"
 COUNT = "H stock_taking 20 completeness_verified"
 
 
-async def recall(market: Market) -> None:
+async def recall(market: Market, *lots: str) -> None:
     sender = market.third.hospital.staff["administrator"]
-    action = RecallOpen(owned(bytes(16), sender.principal), (LOT,), True, "I", None)
+    scope = tuple(names.lot(IMPORT, it) for it in lots or ["L1"])
+    action = RecallOpen(owned(bytes(16), sender.principal), scope, True, "I", None)
     await market.harness.submit(sender, action)
+
+
+async def mix(market: Market, *lots: str, after_recall: bool = False) -> None:
+    """Has the hospital make a bag. With `after_recall`, that event arrives after a later recall."""
+    await market.pass_time(900)
+    mixing = event("H commissioning", IMPORT, int(market.harness.clock.now_s * 1_000) - 60_000)
+    mixing = {name: it for name, it in mixing.items() if name not in {"action", "epcList", "ilmd"}}
+    inputs = [{"epcClass": names.link(names.lot(IMPORT, it)), "quantity": 1} for it in lots]
+    mixing |= {"type": "TransformationEvent", "inputQuantityList": inputs, "outputEPCList": [BAG]}
+    if after_recall:
+        await recall(market)
+    await market.b.captured(mixing)
+
+
+async def give_bag(market: Market) -> list[str]:
+    await market.pass_time(900)
+    dose = event("H administering", IMPORT, int(market.harness.clock.now_s * 1_000))
+    job = await market.b.capture(dose | {"epcList": [BAG]}, **{"Medlock-Patient": "Ann"})
+    return [it["code"] for it in job["errors"]]
 
 
 @pytest.mark.parametrize("is_recall_first", [False, True])
@@ -123,19 +143,28 @@ async def test_a_bag_is_held_if_its_ingredient_may_be_the_importers(
 ) -> None:
     story = f"W buys 30, M buys 30, {supplier} shipping 20 >H, H receiving 20"
     assert [it async for it in play(market, story)] == []
-    await market.pass_time(900)
-    mixing = event("H commissioning 1", IMPORT, int(market.harness.clock.now_s * 1_000) - 60_000)
-    mixing = {name: it for name, it in mixing.items() if name not in {"action", "epcList", "ilmd"}}
-    mixing |= {"type": "TransformationEvent", "outputEPCList": ["urn:example:bag"]}
-    mixing["inputQuantityList"] = mixing.pop("quantityList")
-    if is_recall_first:
-        await recall(market)
-    await market.b.captured(mixing)
+    await mix(market, "L1", after_recall=is_recall_first)
     if not is_recall_first:
         await recall(market)
-    await market.pass_time(900)
-    dose = event("H administering", IMPORT, int(market.harness.clock.now_s * 1_000))
-    job = await market.b.capture(
-        dose | {"epcList": ["urn:example:bag"]}, **{"Medlock-Patient": "1"}
+    assert await give_bag(market) == ["supply.recalled"] * is_held
+
+
+async def test_a_late_unpacking_does_not_make_a_customer_a_supplier(market: Market) -> None:
+    story = "H buys 30, W buys 1, H packing bin 20"
+    assert [it async for it in play(market, story)] == []
+    await play_in_order(
+        market, "H unpacking bin 5, H shipping bin >W, W receiving bin", (1, 2, 0), gtin=IMPORT
     )
-    assert [it["code"] for it in job["errors"]] == ["supply.recalled"] * is_held
+    await recall(market)
+    assert await stock(market.b) == (15, 0, 0)
+
+
+@pytest.mark.parametrize("supplied", ["L1", "L2"])
+async def test_any_of_a_bags_recalled_ingredients_holds_it(market: Market, supplied: str) -> None:
+    for lot in ("L1", "L2"):
+        who = "W" if lot == supplied else "M"
+        story = f"W buys 30, M buys 30, {who} shipping 20 >H, H receiving 20"
+        assert [it async for it in play(market, story, IMPORT, lot)] == []
+    await mix(market, "L1", "L2")
+    await recall(market, "L1", "L2")
+    assert await give_bag(market) == ["supply.recalled"]

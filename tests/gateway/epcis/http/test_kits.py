@@ -129,10 +129,14 @@ async def test_a_recall_of_one_kit_lists_the_patient_of_its_vial(market: Market,
     assert {it["patient"] for it in rows} == {"Ann"}
 
 
-async def test_naming_another_kit_does_not_hide_a_vials_kit(market: Market) -> None:
-    kits = await delivered(market, "assembled")
-    listed = [names.link(it) for it in (kits.vials[0], kits.kits[1])]
+@pytest.mark.parametrize("is_late", [False, True])
+async def test_naming_another_kit_does_not_hide_a_vials_kit(market: Market, is_late: bool) -> None:
+    kits, tote = await delivered(market, "assembled"), names.sscc(1, B)
+    packings = [events.packing(B, tote, [it], AT_MS + 5) for it in (kits.vials[4], kits.kits[1])]
+    await market.b.captured(*packings[: 2 - is_late])
+    listed = [names.link(it) for it in (kits.vials[0], tote)]
     assert await kits.give(kits.vials[0], "Ann", epcList=listed) == []
+    await market.b.captured(packings[1])
     assert len(await market.patients(await kits.hold("recalled", kits.kits[0]), ["Ann"])) == 1
 
 

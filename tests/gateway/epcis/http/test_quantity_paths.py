@@ -909,3 +909,21 @@ async def test_a_dose_under_its_unit_barcode_is_not_published(
     assert len(await attempts(market)) == published
     rows = await market.patients(await market.recall(names.lot(PRODUCT, "L1")), ["Ann"])
     assert published or "Ann" in [it["patient"] for it in rows]
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize("order", [(0, 1, 2), (0, 2, 1)], ids=str)
+@pytest.mark.parametrize("goods", ["7", "bin"])
+@pytest.mark.parametrize("found", [43, 50])
+async def test_a_count_before_a_voiding_leaves_no_silent_error(
+    market: Market, found: int, goods: str, order: tuple[int, ...]
+) -> None:
+    """Voided goods may never have left, or may have come back after the count."""
+    assert [it async for it in play(market, f"{SENT}, H receiving 50, H packing bin 7")] == []
+    count = "H stock_taking {} completeness_verified"
+    story = f"H shipping {goods} >W, {count.format(found)}, H void_shipping {goods} >W"
+    await play_in_order(market, story, order)
+    is_wrong = await stock(market.b) != (50, 0, 0)
+    assert len(await alerted(market.b, "stock.uncertain")) == is_wrong
+    assert [it async for it in play(market, count.format(50))] == []
+    assert (await stock(market.b), await alerted(market.b, "stock.uncertain")) == ((50, 0, 0), [])
