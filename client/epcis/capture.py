@@ -24,7 +24,7 @@ from client.crypto.category import CategoryKey
 from client.crypto.product_key import not_shared
 from client.epcis.document import Document, parse_document
 from client.epcis.events import Event
-from client.epcis.facts import ledger_name
+from client.epcis.facts import ledger_name, parties_named
 from client.epcis.faults import TOO_MANY_EVENTS, Fault, InvalidDocument
 from client.epcis.identity import event_identity, is_same
 from client.epcis.keys import Identifier
@@ -226,8 +226,8 @@ class Outcome:
 @dataclass(slots=True, repr=False)
 class _Pending:
     """An event with what the ledger knows about it. An error declaration `corrects` an event, and
-    any other event `replaces` its recording. `addressed_ms` is when a destination GLN last got a
-    new owner. `weight` and `size`, in bytes, are those of its action."""
+    any other event `replaces` its recording. `addressed_ms` is when a source or destination last
+    got a new owner. `weight` and `size`, in bytes, are those of its action."""
 
     planned: PlannedEvent
     event: Event
@@ -249,6 +249,14 @@ class _Pending:
     def readers(self) -> Readers | None:
         return self.involved if self.planned.visibility == "parties" else None
 
+    def possible_readers(self, member: str) -> list[Readers]:
+        """Returns the readers that `member` may have given the event when it was first sent. Its
+        partners or manufacturers may have become members since."""
+        partners = {self.parties[it] for it in parties_named(self.event) if it in self.parties}
+        makers = set(self.involved) - partners
+        groups = (set(self.involved), partners & set(self.involved), makers, set[str]())
+        return list(dict.fromkeys(tuple(sorted({member, *it})) for it in groups))
+
     def action(self, named: bytes = bytes(32), content: EventContent = NO_CONTENT) -> SupplyCapture:
         """Returns the event's action. With the default arguments, it is only for inspection."""
         hidden = {}
@@ -260,12 +268,21 @@ class _Pending:
         if (earlier := self.corrects or self.replaces) and earlier.tag in self.planned.tags:
             # The ledger compares tags, and the organization may have got a new key since.
             action = structs.replace(action, tag=earlier.tag)
-        if self.corrects and self.addressed_ms > self.corrects.recorded_ms:
-            action = structs.replace(action, receiver=self.corrects.receiver)
+        if self.corrects:
+            action = self.as_addressed(action, self.corrects) or action
         if self.replaces and self.replaces.event != named:
             action = structs.replace(action, replaces=self.replaces.event)
         may_wait = action.may_wait and self.may_wait
         return structs.replace(action, heavy=self.heavy, may_wait=may_wait, part_of=self.part_of)
+
+    def as_addressed(self, action: SupplyCapture, entry: EventEntry) -> SupplyCapture | None:
+        """Returns `action` with the parties that it had when `entry` was captured, or None if it
+        has other facts. The state does not say who owned a GLN before its current owner."""
+        options = [action]
+        if self.addressed_ms > entry.recorded_ms:
+            then = structs.replace(action, receiver=entry.receiver, vouched=entry.vouched)
+            options += then, structs.replace(then, shipper=None)
+        return next((it for it in options if facts_of(it) == entry.facts), None)
 
 
 async def read_document(
@@ -796,15 +813,13 @@ def _too_large(event: PlannedEvent, cause: str) -> CaptureFailed:
 async def _missing(ledger: Ledger, pending: Sequence[_Pending]) -> list[_Pending]:
     """Returns the events that are not on the chain yet with either visibility, and marks the others
     as captured. Raises `CaptureFailed` if a different event has the same ID."""
-    member, keys = ledger.wallet.organization, dict[Readers, list[CategoryKey]]()
+    member, keys = ledger.wallet.organization or "", dict[Readers, list[CategoryKey]]()
     for each in pending:
-        # An outside customer may have become a member since the event was first sent.
-        receivers = {each.parties.get(it) for it in glns_of(each.event.destinations)} - {member}
-        groups = each.involved, tuple(it for it in each.involved if it not in receivers)
-        keys |= {it: await ledger.keys(it) for it in set(groups) - keys.keys()}
+        groups = each.possible_readers(member)
+        keys |= {it: await ledger.keys(it) for it in groups if it not in keys}
         names = event_names(each.event, [key for it in groups for key in keys[it]])
         if found := await ledger.find(each.planned.id, names):
-            for gln in glns_of(each.event.destinations):
+            for gln in glns_of([*each.event.sources, *each.event.destinations]):
                 if gln in each.parties and (party := await ledger.value(PARTY.key(gln), PARTY)):
                     each.addressed_ms = max(each.addressed_ms, party.registered_ms)
             await ledger.in_thread(partial(_match, each, found))
@@ -883,12 +898,8 @@ def _has_facts_of(each: _Pending, entry: EventEntry, document: bytes) -> bool:
         actions = stored.action(), replace(stored, product_keys={}).action()
     except InvalidMessage:
         return False  # No action can have these facts.
-    # The state does not say who owned a GLN before its current owner.
-    receiver = entry.receiver if each.addressed_ms > entry.recorded_ms else actions[0].receiver
-    return entry.facts in {
-        facts_of(structs.replace(it, tag=entry.tag, vouched=entry.vouched, receiver=receiver))
-        for it in actions
-    }
+    tagged = (structs.replace(it, tag=entry.tag, vouched=entry.vouched) for it in actions)
+    return any(each.as_addressed(it, entry) for it in tagged)
 
 
 async def _write(ledger: Ledger, pending: Sequence[_Pending]) -> None:

@@ -123,7 +123,7 @@ def addressed(
             receiver = receiver_of(event, parties)
         except InvalidMessage:
             receiver = None  # The capture will fail, and its recording must be private too.
-        if each.vouched and receiver != member:
+        if each.vouched and receiver != member and not each.declares_error:
             cause = "the file ships goods to a GLN that your organization has not registered"
             if not event.destinations:
                 cause = "the shipping names no destination; ask the supplier to add your GLN"

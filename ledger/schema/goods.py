@@ -940,7 +940,7 @@ SUPPLIERS: Final = Table(
 )
 """Who has supplied each member with a lot that came from outside the consortium."""
 OWN_EXPIRY: Final = Table("own-expiry/", NumberEntry, terminated("class") + text("member"))
-"""When a member's goods of a lot from outside the consortium expire, if intakes disagree."""
+"""When the goods of a lot that a member has taken in expire, if intakes disagree."""
 CLAIM: Final = Table("claim/", ClaimEntry, terminated("member") + binary("facts"))
 """Open claims. A claim's ID is the hash of its event's content."""
 CLAIM_ON: Final = Table(

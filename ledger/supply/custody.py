@@ -189,12 +189,16 @@ def lot_for(
     state: EntryReader, item_class: str, member: str, origin: Origin = None
 ) -> LotEntry | None:
     """Returns a lot's entry with the expiry date of `member`'s goods, or of goods from `origin`.
-    The date in an intake is only its voucher's word, so it does not bind other vouchers."""
+    The date in an intake is only its voucher's word, so it does not bind other vouchers. Any
+    other member has the earliest date of its `importers`."""
     lot = LOT.get(state, item_class)
     if lot is None or not lot.has_own_dates:
         return lot
-    own = OWN_EXPIRY.get(state, item_class, (origin[0] if origin else None) or member)
-    return lot if own is None else replace(lot, expires_ms=own.number)
+    found = (origin[:1] if origin else None) or importers(state, item_class, member) or ()
+    vouchers = [member] if member in found else filter(None, found)
+    own = (OWN_EXPIRY.get(state, item_class, it) for it in vouchers)
+    dates = (lot.expires_ms if it is None else it.number for it in own)
+    return replace(lot, expires_ms=min(filter(None, dates), default=lot.expires_ms))
 
 
 def product_of(state: EntryReader, item_class: str) -> ProductEntry | None:

@@ -35,7 +35,7 @@ def concerns_past_holders(kind: InquiryKind) -> bool:
 
 
 def concerns_regulators(kind: InquiryKind) -> bool:
-    return kind == "claim" or concerns_past_holders(kind)
+    return kind in {"claim", "suspect", "excursion"} or concerns_past_holders(kind)
 
 
 def has_inquiry(state: EntryReader, name: str, *kinds: InquiryKind) -> bool:

@@ -28,7 +28,7 @@ from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
 from ledger.supply.custody import Custody, claim_on, custody_of, gtin_of, lot_of
 from ledger.supply.events import vouching
 from ledger.supply.events.commissioning import class_of, label, shrink
-from ledger.supply.events.event_context import EventContext
+from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.facts import facts_of
 from ledger.supply.events.packing import Unpacker
 from ledger.supply.events.picking import pick
@@ -249,6 +249,8 @@ def _annul(event: EventContext, found: Custody) -> None:
         origin = ended(vouch.exporter, "exported")
         entry = replace(entry, status="exported", custodian=vouch.exporter, uses=0)
     context.moves.carry(goods, location_of(holder, found.status), origin)
+    if entry.lot and holder != vouch.member:  # It was no party to the claim, and has the copies.
+        alert_corrected(context, holder, entry.lot, is_loss=True, sender=vouch.member)
     context.write(item, entry)
     context.settle()
     context.organization = vouch.member

@@ -18,11 +18,8 @@ from ledger.schema.goods import (
     EVENT,
     HELD_BY_EVENT,
     HOLDING,
-    LOT,
-    OWN_EXPIRY,
     SHIPMENT_LOOSE,
     UNCONFIRMED,
-    VOUCHED,
     EventEntry,
     LooseEntry,
     ShipmentEntry,
@@ -528,12 +525,7 @@ class Arrivals:
             context.moves.move_loose(arrival.loose, way, custodian)
             if self._is_refused(number):
                 context.moves.report(arrival.loose, custodian, self._refused_ms(number), 1)
-            for name in (*arrival.carried.classes(), *arrival.loose.classes()):
-                _pass_on_expiry(context, name, shipment.sender, custodian)
-            for lot in {
-                **arrival.loose.amounts,
-                **(arrival.carried.amounts if self._returning else {}),
-            }:
+            for lot in arrival.loose.amounts | (arrival.carried.amounts if self._returning else {}):
                 shipped_ms = shipping_of(context.state, number).event_time_ms
                 line = CardLine(context.action.event_time_ms, shipped_ms=shipped_ms)
                 context.note(custodian, lot, line)
@@ -571,15 +563,6 @@ def _has_doubtful_holds(context: EventContext, lot: str) -> bool:
     if UNMATCHED.get(context.state, lot, context.organization):
         return True
     return any(it.provisional() for it in hold_logs(context.state, lot).values())
-
-
-def _pass_on_expiry(context: EventContext, name: str, sender: str, receiver: str) -> None:
-    """Gives a receiver the sender's expiry date of a lot, unless it has goods with its own date."""
-    state, lot = context.state, LOT.get(context.state, name)
-    if lot is None or not lot.has_own_dates:
-        return
-    if not (HOLDING.get(state, name, receiver) or VOUCHED.get(state, name, receiver)):
-        OWN_EXPIRY.put(state, name, receiver, entry=OWN_EXPIRY.get(state, name, sender))
 
 
 def _date_void(context: EventContext, number: int, loose: Tally, sign: int) -> None:
@@ -855,7 +838,6 @@ def _deliver(context: EventContext, lot: str, number: int, count: int, line: Car
     """Moves `count` millionths from shipment `number` to its receiver, at the time of `line`."""
     state, shipment = context.state, read_shipment(context.state, number)
     member = shipment.receiver
-    _pass_on_expiry(context, lot, shipment.sender, member)
     context.note(member, lot, replace(line, shipped_ms=shipping_of(state, number).event_time_ms))
     _unload(context, lot, number, count, member)
     context.settle(line.at_ms, is_correction=True)

@@ -85,10 +85,11 @@ QUALITY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         ),
         "verification.no_manufacturer": Explanation(
             (
-                "The manufacturer cannot be determined: the GTIN is not registered, or the "
+                "The manufacturer cannot be determined: no member has registered the GTIN, or the "
                 "container has goods from several manufacturers."
             ),
-            "Check the identifier, or request a verification for each item in the container.",
+            "Check the identifier, or request a verification for each item in the container. If "
+            "the manufacturer is not a member, ask a regulator to verify the goods.",
         ),
         "verification.not_permitted": Explanation(
             (

@@ -93,7 +93,7 @@ def open_recall(request: Request, action: RecallOpen) -> None:
     elif known.lifted or known.organization != request.member:
         raise Rejected("recall.exists", "recall")
     for index, name in enumerate(action.scope):
-        _name(request, recall, name, f"scope[{index}]")
+        _name(request, recall, known_level(state, name), f"scope[{index}]")
     if action.outcomes:
         _follow(request, recall, FOLLOWED_MAX)
     if _read(request, recall) == known:
@@ -123,6 +123,12 @@ def _name(request: Request, recall: bytes, name: str, field: str) -> None:
         add_recall(state, ANY_ITEM, entry.recall_class, recall)
     for other in other_levels(state, name):
         _cover(request, other, replace(recalled, sole=False))
+
+
+def known_level(state: EntryReader, name: str) -> str:
+    """Returns `name`, or another packaging level if only that has a known GTIN, as when all goods
+    have come in sealed cases. Its recall will cover `name` too."""
+    return next((it for it in packaging_levels(name) if product_of(state, it)), name)
 
 
 def other_levels(state: EntryReader, name: str) -> list[str]:

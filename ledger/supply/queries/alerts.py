@@ -874,7 +874,8 @@ def _has(view: View, subject: str) -> bool:
 
 
 def _is_involved(view: View, item: str) -> bool:
-    """Returns True if `view.member` has custody of `item`, or made it and all its contents."""
+    """Returns True if `view.member` has custody of `item`, or made it and all its contents. For an
+    imported item, regulators take the place of a manufacturer that is not a member."""
     state = decoded(view.state)
     if is_class(item) and _has(view, item):
         return True
@@ -883,7 +884,9 @@ def _is_involved(view: View, item: str) -> bool:
         return manufacturer_of_class(state, item) == view.member
     if found.status != "active":
         return False
-    return view.member in {found.custodian, manufacturer_of_item(state, item, found.entry)}
+    maker = manufacturer_of_item(state, item, found.entry)
+    is_orphan = maker is None and found.entry.vouch is not None
+    return view.member in {found.custodian, maker} or (is_orphan and _is_regulator(view))
 
 
 _SOURCES: Final[tuple[Source, ...]] = (

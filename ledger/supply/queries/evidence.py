@@ -28,10 +28,11 @@ from ledger.supply.events.facts import facts_of
 from ledger.supply.events.restocking import has_defect
 from ledger.supply.events.steps import RETURNED, Effect, Rule, applies_to, is_count, rule_of
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import amount_at, ended
+from ledger.supply.holdings import HOLDINGS_READ_MAX, amount_at, ended
 from ledger.supply.lineage import has_had
 from ledger.supply.naming import (
     is_class,
+    is_pack,
     is_product,
     names_in,
     packaging_levels,
@@ -42,6 +43,7 @@ from ledger.supply.quality.conditions import is_unsellable
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.quality.onsets import held_since
 from ledger.supply.quality.roles import classes_in, manufacturer_of_item
+from ledger.supply.queries.inventory import lots_of
 from ledger.supply.timeline import (
     READS_MAX,
     Move,
@@ -194,11 +196,7 @@ def may_be_innocent(
     if result.code == "supply.already_commissioned" and path["field"].startswith("outputs"):
         return any(Timeline(state).is_output(it, member) for it in names)  # It may be a correction.
     if result.code == "supply.unknown_item":
-        # Some ward systems omit the lot, or scan the barcode of a single dose instead of its box.
-        classes = filter(is_class, names) if rule_of(action).spends_goods else ()
-        levels = (it for name in classes for it in packaging_levels(name))
-        known = (it for it in levels if is_product(it) or lot_of(state, it))
-        return any(has_had(state, member, it) for it in known)
+        return rule_of(action).spends_goods and any(_has_alias(state, member, it) for it in names)
     if result.code in HOLD_CODES:
         return _is_hold_excused(state, member, action, names)
     return (
@@ -206,6 +204,18 @@ def may_be_innocent(
         or (result.code == "supply.final" and _had_usable_goods(state, member, action))
         or (result.code == "supply.not_enough" and _lacks_serials(state, member, action, names))
     )
+
+
+def _has_alias(state: DecodedState, member: str, name: str) -> bool:
+    """Returns True if `member` has had goods that a ward may report under the unknown `name`. It
+    may omit the lot, scan a single dose instead of its box, or scan the serial number of a pack
+    that came as a quantity."""
+    if is_pack(name):
+        lots = islice(lots_of(state, [wider_class(name)]), HOLDINGS_READ_MAX)
+        places = member, ended(member, "dispensed")
+        return any(amount_at(state, lot, it) for lot in lots for it in places)
+    known = (it for it in packaging_levels(name) if is_product(it) or lot_of(state, it))
+    return any(has_had(state, member, it) for it in known)
 
 
 def _is_hold_excused(

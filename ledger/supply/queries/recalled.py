@@ -405,6 +405,11 @@ def claimed(state: StateReader, recall: bytes, member: str) -> tuple[list[Conten
     names = {each.item_class for _, each in covered(state, recall)} if rows else set()
     goods = (each for _, raw in rows for each in CLAIM.decode(raw).goods)
     found = [it for it in goods if names & {it.item_class, wider_class(it.item_class)}]
+    lots = {it.item_class for it in found}
+    for pack in sorted(filter(is_pack, names)):
+        claim = claim_on(decoded(state), member, pack)
+        if claim and not any(it.item_class in lots for it in claim.goods):
+            found.append(Content(pack, 1, None))
     return found, len(rows) > CLAIMS_READ_MAX
 
 

@@ -49,7 +49,7 @@ from ledger.state import StateReader, decoded
 from ledger.supply.custody import custody_of, gtin_of, holds_of_class, item_of
 from ledger.supply.events.facts import facts_of
 from ledger.supply.naming import is_class, is_lot, is_pack, is_product, names_in, wider_class
-from ledger.supply.quality.recalls import all_outcomes, other_levels
+from ledger.supply.quality.recalls import all_outcomes, known_level, other_levels
 from ledger.supply.quality.roles import classes_in, manufacturer_of_class
 from ledger.supply.queries import items, quality, recalled, summaries
 from ledger.supply.queries.alerts import alerts as open_alerts
@@ -330,8 +330,9 @@ async def list_outcomes(call: Call) -> DerivedLots:
     name = call.arguments["class"]
 
     def read(state: StateSnapshot) -> DerivedLots:
-        or_404(items.product(state, gtin_of(name)), "lot", "path.class")
-        scope = sorted((name, *other_levels(view := decoded(state), name)))
+        known = known_level(view := decoded(state), name)
+        or_404(items.product(state, gtin_of(known)), "lot", "path.class")
+        scope = sorted((known, *other_levels(view, known)))
         found, cut = all_outcomes(view, scope, OUTCOMES_LISTED_MAX)
         quantity = recalled.quantity_of(state, lots_of(state, scope))
         return DerivedLots(name, quantity, _derived(state, [(it, name) for it in found]), cut)

@@ -66,6 +66,34 @@ def test_a_sale_stays_one_event_once_its_customer_is_a_member(cli: SupplyCommand
     assert cli.locate(pack)["status"] == "active"
 
 
+@pytest.mark.parametrize("joins", ["supplier", "manufacturer", "new owner"])
+def test_an_intake_stays_one_file_once_its_parties_change(cli: SupplyCommands, joins: str) -> None:
+    number = ["supplier", "manufacturer", "new owner"].index(joins)
+    gtin, supplier, site = (
+        it + check_digit(it)
+        for it in (f"095211418888{number}", f"95211418888{number}", f"95211428888{number}")
+    )
+    lot, member = names.lot(gtin, "L1"), "wholesaler"
+    cli.ok("supply", "party", "register", site, "--as", "wholesaler-administrator")
+    shipping = events.shipping_of_amount(member, lot, "10", "", member, AT_MS + 1)
+    shipping |= outsiders.party("source", supplier) | outsiders.party("destination", site)
+    made = events.making(member, lot, "10", "", "2031-06-30", AT_MS)
+    cli.capture(member, made, shipping, more=["--intake"])
+    if joins == "supplier":
+        cli.ok("supply", "party", "register", supplier, "--as", "manufacturer-administrator")
+    elif joins == "manufacturer":
+        cli.ok("supply", "product", "register", gtin, "--as", "manufacturer-administrator")
+        product = cli.ok("supply", "product", "show", gtin, "--as", "regulator")["product"]
+        assert (product["intake"], product["packs_expire"]) == (False, True)
+    else:
+        cli.ok("supply", "party", "assign", site, "hospital-b", "--as", "wholesaler-administrator")
+        cli.ok("supply", "party", "register", site, "--as", "hospital-b-administrator")
+    if joins != "new owner":
+        assert cli.capture(member, made, shipping, more=["--intake"])["transaction"] is None
+    declared = {"errorDeclaration": {"declarationTime": "2024-01-01T00:00:00Z"}}
+    assert cli.capture(member, shipping | declared, more=["--intake"])["transaction"]
+
+
 def test_recall_lists_warn_if_the_node_is_behind(
     cli: SupplyCommands, monkeypatch: pytest.MonkeyPatch
 ) -> None:

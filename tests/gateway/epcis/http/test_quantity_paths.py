@@ -153,6 +153,11 @@ async def test_the_stock_matches_reality(market: Market, name: str) -> None:
     ("story", "code", "published"),
     [
         (f"{SENT}, W arriving 50", "supply.not_enough", 0),
+        ("H buys 10, H dispensing #a", "supply.unknown_item", 0),
+        ("H buys 10, H dispensing 10, H administering #a", "supply.unknown_item", 0),
+        ("H buys 10, H shipping #a >W", "supply.unknown_item", 1),
+        ("H buys #b, H dispensing #a", "supply.unknown_item", 1),
+        ("W buys 10, H dispensing #a", "supply.unknown_item", 1),
         (f"{STOCKED}, H shipping #a expired >customer, H destroying #a", "supply.final", 0),
         (f"{STOCKED}, H shipping #a >customer, M destroying #a", "supply.final", 0),
         (f"{STOCKED}, H shipping #a >customer, W destroying #a", "supply.final", 1),

@@ -11,6 +11,7 @@ from ledger.schema.goods import (
     LOT,
     PRODUCT,
     ClaimDecide,
+    LotAmend,
     ProductLabel,
     ProductRegister,
     SupplyCapture,
@@ -19,6 +20,7 @@ from ledger.schema.goods import (
 from ledger.schema.supply_fields import LOT_AMOUNT_MAX, LotFacts
 from ledger.state import DecodedState
 from ledger.supply.events.facts import facts_of
+from ledger.supply.naming import packaging_levels
 from ledger.supply.queries import items
 from ledger.supply.queries.alerts import alerts
 from ledger.supply.queries.evidence import EARLY, EVIDENCE
@@ -227,6 +229,7 @@ def test_a_manufacturer_takes_over_a_product_and_confirms_each_pack(chain: Suppl
 def test_a_regulator_decides_for_a_product_without_manufacturer(chain: SupplyHarness) -> None:
     assert vouch(chain, "hospital", A, B).ok
     assert chain.submit("hospital-admin", suspect_report(A)).ok
+    assert (alerted(chain, "regulator"), alerted(chain, "rival")) == (["suspect"], [])
     assert chain.submit("hospital-admin", verification_request(A)).code == (
         "verification.no_manufacturer"
     )
@@ -372,6 +375,58 @@ def test_a_recall_finds_claimed_goods_and_their_patients(chain: SupplyHarness) -
     assert chain.submit("hospital-admin", dismissal).code == "claim.not_permitted"
     assert chain.submit("regulator-admin", dismissal).ok
     assert chain.dispense("hospital", A).code == "supply.not_custodian"
+
+
+def test_a_recall_by_serial_number_finds_a_claimed_pack(chain: SupplyHarness) -> None:
+    assert vouch(chain, "pharmacy", A, B).ok
+    assert vouch(chain, "hospital", A, B).ok
+    assert chain.submit("regulator-admin", recall(A)).ok
+    assert "recall.held" in alerted(chain, "hospital")
+    held = {it.organization: it.held for it in progress_of(chain.state, recall(A).recall).progress}
+    assert [it.mantissa for it in held["hospital"]] == [1]
+
+
+def test_an_upheld_claim_tells_the_member_that_has_the_copies(chain: SupplyHarness) -> None:
+    assert vouch(chain, "wholesaler", A).ok
+    assert chain.ship("wholesaler", "pharmacy", A).ok
+    assert chain.receive("pharmacy", A).ok
+    claim = chain.event("object", "ADD", "x", [A], lot=LotFacts("L1", None), vouched=True)
+    assert chain.capture("hospital", claim).ok
+    assert chain.submit("regulator-admin", ClaimDecide("hospital", facts_of(claim), True)).ok
+    assert chain.capture("hospital", claim).ok
+    assert "shipment.corrected" in alerted(chain, "pharmacy")
+
+
+@pytest.mark.parametrize("scope", [LOT_1, f"01/{FOREIGN}"])
+def test_a_recall_of_packs_holds_cases_that_came_without_them(
+    chain: SupplyHarness, scope: str
+) -> None:
+    cases = some(5, packaging_levels(LOT_1)[1])
+    assert vouch(chain, "hospital", **cases).ok
+    assert chain.submit("rival-admin", recall(scope)).code == "recall.not_permitted"
+    assert chain.submit("regulator-admin", recall(scope)).ok
+    assert chain.dispense("hospital", **cases).code == "supply.recalled"
+    assert vouch(chain, "hospital", A).ok
+    assert chain.dispense("hospital", A).code == "supply.recalled"
+
+
+@pytest.mark.parametrize("is_shared_first", [False, True])
+def test_an_importers_corrected_date_reaches_its_customers(
+    chain: SupplyHarness, is_shared_first: bool
+) -> None:
+    def share() -> None:
+        assert vouch(chain, "pharmacy", expires_ms=LATER_MS + 1, **some(5)).ok
+
+    assert vouch(chain, "wholesaler", expires_ms=LATER_MS, **some(5)).ok
+    if is_shared_first:
+        share()
+    assert chain.ship("wholesaler", "hospital", **some(5)).ok
+    assert chain.receive("hospital", **some(5)).ok
+    if not is_shared_first:
+        share()
+    assert chain.submit("wholesaler-admin", LotAmend(LOT_1, 1, "The year was mistyped")).ok
+    assert chain.dispense("hospital", **some(1)).code == "supply.expired"
+    assert chain.dispense("pharmacy", **some(1)).ok
 
 
 def test_a_claim_hides_no_evidence_about_other_goods(chain: SupplyHarness) -> None:
