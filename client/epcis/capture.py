@@ -61,6 +61,7 @@ from client.event_capture import (
 from client.fhir_json import canonical
 from client.wallets.key_replacement import without_pending_organization_keys
 from client.wallets.wallet import Wallet
+from ledger.ids import event_category
 from ledger.rules import weight_of
 from ledger.schema.goods import (
     EVENT_NUMBER,
@@ -247,7 +248,9 @@ class _Pending:
 
     @property
     def readers(self) -> Readers | None:
-        return self.involved if self.planned.visibility == "parties" else None
+        # An error declaration repeats its event, whose outside partner may have joined since.
+        was_private = self.corrects and self.corrects.content.category != event_category()
+        return self.involved if was_private or self.planned.visibility == "parties" else None
 
     def possible_readers(self, member: str) -> list[Readers]:
         """Returns the readers that `member` may have given the event when it was first sent. Its

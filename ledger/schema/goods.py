@@ -695,10 +695,12 @@ class OutcomeEntry(Record, frozen=True):
 
 class SuppliersEntry(Record, frozen=True):
     """The members whose goods of a lot another one has `received`, and those that have `shipped` it
-    any, whether or not they have arrived."""
+    any, whether or not they have arrived. Its goods have the expiry date of the importer that they
+    were `dated_by`."""
 
     received: Annotated[tuple[MemberId, ...], Meta(max_length=MEMBERS_MAX)] = ()
     shipped: Annotated[tuple[MemberId, ...], Meta(max_length=MEMBERS_MAX)] = ()
+    dated_by: MemberId | None = None
 
 
 class DispensingEntry(Record, frozen=True):

@@ -65,7 +65,8 @@ class CardLine(Record, frozen=True):
     the stock that counts found. For a receipt or voiding, `shipped_ms` is the time of the earliest
     shipping. `awaited` is the part of a receipt that has no shipping yet, and so is not in stock.
     Without `shipped_ms`, it is a ward's return, which awaits a dispensing. `issued` is the unpacked
-    amount that was reported as dispensed or sold, which is negative for a return.
+    amount that was reported as dispensed or sold, which is negative for a return. `voided` counts
+    the voidings, minus the shippings that have been voided.
     """
 
     at_ms: Milliseconds
@@ -79,6 +80,7 @@ class CardLine(Record, frozen=True):
     awaited: Unsigned = 0
     shipped_ms: Milliseconds | None = None
     issued: int = 0
+    voided: int = 0
 
     @property
     def counted(self) -> int | None:

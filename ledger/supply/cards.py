@@ -57,15 +57,16 @@ def _unclear_voiding_ms(card: CardEntry, balance: Balance) -> int:
     """Returns the time of a voiding whose goods may explain why the latest count differed from the
     card, or 0. A voiding does not say whether its goods never left, or came back after that count.
     """
-    if (counted_ms := balance.counted_ms) is None or not (later := voided_after(card, counted_ms)):
+    if (counted_ms := balance.counted_ms) is None:
         return 0
-    before = [it for it in card.lines if it.at_ms <= counted_ms]
-    if before:
+    later = [it for it in card.lines if it.voided and it.at_ms > counted_ms]
+    if sum([it.voided for it in later]) <= 0:
+        return 0
+    if before := [it for it in card.lines if it.at_ms <= counted_ms]:
         expected = balance_of(card.opening, [*before[:-1], replace(before[-1], counts=())])
         if expected.stock == before[-1].counted:
             return 0
-    earlier = {it.at_ms for it in card.lines if (it.shipped_ms or 0) <= counted_ms}
-    return max(earlier.intersection(later), default=0)
+    return later[-1].at_ms
 
 
 def departed_ms(card: CardEntry) -> int:
@@ -134,6 +135,7 @@ def with_line(card: CardEntry, new: CardLine) -> CardEntry:
         old.awaited + new.awaited,
         min((it.shipped_ms for it in (old, new) if it.shipped_ms is not None), default=None),
         old.issued + new.issued,
+        old.voided + new.voided,
     )
     return replace(card, lines=tuple([lines[at_ms] for at_ms in sorted(lines)]))
 

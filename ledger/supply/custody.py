@@ -189,16 +189,19 @@ def lot_for(
     state: EntryReader, item_class: str, member: str, origin: Origin = None
 ) -> LotEntry | None:
     """Returns a lot's entry with the expiry date of `member`'s goods, or of goods from `origin`.
-    The date in an intake is only its voucher's word, so it does not bind other vouchers. Any
-    other member has the earliest date of its `importers`."""
+    The date in an intake is only its voucher's word, so it does not bind other vouchers."""
     lot = LOT.get(state, item_class)
     if lot is None or not lot.has_own_dates:
         return lot
-    found = (origin[:1] if origin else None) or importers(state, item_class, member) or ()
-    vouchers = [member] if member in found else filter(None, found)
-    own = (OWN_EXPIRY.get(state, item_class, it) for it in vouchers)
-    dates = (lot.expires_ms if it is None else it.number for it in own)
-    return replace(lot, expires_ms=min(filter(None, dates), default=lot.expires_ms))
+    voucher = dated_by(state, item_class, (origin[0] if origin else None) or member)
+    own = OWN_EXPIRY.get(state, item_class, voucher)
+    return lot if own is None else replace(lot, expires_ms=own.number)
+
+
+def dated_by(state: EntryReader, lot: str, member: str) -> str:
+    """Returns the importer whose expiry date applies to a member's goods of a lot."""
+    known = None if OWN_EXPIRY.get(state, lot, member) else SUPPLIERS.get(state, lot, member)
+    return (known.dated_by if known else None) or member
 
 
 def product_of(state: EntryReader, item_class: str) -> ProductEntry | None:

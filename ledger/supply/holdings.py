@@ -21,6 +21,7 @@ from ledger.schema.goods import (
     LOT,
     STOCKED,
     SUPPLIERS,
+    VOUCHED,
     Content,
     HoldingEntry,
     SuppliersEntry,
@@ -39,6 +40,7 @@ from ledger.schema.supply_fields import Status
 from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.blocked import count_blocked
+from ledger.supply.custody import dated_by
 from ledger.supply.doses import NO_DOSES, doses_of, given_by_lot, is_too_late, with_doses
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.inquiries import contradiction_kinds, open_inquiry
@@ -278,27 +280,27 @@ def _count_unnamed(request: Request, member: str, lot: str) -> None:
         open_inquiry(state, contradiction_kinds(request.block.timestamp_ms)[0], lot)
 
 
-def _note_suppliers(state: Overlay, moves: Iterable[tuple[str, str, str]]) -> None:
-    """Notes who has supplied whom in the (lot, source, target) `moves`, for the lots that an
-    importer can recall or has recalled."""
-    for lot, source, target in moves:
-        holder, receiver, _ = parts_of(target)
-        supplier, member = (holder, receiver) if receiver else (parts_of(source)[0], holder)
-        entry = LOT.get(state, lot) if supplier != member else None
-        if entry is None or (entry.from_manufacturer and not entry.recalls):
-            continue
-        known, theirs = (
-            SUPPLIERS.get(state, lot, it) or SuppliersEntry() for it in (member, supplier)
-        )
-        is_delivered = parts_of(source)[1] == member or parts_of(source)[2] == "exported"
-        if receiver:
-            new = replace(known, shipped=tuple(dict.fromkeys((*known.shipped, supplier))))
-        elif is_delivered or member not in theirs.shipped:
-            new = replace(known, received=tuple(dict.fromkeys((*known.received, supplier))))
-        else:
-            continue  # A late event has shown that the member never sent these goods.
-        if new != known:
-            SUPPLIERS.put(state, lot, member, entry=new)
+def _note_supplier(request: Request, lot: str, source: str, target: str) -> None:
+    """Notes who supplies whom if goods move from `source` to `target`, for the lots that an
+    importer can recall or has recalled. Call it before the new quantities are saved."""
+    state, (holder, receiver, _) = request.state, parts_of(target)
+    sender, addressee, status = parts_of(source)
+    supplier, member = (holder, receiver) if receiver else (sender, holder)
+    entry = LOT.get(state, lot) if supplier != member else None
+    if entry is None or (entry.from_manufacturer and not entry.recalls):
+        return
+    known, theirs = (SUPPLIERS.get(state, lot, it) or SuppliersEntry() for it in (member, supplier))
+    is_correction = addressee != member and status != "exported"
+    if receiver:
+        new = replace(known, shipped=tuple(dict.fromkeys((*known.shipped, supplier))))
+    elif is_correction and member == request.member and member in theirs.shipped:
+        return  # The member's late event shows that it never sent these goods.
+    else:
+        new = replace(known, received=tuple(dict.fromkeys((*known.received, supplier))))
+        if not (HOLDING.get(state, lot, member) or VOUCHED.get(state, lot, member)):
+            new = replace(new, dated_by=dated_by(state, lot, supplier))
+    if new != known:
+        SUPPLIERS.put(state, lot, member, entry=new)
 
 
 class Moves:
@@ -520,6 +522,7 @@ class Moves:
                     arrived.setdefault((at[0], target), []).extend(gone)
             assert sums.pieces >= 0, "a member's count of serialized items must not be negative"
             assert sums.packed >= 0, "a member's packed amount must not be negative"
+        self._note_suppliers(request)
         for at, sums in left.items():
             held = self._add_holds(request, at, sums, arrived.get(at, []), at_ms)
             unit = sums.unit or self._units.get(at[0], "")
@@ -533,9 +536,12 @@ class Moves:
             _count_unnamed(request, at[1], at[0])
         for (lot, member), count in (+outdated).items():
             hold_written_off(state, lot, member, count, at_ms)
-        _note_suppliers(state, self._moved)
         for member, contents, sign in self._blocked:
             count_blocked(state, member, contents, sign)
+
+    def _note_suppliers(self, request: Request) -> None:
+        for each in dict.fromkeys(self._moved):
+            _note_supplier(request, *each)
 
     def _replaces(self, at: tuple[str, str], old: HoldLine) -> bool:
         """Returns True if all that comes to a (lot, location) gets a hold that outlasts `old`."""

@@ -525,13 +525,13 @@ class Arrivals:
             context.moves.move_loose(arrival.loose, way, custodian)
             if self._is_refused(number):
                 context.moves.report(arrival.loose, custodian, self._refused_ms(number), 1)
-            for lot in arrival.loose.amounts | (arrival.carried.amounts if self._returning else {}):
+            for lot in arrival.loose.amounts:
                 shipped_ms = shipping_of(context.state, number).event_time_ms
                 line = CardLine(context.action.event_time_ms, shipped_ms=shipped_ms)
                 context.note(custodian, lot, line)
                 # This line tells a receiver's voiding from its sender's (`_refuse`).
                 context.note(context.organization, lot, CardLine(line.at_ms))
-            _date_void(context, number, arrival.loose, 1)
+            _date_void(context, number, arrival.loose, arrival.carried, 1)
             lots += len(arrival.carried.classes()) + len(arrival.loose.classes())
             self._write(number, arrival)
         context.check_lots(lots)
@@ -565,9 +565,9 @@ def _has_doubtful_holds(context: EventContext, lot: str) -> bool:
     return any(it.provisional() for it in hold_logs(context.state, lot).values())
 
 
-def _date_void(context: EventContext, number: int, loose: Tally, sign: int) -> None:
+def _date_void(context: EventContext, number: int, loose: Tally, carried: Tally, sign: int) -> None:
     """Dates the moves of a voiding at its shipping, because it says that the goods never left. They
-    include the unpacked amounts `loose`. `sign` is -1 for the reversal of a voiding."""
+    include the amounts `loose`, and `carried` in containers. `sign` is -1 for a reversal."""
     if context.rule.effect != "void":
         return
     shipment, at_ms = read_shipment(context.state, number), context.action.event_time_ms
@@ -575,6 +575,9 @@ def _date_void(context: EventContext, number: int, loose: Tally, sign: int) -> N
     for lot, count in loose.amounts.items():
         # Only the route's log can say which shipping an unpacked amount belongs to.
         context.redate(shipment.sender, lot, sign * count, shipped_ms, at_ms)
+    for lot in loose.amounts | carried.amounts:
+        context.note(shipment.sender, lot, CardLine(shipped_ms, voided=-sign))
+        context.note(shipment.sender, lot, CardLine(at_ms, voided=sign))
     log_route(context, shipment.sender, shipment.receiver, loose, -sign)
     context.settle(shipped_ms)
 
@@ -883,7 +886,7 @@ def return_all(context: EventContext, number: int, receipt: int) -> None:
     context.moves.move_loose(loose, holder, way)
     for lot, amount in loose.amounts.items():
         note_arrival(context, sender, receiver, lot, -amount)
-    _date_void(context, number, loose, -1)
+    _date_void(context, number, loose, carried, -1)
     _reload(context, number, loose)
     is_open = Tally(shipment.open)
     is_open.add(carried.contents())

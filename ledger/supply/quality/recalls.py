@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from chain.errors import Rejected
 from ledger.authority import is_regulator
 from ledger.request import Request
-from ledger.schema.goods import EVENT, EVENT_COUNT, HELD_RECALLED, VOUCHED, Recalled
+from ledger.schema.goods import EVENT, EVENT_COUNT, HELD_RECALLED, PRODUCT, VOUCHED, Recalled
 from ledger.schema.quality import (
     ACKNOWLEDGMENT,
     RECALL,
@@ -33,6 +33,7 @@ from ledger.state import EntryReader, Overlay
 from ledger.supply.custody import (
     active_recalls,
     custody_of,
+    gtin_of,
     importers,
     is_held_by,
     item_of,
@@ -93,7 +94,7 @@ def open_recall(request: Request, action: RecallOpen) -> None:
     elif known.lifted or known.organization != request.member:
         raise Rejected("recall.exists", "recall")
     for index, name in enumerate(action.scope):
-        _name(request, recall, known_level(state, name), f"scope[{index}]")
+        _name(request, recall, name, f"scope[{index}]")
     if action.outcomes:
         _follow(request, recall, FOLLOWED_MAX)
     if _read(request, recall) == known:
@@ -103,6 +104,8 @@ def open_recall(request: Request, action: RecallOpen) -> None:
 def _name(request: Request, recall: bytes, name: str, field: str) -> None:
     """Adds a pack, or a lot or product at all of its packaging levels, to a recall's scope."""
     state, entry, recalled = request.state, _read(request, recall), Recalled(recall, None)
+    if (known := known_level(state, name)) != name and (cases := product_of(state, known)):
+        PRODUCT.put(state, gtin_of(name), entry=replace(cases, holds=0, recalls=()))
     if not (is_class(name) or is_pack(name)) or product_of(state, name) is None:
         raise Rejected("supply.unknown_product", field)
     if _is_covered(state, name, recalled):
@@ -126,9 +129,12 @@ def _name(request: Request, recall: bytes, name: str, field: str) -> None:
 
 
 def known_level(state: EntryReader, name: str) -> str:
-    """Returns `name`, or another packaging level if only that has a known GTIN, as when all goods
-    have come in sealed cases. Its recall will cover `name` too."""
-    return next((it for it in packaging_levels(name) if product_of(state, it)), name)
+    """Returns `name`, or another packaging level if only that has been taken in, as when all goods
+    have come in sealed cases. A recall of `name` then adds its product, like an intake."""
+    if product_of(state, name):
+        return name
+    levels = ((it, product_of(state, it)) for it in packaging_levels(name))
+    return next((it for it, product in levels if product and not product.manufacturer), name)
 
 
 def other_levels(state: EntryReader, name: str) -> list[str]:

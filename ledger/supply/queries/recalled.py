@@ -31,7 +31,7 @@ from ledger.schema.quality import RECALL, RECALL_COVERED, AcknowledgmentEntry, C
 from ledger.schema.supply_fields import NO_PATIENT, UNITS_MAX, Amount, Totals
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import amount_of, millionths, totals_of
-from ledger.supply.custody import claim_on, item_of
+from ledger.supply.custody import claim_on, custody_of, item_of
 from ledger.supply.events.event_context import EMPTY
 from ledger.supply.events.steps import RETURNED, is_packing, rule_of
 from ledger.supply.histories import latest
@@ -405,11 +405,12 @@ def claimed(state: StateReader, recall: bytes, member: str) -> tuple[list[Conten
     names = {each.item_class for _, each in covered(state, recall)} if rows else set()
     goods = (each for _, raw in rows for each in CLAIM.decode(raw).goods)
     found = [it for it in goods if names & {it.item_class, wider_class(it.item_class)}]
-    lots = {it.item_class for it in found}
+    view, lots = decoded(state), {it.item_class for it in found}
     for pack in sorted(filter(is_pack, names)):
-        claim = claim_on(decoded(state), member, pack)
+        claim = claim_on(view, member, pack)
         if claim and not any(it.item_class in lots for it in claim.goods):
-            found.append(Content(pack, 1, None))
+            custody = custody_of(view, pack)
+            found += [] if custody and custody.custodian == member else [Content(pack, 1, None)]
     return found, len(rows) > CLAIMS_READ_MAX
 
 

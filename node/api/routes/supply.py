@@ -412,7 +412,7 @@ async def get_recall(call: Call) -> RecallDetails:
         rows, cut, distribution = recalled.progress_of(state, recall, call.authenticated.member)
         covered = [each for _, each in recalled.covered(state, recall)]
         scope = tuple(each.item_class for each in covered if each.source is None)
-        made = [(each.item_class, each.source) for each in covered if each.source is not None]
+        made = list({it.item_class: it.source for it in covered if it.source is not None}.items())
         derived = _derived(state, made[:OUTCOMES_LISTED_MAX])
         cut = cut or len(made) > OUTCOMES_LISTED_MAX
         progress = tuple(RecallProgress(*it) for it in rows)

@@ -11,13 +11,16 @@ from tests.gateway.epcis.http.market import PRODUCT, THIRD, B, Market
 SUPPLIER, CUSTOMER, IMPORT = (
     it + check_digit(it) for it in ("952987600001", "952987700001", "0952987600110")
 )
+SITE = "952114499999" + check_digit("952114499999")
+"""A GLN that the hospital can register."""
 PARTIES = {
     **{name: names.party(it) for name, it in zip("MHW", ("manufacturer", B, THIRD), strict=True)},
     "supplier": names.link(f"417/{SUPPLIER}"),
+    "site": names.link(f"417/{SITE}"),
     "customer": names.link(f"417/{CUSTOMER}"),
 }
 CONTAINERS = {name: names.sscc(it) for it, name in enumerate(("case", "tote", "pallet"), 1)}
-CONTAINERS["bin"] = names.sscc(1, B)
+CONTAINERS |= {"bin": names.sscc(1, B), "wrap": names.sscc(1, THIRD)}
 PALLET = (
     "M commissioning #abc, M packing case #ab, M packing pallet case #c, M shipping pallet >H, "
     "H receiving pallet"

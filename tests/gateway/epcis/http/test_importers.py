@@ -4,10 +4,11 @@ import pytest
 
 from chain.ownership import owned
 from gateway.epcis.service.supply import EpcisSettings
+from ledger.schema.goods import PartyRegister
 from ledger.schema.quality import RecallOpen
 from testnet.goods import names
 from tests.gateway.epcis.http.market import Market, read, stock
-from tests.gateway.epcis.http.stories import IMPORT, event, play, play_in_order
+from tests.gateway.epcis.http.stories import IMPORT, SITE, WRONG, event, play, play_in_order
 
 pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=["grace"])
 
@@ -168,3 +169,29 @@ async def test_any_of_a_bags_recalled_ingredients_holds_it(market: Market, suppl
     await mix(market, "L1", "L2")
     await recall(market, "L1", "L2")
     assert await give_bag(market) == ["supply.recalled"]
+
+
+async def test_a_late_packing_makes_a_customer_a_supplier(market: Market) -> None:
+    story = "H buys 30, H shipping 5 >W, W receiving 5, W buys 30"
+    assert [it async for it in play(market, story)] == []
+    assert [it async for it in play(market, "W buys 1, W packing wrap 1", IMPORT, "L2")] == []
+    story = "W packing wrap 20, W shipping wrap >H, H receiving wrap"
+    await play_in_order(market, story, (1, 2, 0), gtin=IMPORT)
+    await recall(market)
+    assert await stock(market.b) == (1, 45, 0)
+
+
+@pytest.mark.parametrize("line", ["W shipping 10 >site", "W receiving 30 <site"])
+async def test_a_declaration_stays_private_once_the_partner_has_joined(
+    market: Market, line: str
+) -> None:
+    for story in ("W buys 30", "W announces 30"):
+        assert [it async for it in play(market, story, IMPORT)] == []
+    await market.third.captured(
+        sent := event(line, IMPORT, int(market.harness.clock.now_s * 1_000))
+    )
+    await market.pass_time(60)
+    await market.harness.submit(market.harness.b.staff["service"], PartyRegister(SITE))
+    await market.third.captured(sent | WRONG)
+    await market.settled()
+    assert (await market.a.get(f"/events/{sent['eventID']}")).status == 404

@@ -932,3 +932,22 @@ async def test_a_count_before_a_voiding_leaves_no_silent_error(
     assert len(await alerted(market.b, "stock.uncertain")) == is_wrong
     assert [it async for it in play(market, count.format(50))] == []
     assert (await stock(market.b), await alerted(market.b, "stock.uncertain")) == ((50, 0, 0), [])
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
+@pytest.mark.parametrize(
+    ("story", "expected"),
+    [
+        ("H shipping bin >W, H shipping 48 >M, W void_shipping bin <H >W", (0, 2, 0)),
+        (
+            "M shipping 5 >H, H stock_taking 49 completeness_verified, H receiving 5, H undo 2",
+            (49, 0, 5),
+        ),
+    ],
+)
+async def test_only_a_voiding_after_a_count_asks_for_another(
+    market: Market, story: str, expected: tuple[int, int, int]
+) -> None:
+    assert [it async for it in play(market, f"{SENT}, H receiving 50, H packing bin 7")] == []
+    await play_in_order(market, story, tuple(range(story.count(",") + 1)))
+    assert (await stock(market.b), await alerted(market.b, "stock.uncertain")) == (expected, [])

@@ -377,8 +377,10 @@ def test_a_recall_finds_claimed_goods_and_their_patients(chain: SupplyHarness) -
     assert chain.dispense("hospital", A).code == "supply.not_custodian"
 
 
-def test_a_recall_by_serial_number_finds_a_claimed_pack(chain: SupplyHarness) -> None:
-    assert vouch(chain, "pharmacy", A, B).ok
+@pytest.mark.parametrize("first", ["pharmacy", "hospital"])
+def test_a_recall_by_serial_number_finds_a_claimed_pack(chain: SupplyHarness, first: str) -> None:
+    assert vouch(chain, first, A).ok
+    assert vouch(chain, "pharmacy", B).ok
     assert vouch(chain, "hospital", A, B).ok
     assert chain.submit("regulator-admin", recall(A)).ok
     assert "recall.held" in alerted(chain, "hospital")
@@ -427,6 +429,31 @@ def test_an_importers_corrected_date_reaches_its_customers(
     assert chain.submit("wholesaler-admin", LotAmend(LOT_1, 1, "The year was mistyped")).ok
     assert chain.dispense("hospital", **some(1)).code == "supply.expired"
     assert chain.dispense("pharmacy", **some(1)).ok
+
+
+def test_a_member_keeps_the_date_of_the_goods_that_it_got(chain: SupplyHarness) -> None:
+    for member, expires_ms in (("rival", LATER_MS + 1), ("wholesaler", LATER_MS)):
+        assert vouch(chain, member, expires_ms=expires_ms, **some(5)).ok
+    for sender, receiver in (("wholesaler", "hospital"), ("rival", "wholesaler")):
+        assert chain.ship(sender, receiver, **some(2)).ok
+        assert chain.receive(receiver, **some(2)).ok
+    assert chain.submit("rival-admin", LotAmend(LOT_1, 1, "To expire other members' goods")).ok
+    assert chain.dispense("hospital", **some(1)).ok
+    for count in (1, 2):
+        assert vouch(chain, "hospital", expires_ms=LATER_MS, **some(count)).ok
+    assert chain.dispense("hospital", **some(1)).ok
+
+
+@pytest.mark.parametrize("scope", [lot("L1", UNREGISTERED), f"01/{UNREGISTERED}"])
+def test_a_recall_of_unknown_packs_outlasts_their_registration(
+    chain: SupplyHarness, scope: str
+) -> None:
+    packs = lot("L1", UNREGISTERED)
+    assert vouch(chain, "hospital", **some(5, packaging_levels(packs)[1])).ok
+    assert chain.submit("regulator-admin", recall(scope)).ok
+    assert register(chain, UNREGISTERED).ok
+    assert chain.commission("manufacturer", **some(5, packs)).ok
+    assert chain.ship("manufacturer", "pharmacy", **some(5, packs)).code == "supply.recalled"
 
 
 def test_a_claim_hides_no_evidence_about_other_goods(chain: SupplyHarness) -> None:
