@@ -9,9 +9,11 @@ from cli.arguments import hex_id
 from cli.output import column_table, print_document
 from cli.session import Session, member_command
 from cli.supply.formatting import format_amount
-from cli.supply.patients import format_gaps, list_dispensings
+from cli.supply.patients import format_gaps, former_wallets, list_dispensings
 from client.committed_events import read_event
 from client.epcis.outsiders import glns_of
+from client.models.supply import Dispensing
+from client.reading import RecordReader
 
 _NOTES = {"refused": "rejected by the ledger (verify it)", "lot_unknown": "possibly affected"}
 
@@ -22,12 +24,20 @@ _NOTES = {"refused": "rejected by the ledger (verify it)", "lot_unknown": "possi
 async def customers(session: Session, recall: bytes) -> None:
     """List your sales of recalled goods to companies outside the consortium.
 
-    The customers and orders come from the encrypted EPCIS events that you captured.
+    The customers and orders come from the encrypted EPCIS events that you captured, or a former
+    member that you took over.
     """
-    reader, rows = session.api.reader(), list[dict[str, Any]]()
-    sales, gaps = await list_dispensings(session, recall, "outside")
+    wallets, gaps = await former_wallets(session)
+    sales, rows, chain_id = list[Dispensing](), list[dict[str, Any]](), session.network.chain_id
+    for member in (None, *wallets):
+        found, more = await list_dispensings(session, recall, "outside", member)
+        sales += found
+        gaps += (it for it in more if it not in gaps)
+    readers = {name: RecordReader(session.api, it, chain_id) for name, it in wallets.items()}
+    own = session.api.reader()
     for each in sales:
-        event = await read_event(reader, session.api, session.network.chain_id, each.event)
+        reader = readers.get(each.event.organization, own)
+        event = await read_event(reader, session.api, chain_id, each.event)
         rows.append(
             {
                 "event": each.number,

@@ -40,6 +40,7 @@ from client.supply.recall_records import (
     REJECTED_MAX,
     RejectedMessage,
 )
+from client.wallets.wallet import Wallet
 from ledger.schema.goods import EventEntry
 from ledger.supply.events.steps import ADMINISTERING, PARTIALLY_DISPENSED
 from ledger.supply.naming import ANY_GOODS
@@ -68,6 +69,7 @@ GAPS: Final = {
     "changed": "the matching records changed during the search; try again",
     "inherited": "a former member also dispensed the goods; run `medlock supply recall patients`",
     "predecessor": "a former member's records were not searched; search the systems you took over",
+    "product_key": "serial numbers were not compared; ask the manufacturer for the product's key",
     "rejected": "messages that were not stored may name the goods; search the sending systems",
     "undecrypted": "some records cannot be decrypted; search the systems that sent them",
     "unindexed": "some records failed to be indexed; see `medlock status`",
@@ -138,10 +140,25 @@ async def _inherited(
     session: Session, recall: bytes, names: tuple[str, ...]
 ) -> tuple[list[dict[str, Any]], list[str]]:
     """Returns the rows for the dispensings of the members that the organization took over, and
-    their gaps. The keys that they handed over stay in memory."""
+    their gaps."""
+    api, chain_id, rows = session.api, session.network.chain_id, list[dict[str, Any]]()
+    wallets, gaps = await former_wallets(session)
+    for member, wallet in wallets.items():
+        reader, products = RecordReader(api, wallet, chain_id), ProductKeys(api, wallet, chain_id)
+        search = _Search(session, reader, products, member)
+        dispensings, more = await search.read(recall)
+        found = patients_of(tag_keys(wallet), search.tags, names)
+        rows += [search.row(to_document(each), found.get(each.number)) for each in dispensings]
+        gaps += more
+    return rows, gaps
+
+
+async def former_wallets(session: Session) -> tuple[dict[str, Wallet], list[str]]:
+    """Returns a wallet for each member that the organization took over, and a gap for each whose
+    keys are unavailable. The keys that they handed over stay in memory."""
     api, chain_id = session.api, session.network.chain_id
     former = (await api.get(endpoints.MEMBERS)).former
-    rows, gaps, heirs = list[dict[str, Any]](), list[str](), [session.wallet]
+    found, gaps, heirs = dict[str, Wallet](), list[str](), [session.wallet]
     while heirs:
         heir = heirs.pop()
         for left in (it for it in former if it.successor == heir.organization):
@@ -152,22 +169,12 @@ async def _inherited(
             except (ApiError, InvalidMessage, Tampered) as error:
                 gaps.append(
                     f"the keys of {left.organization} are unavailable ({error.code}), so its "
-                    "dispensing events were not searched; search its systems"
+                    "events were not searched; search its systems"
                 )
                 continue
-            heirs.append(
-                wallet := replace(heir, organization=left.organization, organization_keys=keys)
-            )
-            reader, products = (
-                RecordReader(api, wallet, chain_id),
-                ProductKeys(api, wallet, chain_id),
-            )
-            search = _Search(session, reader, products, left.organization)
-            dispensings, more = await search.read(recall)
-            found = patients_of(tag_keys(wallet), search.tags, names)
-            rows += [search.row(to_document(each), found.get(each.number)) for each in dispensings]
-            gaps += more
-    return rows, gaps
+            heirs.append(replace(heir, organization=left.organization, organization_keys=keys))
+            found[left.organization] = heirs[-1]
+    return found, gaps
 
 
 async def list_dispensings(

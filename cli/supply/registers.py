@@ -162,9 +162,9 @@ async def register(session: Session, *, gtin: str, hidden: bool, reset: bool, **
     """
     action = ProductRegister(gtin, None, 0, None, True, None, None)
     if not reset and (known := await registered(session, gtin)) is not None:
-        # An intake has chosen the other values of a product without a manufacturer.
-        names = _CORRECTABLE if known.manufacturer else ("name", "code")
-        kept = {name: it for name, it in asdict(known).items() if name in names}
+        kept = {name: it for name, it in asdict(known).items() if name in _CORRECTABLE}
+        if known.manufacturer is None:
+            del kept["packs_expire"]  # Only intakes were exempt from stating an expiry date.
         action = replace(action, **kept)
     action = replace(action, **_changes(**given))
     builder, member = session.api.builder(), session.wallet.organization

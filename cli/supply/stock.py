@@ -29,6 +29,7 @@ from client.models.stock import GroupStock, Notice, StockRow
 from client.models.supply import LotHolders
 from ledger.schema.stock import NOTICE_DAYS_MAX, NOTICE_TEXT_MAX, NoticeKind, NoticePost
 from ledger.supply.amounts import amount_of, millionths
+from ledger.supply.naming import is_lot
 from ledger.supply.usage import PIECE
 from node.operator.errors import InvalidArgument
 
@@ -144,6 +145,8 @@ async def count(session: Session, lot: str, quantity: tuple[int, str]) -> None:
         "quantityList": [goods],
     }
     done = await capture_file(session, msgspec.json.encode(event), replace(options, final=True))
+    if options.binding and not is_lot(before.id):  # These totals include the product's lots.
+        counted = _in_hand(await session.api.lot(lot), session.wallet.organization)
     difference = (counted - _in_hand(before, session.wallet.organization)) / PIECE
     text = "the count agrees with the ledger"
     if difference:

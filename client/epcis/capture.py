@@ -664,8 +664,10 @@ async def _substitute(ledger: Ledger, events: Sequence[PlannedEvent], code: str)
 
 
 async def _recordings(ledger: Ledger, event: PlannedEvent, code: str) -> Sequence[PlannedEvent]:
-    parties, _ = await ledger.owners([await ledger.in_thread(event.parsed)])
-    return await ledger.in_thread(partial(recordings, event, code, parties, ledger.now_ms()))
+    parsed = [await ledger.in_thread(event.parsed)]
+    (parties, _), (keys,) = await ledger.owners(parsed), await ledger.product_keys(parsed)
+    keyless, now_ms = {gtin for gtin, key in keys.items() if key is None}, ledger.now_ms()
+    return await ledger.in_thread(partial(recordings, event, code, parties, keyless, now_ms))
 
 
 async def withdrawal_of(ledger: Ledger, declaration: PlannedEvent) -> PlannedEvent:

@@ -21,7 +21,7 @@ from chain.types import Hash, MemberId, Milliseconds, RecordId, Unsigned
 from client.epcis.digital_link import DOMAIN
 from client.epcis.document import DOCUMENT_BYTES_MAX, parse_document
 from client.epcis.events import Action, Event, EventType
-from client.epcis.facts import capture_of, is_adverse
+from client.epcis.facts import capture_of, is_adverse, products_named
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.identifiers import parse_identifier
 from client.epcis.identity import event_identity, is_same
@@ -277,7 +277,11 @@ def _whole_id(event: Event, patient: str | None, wallet: Wallet) -> str:
 
 
 def recordings(
-    event: PlannedEvent, code: str, parties: Mapping[str, str], now_ms: int
+    event: PlannedEvent,
+    code: str,
+    parties: Mapping[str, str],
+    keyless: Collection[str],
+    now_ms: int,
 ) -> tuple[PlannedEvent, ...]:
     """Returns the events to capture instead of `event`, which the ledger rejected with `code`.
 
@@ -289,9 +293,11 @@ def recordings(
 
     For a report of temperatures or of unusable goods, the result starts with its `_stand_ins`. For
     other events, for intakes, and if the sender lacks permission, it is empty. `parties` maps the
-    event's GLNs to members.
+    event's GLNs to members. `keyless` has the GTINs whose serial numbers the member cannot hide.
     """
     parsed = event.parsed()
+    if code == _NO_PRODUCT_KEY:
+        parsed = replace(event, document=canonical(_by_product(parsed, keyless))).parsed()
     outline = event.outline(parsed)
     is_dose = is_given(outline)
     is_sold = parsed.biz_step == "shipping" and not any(
@@ -304,7 +310,7 @@ def recordings(
     is_mixed = parsed.type is EventType.TRANSFORMATION
     if not (is_dose or is_sold or is_mixed or set(event.tags) - {NO_PATIENT}):
         return observed
-    if event.declares_error and code not in {"supply.unknown_event", DIFFERS}:
+    if event.declares_error and code not in {"supply.unknown_event", DIFFERS, _NO_PRODUCT_KEY}:
         return ()  # The event that this error declaration corrects is not a recording.
     untagged = (NO_PATIENT,) if is_dose else ()
     recording = replace(event, binding=False, tags=event.tags or untagged)
@@ -312,8 +318,7 @@ def recordings(
         recording = replace(recording, was_refused=True)
     # Events without IDs are identical if two patients get the same medicine at the same time.
     fallback_id = _fallback_id(event)
-    content = _by_product(parsed) if code == _NO_PRODUCT_KEY else parsed.raw
-    document = canonical({**content, "eventID": fallback_id})
+    document = canonical({**parsed.raw, "eventID": fallback_id})
     fallback = replace(
         recording, id=fallback_id, document=document, tags=event.fallback_tags or untagged
     )
@@ -401,7 +406,7 @@ def packing_recording(event: PlannedEvent, code: str, withdrawn: int) -> Planned
         return None
     event_id = REJECTED_PACKING + _fallback_id(event).removeprefix("urn:uuid:")
     event_id += f":{withdrawn}" if withdrawn else ""
-    content = _by_product(parsed) if code == _NO_PRODUCT_KEY else parsed.raw
+    content = _by_product(parsed, products_named(parsed)) if code == _NO_PRODUCT_KEY else parsed.raw
     document = canonical({**content, "eventID": event_id})
     # The event's patient tags would match nobody under this ID.
     recording = PlannedEvent(event.index, event_id, document, False, event.visibility, ())
@@ -491,8 +496,8 @@ def _latest_ms(event: Event) -> int:
     return max([event.event_time_ms, *(each.until_ms or 0 for each in event.sensor_reports)])
 
 
-def _by_product(event: Event) -> dict[str, Value]:
-    """Returns the JSON of `event` with a count per product instead of individual packs. This lets a
+def _by_product(event: Event, gtins: Collection[str]) -> dict[str, Value]:
+    """Returns the JSON of `event` with a count instead of the packs of each of `gtins`. This lets a
     member record the event even if it lacks the product key for hashing the serial numbers."""
     raw = dict(event.raw)
     for items, item_list, amount_list in (
@@ -500,13 +505,14 @@ def _by_product(event: Event) -> dict[str, Value]:
         (event.children, "childEPCs", "childQuantityList"),
         (event.inputs, "inputEPCList", "inputQuantityList"),
     ):
-        if counts := Counter(each.gtin for each in items if each.gtin):
+        if counts := Counter(each.gtin for each in items if each.gtin in gtins):
             amounts: list[Value] = [
                 {"epcClass": f"{DOMAIN}01/{gtin}", "quantity": Number(str(count))}
                 for gtin, count in counts.items()
             ]
             raw[amount_list] = amounts + cast("list[Value]", raw.get(amount_list, []))
-            raw[item_list] = [DOMAIN + each.text for each in items if each.kind is Kind.SSCC]
+            listed = cast("list[str]", raw[item_list])
+            raw[item_list] = [it for it in listed if parse_identifier(it).gtin not in gtins]
     return raw
 
 

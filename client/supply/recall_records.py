@@ -11,7 +11,9 @@ from client.redacted import Redacted
 RecordCaution = Literal[
     "product_unknown", "lot_unknown", "serial_unknown", "partly_indexed", "former_number"
 ]
-RecordGap = Literal["behind", "changed", "predecessor", "rejected", "undecrypted", "unindexed"]
+RecordGap = Literal[
+    "behind", "changed", "predecessor", "product_key", "rejected", "undecrypted", "unindexed"
+]
 REJECTED_MAX: Final = 1_000
 MESSAGE_ID_BYTES: Final = 8
 MessageId = Annotated[
@@ -67,7 +69,8 @@ class AffectedPatients(Redacted, frozen=True):
     were not searched: those in blocks that this node may lack or in queued capture jobs, those of a
     former member that this one took over, or those that failed to be decrypted or indexed. The
     first page has the newest `REJECTED_MAX` messages that cause the gap `rejected`. The gap
-    `changed` means that the earlier pages may lack a patient by now, so start over."""
+    `changed` means that the earlier pages may lack a patient by now, so start over. With
+    `product_key`, a product's serial numbers are hidden, and could not be compared."""
 
     items: tuple[AffectedPatient, ...]
     unread: Unsigned

@@ -18,6 +18,7 @@ from client.supply.recall_records import (
     AffectedPatient,
     AffectedPatients,
     AffectedRecord,
+    RecordGap,
 )
 from gateway.core.index_status import IndexStatus
 from gateway.database import DatabaseProblem
@@ -99,10 +100,10 @@ async def affected_patients(
     hides a GTIN's serial numbers. Raises `Busy` while the index is incomplete."""
     await context.store.index_status.wait_until_current()
     search = partial(_people, context, recall, key_of, limit + 1, after)
-    people, terms, has_changed = await context.in_search_thread(partial(search, {}))
+    people, terms, gaps = await context.in_search_thread(partial(search, {}))
     # Former numbers are costly to find, so they come last, and earlier pages do without them.
     if len(people) <= limit and (doses := await former_doses(context, recall, tags_of)):
-        people, terms, has_changed = await context.in_search_thread(partial(search, doses))
+        people, terms, gaps = await context.in_search_thread(partial(search, doses))
     page, records = people[:limit], list[bytes]()
     for person in page:
         allowed = [each.record for each in person.matches if context.caller.may("rs", each.type)]
@@ -118,7 +119,7 @@ async def affected_patients(
             tuple(each for each in rows if each.records),
             sum(match.record not in opened for each in page for match in each.matches),
             page[-1].token if len(people) > limit else None,
-            gaps=("changed",) if has_changed else (),
+            gaps=gaps,
             rejected=() if after else tuple(context.store.rejected.newest(terms, REJECTED_MAX)),
         )
 
@@ -214,9 +215,9 @@ def _people(
     limit: int,
     after: str,
     doses: Mapping[bytes, Dispensing],
-) -> tuple[list[_Person], Terms, bool]:
-    """Returns a page, the terms of rejected messages, and whether the earlier pages have changed.
-    A merge or a new record can move a patient to one of those."""
+) -> tuple[list[_Person], Terms, tuple[RecordGap, ...]]:
+    """Returns a page, the terms of rejected messages, and the page's gaps. A merge or a new
+    record can move a patient to an earlier page."""
     store = context.store
     by_ids: defaultdict[tuple[bytes, ...], list[_Match]] = defaultdict(list)
     with store.chain.snapshot() as state:
@@ -251,7 +252,11 @@ def _people(
     # A caller could otherwise learn what any record is, by sending an invalid reference to it.
     readable = filter(context.may_read, references) if not after and store.rejected.exist() else ()
     terms.update(MATCH_ANY, *(references[it] for it in readable))
-    return people, terms, bool(after) and after not in tokens
+    gaps: dict[RecordGap, bool] = {
+        "changed": bool(after) and after not in tokens,
+        "product_key": recalled.lacks_key,
+    }
+    return people, terms, tuple(it for it in gaps if gaps[it])
 
 
 def _serials(index: RecordIndex) -> Serials:

@@ -6,6 +6,7 @@ number of possible causes, so a short or empty page is not necessarily the last.
 causes are found through the member's goods (docs/performance.md, "What alerts read").
 """
 
+import itertools
 from bisect import bisect
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -248,10 +249,14 @@ class View:
         return found
 
     @cached_property
+    def members(self) -> tuple[str, ...]:
+        """The member, and the former members that it has taken over."""
+        return self.member, *predecessors(self.state, self.member)
+
+    @cached_property
     def products(self) -> set[str]:
-        """The products that the member, or a former member that it took over, has registered."""
-        members = (self.member, *predecessors(self.state, self.member))
-        found = (REGISTERED.scan(self.state, it.encode() + b"\0") for it in members)
+        """The products that those `members` have registered."""
+        found = (REGISTERED.scan(self.state, it.encode() + b"\0") for it in self.members)
         return {product_name(gtin.decode()) for each in found for gtin, _ in each}
 
     @cached_property
@@ -331,7 +336,7 @@ def _near_recalls(view: View, packings: RecordedPackings) -> set[str] | None:
 
 def _own_goods(view: View, packings: RecordedPackings) -> Iterator[str]:
     """Yields the names from which a member's search for recalls starts."""
-    yield from (view.member, *sorted(view.lots))
+    yield from (*view.members, *sorted(view.lots))
     for count, (_, claim) in enumerate(CLAIM.scan(view.state, view.member.encode() + b"\0")):
         if count == CLAIMS_READ_MAX:
             yield ANY_GOODS
@@ -375,10 +380,10 @@ def _of_recall(
         # An acknowledgment answers only for the events and goods that were known at its time.
         is_answered = answer is not None and min(position, entry.covered - 1) < answer.covered
         after = answer.events if answer and is_answered and lot not in newly_linked else 0
-        for kind, index in _GIVEN_OUT.items():
-            rows = indexed(view.state, index, lot, view.member, packings=packings)
-            new = _unanswered(view.state, rows, after)
-            if any(of_recall.listed(index, lot, view.member, new)):
+        for (kind, index), member in itertools.product(_GIVEN_OUT.items(), view.members):
+            own = packings if member == view.member else None
+            rows = indexed(view.state, index, lot, member, packings=own)
+            if any(of_recall.listed(index, lot, member, _unanswered(view.state, rows, after))):
                 lots.setdefault(kind, {})[lot.removesuffix(SOME_PACKS)] = None
     since_ms = answer.acknowledged_ms if answer and answer.covered == entry.covered else 0
     if view.recorded and (of_records := view.recorded.alert(recall, since_ms)):
@@ -723,8 +728,9 @@ def _suspects(view: View, after: bytes) -> Found:
 def _verifications(view: View, after: bytes) -> Found:
     """Yields an alert for each unanswered verification request that is addressed to the member or
     to a former member that it took over, resuming after the state key `after`."""
-    members = (view.member, *predecessors(view.state, view.member))
-    for prefix in sorted(VERIFICATION_OPEN.prefix_for(organization_owner(it)) for it in members):
+    for prefix in sorted(
+        VERIFICATION_OPEN.prefix_for(organization_owner(it)) for it in view.members
+    ):
         if prefix < after[: len(prefix)]:
             continue
         for key, _ in view.state.scan(prefix, after):

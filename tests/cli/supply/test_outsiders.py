@@ -84,7 +84,7 @@ def test_an_intake_stays_one_file_once_its_parties_change(cli: SupplyCommands, j
     elif joins == "manufacturer":
         cli.ok("supply", "product", "register", gtin, "--as", "manufacturer-administrator")
         product = cli.ok("supply", "product", "show", gtin, "--as", "regulator")["product"]
-        assert (product["intake"], product["packs_expire"]) == (False, True)
+        assert (product["intake"], product["packs_expire"]) == (True, True)
     else:
         cli.ok("supply", "party", "assign", site, "hospital-b", "--as", "wholesaler-administrator")
         cli.ok("supply", "party", "register", site, "--as", "hospital-b-administrator")
@@ -92,6 +92,14 @@ def test_an_intake_stays_one_file_once_its_parties_change(cli: SupplyCommands, j
         assert cli.capture(member, made, shipping, more=["--intake"])["transaction"] is None
     declared = {"errorDeclaration": {"declarationTime": "2024-01-01T00:00:00Z"}}
     assert cli.capture(member, shipping | declared, more=["--intake"])["transaction"]
+
+
+def test_a_count_of_goods_without_a_lot_ignores_the_products_lots(cli: SupplyCommands) -> None:
+    gtin = "0401234577777" + check_digit("0401234577777")
+    made = events.making("wholesaler", names.lot(gtin, "L1"), "100", "", "2031-06-30", AT_MS)
+    bare = {"quantityList": [{"epcClass": names.link(f"01/{gtin}"), "quantity": 10}], "ilmd": {}}
+    cli.capture("wholesaler", made, made | bare, more=["--intake"])
+    assert cli.ok("supply", "count", f"(01){gtin}", 9, "--as", "wholesaler")["difference"] == -1
 
 
 def test_recall_lists_warn_if_the_node_is_behind(

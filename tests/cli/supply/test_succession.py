@@ -1,8 +1,9 @@
-"""A successor finds the patients of a former member's dispensing events."""
+"""A successor finds the patients and customers in a former member's events."""
 
 from ledger.queries import predecessors
 from testnet.goods import events, names
 from tests.cli.supply_commands import LOT, PRODUCT, SupplyCommands
+from tests.support import outsiders
 from tests.support.waiting import until
 
 A, B, MAKER = "hospital-a", "hospital-b", "manufacturer"
@@ -15,6 +16,8 @@ def test_a_recall_lists_a_predecessors_patients_apart(cli: SupplyCommands) -> No
         cli.capture(MAKER, events.shipping(MAKER, packs, member, AT_MS))
         cli.capture(member, events.receiving(member, packs, AT_MS))
         cli.capture(member, events.dispensing(member, packs, AT_MS), more=("--patient", "4711"))
+    cli.capture(MAKER, events.shipping(MAKER, sold := cli.commission(), B, AT_MS))
+    cli.capture(B, events.receiving(B, sold, AT_MS), outsiders.sale(B, sold))
     organization = ("consortium", "organization")
     removal = (*organization, "remove", B, "--successor", A, "--as", "regulator-administrator")
     proposal = cli.ok(*removal)["proposal"]
@@ -31,3 +34,5 @@ def test_a_recall_lists_a_predecessors_patients_apart(cli: SupplyCommands) -> No
     assert (given, found["counts"]["resolved"]) == ([("4711", None), ("4711", B)], 2)
     assert f"4711; a patient of {B}" in cli.output(*search, "--as", A)
     assert cli.ok(*search, "--as", MAKER)["given"] == []
+    (row,) = cli.ok("supply", "recall", "customers", recall, "--as", A)["customers"]
+    assert row["glns"] == [outsiders.CUSTOMER]

@@ -394,3 +394,5 @@ async def test_a_recall_says_what_it_skips_of_a_predecessor(
     assert (await a.get(f"{url}/records")).document["gaps"] == ["predecessor"]
     for reply in (await a.get(url), await client.post(f"{url}/patients", {"patients": ["7"]})):
         assert reply.document["gaps"] == ["inherited"] * has_dispensed
+    alerts = (await a.get(f"{a.runner.url}/v1/supply/alerts")).document["alerts"]
+    assert ("recall.dispensed" in [it["kind"] for it in alerts]) == has_dispensed

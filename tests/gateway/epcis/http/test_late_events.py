@@ -9,7 +9,7 @@ from ledger.schema.supply_fields import Amount
 from ledger.state import decoded
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import document, problem
-from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, Market, commissioning
+from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, Market, commissioning, read
 
 LOT, OTHER_LOT = names.lot(PRODUCT, "L1"), names.lot(PRODUCT, "L2")
 NOT_SHARED = "product.key_not_shared"
@@ -118,6 +118,45 @@ async def test_a_hidden_pack_is_recorded_by_product_without_its_key(market: Mark
     (row,) = await market.patients(await market.recall(LOT), ["P"])
     assert (row["patient"], row["dispensing"]["cautions"]) == ("P", ["refused", "lot_unknown"])
     assert "SERIAL" not in str(row)
+
+
+async def deliver_hidden_and_plain(market: Market) -> list[str]:
+    """Sends B a hidden pack, whose key it lacks, and an ordinary one."""
+    await market.hide()
+    await market.register(other := names.gtin(20_996))
+    packs = [PACK, names.pack(other, "plain")]
+    made = [events.commissioning("manufacturer", [it], "L1", "2031-06-30", AT_MS) for it in packs]
+    await market.a.captured(*made, events.shipping("manufacturer", packs, "hospital-b", AT_MS))
+    return packs
+
+
+@pytest.mark.parametrize("step", ["damaged", "dispensed"])
+async def test_a_missing_key_does_not_hide_the_other_packs_of_an_event(
+    market: Market, step: str
+) -> None:
+    packs = await deliver_hidden_and_plain(market)
+    await market.b.captured(events.receiving("hospital-b", packs[1:], AT_MS + 1))
+    sent, headers = events.dispensing("hospital-b", packs, AT_MS + 2), {"Medlock-Patient": "P"}
+    if step == "damaged":
+        sent, headers = sent | {"bizStep": "inspecting", "disposition": "damaged"}, {}
+    reply = await market.b.post("/events", document(sent), headers=headers)
+    assert (problem(reply)["code"], problem(reply)["recorded"]) == (NOT_SHARED, True)
+    if step == "damaged":
+        assert market.item(packs[1]).holds
+        lot = await read(market.b, "/v1/supply/verdict", code=names.link(LOT))
+        assert "quarantined" in [it["code"] for it in lot["findings"]]
+    else:
+        (row,) = await market.patients(await market.recall(packs[1]), ["P"])
+        assert row["dispensing"]["cautions"] == ["refused"]
+
+
+async def test_a_dose_that_was_recorded_by_product_can_be_withdrawn(market: Market) -> None:
+    await market.hide()
+    wrong = {"errorDeclaration": {"declarationTime": "2024-01-01T00:00:00Z"}}
+    for dose in (given(PACK), given(PACK) | wrong):
+        reply = await market.b.post("/events", document(dose), headers={"Medlock-Patient": "P"})
+        assert problem(reply)["code"] == NOT_SHARED
+    assert await market.patients(await market.recall(LOT), ["P"]) == []
 
 
 async def test_only_dispensings_by_a_dispenser_are_recorded(market: Market) -> None:

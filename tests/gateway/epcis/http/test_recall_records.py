@@ -1526,6 +1526,17 @@ async def test_a_slow_query_does_not_clear_a_recall_that_now_matches(market: Mar
     assert unchecked(market) == {recall}
 
 
+async def test_a_search_says_if_it_lacks_the_key_for_serial_numbers(market: Market) -> None:
+    secret = await market.hide()
+    await market.a.captured(commissioning())
+    await write(market, "Ames", device(serialNumber=SERIAL))
+    url = f"{market.harness.b.runner.url}/v1/recalls/{await market.recall(LOT)}/records"
+    assert (await market.b.get(url)).document["gaps"] == ["product_key"]
+    await market.share(secret, B)
+    found = (await market.b.get(url)).document
+    assert (len(found["items"]), found["gaps"]) == (1, [])
+
+
 async def test_a_recall_is_checked_again_once_its_product_key_is_readable(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
