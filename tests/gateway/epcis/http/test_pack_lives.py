@@ -164,6 +164,15 @@ async def test_longer_lives(market: Market, start: str, _round: int) -> None:
 
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=[""])
 @pytest.mark.parametrize("start", ["loose", "packed"])
-async def test_a_waiting_write_off_leaves_no_hold(market: Market, start: str) -> None:
-    steps = ("dispensing", "decommissioning unknown", BACK, "dispensing")
+@pytest.mark.parametrize(
+    "steps",
+    [
+        ("dispensing", "decommissioning unknown", BACK, "dispensing"),
+        ("decommissioning damaged", "inspecting conformant", "administering", "destroying"),
+    ],
+    ids=["missing", "empty"],
+)
+async def test_a_waiting_write_off_leaves_no_hold(
+    market: Market, start: str, steps: tuple[str, ...]
+) -> None:
     await check(market, STARTS[start][0], [it for it in lives(Pack(), 4) if it.steps == steps])
