@@ -693,13 +693,19 @@ class OutcomeEntry(Record, frozen=True):
     linked: Unsigned = 0
 
 
+class Supplier(Record, frozen=True):
+    """A `member` that has shipped goods of a lot to another, and how much of them has `arrived`, in
+    millionths of a pack or unit."""
+
+    member: MemberId
+    arrived: Unsigned
+
+
 class SuppliersEntry(Record, frozen=True):
-    """The members whose goods of a lot another one has `received`, and those that have `shipped` it
-    any, whether or not they have arrived. Its goods have the expiry date of the importer that they
+    """A member's `suppliers` of a lot. Its goods have the expiry date of the importer that they
     were `dated_by`."""
 
-    received: Annotated[tuple[MemberId, ...], Meta(max_length=MEMBERS_MAX)] = ()
-    shipped: Annotated[tuple[MemberId, ...], Meta(max_length=MEMBERS_MAX)] = ()
+    suppliers: Annotated[tuple[Supplier, ...], Meta(max_length=MEMBERS_MAX)] = ()
     dated_by: MemberId | None = None
 
 

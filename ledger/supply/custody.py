@@ -22,6 +22,7 @@ from ledger.schema.goods import (
     HELD_QUARANTINED,
     HELD_RECALLED,
     HELD_SUSPECT,
+    HOLDING,
     ITEM,
     LOT,
     OWN_EXPIRY,
@@ -41,6 +42,7 @@ from ledger.schema.quality import QUARANTINE, RECALL
 from ledger.schema.stock import CARD
 from ledger.schema.supply_fields import Hold, Status
 from ledger.state import EntryReader
+from ledger.supply.naming import in_transit
 from ledger.supply.overflow import Overflow
 
 _BITS: Final[tuple[tuple[int, Hold], ...]] = (
@@ -200,7 +202,8 @@ def lot_for(
 
 def dated_by(state: EntryReader, lot: str, member: str) -> str:
     """Returns the importer whose expiry date applies to a member's goods of a lot."""
-    known = None if OWN_EXPIRY.get(state, lot, member) else SUPPLIERS.get(state, lot, member)
+    has_own = VOUCHED.get(state, lot, member) and OWN_EXPIRY.get(state, lot, member)
+    known = None if has_own else SUPPLIERS.get(state, lot, member)
     return (known.dated_by if known else None) or member
 
 
@@ -227,13 +230,15 @@ def importers(state: EntryReader, lot: str, member: str) -> Origin:
     late one has the same effect."""
     members, seen = [member], {member}
     for each in members:  # The list grows as suppliers are found.
-        known, card = (
-            SUPPLIERS.get(state, lot, each) or SuppliersEntry(),
-            CARD.get(state, each, lot),
-        )
+        known = SUPPLIERS.get(state, lot, each) or SuppliersEntry()
         # A count's surplus may be a delivery. Otherwise, its announcement must not count, or any
         # member could block another's stock by announcing goods and recalling them.
-        suppliers = {*known.received, *(known.shipped if card and card.unverified else ())}
+        has_surplus = (card := CARD.get(state, each, lot)) and card.unverified
+        suppliers = {
+            it.member
+            for it in known.suppliers
+            if it.arrived or (has_surplus and HOLDING.get(state, lot, in_transit(it.member, each)))
+        }
         members += sorted(suppliers - seen)
         seen |= suppliers
     return tuple([it for it in members if VOUCHED.get(state, lot, it)]) or None

@@ -21,9 +21,9 @@ from ledger.schema.goods import (
     LOT,
     STOCKED,
     SUPPLIERS,
-    VOUCHED,
     Content,
     HoldingEntry,
+    Supplier,
     SuppliersEntry,
 )
 from ledger.schema.stock import (
@@ -45,7 +45,7 @@ from ledger.supply.doses import NO_DOSES, doses_of, given_by_lot, is_too_late, w
 from ledger.supply.hold_log import HoldLog
 from ledger.supply.inquiries import contradiction_kinds, open_inquiry
 from ledger.supply.lineage import add_sources
-from ledger.supply.naming import is_product
+from ledger.supply.naming import in_transit, is_product
 from ledger.supply.tallies import Tally
 from ledger.supply.usage import PIECE
 
@@ -58,11 +58,6 @@ NOWHERE: Final = None
 """The placeholder stock location from which newly commissioned goods are moved."""
 
 Location = str | None
-
-
-def in_transit(sender: str, receiver: str) -> str:
-    """Returns the stock location that represents goods in transit from `sender` to `receiver`."""
-    return f"{sender}>{receiver}"
 
 
 def route_of(sender: str, target: str) -> str:
@@ -280,27 +275,27 @@ def _count_unnamed(request: Request, member: str, lot: str) -> None:
         open_inquiry(state, contradiction_kinds(request.block.timestamp_ms)[0], lot)
 
 
-def _note_supplier(request: Request, lot: str, source: str, target: str) -> None:
-    """Notes who supplies whom if goods move from `source` to `target`, for the lots that an
-    importer can recall or has recalled. Call it before the new quantities are saved."""
-    state, (holder, receiver, _) = request.state, parts_of(target)
-    sender, addressee, status = parts_of(source)
-    supplier, member = (holder, receiver) if receiver else (sender, holder)
+def _note_supplier(state: Overlay, lot: str, supplier: str, member: str, change: int) -> bool:
+    """Notes a shipping to `member`, and a `change` in the amount that has arrived, if an importer
+    can recall the lot. Returns True for the first arrival. Call it before the stock is saved."""
     entry = LOT.get(state, lot) if supplier != member else None
     if entry is None or (entry.from_manufacturer and not entry.recalls):
-        return
-    known, theirs = (SUPPLIERS.get(state, lot, it) or SuppliersEntry() for it in (member, supplier))
-    is_correction = addressee != member and status != "exported"
-    if receiver:
-        new = replace(known, shipped=tuple(dict.fromkeys((*known.shipped, supplier))))
-    elif is_correction and member == request.member and member in theirs.shipped:
-        return  # The member's late event shows that it never sent these goods.
-    else:
-        new = replace(known, received=tuple(dict.fromkeys((*known.received, supplier))))
-        if not (HOLDING.get(state, lot, member) or VOUCHED.get(state, lot, member)):
-            new = replace(new, dated_by=dated_by(state, lot, supplier))
+        return False
+    known = SUPPLIERS.get(state, lot, member) or SuppliersEntry()
+    amounts = {it.member: it.arrived for it in known.suppliers}
+    before = amounts.get(supplier, 0)
+    amounts[supplier] = min(max(before + change, 0), LOT_MILLIONTHS_MAX)
+    new = replace(known, suppliers=tuple([Supplier(*it) for it in amounts.items()]))
+    if change > 0 and not (known.dated_by and HOLDING.get(state, lot, member)):
+        new = replace(new, dated_by=dated_by(state, lot, supplier))
     if new != known:
         SUPPLIERS.put(state, lot, member, entry=new)
+    return change > 0 and not before
+
+
+def _has_shipped(state: EntryReader, lot: str, sender: str, receiver: str) -> bool:
+    known = SUPPLIERS.get(state, lot, receiver) or SuppliersEntry()
+    return any(it.member == sender for it in known.suppliers)
 
 
 class Moves:
@@ -326,8 +321,8 @@ class Moves:
         self._explained: dict[tuple[str, str], int] = {}
         """The unverified goods that the moves replace, by (lot, location)."""
         self._units: dict[str, str] = {}
-        self._moved: list[tuple[str, str, str]] = []
-        """The (lot, source, target) of each move."""
+        self._moved = Counter[tuple[str, str, str]]()
+        """How many millionths of a pack or unit are moved, by (lot, source, target)."""
         self._targets: dict[tuple[str, str], str] = {}
         """The destination of unpacked goods that this event moves, by (lot, source location)."""
         self._holds: dict[tuple[str, str], list[HoldLine]] = {}
@@ -444,8 +439,9 @@ class Moves:
     ) -> None:
         self._change(lot, source, -pieces, -count, -packed)
         self._change(lot, target, pieces, count, packed)
-        if source and target and (change := pieces + count):
-            self._moved.append((lot, source, target) if change > 0 else (lot, target, source))
+        if source and target and (change := pieces * PIECE + count):
+            start, end = (source, target) if change > 0 else (target, source)
+            self._moved[lot, start, end] += abs(change)
 
     def _change(
         self, item_class: str, location: Location, pieces: int, count: int, packed: int
@@ -522,7 +518,6 @@ class Moves:
                     arrived.setdefault((at[0], target), []).extend(gone)
             assert sums.pieces >= 0, "a member's count of serialized items must not be negative"
             assert sums.packed >= 0, "a member's packed amount must not be negative"
-        self._note_suppliers(request)
         for at, sums in left.items():
             held = self._add_holds(request, at, sums, arrived.get(at, []), at_ms)
             unit = sums.unit or self._units.get(at[0], "")
@@ -539,9 +534,21 @@ class Moves:
         for member, contents, sign in self._blocked:
             count_blocked(state, member, contents, sign)
 
-    def _note_suppliers(self, request: Request) -> None:
-        for each in dict.fromkeys(self._moved):
-            _note_supplier(request, *each)
+    def note_suppliers(self, state: Overlay, author: str | None, *, is_reversal: bool) -> list[str]:
+        """Notes who supplies whom, and returns the lots that a member gets from a new supplier.
+        `author` is the event's member, or None for a voiding. Call it before `write`."""
+        found = []
+        for (lot, source, target), count in self._moved.items():
+            (sender, addressee, status), (holder, receiver, _) = parts_of(source), parts_of(target)
+            may_go_back = addressee != holder and status != "exported" and author in {holder, None}
+            if receiver:
+                is_undone = is_reversal and sender == receiver
+                _note_supplier(state, lot, holder, receiver, -count if is_undone else 0)
+            elif may_go_back and _has_shipped(state, lot, holder, sender):
+                continue  # The event shows that these goods never left, or were refused.
+            elif _note_supplier(state, lot, sender, holder, count):
+                found.append(lot)
+        return found
 
     def _replaces(self, at: tuple[str, str], old: HoldLine) -> bool:
         """Returns True if all that comes to a (lot, location) gets a hold that outlasts `old`."""

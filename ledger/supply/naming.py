@@ -33,6 +33,11 @@ def names_in(groups: Iterable[ItemGroup]) -> Iterator[str]:
             yield f"{group.stem}/{name}" if group.stem else name
 
 
+def in_transit(sender: str, receiver: str) -> str:
+    """Returns the stock location that represents goods in transit from `sender` to `receiver`."""
+    return f"{sender}>{receiver}"
+
+
 def gtin_of(name: str) -> str | None:
     """Returns the GTIN of a pack, lot or product, or None for anything else, such as a pallet."""
     gtin = name[len(_GTIN) : _PRODUCT_LENGTH]

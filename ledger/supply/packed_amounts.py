@@ -25,7 +25,8 @@ from ledger.schema.goods import (
 from ledger.schema.stock import PACKED_AMOUNT, PACKED_CHANGES_MAX, PackedAmountEntry, PackedChange
 from ledger.state import Meter, Overlay
 from ledger.supply.custody import container_of, item_of
-from ledger.supply.holdings import in_transit, location_of
+from ledger.supply.holdings import location_of
+from ledger.supply.naming import in_transit
 from ledger.supply.tallies import Tally
 
 _ROW_COST: Final = 8

@@ -51,7 +51,7 @@ from ledger.supply.late import draws, handovers, refills, returns, reviewing, se
 from ledger.supply.late.arranging import Late
 from ledger.supply.late.relocating import note_corrections
 from ledger.supply.naming import subjects_at
-from ledger.supply.quality import inherited, stand_ins, suspects
+from ledger.supply.quality import inherited, recalls, stand_ins, suspects
 from ledger.supply.quality.late_reports import (
     follow_packing,
     follow_report,
@@ -142,6 +142,7 @@ def _capture(request: Request, action: SupplyCapture) -> None:
     follow_held_contents(context, before)
     note_corrections(context)
     settling.note_contradictions(context)
+    recalls.follow_again(request, context.supplied)
     if action.binding:
         suspects.hold_arrivals(context, before)
 

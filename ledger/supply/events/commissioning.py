@@ -350,7 +350,10 @@ class _Commissioner:
             self._context.organization,
             self._context.action,
         )
-        if (lot_for(state, name, member) or lot).is_labeled(expires_ms):
+        is_known = (lot_for(state, name, member) or lot).is_labeled(expires_ms)
+        if action.vouched:  # Even if it is known, because a supplier can still correct its date.
+            OWN_EXPIRY.put(state, name, member, entry=NumberEntry(expires_ms))
+        if is_known:
             return lot if action.vouched else replace(lot, has_own_dates=False)
         is_shared = action.vouched and bool(lot.pieces or lot.amount)
         is_settled = lot.from_manufacturer or lot.amendment or VOUCHED.get(state, name, member)
@@ -359,8 +362,6 @@ class _Commissioner:
         life_ms = product.shelf_life_ms
         if life_ms is not None and expires_ms > action.event_time_ms + life_ms:
             raise Rejected("supply.beyond_shelf_life", "lot.expires_ms")
-        if action.vouched:
-            OWN_EXPIRY.put(state, name, member, entry=NumberEntry(expires_ms))
         if is_shared:
             return replace(lot, has_own_dates=True)
         return replace(lot, expires_ms=expires_ms, has_own_dates=False)

@@ -156,6 +156,7 @@ class EventContext:
         "spoiled",
         "state",
         "subjects",
+        "supplied",
         "timeline",
         "timeline_before",
         "trimmed",
@@ -233,6 +234,8 @@ class EventContext:
         """The lines that have yet to enter the delivery logs, by (receiver, lot)."""
         self.posted: dict[str, None] = {}
         """The lots whose stock cards the event has changed."""
+        self.supplied: list[str] = []
+        """The imported lots that a member has got from a new supplier."""
         self.dropped = Counter[str]()
         """The holds that have found no goods, by lot (`ledger.supply.late.returns`)."""
         self.trimmed = defaultdict[str, Counter[str]](Counter)
@@ -763,6 +766,9 @@ class EventContext:
         is_leaving = bool(fields and (self.shipment == self.number or self.onsets.quarantines))
         held_too = self.moves_held or (is_leaving and self.onsets.passes_amounts(fields))
         held_first = self.held_first if self.moves_held and not is_correction else None
+        is_reversal = self.action.declares_error and not is_correction
+        author = None if self.rule.effect == "void" else self.request.member
+        self.supplied += self.moves.note_suppliers(self.state, author, is_reversal=is_reversal)
         self.moves.write(
             self.request,
             fields,
@@ -770,7 +776,7 @@ class EventContext:
             cause=self.number,
             held_too=held_too,
             held_first=held_first,
-            is_reversal=self.action.declares_error and not is_correction,
+            is_reversal=is_reversal,
         )
         for (lot, location), (count, loose) in self.moves.amounts().items():
             changes[lot][location] += count

@@ -57,10 +57,10 @@ from ledger.supply.holdings import (
     ask_for_count,
     free_at,
     hold_logs,
-    in_transit,
     loose_at,
     routes_to,
 )
+from ledger.supply.naming import in_transit
 from ledger.supply.quality.conditions import is_unsellable
 from ledger.supply.quality.holds import place_hold
 from ledger.supply.tallies import Tally

@@ -40,7 +40,8 @@ from ledger.supply.dispensings import add_dispensing
 from ledger.supply.events.delivering import note_reversal, note_shipping
 from ledger.supply.events.event_context import EventContext
 from ledger.supply.events.finishing import finish_all
-from ledger.supply.holdings import ask_for_count, in_transit
+from ledger.supply.holdings import ask_for_count
+from ledger.supply.naming import in_transit
 from ledger.supply.quality.roles import classes_in
 from ledger.supply.tallies import Tally
 

@@ -19,7 +19,7 @@ from ledger.supply.events.metering import is_nearly_spent
 from ledger.supply.events.picking import custody
 from ledger.supply.events.receiving import deliveries, imply_arrival
 from ledger.supply.events.shipping import read_shipment
-from ledger.supply.holdings import ask_for_count, free_at, in_transit, loose_at
+from ledger.supply.holdings import ask_for_count, free_at, loose_at
 from ledger.supply.late import fillings
 from ledger.supply.late.openings import is_drawn, picks_from
 from ledger.supply.late.recounting import MOVED_MAX, lots_in
@@ -33,6 +33,7 @@ from ledger.supply.late.relocating import (
     place_in,
 )
 from ledger.supply.late.settling import place_underway
+from ledger.supply.naming import in_transit
 from ledger.supply.packed_amounts import containers_at, incoming, update_index
 from ledger.supply.quality.roles import classes_in
 from ledger.supply.tallies import Tally

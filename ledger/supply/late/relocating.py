@@ -22,7 +22,8 @@ from ledger.supply.custody import Custody, has_quarantined
 from ledger.supply.events.event_context import EventContext, alert_corrected
 from ledger.supply.events.picking import count_inside, custody, pick
 from ledger.supply.events.shipping import read_shipment, write_shipment
-from ledger.supply.holdings import in_transit, location_of
+from ledger.supply.holdings import location_of
+from ledger.supply.naming import in_transit
 from ledger.supply.quality.cold_chain import worst_of
 from ledger.supply.quality.holds import place_hold, save_item
 from ledger.supply.quality.roles import classes_in, manufacturer_of_class

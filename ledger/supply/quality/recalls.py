@@ -184,6 +184,18 @@ def recall_outputs(request: Request, sources: Iterable[str], lots: Sequence[str]
     _spread(request, found)
 
 
+def follow_again(request: Request, lots: Iterable[str]) -> None:
+    """Restarts the search for derived lots in the importers' recalls of `lots`, which a member has
+    got from a new supplier. If that delivery was late, earlier products may contain its goods."""
+    state = request.state
+    marks = (it for lot in lots for it in active_recalls(state, recalls_on(state, lot)))
+    recalls = dict.fromkeys(it.recall for it in marks if it.voucher and not it.sole)
+    for recall in recalls:
+        if (entry := _read(request, recall)).outcomes:
+            RECALL.put(state, recall, entry=replace(entry, ahead=Ahead(0, "")))
+            _follow(request, recall, FOLLOWED_MAX // len(recalls))
+
+
 def _spread(request: Request, marks: Iterable[tuple[str, Recalled]]) -> None:
     """Adds (lot, mark) pairs to their recalls during an event, and follows the links from there. If
     there are too many links, a recall shows as incomplete until its author resumes it."""

@@ -68,7 +68,6 @@ from ledger.supply.holdings import (
     hold_logs,
     hold_written_off,
     holdings_of,
-    in_transit,
     loose_at,
     parts_of,
     routes_from,
@@ -76,7 +75,7 @@ from ledger.supply.holdings import (
     unheld,
     within_reach,
 )
-from ledger.supply.naming import is_class, names_in
+from ledger.supply.naming import in_transit, is_class, names_in
 from ledger.supply.packed_amounts import containers_at, incoming
 from ledger.supply.quality.cold_chain import is_outside_for_lots
 from ledger.supply.quality.conditions import (

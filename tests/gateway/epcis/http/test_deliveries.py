@@ -7,7 +7,8 @@ import pytest
 
 from gateway.epcis.service.supply import EpcisSettings
 from ledger.state import decoded
-from ledger.supply.holdings import amount_at, in_transit
+from ledger.supply.holdings import amount_at
+from ledger.supply.naming import in_transit
 from ledger.supply.usage import PIECE
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import document, problem

@@ -4,7 +4,7 @@ import pytest
 
 from chain.ownership import owned
 from gateway.epcis.service.supply import EpcisSettings
-from ledger.schema.goods import PartyRegister
+from ledger.schema.goods import LotAmend, PartyRegister
 from ledger.schema.quality import RecallOpen
 from testnet.goods import names
 from tests.gateway.epcis.http.market import Market, read, stock
@@ -14,6 +14,7 @@ pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True,
 
 LOT, BAG = names.lot(IMPORT, "L1"), "urn:example:bag"
 SUPPLIED = "W buys 30, W shipping 20 >H, H receiving 20"
+ANNOUNCED = "H buys 19, W buys 3, W shipping 1 >H"
 COUNT = "H stock_taking 20 completeness_verified"
 
 
@@ -73,6 +74,11 @@ async def give_bag(market: Market) -> list[str]:
         ("W buys 30, M buys 30, M shipping 20 >H", "H receiving 20", False),
         ("H buys 20, W buys 1, W shipping 1 >H", "M buys 1", False),
         ("H buys 30, H shipping 5 >W, W receiving 5, W buys 1", "H buys 1", False),
+        (f"{ANNOUNCED}, H receiving 1, H undo 3", "M buys 1", False),
+        (f"{ANNOUNCED}, W shipping 2 >H, H receiving 1, H receiving 2, H undo 5", "M buys 1", True),
+        (f"{ANNOUNCED}, {COUNT}", "M buys 1", True),
+        (f"{ANNOUNCED}, W undo 2, {COUNT}", "M buys 1", False),
+        (f"{ANNOUNCED}, {COUNT}, H void_shipping 1 <W >H", "M buys 1", False),
     ],
 )
 async def test_a_recall_follows_its_importers_quantity(
@@ -150,14 +156,53 @@ async def test_a_bag_is_held_if_its_ingredient_may_be_the_importers(
     assert await give_bag(market) == ["supply.recalled"] * is_held
 
 
-async def test_a_late_unpacking_does_not_make_a_customer_a_supplier(market: Market) -> None:
-    story = "H buys 30, W buys 1, H packing bin 20"
+@pytest.mark.parametrize(
+    "late", ["W shipping 20 >H, H receiving 20 <W", "W shipping 20 >M, M receiving 20 <W"]
+)
+async def test_a_bag_is_held_if_its_ingredients_delivery_is_late(market: Market, late: str) -> None:
+    story = "W buys 30, M buys 30, M shipping 1 >H, H receiving 1"
     assert [it async for it in play(market, story)] == []
-    await play_in_order(
-        market, "H unpacking bin 5, H shipping bin >W, W receiving bin", (1, 2, 0), gtin=IMPORT
-    )
+    await mix(market, "L1")
     await recall(market)
-    assert await stock(market.b) == (15, 0, 0)
+    at_ms = int(market.harness.clock.now_s * 1_000) - 600_000
+    for at, line in enumerate(late.split(", ")):
+        client = {"M": market.a, "H": market.b, "W": market.third}[line[0]]
+        await client.captured(event(line, IMPORT, at_ms + at))
+    assert await give_bag(market) == ["supply.recalled"]
+
+
+@pytest.mark.parametrize(
+    ("story", "order", "usable"),
+    [
+        ("H unpacking bin 5, H shipping bin >W, W receiving bin", (1, 2, 0), 15),
+        ("H shipping 5 >W, W void_shipping 5 <H >W, W receiving 5", (0, 2, 1), 25),
+        ("H shipping 5 >W, W receiving 5, W void_shipping 5 <H >W", (0, 2, 1), 25),
+    ],
+)
+async def test_a_correction_does_not_make_a_customer_a_supplier(
+    market: Market, story: str, order: tuple[int, ...], usable: int
+) -> None:
+    assert [it async for it in play(market, "H buys 30, W buys 1, H packing bin 20")] == []
+    await play_in_order(market, story, order, gtin=IMPORT)
+    await recall(market)
+    assert (await stock(market.b))[0] == usable
+
+
+@pytest.mark.parametrize(
+    ("story", "dose", "is_expired"),
+    [
+        (f"{SUPPLIED}, H dispensing 20, H buys 5", "1", False),
+        (f"{SUPPLIED}, H dispensing 20, H buys #a", "#a", False),
+        (f"W buys 30, M buys 1, W shipping 20 >H, {COUNT}, H receiving 20", "1", True),
+    ],
+)
+async def test_a_corrected_date_binds_only_its_importers_goods(
+    market: Market, story: str, dose: str, is_expired: bool
+) -> None:
+    assert [it async for it in play(market, story)] == []
+    await market.harness.submit(market.third.hospital.staff["administrator"], LotAmend(LOT, 1, "?"))
+    codes = [it async for it in play(market, f"H dispensing {dose}", IMPORT)]
+    assert codes == ["supply.expired"] * is_expired
 
 
 @pytest.mark.parametrize("supplied", ["L1", "L2"])
