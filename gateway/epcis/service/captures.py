@@ -600,7 +600,7 @@ class Captures:
             settled = batch.items.keys() - (await self._batch(batch.progress, rest)).items.keys()
         if rest or not batch.is_waiting:
             batch.pending = await self._pending(rest or batch.events)
-        seen = await self.waiting.watches.fingerprint(batch.subject(failure.goods))
+        seen = await self.waiting.watches.fingerprint(batch.subject(failure.goods, event.index))
         if not self.waiting.has_room(batch):
             return False
         if not batch.is_waiting:  # An error declaration may wait for one of the events.

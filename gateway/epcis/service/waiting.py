@@ -209,10 +209,12 @@ class Batch:
         """The time of the event that makes this batch wait."""
         return self.steps[self.progress.waiting[self].index][1]
 
-    def subject(self, goods: str) -> Subject:
-        """Returns what to watch while the batch waits for `goods`."""
+    def subject(self, goods: str, index: int) -> Subject:
+        """Returns what to watch while the event at position `index` waits for `goods`."""
         job, others = self.progress.job, tuple(it for it in self.reported if it != goods)
-        return Subject(job.caller, job.term, (goods, *others))
+        # Many events can wait for one lot, and they must share a watch.
+        at_ms = self.steps[index][1] if goods and not is_class(goods) else 0
+        return Subject(job.caller, job.term, (goods, *others), at_ms)
 
     def sends(self, event: PlannedEvent) -> bool:
         """Returns whether one of `events` ships goods to a member, or voids a shipping."""
@@ -386,7 +388,8 @@ class WaitingEvents:
         batch.progress.waiting[batch] = wait
         self._moved.update(it for it in batch.items if self._queues[it][0][2] is batch)
         # The goods may have changed between the attempt and their fingerprint.
-        batch.is_unsure |= self.watches.put(batch, batch.subject(wait.goods), wait.fingerprint)
+        subject = batch.subject(wait.goods, wait.index)
+        batch.is_unsure |= self.watches.put(batch, subject, wait.fingerprint)
 
     async def wake(self) -> list[Batch]:
         """Marks and returns the batches whose goods have changed, or whose turn has come."""

@@ -20,17 +20,20 @@ from ledger.supply.debts import unbacked
 from ledger.supply.holdings import holdings_of, parts_of
 from ledger.supply.naming import is_class, is_product
 from ledger.supply.quality.roles import classes_in
+from ledger.supply.timeline import Timeline
 
 T = TypeVar("T")
 FINGERPRINT_BYTES: Final = 8
 
 
 class Subject(NamedTuple):
-    """The `goods` that a `caller` waits for. The wait also ends with the caller's `term`."""
+    """The `goods` that a `caller` waits for. The wait also ends with the caller's `term`. If the
+    first of them is an item, `at_ms` is the time of the event that waits for it."""
 
     caller: bytes
     term: int
     goods: tuple[str, ...]
+    at_ms: int
 
 
 class _Watch(Generic[T]):
@@ -129,12 +132,21 @@ class Watches(Generic[T]):
         """Returns the fingerprint of each subject, and the prefixes of the keys that it covers."""
         found = []
         with self._chain.snapshot() as snapshot:
-            for caller, term, goods in subjects:
+            for caller, term, named, at_ms in subjects:
+                goods = (*named, *_former_containers(snapshot, named[0], at_ms))
                 state = DecodedState(noting := NotingState(snapshot))
                 is_active = queries.is_active(state, caller, term)
                 text = repr((is_active, [_entries(state, self._chain.member, it) for it in goods]))
                 found.append((sha256(text.encode()).digest()[:FINGERPRINT_BYTES], noting.prefixes))
         return found
+
+
+def _former_containers(state: DecodedState, goods: str, at_ms: int) -> list[str]:
+    """Returns the containers that an item with later events was in at `at_ms`. Their late events
+    decide who had it then, but leave its own entry unchanged."""
+    found = custody_of(state, goods) if goods and not is_class(goods) else None
+    is_late = found is not None and found.entry.dated_ms > at_ms
+    return Timeline(state).locate(goods, at_ms)[1] if is_late else []
 
 
 def _entries(state: DecodedState, member: str, goods: str) -> object:

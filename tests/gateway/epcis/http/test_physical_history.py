@@ -11,6 +11,9 @@ from urllib.parse import quote
 import pytest
 
 from gateway.epcis.service.supply import EpcisSettings
+from gateway.epcis.service.waiting import RECHECK_S
+from ledger.state import decoded
+from ledger.supply.histories import next_event
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import EpcisClient, Reply, document, problem
 from tests.gateway.epcis.http.market import Market
@@ -188,6 +191,11 @@ async def check_reality(market: Market, history: History, suspects: Collection[s
 
 
 async def check_honest(market: Market, history: History, suspects: Collection[str] = ()) -> None:
+    # No event may depend on the hourly retry, because the grace period can end before that.
+    await market.retried()
+    count = next_event(decoded(market.harness.solo.store.state))
+    await market.pass_time(RECHECK_S + 1)
+    assert next_event(decoded(market.harness.solo.store.state)) == count
     await market.pass_grace_period()
     assert await attempts(market) == set()
     await check_reality(market, history, suspects)

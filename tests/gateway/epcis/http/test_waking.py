@@ -12,6 +12,7 @@ from ledger.schema.identity import PrincipalBlock
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import document
 from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, B, Market
+from tests.gateway.epcis.http.stories import event
 from tests.gateway.http.harness import hospital
 from tests.support.calls import count_calls, counting_calls
 from tests.support.waiting import async_until
@@ -84,6 +85,20 @@ async def test_one_pass_captures_events_that_wait_for_each_other(market: Market)
     await market.retried()
     await ship(market, ONE)
     await run_pass(market)
+    assert not market.b.hospital.gateway.supply.captures.waiting
+
+
+async def test_a_packs_former_case_wakes_its_receipt(market: Market) -> None:
+    """The pack has moved on, so the late shipping of its case leaves it unchanged."""
+    await market.register(PRODUCT)
+    story = (
+        "M commissioning #ab, M packing case #ab, M shipping case >H, H receiving #a, "
+        "H shipping #a >M, M receiving #a, M shipping #a >W, W receiving #a"
+    )
+    lines, clients = story.split(", "), {"M": market.a, "H": market.b, "W": market.third}
+    for at in (0, 1, 6, 7, 3, 2):
+        await clients[lines[at][0]].capture(event(lines[at], PRODUCT, AT_MS + at))
+        await market.retried()
     assert not market.b.hospital.gateway.supply.captures.waiting
 
 
