@@ -185,7 +185,7 @@ def test_other_event_under_a_substitutes_id_is_not_a_recording(cli: SupplyComman
     given = events_about(cli.delivered()[0])["give"] | {"eventID": "urn:own:given"}
     parsed = parse_document(cli.document(given).read_bytes()).events
     (planned,) = plan(parsed, CaptureOptions(), new_wallet("service", US, random_bytes))
-    for each in recordings(planned, "supply.no_tag", {}, AT_MS):
+    for each in recordings(planned, "supply.no_tag", {}, (), AT_MS):
         other = given | {"eventID": each.id, "bizStep": "inspecting", "disposition": "active"}
         cli.capture(f"{US}-administrator", other)
     error = by_command(cli, given, {})
