@@ -2,6 +2,7 @@
 (invariant 14 in docs/ledger.md)."""
 
 from bisect import insort
+from collections import Counter
 from collections.abc import Callable, Collection
 from dataclasses import replace
 from datetime import datetime
@@ -78,12 +79,16 @@ async def found_by(market: Market, recall: str, history: History) -> tuple[set[s
 
 def untidy(reports: list[Report]) -> list[Report]:
     """Returns `reports` with some left out, late, repeated or by lot. Every handover to a patient
-    or customer and every mixture is reported in the end, or nobody could know of it."""
+    or customer and every mixture is reported in the end, or nobody could know of it. The same goes
+    for the packings of a container that has several, because each would seem to be complete."""
     lost, late = rng.choice((0.05, 0.3)), rng.choice((0.1, 0.5))
+    packings = [it for it in reports if it.event.get("bizStep") == "packing"]
+    parents = Counter(it.event["parentID"] for it in packings)
+    shared = [it for it in packings if parents[it.event["parentID"]] > 1]
     kept = [
         each
         for each in reports
-        if each.recipient or "outputEPCList" in each.event or rng.random() > lost
+        if each.recipient or "outputEPCList" in each.event or rng.random() > lost or each in shared
     ]
     kept = [replace(it, event=it.by_lot) if it.by_lot and rng.random() < 0.3 else it for it in kept]
     sent = list(enumerate(kept))
