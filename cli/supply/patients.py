@@ -43,7 +43,7 @@ from client.supply.recall_records import (
 from client.wallets.wallet import Wallet
 from ledger.schema.goods import EventEntry
 from ledger.supply.events.steps import ADMINISTERING, PARTIALLY_DISPENSED
-from ledger.supply.naming import ANY_GOODS
+from ledger.supply.naming import ANY_GOODS, MADE
 from node.operator.errors import InvalidArgument, MalformedFile
 
 PATIENTS_BYTES_MAX: Final = 1 << 26
@@ -390,11 +390,14 @@ def _record_row(patient: dict[str, Any], record: dict[str, Any]) -> tuple[str, s
 
 def _goods(given: dict[str, Any]) -> list[str]:
     """Lists the serialized items and any amount of a lot in a dispensing event (`given`)."""
-    goods = list(given["items"])
+    goods, lot = list(given["items"]), given["lot"]
+    if lot == ANY_GOODS:
+        lot = "unknown goods"
+    elif lot.startswith(MADE):
+        lot = f"a compounded or repackaged product ({lot})"
     if given["amount"] is not None:
-        goods.append(f"{format_amount(given['amount'])} of {given['lot']}")
+        goods.append(f"{format_amount(given['amount'])} of {lot}")
     # Unknown items and refilled containers are not named, but their patient still needs a row.
-    lot = "unknown goods" if given["lot"] == ANY_GOODS else given["lot"]
     return goods or [f"{given['pieces']} of {lot}"]
 
 

@@ -37,7 +37,7 @@ from ledger.schema.stock import (
     RecountEntry,
 )
 from ledger.schema.supply_fields import Status
-from ledger.state import EntryReader, Overlay
+from ledger.state import EntryReader, Overlay, ScannedState
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.blocked import count_blocked
 from ledger.supply.custody import dated_by
@@ -134,6 +134,16 @@ def unheld(state: Overlay, lot: str) -> Counter[str]:
     prefix = HOLDING.prefix_for(lot)
     found = ((key[len(prefix) :].decode(), _sums(it)) for key, it in state.scan(prefix, HOLDING))
     return Counter({location: it.count - it.held for location, it in found})
+
+
+def packs_kept(state: Overlay | ScannedState, lot: str) -> Counter[str]:
+    """Returns how many packs of a lot each member can have given out by lot. That includes incoming
+    packs, and those that it has used up or written off by serial number."""
+    prefix, kept = HOLDING.prefix_for(lot), Counter[str]()
+    for place, holding in state.scan(prefix, HOLDING):
+        holder, receiver, status = parts_of(place[len(prefix) :].decode())
+        kept[receiver or holder] += 0 if status == "exported" else holding.pieces
+    return kept
 
 
 def holdings_of(state: Overlay, item_class: str, member: str) -> list[HoldingEntry]:
@@ -259,6 +269,13 @@ def note_doses(request: Request, member: str, lot: str, line: DoseLine) -> None:
         ask_for_count(state, member, lot, known.lines[0].at_ms)
     UNNAMED.put(state, member, lot, entry=with_doses(known, line))
     _count_unnamed(request, member, lot)
+
+
+def is_overdrawn(state: Overlay, member: str, lot: str) -> bool:
+    """Returns True if a member has given out more packs by lot than its `packs_kept`."""
+    given = given_by_lot(UNNAMED.get(state, member, lot) or NO_DOSES)
+    holding = HOLDING.get(state, lot, member)
+    return given > (holding.pieces if holding else 0) and given > packs_kept(state, lot)[member]
 
 
 def _count_unnamed(request: Request, member: str, lot: str) -> None:

@@ -29,7 +29,9 @@ def count(context: EventContext) -> None:
         if lot is not None and _is_outdated(context, quantity, lot.unit):
             ask_for_count(state, member, name, at_ms)
             continue
-        if lot is None or not (card.lines or has_goods(state, name, member)):
+        # If no event has brought the lot here, its delivery is probably late.
+        is_early = action.may_wait and not (card.lines or has_goods(state, name, member))
+        if lot is None or is_early:
             raise Rejected("supply.not_enough", f"{field}.amount")
         if at_ms <= card.opening.at_ms:
             raise Rejected("supply.count_too_old", "event_time_ms")

@@ -7,6 +7,7 @@ brought back into the consortium. A partially dispensed item stays active until 
 status, but cannot be sold.
 """
 
+from collections.abc import Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -25,8 +26,15 @@ from ledger.supply.events.event_context import DISPENSER_ROLES, EventContext, is
 from ledger.supply.events.observing import observe_amounts
 from ledger.supply.events.restocking import is_defective
 from ledger.supply.events.steps import applies_to, is_export, names_patient, spares_held
-from ledger.supply.holdings import ask_for_count, doses_at, ended, location_of, note_doses
-from ledger.supply.naming import ANY_GOODS, gtin_of, names_in, wider_class
+from ledger.supply.holdings import (
+    ask_for_count,
+    doses_at,
+    ended,
+    is_overdrawn,
+    location_of,
+    note_doses,
+)
+from ledger.supply.naming import ANY_GOODS, gtin_of, is_lot, names_in, wider_class
 from ledger.supply.outcomes import own_lot
 from ledger.supply.quality.conditions import gives_reason
 from ledger.supply.quality.roles import may_hold
@@ -96,15 +104,18 @@ def by_lot(context: EventContext) -> Tally:
 
 def use_by_lot(context: EventContext, sign: int) -> None:
     """Adds packs that the event dispenses without serial numbers to those that have left the
-    stock, or subtracts them if `sign` is -1."""
-    given = by_lot(context)
+    stock, or subtracts them if `sign` is -1. Rejects more packs than the member has had."""
+    given, member = by_lot(context), context.organization
     kind = "sold" if context.action.step == "retail_selling" else context.rule.status
     if context.is_on_ward:
         kind = "administered"  # Like a dose, the ingredient may have been dispensed already.
     for lot, count in given.amounts.items():
         if not given.units[lot]:
             line = DoseLine(context.action.event_time_ms, **{kind: sign * count})
-            note_doses(context.request, context.organization, lot, line)
+            note_doses(context.request, member, lot, line)
+            # The excess, such as tablets that were reported as packs, would hide later deliveries.
+            if sign > 0 and is_lot(lot) and is_overdrawn(context.state, member, lot):
+                raise Rejected("supply.not_enough", context.amount_fields[lot])
 
 
 def index_stated(context: EventContext) -> None:
@@ -159,14 +170,21 @@ def stated(context: EventContext) -> Tally:
         elif item != parent or not (context.action.items or context.action.quantities):
             given.count(wider_class(item))
     for quantity in context.action.quantities:
-        name = quantity.item_class
-        if made := recorded_lot(context, name):
-            given.add_amount(made, quantity.amount)
-        is_known = lot_of(context.state, name) is not None
-        given.add_amount(name if is_known else wider_class(name), quantity.amount)
+        for name in _stated_lots(context, quantity.item_class):
+            given.add_amount(name, quantity.amount)
     # No other check bounds the amounts of a non-binding event.
     given.amounts = {name: min(count, LOT_MILLIONTHS_MAX) for name, count in given.amounts.items()}
     return given
+
+
+def _stated_lots(context: EventContext, name: str) -> Iterator[str]:
+    """Yields the names under which `stated` counts a quantity of the lot `name`."""
+    if made := recorded_lot(context, name):
+        yield made
+    if lot_of(context.state, name) is not None:
+        yield name
+    elif gtin_of(name) or not made:
+        yield wider_class(name)
 
 
 def _check_dispenser(context: EventContext) -> None:

@@ -8,7 +8,6 @@ causes are found through the member's goods (docs/performance.md, "What alerts r
 
 import itertools
 from bisect import bisect
-from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import cached_property, partial
 from heapq import merge
@@ -27,7 +26,6 @@ from ledger.schema.goods import (
     DISPENSING,
     EVENT,
     EXPORT,
-    HOLDING,
     REGISTERED,
     SHIPMENT,
     SHIPMENT_FROM,
@@ -78,7 +76,7 @@ from ledger.supply.departures import Reach, Search, departures, may_mean
 from ledger.supply.doses import given_by_lot
 from ledger.supply.events.receiving import shipping_of
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import parts_of
+from ledger.supply.holdings import packs_kept, parts_of
 from ledger.supply.inquiries import (
     CONTRADICTION_MS,
     concerns_past_holders,
@@ -509,11 +507,7 @@ def _overdrafts(view: View, lot: str, key: bytes) -> Found:
     """Yields, under `key`, the alerts about members that have shipped packs of a lot although, by
     their own reports, they have given out more of it than they got."""
     state, result, read = ScannedState(view.state), [], 0
-    prefix, kept = HOLDING.prefix_for(lot), Counter[str]()
-    for place, holding in state.scan(prefix, HOLDING):
-        holder, receiver, status = parts_of(place[len(prefix) :].decode())
-        # A pack that its member has used up by serial number may be one that it gave by lot.
-        kept[receiver or holder] += 0 if status == "exported" else holding.pieces
+    kept = packs_kept(state, lot)
     for name, _ in ORGANIZATION.scan(view.state):
         known = UNNAMED.get(state, member := name.decode(), lot)
         if known is None or given_by_lot(known) <= kept[member]:

@@ -16,14 +16,29 @@ from chain.block import Result
 from chain.errors import Rejected
 from ledger.actions import Action
 from ledger.ids import organization_owner
-from ledger.schema.goods import DISPENSING, EVENT, HELD_BY_EVENT, HOLDING, SupplyCapture
+from ledger.schema.goods import (
+    DISPENSING,
+    EVENT,
+    HELD_BY_EVENT,
+    HOLDING,
+    RECORDED_OUTPUT,
+    SupplyCapture,
+)
 from ledger.schema.quality import QUARANTINE
 from ledger.schema.stock import CORRECTED, UNMATCHED
 from ledger.schema.supply_fields import Hold
 from ledger.state import DecodedState, Overlay
 from ledger.supply.amounts import millionths
 from ledger.supply.contradictions import is_taken_from
-from ledger.supply.custody import ORDER, Custody, container_of, custody_of, item_of, lot_of
+from ledger.supply.custody import (
+    ORDER,
+    Custody,
+    container_of,
+    custody_of,
+    item_of,
+    lot_of,
+    product_of,
+)
 from ledger.supply.events.facts import facts_of
 from ledger.supply.events.restocking import has_defect
 from ledger.supply.events.steps import RETURNED, Effect, Rule, applies_to, is_count, rule_of
@@ -209,7 +224,9 @@ def may_be_innocent(
 def _has_alias(state: DecodedState, member: str, name: str) -> bool:
     """Returns True if `member` has had goods that a ward may report under the unknown `name`. It
     may omit the lot, scan a single dose instead of its box, or scan the serial number of a pack
-    that came as a quantity."""
+    that came as a quantity. Repackaged goods can have a GTIN that no member has registered."""
+    if RECORDED_OUTPUT.get(state, member, name) and product_of(state, name) is None:
+        return True
     if is_pack(name):
         lots = islice(lots_of(state, [wider_class(name)]), HOLDINGS_READ_MAX)
         places = member, ended(member, "dispensed")

@@ -137,6 +137,24 @@ def test_finds_patients_and_counts_for_unserialized_goods(cli: SupplyCommands) -
     assert "hospital-a    98        2.5        2" in shown
 
 
+def test_names_a_product_whose_transformation_was_only_recorded(cli: SupplyCommands) -> None:
+    (bottle,) = sold(cli, "UD", 1)
+    dose, doses = events.dispensing("hospital-a", [], AT_MS + 3), "https://a.example/unit-doses"
+    repackaging = {name: dose[name] for name in ("eventTime", "eventTimeZoneOffset")} | {
+        "type": "TransformationEvent",
+        "inputEPCList": [names.link(bottle)],
+        "outputQuantityList": [{"epcClass": doses, "quantity": 100}],
+    }
+    dose["quantityList"] = [{"epcClass": doses, "quantity": 2}]
+    recall = recalled(cli, "UD")
+    cli.capture("hospital-a", repackaging, dose, more=("--recording", "--patient", "anna"))
+    file = cli.file("patients.txt", "anna\n")
+    text = cli.output(
+        "supply", "recall", "patients", recall, "--patients", file, "--as", "hospital-a"
+    )
+    assert "2 of a compounded or repackaged product (made/" in text
+
+
 def test_finds_all_patients_of_a_partially_dispensed_pack(cli: SupplyCommands) -> None:
     (pack,) = sold(cli, "PP", 1)
     for number, patient in enumerate(("bed 12", "bed 14")):

@@ -54,7 +54,8 @@ def test_a_hospital_counts_its_stock_and_offers_it(
             (names.lot(pack[3:17], "L1"), "0", "have serial numbers"),
         ):
             assert cause in cli.run("supply", "count", subject, counted, *own).err
-        assert "not_enough" in cli.run("supply", "count", LOT, 1, *other).err
+        for counted, difference in ((1, 1), (0, -1)):  # No event has brought it the lot.
+            assert cli.ok("supply", "count", LOT, counted, *other)["difference"] == difference
         row, group, _ = cli.ok("supply", "stock", *own)["rows"]
         assert (row["id"], group["id"], row["name"]) == (f"01/{SALINE}", "313002", NAME)
         assert (row["usable"], row["on_the_way"], row["held"]) == (95, 105, 0)

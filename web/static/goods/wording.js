@@ -29,6 +29,7 @@ export async function verdictOn(session, code) {
  */
 export function goodsName(name) {
   if (name === "*") return t("goods.names.unknown");
+  if (name.startsWith("made/")) return t("goods.names.made", { name });
   if (name.startsWith("00/")) return t("goods.names.unit", { number: name.slice(3) });
   const [, gtin, element, escaped] = TRADE_ITEM.exec(name) ?? [];
   if (!gtin) return name;

@@ -5,11 +5,13 @@ from typing import Any
 
 import pytest
 
+from gateway.epcis.service.supply import EpcisSettings
 from ledger.schema.goods import LotAmend
 from ledger.schema.quality import QuarantinePlace
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import EpcisClient, document, problem
 from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, B, Market, attempts, read, stock
+from tests.gateway.epcis.http.stories import IMPORT, play_in_order
 
 Event = dict[str, Any]
 LOT, EXPIRY = names.lot(PRODUCT, "L1"), "2031-06-30"
@@ -39,7 +41,8 @@ def step(text: str, second: int, lot: str = LOT) -> Event:
 async def send(client: EpcisClient, event: Event, **headers: str) -> str:
     """Captures an event, and returns the rejection code or an empty string."""
     is_given = event["bizStep"].endswith(("dispensing", "selling", "administering"))
-    reply = await client.post("/events", document(event), headers=WARD if is_given else headers)
+    headers = headers or (WARD if is_given else {})
+    reply = await client.post("/events", document(event), headers=headers)
     return "" if reply.status == 201 else str(problem(reply)["code"])
 
 
@@ -137,6 +140,64 @@ async def test_a_surplus_is_unverified_and_cannot_be_sold(market: Market) -> Non
         assert await send(market.b, sale) == "supply.unverified"
     assert await send(market.b, step("count 1000", 6)) == "supply.unverified"
     assert await attempts(market) == []
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=["grace"])
+@pytest.mark.parametrize(
+    ("story", "order", "left"),
+    [
+        ("H administering 30 @Ann, M shipping #cd >H, H receiving #cd", "012", 4),
+        ("M shipping #cd >H, H receiving #cd, H administering 3 @Ann", "201", 1),
+        ("H dispensing 2, H receiving 2 returned, H dispensing 1", "021", 1),
+        ("H dispensing 2, H administering 2 @Ann", "10", 0),
+    ],
+)
+async def test_packs_that_are_given_by_lot_take_no_later_delivery(
+    market: Market, story: str, order: str, left: int
+) -> None:
+    await market.register(PRODUCT)
+    story = f"M commissioning #abcd, M shipping #ab >H, H receiving #ab, {story}"
+    await play_in_order(market, story, (0, 1, 2, *(3 + int(it) for it in order)))
+    assert await stock(market.b) == (left, 0, 0)
+
+
+@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=["grace"])
+@pytest.mark.parametrize("order", ["01", "0123", "0312"])
+async def test_a_count_finds_a_lot_that_no_event_has_brought(market: Market, order: str) -> None:
+    await market.register(PRODUCT)
+    count = "H stock_taking 3 completeness_verified"
+    lines = ["M shipping 3 >H", "H receiving 3"] * (len(order) > 2)
+    story = ", ".join(["M commissioning 9", *lines, count])
+    await play_in_order(market, story, tuple(map(int, order)))
+    assert (await stock(market.b), await attempts(market)) == ((3, 0, 0), [])
+    now_ms = int(market.harness.clock.now_s * 1_000)
+    sale = events.shipping_of_amount(B, LOT, "1", "", THIRD, now_ms)
+    code = await send(market.b, sale, **{"Medlock-Final": "true"})
+    assert code == ("" if lines else "supply.unverified")
+
+
+@pytest.mark.parametrize(
+    "doses", ["https://hospital.example/unit-doses/7", names.link(names.lot(IMPORT, "UD"))]
+)
+async def test_a_dose_of_repackaged_goods_concerns_only_their_source(
+    market: Market, doses: str
+) -> None:
+    await deliver(market)
+    bottle = step("administer 1", 5)
+    repackaging = {name: bottle[name] for name in ("eventTime", "eventTimeZoneOffset")} | {
+        "type": "TransformationEvent",
+        "bizStep": "repackaging",
+        "inputQuantityList": bottle["quantityList"],
+        "outputQuantityList": [{"epcClass": doses, "quantity": 100}],
+    }
+    dose = step("administer 1", 6) | {"quantityList": [{"epcClass": doses, "quantity": 1}]}
+    assert await send(market.b, repackaging) == "supply.unknown_product"
+    assert await send(market.b, dose, **{"Medlock-Patient": "Ann"}) == "supply.unknown_item"
+    assert await attempts(market) == []
+    await market.register(other := names.gtin(20_998))
+    for product, listed in ((other, set()), (PRODUCT, {"Ann"})):
+        rows = await market.patients(await market.recall(names.lot(product, "L1")), ["Ann"])
+        assert {it["patient"] for it in rows} == listed
 
 
 async def test_either_party_voids_a_shipment(market: Market) -> None:

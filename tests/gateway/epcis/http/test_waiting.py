@@ -659,6 +659,7 @@ async def test_a_late_count_of_packs_does_not_lose_its_other_lots(
 async def test_a_count_of_nothing_is_not_published(market: Market) -> None:
     await make(market)
     count = bags(1, 5, bizStep="stock_taking", disposition="completeness_verified", action="DELETE")
+    count["quantityList"][0]["epcClass"] = names.link(names.lot(PRODUCT, "UNKNOWN"))
     refused = await market.b.post("/events", document(count), headers={"Medlock-Final": "true"})
     assert (problem(refused)["code"], await published(market)) == ("supply.not_enough", [])
 
