@@ -37,7 +37,7 @@ from ledger.schema.stock import (
     RecountEntry,
 )
 from ledger.schema.supply_fields import Status
-from ledger.state import EntryReader, Overlay, ScannedState
+from ledger.state import EntryReader, Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
 from ledger.supply.blocked import count_blocked
 from ledger.supply.custody import dated_by
@@ -134,16 +134,6 @@ def unheld(state: Overlay, lot: str) -> Counter[str]:
     prefix = HOLDING.prefix_for(lot)
     found = ((key[len(prefix) :].decode(), _sums(it)) for key, it in state.scan(prefix, HOLDING))
     return Counter({location: it.count - it.held for location, it in found})
-
-
-def packs_kept(state: Overlay | ScannedState, lot: str) -> Counter[str]:
-    """Returns how many packs of a lot each member can have given out by lot. That includes incoming
-    packs, and those that it has used up or written off by serial number."""
-    prefix, kept = HOLDING.prefix_for(lot), Counter[str]()
-    for place, holding in state.scan(prefix, HOLDING):
-        holder, receiver, status = parts_of(place[len(prefix) :].decode())
-        kept[receiver or holder] += 0 if status == "exported" else holding.pieces
-    return kept
 
 
 def holdings_of(state: Overlay, item_class: str, member: str) -> list[HoldingEntry]:
@@ -271,13 +261,6 @@ def note_doses(request: Request, member: str, lot: str, line: DoseLine) -> None:
     _count_unnamed(request, member, lot)
 
 
-def is_overdrawn(state: Overlay, member: str, lot: str) -> bool:
-    """Returns True if a member has given out more packs by lot than its `packs_kept`."""
-    given = given_by_lot(UNNAMED.get(state, member, lot) or NO_DOSES)
-    holding = HOLDING.get(state, lot, member)
-    return given > (holding.pieces if holding else 0) and given > packs_kept(state, lot)[member]
-
-
 def _count_unnamed(request: Request, member: str, lot: str) -> None:
     """Takes the packs that a member gave by lot out of its stock figure. If it has too few, others
     may have got copies of them, so alerts check the lot. Ignores other places."""
@@ -303,7 +286,10 @@ def _note_supplier(state: Overlay, lot: str, supplier: str, member: str, change:
     before = amounts.get(supplier, 0)
     amounts[supplier] = min(max(before + change, 0), LOT_MILLIONTHS_MAX)
     new = replace(known, suppliers=tuple([Supplier(*it) for it in amounts.items()]))
-    if change > 0 and not (known.dated_by and HOLDING.get(state, lot, member)):
+    stock = _sums(HOLDING.get(state, lot, member))
+    had = stock.pieces * PIECE + stock.count
+    # Stock without a supplier may be this very delivery, which a count has found first.
+    if change > 0 and (not had or (not known.dated_by and change >= had)):
         new = replace(new, dated_by=dated_by(state, lot, supplier))
     if new != known:
         SUPPLIERS.put(state, lot, member, entry=new)

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from hashlib import sha256
 from typing import Final, Generic, NamedTuple, TypeVar
 
+from chain.errors import Rejected
 from gateway.core.chain import Chain
 from ledger import queries
 from ledger.schema.goods import CONTAINER, EVENT_COUNT, HOLDING
@@ -24,6 +25,8 @@ from ledger.supply.timeline import Timeline
 
 T = TypeVar("T")
 FINGERPRINT_BYTES: Final = 8
+_READS_MAX: Final = 1_024
+"""The most history entries that one look at an item reads."""
 
 
 class Subject(NamedTuple):
@@ -145,8 +148,12 @@ def _former_containers(state: DecodedState, goods: str, at_ms: int) -> list[str]
     """Returns the containers that an item with later events was in at `at_ms`. Their late events
     decide who had it then, but leave its own entry unchanged."""
     found = custody_of(state, goods) if goods and not is_class(goods) else None
-    is_late = found is not None and found.entry.dated_ms > at_ms
-    return Timeline(state).locate(goods, at_ms)[1] if is_late else []
+    if found is None or found.entry.dated_ms <= at_ms:
+        return []
+    try:
+        return Timeline(state, reads_max=_READS_MAX).locate(goods, at_ms)[1]
+    except Rejected:  # Any former holder can make a history long. The hourly retry still applies.
+        return []
 
 
 def _entries(state: DecodedState, member: str, goods: str) -> object:

@@ -30,11 +30,10 @@ from ledger.supply.holdings import (
     ask_for_count,
     doses_at,
     ended,
-    is_overdrawn,
     location_of,
     note_doses,
 )
-from ledger.supply.naming import ANY_GOODS, gtin_of, is_lot, names_in, wider_class
+from ledger.supply.naming import ANY_GOODS, gtin_of, names_in, wider_class
 from ledger.supply.outcomes import own_lot
 from ledger.supply.quality.conditions import gives_reason
 from ledger.supply.quality.roles import may_hold
@@ -104,18 +103,15 @@ def by_lot(context: EventContext) -> Tally:
 
 def use_by_lot(context: EventContext, sign: int) -> None:
     """Adds packs that the event dispenses without serial numbers to those that have left the
-    stock, or subtracts them if `sign` is -1. Rejects more packs than the member has had."""
-    given, member = by_lot(context), context.organization
+    stock, or subtracts them if `sign` is -1."""
+    given = by_lot(context)
     kind = "sold" if context.action.step == "retail_selling" else context.rule.status
     if context.is_on_ward:
         kind = "administered"  # Like a dose, the ingredient may have been dispensed already.
     for lot, count in given.amounts.items():
         if not given.units[lot]:
             line = DoseLine(context.action.event_time_ms, **{kind: sign * count})
-            note_doses(context.request, member, lot, line)
-            # The excess, such as tablets that were reported as packs, would hide later deliveries.
-            if sign > 0 and is_lot(lot) and is_overdrawn(context.state, member, lot):
-                raise Rejected("supply.not_enough", context.amount_fields[lot])
+            note_doses(context.request, context.organization, lot, line)
 
 
 def index_stated(context: EventContext) -> None:

@@ -188,12 +188,29 @@ def follow_again(request: Request, lots: Iterable[str]) -> None:
     """Restarts the search for derived lots in the importers' recalls of `lots`, which a member has
     got from a new supplier. If that delivery was late, earlier products may contain its goods."""
     state = request.state
-    marks = (it for lot in lots for it in active_recalls(state, recalls_on(state, lot)))
-    recalls = dict.fromkeys(it.recall for it in marks if it.voucher and not it.sole)
-    for recall in recalls:
-        if (entry := _read(request, recall)).outcomes:
-            RECALL.put(state, recall, entry=replace(entry, ahead=Ahead(0, "")))
-            _follow(request, recall, FOLLOWED_MAX // len(recalls))
+    marks = [
+        (lot, mark)
+        for lot in dict.fromkeys(lots)
+        for mark in active_recalls(state, recalls_on(state, lot))
+        if mark.voucher and not mark.sole and _read(request, mark.recall).outcomes
+    ]
+    for lot, mark in marks:
+        if _may_miss_outcomes(request, mark, lot, links := FOLLOWED_MAX // len(marks)):
+            entry = replace(_read(request, mark.recall), ahead=Ahead(0, ""))
+            RECALL.put(state, mark.recall, entry=entry)
+            _follow(request, mark.recall, links)
+
+
+def _may_miss_outcomes(request: Request, mark: Recalled, lot: str, links: int) -> bool:
+    """Returns False if `lot` has fewer than `links` outcomes, and `mark` adds nothing to them."""
+    state, outcome = request.state, ""
+    for _ in range(links):
+        if (found := next_outcome(state, lot, outcome)) is None:
+            return False
+        outcome, is_made = found
+        if is_made and not _is_covered(state, outcome, _inherited(request, mark, lot, outcome)):
+            return True
+    return True
 
 
 def _spread(request: Request, marks: Iterable[tuple[str, Recalled]]) -> None:

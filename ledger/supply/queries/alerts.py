@@ -8,6 +8,7 @@ causes are found through the member's goods (docs/performance.md, "What alerts r
 
 import itertools
 from bisect import bisect
+from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import cached_property, partial
 from heapq import merge
@@ -26,6 +27,7 @@ from ledger.schema.goods import (
     DISPENSING,
     EVENT,
     EXPORT,
+    HOLDING,
     REGISTERED,
     SHIPMENT,
     SHIPMENT_FROM,
@@ -76,7 +78,7 @@ from ledger.supply.departures import Reach, Search, departures, may_mean
 from ledger.supply.doses import given_by_lot
 from ledger.supply.events.receiving import shipping_of
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import packs_kept, parts_of
+from ledger.supply.holdings import parts_of
 from ledger.supply.inquiries import (
     CONTRADICTION_MS,
     concerns_past_holders,
@@ -504,10 +506,14 @@ def _contradictions(view: View, after: bytes) -> Found:
 
 
 def _overdrafts(view: View, lot: str, key: bytes) -> Found:
-    """Yields, under `key`, the alerts about members that have shipped packs of a lot although, by
-    their own reports, they have given out more of it than they got."""
+    """Yields, under `key`, the alerts about members that, by their own reports, have given out more
+    packs of a lot than they got. Other members are told only if some packs were shipped too."""
     state, result, read = ScannedState(view.state), [], 0
-    kept = packs_kept(state, lot)
+    prefix, kept = HOLDING.prefix_for(lot), Counter[str]()
+    for place, holding in state.scan(prefix, HOLDING):
+        holder, receiver, status = parts_of(place[len(prefix) :].decode())
+        # A pack that its member has used up by serial number may be one that it gave by lot.
+        kept[receiver or holder] += 0 if status == "exported" else holding.pieces
     for name, _ in ORGANIZATION.scan(view.state):
         known = UNNAMED.get(state, member := name.decode(), lot)
         if known is None or given_by_lot(known) <= kept[member]:
@@ -518,6 +524,8 @@ def _overdrafts(view: View, lot: str, key: bytes) -> Found:
         parties = {member, manufacturer_of_class(state, lot), *(it.receiver for it in sent)}
         if sent and (view.member in parties or _is_regulator(view)):
             result.append(SupplyAlert("shipment.unbacked", lot, sent[-1].at_ms, (member,)))
+        elif view.member == member:
+            result.append(SupplyAlert("shipment.unbacked", lot, known.lines[-1].at_ms, (member,)))
     yield key, tuple(result)
     yield from [(key, ())] * read  # The search counts toward the page's limit.
 

@@ -29,6 +29,7 @@ from ledger.schema.stock import CORRECTED, UNMATCHED
 from ledger.schema.supply_fields import Hold
 from ledger.state import DecodedState, Overlay
 from ledger.supply.amounts import millionths
+from ledger.supply.cards import card_of
 from ledger.supply.contradictions import is_taken_from
 from ledger.supply.custody import (
     ORDER,
@@ -230,7 +231,9 @@ def _has_alias(state: DecodedState, member: str, name: str) -> bool:
     if is_pack(name):
         lots = islice(lots_of(state, [wider_class(name)]), HOLDINGS_READ_MAX)
         places = member, ended(member, "dispensed")
-        return any(amount_at(state, lot, it) for lot in lots for it in places)
+        # A counted surplus is only the member's own word.
+        amounts = ((lot, sum([amount_at(state, lot, it) for it in places])) for lot in lots)
+        return any(count > card_of(state, member, lot).unverified for lot, count in amounts)
     known = (it for it in packaging_levels(name) if is_product(it) or lot_of(state, it))
     return any(has_had(state, member, it) for it in known)
 

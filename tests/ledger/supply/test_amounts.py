@@ -21,10 +21,9 @@ PIECES_ALONE: Final = {
     ("ledger/supply/tallies.py", "count"),
     ("node/api/routes/supply.py", "_dispensed_items"),
     ("ledger/supply/holdings.py", "_count_unnamed"),
-    ("ledger/supply/holdings.py", "is_overdrawn"),
-    ("ledger/supply/holdings.py", "packs_kept"),
     ("ledger/supply/events/event_context.py", "_note_named_doses"),
     ("ledger/supply/late/refills.py", "recount_doses"),
+    ("ledger/supply/queries/alerts.py", "_overdrafts"),
 }
 """The functions that may read pieces without amounts, because they only add or name them, or deal
 only with serialized packs that were dispensed by lot."""

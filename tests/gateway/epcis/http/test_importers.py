@@ -5,7 +5,8 @@ import pytest
 from chain.ownership import owned
 from gateway.epcis.service.supply import EpcisSettings
 from ledger.schema.goods import LotAmend, PartyRegister
-from ledger.schema.quality import RecallOpen
+from ledger.schema.quality import RECALL, RecallOpen
+from ledger.state import decoded
 from testnet.goods import names
 from tests.gateway.epcis.http.market import Market, read, stock
 from tests.gateway.epcis.http.stories import IMPORT, SITE, WRONG, event, play, play_in_order
@@ -15,23 +16,25 @@ pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True,
 LOT, BAG = names.lot(IMPORT, "L1"), "urn:example:bag"
 SUPPLIED = "W buys 30, W shipping 20 >H, H receiving 20"
 ANNOUNCED = "H buys 19, W buys 3, W shipping 1 >H"
+ONE_MORE = "W shipping 1 >H, H receiving 1 <W"
 COUNT = "H stock_taking 20 completeness_verified"
 
 
-async def recall(market: Market, *lots: str) -> None:
+async def recall(market: Market, *lots: str) -> bytes:
     sender = market.third.hospital.staff["administrator"]
     scope = tuple(names.lot(IMPORT, it) for it in lots or ["L1"])
     action = RecallOpen(owned(bytes(16), sender.principal), scope, True, "I", None)
     await market.harness.submit(sender, action)
+    return action.recall
 
 
-async def mix(market: Market, *lots: str, after_recall: bool = False) -> None:
+async def mix(market: Market, *lots: str, after_recall: bool = False, bag: str = BAG) -> None:
     """Has the hospital make a bag. With `after_recall`, that event arrives after a later recall."""
     await market.pass_time(900)
     mixing = event("H commissioning", IMPORT, int(market.harness.clock.now_s * 1_000) - 60_000)
     mixing = {name: it for name, it in mixing.items() if name not in {"action", "epcList", "ilmd"}}
     inputs = [{"epcClass": names.link(names.lot(IMPORT, it)), "quantity": 1} for it in lots]
-    mixing |= {"type": "TransformationEvent", "inputQuantityList": inputs, "outputEPCList": [BAG]}
+    mixing |= {"type": "TransformationEvent", "inputQuantityList": inputs, "outputEPCList": [bag]}
     if after_recall:
         await recall(market)
     await market.b.captured(mixing)
@@ -171,6 +174,19 @@ async def test_a_bag_is_held_if_its_ingredients_delivery_is_late(market: Market,
     assert await give_bag(market) == ["supply.recalled"]
 
 
+async def test_a_new_customer_leaves_a_recall_complete(market: Market) -> None:
+    story = "W buys 300, M buys 1, W shipping 200 >H, H receiving 200, W shipping 1 >M"
+    assert [it async for it in play(market, story)] == []
+    for at in range(130):
+        await mix(market, "L1", bag=f"{BAG}:{at}")
+    for _ in range(2):  # The second action finishes the search.
+        name = await recall(market)
+    assert [it async for it in play(market, "M receiving 1", IMPORT)] == []
+    entry = RECALL.get(decoded(market.harness.solo.store.state), name)
+    assert entry is not None
+    assert entry.ahead is None
+
+
 @pytest.mark.parametrize(
     ("story", "order", "usable"),
     [
@@ -194,6 +210,7 @@ async def test_a_correction_does_not_make_a_customer_a_supplier(
         (f"{SUPPLIED}, H dispensing 20, H buys 5", "1", False),
         (f"{SUPPLIED}, H dispensing 20, H buys #a", "#a", False),
         (f"W buys 30, M buys 1, W shipping 20 >H, {COUNT}, H receiving 20", "1", True),
+        (f"W buys 1, M buys 20, M shipping 20 >H, {COUNT}, {ONE_MORE}", "1", False),
     ],
 )
 async def test_a_corrected_date_binds_only_its_importers_goods(

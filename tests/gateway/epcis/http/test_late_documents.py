@@ -197,7 +197,7 @@ async def test_divided_document_survives_a_restart(market: Market, tmp_path: Pat
         ("H gets b, h gets c, H gets a", 0, ["supply.not_receiver"]),
         ("H gets b, h gets a, H gets a", 0, ["supply.not_receiver"] * 2),
         ("H gets b, h gives b, H gets a", 0, ["supply.not_receiver"]),
-        ("H gets b, h gives b, h gives 3, H ships 9 W", 0, ["supply.not_enough"] * 2),
+        ("H gets b, h gives b, h gives 3, H ships 9 W", 0, ["supply.not_enough"]),
         ("H gets b, H gets a, h ships b W", 0, ["supply.not_receiver"]),
         ("H ships b W, H gets a, H gets c", 1, ["supply.not_receiver"]),
     ],

@@ -27,6 +27,7 @@ DAMAGED = f"{SENT}, H receiving 50, H inspecting 50 damaged, M shipping 50 >H"
 PACKS = "M commissioning #abcde, M shipping #abcd >H"
 BROKEN = f"{PACKS}, M transporting #a damaged"
 STOCKED = f"{PACKS}, H receiving #abcd"
+COUNT = "stock_taking 1 completeness_verified"
 SOLD = "M commissioning 500, M packing case 100, M packing tote 100"
 # Each row has a story, and a member's usable, held and announced stock.
 STORIES: dict[str, tuple[str, str, tuple[int, int, int]]] = {
@@ -184,9 +185,7 @@ async def test_the_stock_matches_reality(market: Market, name: str) -> None:
         (f"{STOCKED}, H packing bin 2", "supply.not_enough", 0),
         (f"{STOCKED}, H shipping 5 >W", "supply.not_enough", 1),
         (f"{STOCKED}, W shipping 1 >H", "supply.not_enough", 1),
-        (f"{STOCKED}, H dispensing 30", "supply.not_enough", 1),
-        (f"{STOCKED}, H administering 4, H administering 1", "supply.not_enough", 0),
-        (f"{STOCKED}, H shipping #ab >W, H dispensing 3", "supply.not_enough", 1),
+        (f"M commissioning 9, H {COUNT}, H dispensing #z", "supply.unknown_item", 1),
         (f"{SOLD}, M shipping case >supplier, H announces 100", "supply.sold_in_cases", 0),
         (f"{SOLD}, M shipping case >supplier, H announces 101", "supply.not_manufacturer", 1),
     ],
@@ -873,11 +872,11 @@ async def test_a_warm_truck_reaches_its_receiver_in_any_order(
     ("story", "is_unbacked"),
     [
         ("H dispensing 4, H shipping #ab >W", True),
-        ("H dispensing 3, H shipping #ab >W, W receiving #ab", True),
+        ("H shipping #ab >W, W receiving #ab, H dispensing 3", True),
         ("H dispensing 3, H shipping #ab >customer", True),
         ("H dispensing 2, H shipping #ab >W", False),
         ("H shipping #cd >W, H dispensing 2, H decommissioning #ab", False),
-        ("H dispensing 3, H shipping #cd >W, H decommissioning #ab", True),
+        ("H shipping #cd >W, H dispensing 3, H decommissioning #ab", True),
         ("H dispensing 4, H receiving 2 returned, H shipping #ab >W", False),
         ("H dispensing 4, H shipping #ab >W, H receiving 2 returned", False),
         ("H dispensing 4, H shipping #ab >W, H undo 3", False),
@@ -891,6 +890,24 @@ async def test_packs_that_were_given_by_lot_cannot_be_shipped_unnoticed(
     for client, is_party in ((market.a, True), (market.b, True), (market.third, ">W" in story)):
         expected = [[B]] if is_unbacked and is_party else []
         assert await alerted(client, "shipment.unbacked") == expected
+
+
+@pytest.mark.parametrize(
+    ("story", "is_unbacked"),
+    [
+        ("H dispensing 30", True),
+        ("H administering 4, H administering 1", True),
+        ("H dispensing 30, H undo 3", False),
+        ("H dispensing 4, H administering 4", False),
+        ("H dispensing 5, M shipping #e >H", False),
+    ],
+)
+async def test_a_member_learns_that_it_has_given_more_packs_by_lot_than_it_had(
+    market: Market, story: str, is_unbacked: bool
+) -> None:
+    assert [it async for it in play(market, f"{STOCKED}, {story}")] == []
+    assert await alerted(market.b, "shipment.unbacked") == [[B]] * is_unbacked
+    assert await alerted(market.a, "shipment.unbacked") == []
 
 
 @pytest.mark.parametrize("made", [50, 500])

@@ -143,25 +143,6 @@ async def test_a_surplus_is_unverified_and_cannot_be_sold(market: Market) -> Non
 
 
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=["grace"])
-@pytest.mark.parametrize(
-    ("story", "order", "left"),
-    [
-        ("H administering 30 @Ann, M shipping #cd >H, H receiving #cd", "012", 4),
-        ("M shipping #cd >H, H receiving #cd, H administering 3 @Ann", "201", 1),
-        ("H dispensing 2, H receiving 2 returned, H dispensing 1", "021", 1),
-        ("H dispensing 2, H administering 2 @Ann", "10", 0),
-    ],
-)
-async def test_packs_that_are_given_by_lot_take_no_later_delivery(
-    market: Market, story: str, order: str, left: int
-) -> None:
-    await market.register(PRODUCT)
-    story = f"M commissioning #abcd, M shipping #ab >H, H receiving #ab, {story}"
-    await play_in_order(market, story, (0, 1, 2, *(3 + int(it) for it in order)))
-    assert await stock(market.b) == (left, 0, 0)
-
-
-@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=["grace"])
 @pytest.mark.parametrize("order", ["01", "0123", "0312"])
 async def test_a_count_finds_a_lot_that_no_event_has_brought(market: Market, order: str) -> None:
     await market.register(PRODUCT)

@@ -2,6 +2,7 @@
 
 import asyncio
 from functools import partial
+from itertools import count, islice
 from pathlib import Path
 
 import pytest
@@ -91,6 +92,7 @@ async def test_one_pass_captures_events_that_wait_for_each_other(market: Market)
 async def test_a_packs_former_case_wakes_its_receipt(market: Market) -> None:
     """The pack has moved on, so the late shipping of its case leaves it unchanged."""
     await market.register(PRODUCT)
+    await market.pass_time(60)
     story = (
         "M commissioning #ab, M packing case #ab, M shipping case >H, H receiving #a, "
         "H shipping #a >M, M receiving #a, M shipping #a >W, W receiving #a"
@@ -100,6 +102,26 @@ async def test_a_packs_former_case_wakes_its_receipt(market: Market) -> None:
         await clients[lines[at][0]].capture(event(lines[at], PRODUCT, AT_MS + at))
         await market.retried()
     assert not market.b.hospital.gateway.supply.captures.waiting
+
+
+async def test_a_packs_long_history_does_not_stop_the_waking(market: Market) -> None:
+    await make(market)
+    await market.pass_time(60)
+    boxes, times = map(names.sscc, count(1)), count(AT_MS + 1)
+    inner, outer = list(islice(boxes, 6)), list(islice(boxes, 6 * 6))
+    packings = []
+    for at, box in enumerate(inner):
+        packings.append(events.packing("manufacturer", box, [ONE], next(times)))
+        packings += (events.packing("manufacturer", it, [box], next(times)) for it in outer[at::6])
+    sale = events.shipping("manufacturer", [ONE], THIRD, AT_MS + 2_000)
+    assert (await market.a.capture(*packings, sale, behaviour="proceed"))["success"]
+    await wait(market, ONE, TWO, after_ms=1_000)
+    for at in range(62):
+        storing = events.receiving("manufacturer", outer, AT_MS + 3_000 + at)
+        await market.a.captured(storing | {"bizStep": "storing"})
+    await ship(market, TWO)
+    await market.retried()
+    assert market.item(TWO).custodian == B
 
 
 @pytest.mark.parametrize("is_shipped_first", [False, True])
