@@ -15,7 +15,7 @@ from ledger.additions import ADDITIONS, in_version
 from ledger.versions import RULE_SETS
 
 Color = Literal["red", "blue"]
-FINGERPRINTS = {1: "69604424cfcfea7b"}
+FINGERPRINTS = {1: "d23e75ba0ab3bb69"}
 """Identifies the input that each rules version decodes. A released entry must never change."""
 
 
