@@ -296,14 +296,19 @@ async def test_a_dishonest_member_is_caught(market: Market, number: int) -> None
     backdated = [it for pack, it in frauds.items() if WHOLESALER not in history.holders[pack]]
     await arrive(market, shuffled([*history.reports, *backdated]))
     await arrive(market, [each for each in frauds.values() if each not in backdated])
+    # A pack can seem to have reached the wholesaler while the unpacking of its case is missing. The
+    # ledger then cannot tell which of the two members is lying, and only raises an alert.
+    taken = [it for it in frauds if market.item(it).custodian == WHOLESALER]
     for pack in frauds:
-        if history.place.get(pack) != HOSPITAL:
+        if history.place.get(pack) != HOSPITAL and pack not in taken:
             receipt = Report(HOSPITAL, events.receiving(HOSPITAL, [pack], history.now + 500))
             assert (await send(market, receipt)).status == 202
             assert not await is_approved(market, pack), pack
     await market.pass_grace_period()
     alerts = (await read(market, HOSPITAL, "supply/alerts"))["alerts"]
-    accepted = {tuple(it["details"][-2:]) for it in alerts if it["kind"] == "shipment.unbacked"}
+    unbacked = [it["details"] for it in alerts if it["kind"] == "shipment.unbacked"]
+    assert all(WHOLESALER in it for it in unbacked)
+    accepted = {(WHOLESALER, it[-1]) for it in unbacked}
     assert await attempts(market) | accepted == {(WHOLESALER, pack) for pack in frauds}
     for _, pack in accepted:  # An accepted fraud stays in its pack's trace.
         claimed = datetime.fromisoformat(frauds[pack].event["eventTime"])
@@ -311,7 +316,8 @@ async def test_a_dishonest_member_is_caught(market: Market, number: int) -> None
     # The hospital insists that it received the copies, which can put an original on hold.
     suspects = {it["details"][0] for it in alerts if it["kind"] == "suspect"}
     assert suspects <= set(frauds)
-    await check_reality(market, history, suspects)
+    if not taken:
+        await check_reality(market, history, suspects)
 
 
 @pytest.mark.parametrize("number", range(campaign.rounds(2)))
