@@ -346,7 +346,7 @@ def _stand_ins(
     has_problem = bool(outline.readings) or any(DISPOSITIONS.get(it) == "hold" for it in terms)
     is_single = len(parsed.epcs) == 1 and not parsed.quantities
     is_spent = is_single and event.may_wait and code == "supply.final"
-    if rule.is_write_off and (is_spent or code == BEHIND or not is_detail) and not has_problem:
+    if rule.is_write_off and (is_spent or not is_detail) and not has_problem:
         return ()  # No one can scan these goods, and a hold could block their earlier events.
     if code != _MISDATED and _latest_ms(parsed) <= now_ms + FUTURE_MS:
         now_ms = NEVER  # The ledger accepts these times, and each attempt must have the same ones.

@@ -286,6 +286,8 @@ def _note_supplier(state: Overlay, lot: str, supplier: str, member: str, change:
     before = amounts.get(supplier, 0)
     amounts[supplier] = min(max(before + change, 0), LOT_MILLIONTHS_MAX)
     new = replace(known, suppliers=tuple([Supplier(*it) for it in amounts.items()]))
+    if not any(amounts.values()):
+        new = replace(new, dated_by=None)
     stock = _sums(HOLDING.get(state, lot, member))
     had = stock.pieces * PIECE + stock.count
     # Stock without a supplier may be this very delivery, which a count has found first.

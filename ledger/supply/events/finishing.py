@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.authority import organization_of
-from ledger.schema.goods import RECORDED_OUTPUT, REMARK, ItemEntry, RemarkEntry
+from ledger.schema.goods import HELD_BY_EVENT, RECORDED_OUTPUT, REMARK, ItemEntry, RemarkEntry
 from ledger.schema.stock import DoseLine
 from ledger.schema.supply_fields import Status
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
@@ -36,6 +36,7 @@ from ledger.supply.holdings import (
 from ledger.supply.naming import ANY_GOODS, gtin_of, names_in, wider_class
 from ledger.supply.outcomes import own_lot
 from ledger.supply.quality.conditions import gives_reason
+from ledger.supply.quality.reports import Reports
 from ledger.supply.quality.roles import may_hold
 from ledger.supply.tallies import Tally
 
@@ -249,8 +250,13 @@ def finish_all(context: EventContext, status: Status) -> Tally:
 
 def _check_usable(context: EventContext, item: str, entry: ItemEntry) -> None:
     """Rejects an item that is on hold, or that was written off as unusable."""
-    if entry.status == "decommissioned" and (entry.holds or is_defective(context, item)):
-        raise Rejected("supply.final")  # Unlike a hold, this lets a dose wait for the return.
+    if entry.status == "decommissioned":
+        # A later report, such as that of a waiting destruction, says nothing about a return.
+        was_held = entry.holds & ~HELD_BY_EVENT or (
+            entry.holds and Reports(context.state).may_be_open(item, context.at_ms)
+        )
+        if was_held or is_defective(context, item):
+            raise Rejected("supply.final")  # Unlike a hold, this lets a dose wait for the return.
     context.check_free(item, entry)
 
 

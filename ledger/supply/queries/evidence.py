@@ -44,7 +44,7 @@ from ledger.supply.events.facts import facts_of
 from ledger.supply.events.restocking import has_defect
 from ledger.supply.events.steps import RETURNED, Effect, Rule, applies_to, is_count, rule_of
 from ledger.supply.hold_log import HoldLog
-from ledger.supply.holdings import HOLDINGS_READ_MAX, amount_at, ended
+from ledger.supply.holdings import HOLDINGS_READ_MAX, amount_at, ended, routes_to
 from ledger.supply.lineage import has_had
 from ledger.supply.naming import (
     is_class,
@@ -230,12 +230,18 @@ def _has_alias(state: DecodedState, member: str, name: str) -> bool:
         return True
     if is_pack(name):
         lots = islice(lots_of(state, [wider_class(name)]), HOLDINGS_READ_MAX)
-        places = member, ended(member, "dispensed")
-        # A counted surplus is only the member's own word.
-        amounts = ((lot, sum([amount_at(state, lot, it) for it in places])) for lot in lots)
-        return any(count > card_of(state, member, lot).unverified for lot, count in amounts)
+        return any(_has_quantity(state, member, it) for it in lots)
     known = (it for it in packaging_levels(name) if is_product(it) or lot_of(state, it))
     return any(has_had(state, member, it) for it in known)
+
+
+def _has_quantity(state: DecodedState, member: str, lot: str) -> bool:
+    """Returns True if `member` or its wards have or expect goods of a lot without serial numbers.
+    A counted surplus is only the member's own word."""
+    surplus = card_of(state, member, lot).unverified
+    routes = routes_to(Overlay(state), lot, member) if surplus else ()
+    places = (member, ended(member, "dispensed"), *routes)
+    return sum([amount_at(state, lot, it) for it in places]) > surplus
 
 
 def _is_hold_excused(

@@ -211,6 +211,7 @@ async def test_a_correction_does_not_make_a_customer_a_supplier(
         (f"{SUPPLIED}, H dispensing 20, H buys #a", "#a", False),
         (f"W buys 30, M buys 1, W shipping 20 >H, {COUNT}, H receiving 20", "1", True),
         (f"W buys 1, M buys 20, M shipping 20 >H, {COUNT}, {ONE_MORE}", "1", False),
+        (f"M buys 20, M shipping 20 >H, {COUNT}, {SUPPLIED} <W, H undo 5", "1", False),
     ],
 )
 async def test_a_corrected_date_binds_only_its_importers_goods(

@@ -186,6 +186,7 @@ async def test_the_stock_matches_reality(market: Market, name: str) -> None:
         (f"{STOCKED}, H shipping 5 >W", "supply.not_enough", 1),
         (f"{STOCKED}, W shipping 1 >H", "supply.not_enough", 1),
         (f"M commissioning 9, H {COUNT}, H dispensing #z", "supply.unknown_item", 1),
+        (f"{SENT}, H {COUNT}, H dispensing #z", "supply.unknown_item", 0),
         (f"{SOLD}, M shipping case >supplier, H announces 100", "supply.sold_in_cases", 0),
         (f"{SOLD}, M shipping case >supplier, H announces 101", "supply.not_manufacturer", 1),
     ],

@@ -16,7 +16,8 @@ from ledger.ids import device_of
 from ledger.schema.goods import ProductRegister
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import EpcisClient
-from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, A, B, Market
+from tests.gateway.epcis.http import stories
+from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, A, B, Market, attempts
 from tests.support.waiting import async_until
 
 pytestmark = pytest.mark.parametrize("market", [EpcisSettings()], indirect=True, ids=["grace"])
@@ -453,3 +454,30 @@ async def test_a_return_takes_damaged_bags_first(market: Market, order: str) -> 
     rows = (await read(market.third, "stock"))["rows"]
     assert [(it["usable"], it["held"]) for it in rows] == [(1, 3)]
     assert await stock(market) == [(1, 0)]
+
+
+@pytest.mark.parametrize(
+    "queued", ["H storing case #z, H destroying case", "H storing #bz, H destroying #b"]
+)
+async def test_a_queued_write_off_keeps_its_goods_from_other_members(
+    market: Market, queued: str
+) -> None:
+    await market.register(PRODUCT)
+    story = "M commissioning #bz, M packing case #b, M shipping case >H, H receiving case"
+    assert [it async for it in stories.play(market, story)] == []
+    now_ms = int(market.harness.clock.now_s * 1_000)
+    for at, line in enumerate(queued.split(", ")):
+        assert (await market.b.capture(stories.event(line, PRODUCT, now_ms + at)))["waiting"]
+    sale = stories.event("H shipping #b >W", PRODUCT, now_ms + 2)
+    job = await market.b.capture(sale, **{"Medlock-Final": "true"})
+    assert [it["code"] for it in job["errors"]] == ["supply.quarantined"]
+
+
+async def test_a_later_hold_does_not_get_a_released_packs_dose_published(market: Market) -> None:
+    await market.register(PRODUCT)
+    story = (
+        "M commissioning #a, M shipping #a >H, H receiving #a, H decommissioning #a damaged, "
+        "H inspecting #a conformant, H administering #a @Ann, H destroying #a damaged"
+    )
+    await stories.play_in_order(market, story, (0, 1, 2, 3, 5, 6, 4))
+    assert await attempts(market) == []
