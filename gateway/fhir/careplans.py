@@ -11,17 +11,9 @@ stores the original hash in the plan, in the same extension.
 from typing import Final
 
 from client.bundle import objects_at
-from client.fhir_json import Number, canonical
+from client.fhir_json import Number, Value, canonical
 from gateway.fhir.identity import case_id, instant
-from gateway.fhir.names import (
-    EXTENSION,
-    Party,
-    Resource,
-    extensions,
-    part,
-    reference_to,
-    with_extensions,
-)
+from gateway.fhir.names import EXTENSION, Party, Resource, extensions, part, reference_to
 from ledger.schema.care import CarePlanEntry
 
 PLAN: Final = "care-plan"
@@ -71,9 +63,23 @@ def is_same_plan(one: Resource, other: Resource) -> bool:
 
 
 def _with_parts(resource: Resource, *parts: Resource) -> Resource:
-    return with_extensions(resource, EXTENSION + PLAN, extensions(PLAN, *parts))
+    bare = without_ledger_extensions(resource)
+    present = bare.get("extension")
+    theirs: list[Value] = present if isinstance(present, list) else []
+    return {**bare, "extension": [*theirs, extensions(PLAN, *parts)]}
 
 
 def without_ledger_extensions(resource: Resource) -> Resource:
     """Removes the extension that the gateway adds to show a patient's response to a care plan."""
-    return with_extensions(resource, EXTENSION + PLAN)
+    found = resource.get("extension")
+    if not isinstance(found, list):
+        return resource
+    kept = [
+        each
+        for each in found
+        if not (isinstance(each, dict) and each.get("url") == EXTENSION + PLAN)
+    ]
+    if len(kept) == len(found):
+        return resource
+    bare = {name: value for name, value in resource.items() if name != "extension"}
+    return {**bare, "extension": kept} if kept else bare

@@ -11,9 +11,9 @@ from typing import Final, TypeAlias
 from chain.errors import InvalidMessage
 from client.bundle import objects_at
 from client.epcis.keys import SERIAL_CHARS_MAX, check_digit
-from client.fhir_json import Number, Value
+from client.fhir_json import Number
 from client.supply.scanned import SPELLED_SEPARATOR, scan
-from gateway.fhir.names import COPIED_GOODS, EXTENSION, GOODS_USED, Resource, part
+from gateway.fhir.names import EXTENSION, GOODS_USED, SHARED_DRUG, Resource, part
 from gateway.fhir.supported import DRUG_TYPES, NOT_GIVEN, USING_TYPES
 
 Goods: TypeAlias = tuple[str, str, str]
@@ -108,6 +108,7 @@ def goods_in(resource: Resource) -> Iterator[Goods]:
     for _, inner in objects_at(resource, _INNER):
         if not _is_abandoned(inner) or contains_use(inner):
             yield from goods_in(inner)
+            yield from (it for used in goods_copied(inner) for it in goods_named(used))
 
 
 def contains_use(resource: Resource) -> bool:
@@ -138,8 +139,9 @@ def goods_named(used: Resource) -> Iterator[Goods]:
 
 
 def goods_copied(resource: Resource) -> list[Resource]:
-    """Returns the extensions of `resource` that `as_copied` has made."""
-    return [it for _, it in objects_at(resource, ("extension",)) if it.get("url") == COPIED_GOODS]
+    """Returns the `goods_used` in the description of a resource's shared Medication."""
+    found = objects_at(resource, ("medicationReference.extension",))
+    return [it for _, each in found if each.get("url") == SHARED_DRUG for it in goods_used(each)]
 
 
 def goods_used(resource: Resource) -> list[Resource]:
@@ -149,22 +151,8 @@ def goods_used(resource: Resource) -> list[Resource]:
 
 def as_used(goods: Goods) -> Resource:
     """Returns the extension that names `goods`."""
-    return part(GOODS_USED, extension=_parts(goods))
-
-
-def as_copied(reference: str, goods: Goods) -> Resource:
-    """Returns the extension that says that `reference` has led to `goods`."""
-    return part(COPIED_GOODS, extension=[part("source", valueString=reference), *_parts(goods)])
-
-
-def _parts(goods: Goods) -> list[Value]:
-    return [part(name, valueString=it) for name, it in zip(_USED_PARTS, goods, strict=True) if it]
-
-
-def source_of_copy(copy: Resource) -> str:
-    """Returns the reference that was given to `as_copied`."""
-    parts = (it for _, it in objects_at(copy, ("extension",)) if it.get("url") == "source")
-    return str(next(parts, {}).get("valueString"))
+    stated = zip(_USED_PARTS, goods, strict=True)
+    return part(GOODS_USED, extension=[part(name, valueString=it) for name, it in stated if it])
 
 
 def identifiers_used(resource: Resource) -> Iterator[tuple[str, str]]:

@@ -75,7 +75,6 @@ PARENT: Final = ":parent"
 """The suffix of the identifier system that names a document's original or a reading's report."""
 EVENT_TIME: Final = f"{EXTENSION}event-time"
 GOODS_USED: Final = f"{EXTENSION}goods-used"
-COPIED_GOODS: Final = f"{EXTENSION}copied-goods"
 SHARED_DRUG: Final = f"{EXTENSION}shared-medication"
 RETURNED: Final = f"{EXTENSION}returned"
 """The extension of a Patient that gives the date on which they came back after an erasure."""
@@ -126,17 +125,6 @@ def extension(name: str, **value: Value) -> Resource:
 def extensions(name: str, *parts: Resource) -> Resource:
     """Returns the Medlock extension `name`, with any further arguments as its nested extensions."""
     return {"url": EXTENSION + name, "extension": list(parts)}
-
-
-def with_extensions(element: Resource, url: str, *new: Resource) -> Resource:
-    """Returns `element` with the extensions `new` in place of those that have `url`."""
-    found = element.get("extension")
-    present = found if isinstance(found, list) else []
-    kept = [it for it in present if not (isinstance(it, dict) and it.get("url") == url)]
-    if len(kept) == len(present) and not new:
-        return element
-    bare = {name: value for name, value in element.items() if name != "extension"}
-    return bare | {"extension": [*kept, *new]} if kept or new else bare
 
 
 def part(name: str, **value: Value) -> Resource:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 from chain.errors import InvalidMessage
+from client.bundle import objects_at
 from client.crypto.content import content_id_of, reference_of
 from client.fhir_json import Value, canonical, parse
 from gateway.core.errors import Unreadable
@@ -20,17 +21,7 @@ from gateway.fhir.careplans import (
 )
 from gateway.fhir.identity import record_id
 from gateway.fhir.meta import with_server_elements
-from gateway.fhir.names import (
-    COPIED_GOODS,
-    SHARED_DRUG,
-    Member,
-    Party,
-    Principal,
-    Resource,
-    part,
-    source_of,
-    with_extensions,
-)
+from gateway.fhir.names import SHARED_DRUG, Member, Party, Principal, Resource, part, source_of
 from gateway.fhir.narrative import sanitize
 from gateway.fhir.patient_links import with_links
 from gateway.records.reading import Opened
@@ -89,42 +80,33 @@ class Parties:
 
 def with_drug_description(resource: Resource, parts: list[Value]) -> Resource:
     """Returns `resource` with the nested extensions `parts` as the description of its shared
-    Medication (see `shared_goods`). An empty list removes the description."""
-    link = resource.get("medicationReference")
+    Medication (see `shared_drugs`). An empty list removes the description."""
+    link, described = resource.get("medicationReference"), part(SHARED_DRUG, extension=parts)
     if not isinstance(link, dict):
         return resource
-    described = [part(SHARED_DRUG, extension=parts)] if parts else []
-    renewed = with_extensions(link, SHARED_DRUG, *described)
+    kept: list[Value] = [
+        each for _, each in objects_at(link, ("extension",)) if each.get("url") != described["url"]
+    ]
+    renewed = {name: value for name, value in link.items() if name != "extension"}
+    if kept or parts:
+        renewed["extension"] = [*kept, described] if parts else kept
     return resource | {"medicationReference": renewed or link}
 
 
-def without_copies(resource: Resource, *, describes_drug: bool = False) -> Resource:
-    """Removes what `shared_goods` adds. `describes_drug` keeps the description of a Medication."""
-    if "medicationReference" in resource and not describes_drug:
-        resource = with_drug_description(resource, [])
-    return with_extensions(resource, COPIED_GOODS) if "extension" in resource else resource
-
-
-def as_stored(opened: Opened) -> Resource:
-    """Parses a decrypted record, which must not be returned to a client in this form. Raises
-    `Unreadable` if it is not FHIR."""
+def resource_of(opened: Opened, *, describes_drug: bool = False) -> Resource:
+    """Parses a decrypted record and sanitizes its narrative. Raises `Unreadable` if not FHIR.
+    `describes_drug` keeps the description of a shared Medication, which not every scope covers."""
     try:
         value = parse(opened.content)
     except InvalidMessage as error:
         raise Unreadable(error.code) from None
     if not isinstance(value, dict) or not isinstance(value.get("resourceType"), str):
         raise Unreadable("fhir.not_a_resource")
-    return value
-
-
-def resource_of(opened: Opened, *, describes_drug: bool = False) -> Resource:
-    """Parses a decrypted record and sanitizes its narrative. Raises `Unreadable` if not FHIR.
-    `describes_drug` keeps the description of a shared Medication, which not every scope covers."""
-    value = as_stored(opened)
     # The name "div" can also be written with escapes such as \u0064.
     if b'"div"' in opened.content or b"\\u" in opened.content:
         value = {name: sanitize(each) for name, each in value.items()}
-    value = without_copies(value, describes_drug=describes_drug)
+    if not describes_drug:
+        value = with_drug_description(value, [])
     entry = opened.entry
     source = source_of(entry.organization, entry.actor)
     return with_server_elements(

@@ -43,13 +43,13 @@ from gateway.repository.context import Context
 from gateway.repository.errors import unknown
 from gateway.repository.patient_entries import PatientEntries
 from gateway.repository.recategorizing import Moves, StoredRecords
-from gateway.repository.resources import resource_of, still_cited, without_copies
-from gateway.repository.shared_goods import Sources, is_use, shared_sources, with_shared_goods
+from gateway.repository.resources import resource_of, still_cited
+from gateway.repository.shared_drugs import keeps_batches, with_shared_drug
 from gateway.repository.stale_imports import check_not_deleted, is_stale
 from ledger import queries
 from ledger.access.decision import target_of
 from ledger.identity.links import person_of
-from ledger.ids import new_record_id, owner_of, restricted_category
+from ledger.ids import new_record_id, owner_of
 from ledger.schema.care import CARE_PLAN
 from ledger.schema.consent import AccessRequest
 from ledger.schema.record import RecordEntry
@@ -87,12 +87,7 @@ class _Change:
     may_be_unchanged: bool = False
     """Whether this update must be compared with the stored content."""
     described: Resource | None = None
-    """The resource as stored, if it has copies from shared drugs or devices."""
-
-    @property
-    def is_restricted(self) -> bool:
-        to = self.destination
-        return to is not None and to.category == restricted_category(to.owner)
+    """The resource as stored, if its shared Medication's description differs from the posted."""
 
 
 class Transaction:
@@ -131,8 +126,6 @@ class Transaction:
         """The records whose type a rejection would reveal."""
         self._dangling: dict[bytes, list[ExternalReference]] = {}
         """The references without a target in the update of each record."""
-        self._shared: dict[bytes, Sources] = {}
-        """The shared drugs and devices that each written record refers to, if any."""
 
     @asynccontextmanager
     async def locked(self) -> AsyncIterator[None]:
@@ -182,7 +175,7 @@ class Transaction:
         async with self._logging_rejections():
             await context.in_thread(partial(self._decide, found))
             await self._check_dangling()
-            await self._copy_shared_goods()
+            await self._describe_shared_drugs()
             self.changes = [await self._with_citation(each) for each in self.changes]
             await self._drop_unchanged()
             await self._drop_stale_imports()
@@ -282,12 +275,6 @@ class Transaction:
             self._check_external_references(state, planned)
             self._add_changes(StoredRecords(self._store, state, earlier), planned.steps)
             naming.check_may_set(self._context, state, {it.record: it.step for it in self.changes})
-            self._shared = {
-                it.record: sources
-                for it in self.changes
-                if it.step.resource
-                and (sources := shared_sources(state, it.record, it.step.resource))
-            }
         self._check_expected_patient(self.changes)
         self._check_deletions(self.changes)
         _check_identifiers(self.changes)
@@ -308,23 +295,22 @@ class Transaction:
             missing += [it for it in wanted if (it.type, it.id, it.version) not in kept]
         _reject_unknown(missing)
 
-    async def _copy_shared_goods(self) -> None:
-        if not self._shared:
-            return
-        written = {it.record: None if it.is_restricted else it.step.resource for it in self.changes}
+    async def _describe_shared_drugs(self) -> None:
+        written = {each.record: each.step.resource for each in self.changes}
         state = self._store.chain.state
-        users = {
-            index: (it, it.step.resource)
-            for index, it in enumerate(self.changes)
-            if it.step.resource and it.record in self._shared
-        }
-        updates = [it.record for it, posted in users.values() if it.version > 1 and is_use(posted)]
+        updates = [
+            it.record
+            for it in self.changes
+            if it.version > 1
+            and it.step.resource
+            and keeps_batches(state, it.record, it.step.resource)
+        ]
         read = await self._context.read_stored([(it, None) for it in updates]) if updates else ()
         replaced = dict(zip(updates, read, strict=True))
-        for index, (each, posted) in users.items():
-            sources, earlier = self._shared[each.record], replaced.get(each.record)
-            resource = await with_shared_goods(
-                self._context, each.record, posted, sources, written, earlier
+        for index, each in enumerate(self.changes):
+            posted, earlier = each.step.resource, replaced.get(each.record)
+            resource = posted and await with_shared_drug(
+                self._context, each.record, posted, written, earlier
             )
             if resource != posted:
                 change = replace(each, content=canonical(resource), described=resource)
@@ -695,15 +681,13 @@ def _reject_unknown(missing: Sequence[ExternalReference]) -> None:
 def _without_ledger_data(entry: Entry) -> Entry:
     """Strips what the gateway adds from the ledger on read: a Patient's merge links, or a patient's
     response to a CarePlan, even if copied into a Goal. Clients send these back, and they must not
-    be stored. Neither must a client's version of what the gateway copies from shared goods."""
-    if (resource := entry.resource) is None:
+    be stored."""
+    resource = entry.resource
+    if resource is not None and resource.get("resourceType") == "Patient":
+        return replace(entry, resource=without_links(resource))
+    if resource is None or resource.get("resourceType") not in {"CarePlan", "Goal"}:
         return entry
-    if resource.get("resourceType") == "Patient":
-        resource = without_links(resource)
-    elif resource.get("resourceType") in {"CarePlan", "Goal"}:
-        resource = without_ledger_extensions(resource)
-    resource = without_copies(resource)
-    return entry if resource is entry.resource else replace(entry, resource=resource)
+    return replace(entry, resource=without_ledger_extensions(resource))
 
 
 def _add(draft: Draft, change: _Change) -> None:

@@ -234,8 +234,7 @@ class _Extraction:
             if not is_measurement or goods_used(resource):
                 self._take_stated(resource)
         elif "contained" in resource and "intent" not in resource:  # Orders have an intent.
-            copies: list[Value] = [*goods_copied(resource)]
-            self._take_stated({"contained": resource["contained"], "extension": copies})
+            self._take_stated({"contained": resource["contained"]})
 
     def take_special(self, resource_type: str, resource: dict[str, Value]) -> None:
         """Collects a Binary's security context, a Patient's old numbers, and composite values."""
@@ -291,7 +290,7 @@ class _Extraction:
         }
         if contains_use(resource):
             tokens[CONTAINS_USE] = {("", "true")}
-        # A search must not reveal a shared drug or device to a caller who may not read it.
+        # A search must not reveal a shared Medication to a caller who may not read it.
         for goods in self.goods[: len(stated)]:
             for name, token in goods_tokens(goods):
                 tokens.setdefault(name, set()).add(token)

@@ -23,7 +23,8 @@ from client.epcis.facts import hidden_serial
 from client.fhir_json import Number
 from gateway.core.failures import FailurePosition
 from gateway.epcis.service.supply import EpcisSettings
-from gateway.fhir.goods import as_copied, as_used, goods_in
+from gateway.fhir.goods import as_used, goods_in
+from gateway.fhir.names import extensions
 from gateway.fhir.search.extract import Extractor
 from gateway.hl7v2.history import MessageHistory
 from gateway.hl7v2.message import Rejected, parse
@@ -562,11 +563,10 @@ async def test_a_dose_keeps_many_lots(market: Market, count: int, caution: str) 
     assert [it["cautions"] for it in found["Ames"]] == [[caution]]
 
 
-async def test_a_copied_lot_cannot_be_searched_or_forged(market: Market) -> None:
+async def test_a_shared_drugs_description_cannot_be_searched_or_forged(market: Market) -> None:
     drug = await share(market, DRUG | {"batch": {"lotNumber": "L2"}})
-    forged = as_copied(drug, (PRODUCT, "L1", ""))
-    await write(market, "Ames", given({"reference": drug}, extension=[forged]))
-    await write(market, "Bell", use("Procedure", extension=[forged]))
+    forged = extensions("shared-medication", as_used((PRODUCT, "L1", "")))
+    await write(market, "Ames", given({"reference": drug, "extension": [forged]}))
     assert await listed(market, await recalled_lot(market)) == ({}, 0)
     for query in (f"gtin={PRODUCT}", "lot=L2", "lot:missing=false"):
         url, scope = f"/MedicationAdministration?{query}", "system/MedicationAdministration.rs"
@@ -1099,68 +1099,17 @@ async def test_a_lot_beside_a_reason_for_refusal_needs_a_status(market: Market) 
         await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
 
 
-def uses_of(goods: Any) -> dict[str, Any]:
-    """Returns a record for each way of saying that a drug or device was used."""
-    product = {"url": "https://example.org/administered-product", "valueReference": goods}
-    procedure = use("Procedure", usedReference=[goods])
-    uses = {
-        "Used": procedure,
-        "Extended": shot("Z9", OTHER, extension=[product]),
-        "Reported": around("DiagnosticReport", procedure, status="final"),
-        "Skipped": procedure | {"status": "not-done"},
-        "Ordered": use("ServiceRequest", intent="plan", supportingInfo=[goods]),
-    }
-    if goods["reference"].startswith("Medication"):
-        mixture = MIXTURE | {"id": "d", "ingredient": [{"itemReference": goods}]}
-        mixed = given({"reference": "#d"}, contained=[mixture])
-        return uses | {"Given": given(goods), "Mixed": mixed}
-    infused = given({"display": "Saline"}, device=[goods])
-    return uses | {"Worn": use("DeviceUseStatement", device=goods), "Infused": infused}
-
-
-PUMP = {"resourceType": "Device", "lotNumber": "L1"}
-
-
-@pytest.mark.parametrize(
-    "goods",
-    [[DRUG], [DRUG, MIXTURE], [PUMP], [implant(f"(01){PRODUCT}(10)L1(21)S1")]],
-    ids=["drug", "mixture", "pump", "implant"],
-)
-async def test_an_erasure_hides_no_use_of_another_patient(market: Market, goods: list[Any]) -> None:
+async def test_an_erasure_leaves_other_patients_their_drugs_lot(market: Market) -> None:
     hospital, recall = market.harness.b, await recalled_lot(market)
-    own = use("Procedure", usedReference=[FIRST, SECOND][: len(goods)])
-    reply = await hospital.post("", transaction(patient("Ames"), *goods, own))
-    paths = [it["response"]["location"].split("/_history")[0] for it in reply.document["entry"]]
-    uses = uses_of({"reference": "/".join(paths[-2].split("/")[-2:])})
-    for name, each in uses.items():
-        await write(market, name, each)
-    expected = set(uses) - {"Skipped", "Ordered"}
-    assert set((await listed(market, recall))[0]) == {"Ames", *expected}
-    ames = bytes.fromhex(paths[0].rpartition("/")[2][:32])
+    named = DRUG | {"code": DRUG["code"] | {"text": "Mixed for Ames"}}
+    ames = await write(market, "Ames", named, given(FIRST))
+    (entry,) = (await hospital.get("/Medication?lot=L1", who="service")).document["entry"]
+    dose = given({"reference": f"Medication/{entry['resource']['id']}"})
+    bell = await write(market, "Bell", dose)
     await erase(replace(market.harness, a=hospital, b=market.harness.a), ames)
-    found, _ = await listed(market, recall)
-    assert set(found) == expected
-    assert "S1" not in str(found)  # The serial number of an implant identifies its patient.
-    (record,) = found["Used"]
-    assert "L1" not in str((await hospital.get(f"/{record['reference']}", who="service")).document)
-    assert await update(market, record["reference"], status="stopped") == "2"
-    await hospital.gateway.record_index.rebuild()
-    assert set((await listed(market, recall))[0]) == expected
-
-
-@pytest.mark.parametrize("is_together", [False, True])
-async def test_a_restricted_device_is_not_copied(market: Market, is_together: bool) -> None:
-    hospital, recall = market.harness.b, await recalled_lot(market)
-    secret = device(lotNumber="L1", meta={"security": [RESTRICTED]})
-    other = [patient("Bell"), use("Procedure", usedReference=[FIRST], subject=SECOND)]
-    reply = await hospital.post("", transaction(patient("Ames"), secret, *other * is_together))
-    paths = [it["response"]["location"].split("/_history")[0] for it in reply.document["entry"]]
-    if not is_together:
-        link = {"reference": f"Device/{paths[1].rpartition('/')[2]}"}
-        await write(market, "Bell", use("Procedure", usedReference=[link]))
-    ames = bytes.fromhex(paths[0].rpartition("/")[2][:32])
-    await erase(replace(market.harness, a=hospital, b=market.harness.a), ames)
-    assert await listed(market, recall) == ({}, 0)
+    assert set((await listed(market, recall))[0]) == {"Bell"}
+    chart = (await hospital.get(f"/Patient/{bell.hex()}/$everything")).body
+    assert (b'"L1"' in chart, b"Ames" in chart) == (True, False)
 
 
 async def test_records_raise_an_alert_for_their_organization_only(market: Market) -> None:

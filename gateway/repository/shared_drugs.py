@@ -1,0 +1,132 @@
+"""Describes a hospital's shared Medication in each resource that refers to it.
+
+Patients cannot decrypt an organization's records, so their prescriptions would name no drug. The
+description is an extension that every write renews. A `display` would keep the old name when a
+client changes only the reference. The description also has the batch, so that a recall finds the
+patient even after the Medication's author, who may be another member, has changed or deleted it.
+Earlier batches therefore stay in the description until the reference changes.
+
+An import gives a Medication to the first patient who gets it, and that patient may have it erased.
+Its batch is therefore copied too, but not its text, which may be about that patient.
+"""
+
+from collections.abc import Mapping
+from functools import partial
+from itertools import islice
+from typing import Final
+
+from client.bundle import objects_at
+from client.fhir_json import Value, canonical
+from gateway.core.errors import ReadError
+from gateway.fhir.goods import as_used, goods_copied, goods_in
+from gateway.fhir.identity import to_record
+from gateway.fhir.names import SHARED_DRUG, Resource, part
+from gateway.fhir.references import relative
+from gateway.fhir.search.extract import CODE_CHARACTERS_MAX, VALUES_MAX
+from gateway.fhir.supported import USING_TYPES
+from gateway.records.reading import Opened
+from gateway.repository.context import Context
+from gateway.repository.resources import resource_of, with_drug_description
+from ledger import queries
+from ledger.access.decision import is_restricted
+from ledger.identity.links import person_of
+from ledger.ids import owner_of
+from ledger.state import StateReader, decoded
+
+_COPIED: Final = {
+    "code": "valueCodeableConcept",
+    "form": "valueCodeableConcept",
+    "itemCodeableConcept": "valueCodeableConcept",
+    "strength": "valueRatio",
+}
+_GOODS_MAX: Final = VALUES_MAX + 1
+"""One more than the index takes, so that a recall knows if goods are missing."""
+
+
+def keeps_batches(state: StateReader, record: bytes, resource: Resource) -> bool:
+    """Returns whether `resource`, the content of `record`, records a shared Medication's use."""
+    link = resource.get("medicationReference")
+    is_use = isinstance(link, dict) and resource["resourceType"] in USING_TYPES
+    return is_use and _shared_record(state, record, resource) is not None
+
+
+async def with_shared_drug(
+    context: Context,
+    record: bytes,
+    resource: Resource,
+    written: Mapping[bytes, Resource | None],
+    stored: Opened | ReadError | None,
+) -> Resource:
+    """Returns `resource` with the description of its shared Medication, if it has one that the
+    caller can read. `written` has the resources of the same transaction, by record, and `stored`
+    is the version of `record` that `resource` replaces."""
+    if not isinstance(resource.get("medicationReference"), dict):
+        return resource
+    state = context.store.chain.state
+    shared = _shared_record(state, record, resource)
+    drug = (shared and await _shared_drug(context, shared, _reference(resource), written)) or {}
+    parts = _parts(drug) if shared and _belongs_to_organization(state, shared) else []
+    if not keeps_batches(state, record, resource):
+        return with_drug_description(resource, parts)
+    return await context.in_thread(partial(_with_batches, resource, drug, parts, stored))
+
+
+def _with_batches(
+    resource: Resource, drug: Resource, parts: list[Value], stored: Opened | ReadError | None
+) -> Resource:
+    kept = list[Resource]()
+    if isinstance(stored, Opened) and SHARED_DRUG.encode() in stored.content:
+        earlier = resource_of(stored, describes_drug=True)
+        kept = goods_copied(earlier) if _reference(earlier) == _reference(resource) else []
+        unchanged = with_drug_description(resource, [*parts, *kept])
+        if canonical(unchanged) == stored.content:
+            return unchanged
+    current = [
+        as_used((gtin, lot[:CODE_CHARACTERS_MAX], serial[:CODE_CHARACTERS_MAX]))
+        for gtin, lot, serial in islice(goods_in(drug), _GOODS_MAX)
+    ]
+    goods = current + [it for it in kept if it not in current]
+    return with_drug_description(resource, [*parts, *goods[:_GOODS_MAX]])
+
+
+def _reference(resource: Resource) -> str:
+    link = resource.get("medicationReference")
+    return str(link.get("reference")) if isinstance(link, dict) else ""
+
+
+def _shared_record(state: StateReader, user: bytes, resource: Resource) -> bytes | None:
+    """Returns the shared Medication that `resource`, the content of record `user`, refers to."""
+    local = relative(_reference(resource))
+    if not (record := to_record(local[1]) if local and local[0] == "Medication" else None):
+        return None
+    if _belongs_to_organization(state, record):
+        return record
+    owner, view = owner_of(user), decoded(state)
+    if owner_of(record) == owner or resource["resourceType"] not in USING_TYPES:
+        return None
+    is_own = owner_of(record) in person_of(view, owner).merged(owner)
+    return None if is_own or is_restricted(view, record) else record
+
+
+def _belongs_to_organization(state: StateReader, record: bytes) -> bool:
+    return queries.organization_of_owner(state, owner_of(record)) is not None
+
+
+async def _shared_drug(
+    context: Context, record: bytes, reference: str, written: Mapping[bytes, Resource | None]
+) -> Resource | None:
+    version = reference.partition("/_history/")[2]
+    if record in written and not version:
+        return written[record]
+    (stored,) = await context.read_stored([(record, int(version) if version.isdecimal() else None)])
+    # Another member's outage must not block a prescription. The web app shows the gap.
+    return resource_of(stored) if isinstance(stored, Opened) else None
+
+
+def _parts(element: Resource) -> list[Value]:
+    """Returns the nested extensions for a Medication or for one of its ingredients."""
+    ingredients = (_parts(each) for _, each in objects_at(element, ("ingredient",)))
+    return [
+        *(part(name, **{key: element[name]}) for name, key in _COPIED.items() if name in element),
+        *(part("ingredient", extension=each) for each in ingredients if each),
+    ]
