@@ -24,7 +24,7 @@ async def scope_of(keys: ProductKeys, goods: Iterable[Scanned]) -> tuple[str, ..
             f"a recall names 1 to {NAMED_MAX:,} packs, lots or products, not {len(scope):,}",
             "list the goods, and divide a longer list among several recalls",
         )
-    if other := next((each for each in scope if gtin_of(each) is None), None):
+    if other := next((each for each in scope if not gtin_of(each)), None):
         raise UsageError(
             "recall.no_gtin", f"{other} has no GTIN", "name the packs or lots that it contains"
         )

@@ -42,7 +42,7 @@ from ledger.schema.quality import QUARANTINE, RECALL
 from ledger.schema.stock import CARD
 from ledger.schema.supply_fields import Hold, Status
 from ledger.state import EntryReader
-from ledger.supply.naming import in_transit
+from ledger.supply.naming import gtin_of, in_transit
 from ledger.supply.overflow import Overflow
 
 _BITS: Final[tuple[tuple[int, Hold], ...]] = (
@@ -175,11 +175,6 @@ class ClassHolds(NamedTuple):
     expires_ms: int | None
     recalls: tuple[Recalled, ...]
     bits: int
-
-
-def gtin_of(item_class: str) -> str:
-    """Returns the GTIN of a pack, lot or product, or "" for anything else."""
-    return item_class[3:17] if item_class.startswith("01/") else ""
 
 
 def lot_of(state: EntryReader, item_class: str) -> LotEntry | None:

@@ -76,7 +76,7 @@ def product_or_lot(goods: str) -> str:
 def _family(name: str) -> str:
     """Returns one name for all packaging levels of a product, because they share its recalls."""
     gtin = gtin_of(name)
-    return name if gtin is None else f"01/{gtin[1:13]}"
+    return f"01/{gtin[1:13]}" if gtin else name
 
 
 def _add(state: Overlay, name: str, source: str) -> None:

@@ -18,6 +18,7 @@ MADE: Final = "made/"
 """The prefix of the names that the ledger generates for lots."""
 PACKED: Final = f"{MADE}packed/"
 _PACK: Final = re.compile(r"01/[0-9]{14}/(21|235)/[^/]+\Z")
+_TRADE_ITEM: Final = re.compile(r"01/([0-9]{14})(/|\Z)")
 _GTIN: Final = "01/"
 _LOT: Final = "/10/"
 _PRODUCT_LENGTH: Final = len(_GTIN) + 14
@@ -38,22 +39,20 @@ def in_transit(sender: str, receiver: str) -> str:
     return f"{sender}>{receiver}"
 
 
-def gtin_of(name: str) -> str | None:
-    """Returns the GTIN of a pack, lot or product, or None for anything else, such as a pallet."""
-    gtin = name[len(_GTIN) : _PRODUCT_LENGTH]
-    if not name.startswith(_GTIN) or len(gtin) != 14 or not (gtin.isascii() and gtin.isdigit()):
-        return None
-    return gtin if name[_PRODUCT_LENGTH:][:1] in {"", "/"} else None
+def gtin_of(name: str) -> str:
+    """Returns the GTIN of a pack, lot or product, or "" for anything else, such as a pallet."""
+    found = _TRADE_ITEM.match(name)
+    return found[1] if found else ""
 
 
 def is_product(name: str) -> bool:
     """Returns True if `name` identifies a product: `01/GTIN`."""
-    return gtin_of(name) is not None and len(name) == _PRODUCT_LENGTH
+    return bool(gtin_of(name)) and len(name) == _PRODUCT_LENGTH
 
 
 def is_lot(name: str) -> bool:
     """Returns True if `name` identifies a lot: `01/GTIN/10/LOT`."""
-    if gtin_of(name) is None or not name.startswith(_LOT, _PRODUCT_LENGTH):
+    if not gtin_of(name) or not name.startswith(_LOT, _PRODUCT_LENGTH):
         return False
     lot = name[_PRODUCT_LENGTH + len(_LOT) :]
     return bool(lot) and "/" not in lot
@@ -73,7 +72,7 @@ def is_same_trade_item(name: str, other: str) -> bool:
     """Returns True if two identifiers name the same product, possibly at different packaging levels
     such as a pack and its case. Such GTINs differ only in their first and last digits."""
     first, second = gtin_of(name), gtin_of(other)
-    return first is not None and second is not None and first[1:13] == second[1:13]
+    return bool(first) and first[1:13] == second[1:13]
 
 
 def packaging_levels(name: str) -> list[str]:
@@ -94,7 +93,7 @@ def product_name(gtin: str) -> str:
 def wider_class(name: str) -> str:
     """Returns the product that a pack or lot belongs to, or the wildcard `*` if it has no GTIN. A
     dispensing event whose lot is unknown is indexed under this name, so that recalls find it."""
-    return ANY_GOODS if gtin_of(name) is None else name[:_PRODUCT_LENGTH]
+    return name[:_PRODUCT_LENGTH] if gtin_of(name) else ANY_GOODS
 
 
 def lots_stem(gtin: str) -> str:

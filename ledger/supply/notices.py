@@ -16,8 +16,8 @@ from ledger.schema.stock import (
     NoticeEntry,
     NoticePost,
 )
-from ledger.supply.custody import gtin_of, holds_of_class, product_of
-from ledger.supply.naming import is_lot, is_product
+from ledger.supply.custody import holds_of_class, product_of
+from ledger.supply.naming import gtin_of, is_lot, is_product
 from ledger.supply.quality.roles import manufacturer_of_class
 from ledger.supply.usage import measures
 

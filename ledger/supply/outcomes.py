@@ -97,9 +97,8 @@ def with_products(sources: Iterable[str]) -> list[str]:
     found: dict[str, None] = {}
     for each in sources:
         found[each] = None
-        gtin = gtin_of(each)
-        if gtin is not None and is_class(each):
-            found[whole_product(gtin)] = None
+        if is_class(each):
+            found[whole_product(gtin_of(each))] = None
     return list(found)
 
 

@@ -87,7 +87,7 @@ class RecalledGoods:
         marked = [each.item_class for _, each in covered(state, recall)]
         unmarked = unmarked_lots(state, recall)
         for name in (*marked, *sorted(unmarked)):
-            if (gtin := gtin_of(name)) is None:
+            if not (gtin := gtin_of(name)):
                 self._add_made(name, is_certain=True)
                 continue
             part = self._parts[gtin]
@@ -110,7 +110,7 @@ class RecalledGoods:
 
     def add_kits(self, kits: Kits) -> None:
         for name in kits.lots:
-            if (gtin := gtin_of(name)) is not None:
+            if gtin := gtin_of(name):
                 part = self._parts.setdefault(gtin, _Part(is_case=True))
                 part.is_case &= kits.are_cases
                 part.is_any_lot |= is_product(name)

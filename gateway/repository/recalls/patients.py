@@ -233,7 +233,7 @@ def _people(
         recorded = set(by_ids)
         for record, it in sorted(doses.items(), key=lambda each: -each[1].number):
             ids = person_of(state, owner := owner_of(record)).merged(owner)
-            goods, at_ms = (gtin_of(it.lot) or "", "", ""), it.event.recorded_ms
+            goods, at_ms = (gtin_of(it.lot), "", ""), it.event.recorded_ms
             by_ids.setdefault(ids, [_Match(record, "Patient", goods, ("former_number",), at_ms)])
     # A page token must not reveal a patient whose records the caller may not read.
     key = store.vault.derive(b"recall pages")

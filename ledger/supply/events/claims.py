@@ -25,7 +25,7 @@ from ledger.schema.goods import (
 from ledger.schema.supply_fields import RIVALS_MAX, ClassQuantity
 from ledger.state import Overlay
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, millionths
-from ledger.supply.custody import Custody, claim_on, custody_of, gtin_of, lot_of
+from ledger.supply.custody import Custody, claim_on, custody_of, lot_of
 from ledger.supply.events import vouching
 from ledger.supply.events.commissioning import class_of, label, shrink
 from ledger.supply.events.event_context import EventContext, alert_corrected
@@ -36,6 +36,7 @@ from ledger.supply.events.receiving import Arrivals
 from ledger.supply.events.steps import fits_intake
 from ledger.supply.holdings import NOWHERE, ended, location_of, loose_at
 from ledger.supply.inquiries import close_inquiries, open_inquiry
+from ledger.supply.naming import gtin_of
 from ledger.supply.tallies import Tally
 
 

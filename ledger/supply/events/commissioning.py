@@ -26,12 +26,13 @@ from ledger.schema.goods import (
 )
 from ledger.schema.supply_fields import ClassQuantities, ClassQuantity, ItemGroups, LotFacts
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX, amount_of, millionths
-from ledger.supply.custody import custody_of, gtin_of, lot_for, lot_of, product_of
+from ledger.supply.custody import custody_of, lot_for, lot_of, product_of
 from ledger.supply.events import vouching
 from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.histories import NO_HISTORY, append_event
 from ledger.supply.holdings import NOWHERE, loose_at
 from ledger.supply.inquiries import refile
+from ledger.supply.naming import gtin_of
 from ledger.supply.outcomes import own_lot
 from ledger.supply.products import check_prefix
 from ledger.supply.quality.holds import save_item

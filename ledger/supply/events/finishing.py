@@ -162,7 +162,7 @@ def stated(context: EventContext) -> Tally:
             context.tally(item, entry, given)
             if (entry.contains or not entry.lot) and not context.action.binding:
                 given.count(ANY_GOODS)  # A late packing does not update a recording.
-        elif made and gtin_of(item) is None:
+        elif made and not gtin_of(item):
             continue
         elif item != parent or not (context.action.items or context.action.quantities):
             given.count(wider_class(item))

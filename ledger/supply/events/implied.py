@@ -32,7 +32,7 @@ from ledger.schema.stock import BLOCKED, FOUND, CardLine, Draw, Filling
 from ledger.schema.supply_fields import Amount, ClassQuantity, Status
 from ledger.supply.amounts import millionths
 from ledger.supply.cards import balance_at, credit, past_stock, with_receipt
-from ledger.supply.custody import Custody, custody_of, gtin_of, lot_for, lot_of
+from ledger.supply.custody import Custody, custody_of, lot_for, lot_of
 from ledger.supply.debts import unbacked
 from ledger.supply.events.commissioning import class_of
 from ledger.supply.events.delivering import pass_on_holds
@@ -50,7 +50,7 @@ from ledger.supply.late import draws, fillings
 from ledger.supply.late.recounting import containers_of, lots_in
 from ledger.supply.late.relocating import holder_of
 from ledger.supply.late.sources import Source, Sources
-from ledger.supply.naming import names_in
+from ledger.supply.naming import gtin_of, names_in
 from ledger.supply.packed_amounts import containers_at, incoming, update_index
 from ledger.supply.quality.cold_chain import check_reporting_gap
 from ledger.supply.quality.holds import place_hold

@@ -13,9 +13,9 @@ from typing import Final
 
 from chain.errors import Rejected
 from ledger.schema.goods import NEVER
-from ledger.supply.custody import Custody, gtin_of, item_of, origin_of
+from ledger.supply.custody import Custody, item_of, origin_of
 from ledger.supply.events.event_context import EventContext
-from ledger.supply.naming import ANY_GOODS, is_same_trade_item
+from ledger.supply.naming import ANY_GOODS, gtin_of, is_same_trade_item
 from ledger.supply.outcomes import next_outcome, packed_lot
 from ledger.supply.timeline import Timeline
 

@@ -28,12 +28,12 @@ from ledger.schema.quality import EXCURSION, QUARANTINE
 from ledger.schema.stock import UNMATCHED
 from ledger.schema.supply_fields import LOTS_MAX, NESTED_LEVELS_MAX
 from ledger.supply.blocked import count_blocked
-from ledger.supply.custody import custody_of, exposure_inside, gtin_of, has_quarantined, holds_on
+from ledger.supply.custody import custody_of, exposure_inside, has_quarantined, holds_on
 from ledger.supply.events.commissioning import label
 from ledger.supply.events.event_context import EventContext, is_empty
 from ledger.supply.events.vouching import break_up
 from ledger.supply.late import fillings
-from ledger.supply.naming import is_same_trade_item, names_in, packaging_levels
+from ledger.supply.naming import gtin_of, is_same_trade_item, names_in, packaging_levels
 from ledger.supply.outcomes import link, packed_lot
 from ledger.supply.quality.cold_chain import check_reporting_gap, place_excursion, worst_of
 from ledger.supply.quality.holds import check_bits, save_excursion

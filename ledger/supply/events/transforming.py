@@ -253,7 +253,7 @@ def record(context: EventContext) -> None:
 def _note_label(context: EventContext, made: list[str]) -> None:
     """Stores the event's lot number for those output lots whose generated names omit it."""
     for lot in made if context.action.lot else ():
-        if gtin_of(lot) is None and MADE_LABEL.get(context.state, lot) is None:
+        if not gtin_of(lot) and MADE_LABEL.get(context.state, lot) is None:
             MADE_LABEL.put(context.state, lot, entry=context.action.lot)
             add_sources(context.state, context.organization, [lot])  # A recording has no stock.
 
@@ -292,9 +292,9 @@ def _output_lot(context: EventContext, name: str) -> str:
     state, member = context.state, context.organization
     item = item_of(state, name)
     lot = name if is_class(name) else "" if item is None or item.status == "undone" else item.lot
-    if not lot and (gtin := gtin_of(name)) is not None:
+    if not lot and (gtin := gtin_of(name)):
         lot = class_of(gtin, context.action.lot)
-    if gtin_of(lot) is not None:
+    if gtin_of(lot):
         if manufacturer_of_class(state, lot) == member:
             return lot
     elif lot:

@@ -29,7 +29,7 @@ def lot_or_new(request: Request, item_class: str) -> LotEntry:
     entry = LOT.get(request.state, item_class)
     if entry is not None:
         return entry
-    return LotEntry(gtin_of(item_class), None, None, 0, None, 0, (), NO_HISTORY)
+    return LotEntry(gtin_of(item_class) or None, None, None, 0, None, 0, (), NO_HISTORY)
 
 
 def recalls_on(state: EntryReader, name: str) -> tuple[Recalled, ...]:

@@ -26,10 +26,10 @@ from ledger.schema.identity import PRINCIPAL
 from ledger.schema.quality import EXCURSION, ExcursionEntry
 from ledger.schema.supply_fields import OUTSIDE_MAX, Reading
 from ledger.state import EntryReader, Overlay
-from ledger.supply.custody import container_of, custody_of, gtin_of, item_of, product_of
+from ledger.supply.custody import container_of, custody_of, item_of, product_of
 from ledger.supply.devices import attachments_of, reporting_device
 from ledger.supply.events.event_context import EventContext, is_empty
-from ledger.supply.naming import names_in
+from ledger.supply.naming import gtin_of, names_in
 from ledger.supply.quality.holds import place_hold, save_excursion
 from ledger.supply.timeline import LATE_MS
 

@@ -33,7 +33,6 @@ from ledger.state import EntryReader, Overlay
 from ledger.supply.custody import (
     active_recalls,
     custody_of,
-    gtin_of,
     importers,
     is_held_by,
     item_of,
@@ -46,6 +45,7 @@ from ledger.supply.naming import (
     ANY_GOODS,
     MADE,
     SOME_PACKS,
+    gtin_of,
     is_class,
     is_pack,
     is_product,

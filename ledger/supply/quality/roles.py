@@ -65,7 +65,7 @@ def manufacturer_of_class(state: EntryReader, item_class: str) -> str | None:
     """Returns the member that manufactures a lot or product, or that member's successor. Returns
     None if the product is not registered or its manufacturer is not a member."""
     gtin = gtin_of(item_class)
-    product = None if gtin is None else PRODUCT.get(state, gtin)
+    product = PRODUCT.get(state, gtin) if gtin else None
     if product is None or product.manufacturer is None:
         return None
     return acting_for(state, product.manufacturer) or product.manufacturer

@@ -16,8 +16,8 @@ from chain.types import DAY_MS
 from ledger.schema.goods import EVENT, LOT, EventEntry
 from ledger.schema.identity import ORGANIZATION
 from ledger.state import DecodedState, StateReader, decoded
-from ledger.supply.custody import gtin_of
 from ledger.supply.histories import next_event
+from ledger.supply.naming import gtin_of
 from ledger.supply.queries.manifests import Manifest
 from ledger.supply.queries.movements import EventMovements, Movement, date_of
 from ledger.supply.queries.trace import ActionAt

@@ -90,7 +90,7 @@ def lots_of(state: StateReader, scope: Sequence[str], after: str = "") -> Iterat
     products = {each for each in scope if is_product(each)}
     for item_class in scope:
         gtin = gtin_of(item_class)
-        assert gtin is not None, "a recall's scope must list only lots and products"
+        assert gtin, "a recall's scope must list only lots and products"
         if item_class in products:
             if item_class > after:
                 yield item_class

@@ -23,11 +23,10 @@ from ledger.schema.goods import (
 from ledger.schema.supply_fields import Status
 from ledger.state import DecodedState
 from ledger.supply.amounts import millionths
-from ledger.supply.custody import gtin_of
 from ledger.supply.events.commissioning import class_of
 from ledger.supply.events.steps import RETURNED, is_export, is_on_ward, rule_of
 from ledger.supply.histories import next_event, numbers_between
-from ledger.supply.naming import names_in
+from ledger.supply.naming import gtin_of, names_in
 from ledger.supply.quality.conditions import verdict_of
 from ledger.supply.queries.manifests import Load, Manifest
 from ledger.supply.queries.trace import ActionAt

@@ -42,13 +42,13 @@ from ledger.supply.custody import (
     active_recalls,
     blocking_recalls,
     custody_of,
-    gtin_of,
     holds_on,
     item_of,
     lot_for,
     origin_of,
 )
 from ledger.supply.histories import latest
+from ledger.supply.naming import gtin_of
 from ledger.supply.quality.classes import recalls_on
 from ledger.supply.quality.cold_chain import exceeds, limits_of
 from ledger.supply.quality.conditions import adverse_term, verdict_of

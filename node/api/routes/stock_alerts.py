@@ -8,8 +8,7 @@ from client.models.stock import Notice, StockRow
 from ledger.schema.goods import EVENT
 from ledger.schema.stock import NOTICE
 from ledger.state import decoded
-from ledger.supply.custody import gtin_of
-from ledger.supply.naming import product_name
+from ledger.supply.naming import gtin_of, product_name
 from ledger.supply.queries.alerts import (
     Found,
     Source,

@@ -20,9 +20,9 @@ from ledger.schema.supply_fields import Hold
 from ledger.state import StateReader, decoded
 from ledger.supply.amounts import millionths
 from ledger.supply.cards import held_surplus
-from ledger.supply.custody import gtin_of, holds_of_class, lot_for
+from ledger.supply.custody import holds_of_class, lot_for
 from ledger.supply.debts import unbacked
-from ledger.supply.naming import is_product, product_name
+from ledger.supply.naming import gtin_of, is_product, product_name
 from ledger.supply.queries.daily_use import UNUSED, USAGE_DAYS, Recent
 from ledger.supply.queries.inventory import is_packaging
 from ledger.supply.usage import PIECE, measures, usable_until

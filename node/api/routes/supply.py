@@ -46,9 +46,17 @@ from ledger.actions import decode_action, kind_of
 from ledger.ids import organization_owner
 from ledger.schema.goods import DISPENSING, EXPORT, ITEM, SupplyCapture
 from ledger.state import StateReader, decoded
-from ledger.supply.custody import custody_of, gtin_of, holds_of_class, item_of
+from ledger.supply.custody import custody_of, holds_of_class, item_of
 from ledger.supply.events.facts import facts_of
-from ledger.supply.naming import is_class, is_lot, is_pack, is_product, names_in, wider_class
+from ledger.supply.naming import (
+    gtin_of,
+    is_class,
+    is_lot,
+    is_pack,
+    is_product,
+    names_in,
+    wider_class,
+)
 from ledger.supply.quality.recalls import all_outcomes, known_level, other_levels
 from ledger.supply.quality.roles import classes_in, manufacturer_of_class
 from ledger.supply.queries import items, quality, recalled, summaries

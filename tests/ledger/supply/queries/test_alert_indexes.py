@@ -89,7 +89,7 @@ class History(SupplyHarness):
 
     def _holder(self, item: str) -> str:
         found, anyone = custody_of(decoded(self.state), item), self.random.choice(MEMBERS)
-        holder = found.custodian if found else MAKERS.get(gtin_of(item) or "", anyone)
+        holder = found.custodian if found else MAKERS.get(gtin_of(item), anyone)
         return holder if self.random.random() < 0.85 else anyone
 
     def _send(self, who: str, event: SupplyCapture) -> None:
