@@ -17,7 +17,7 @@ from typing import Final
 
 from client.bundle import objects_at
 from client.fhir_json import Value, canonical
-from gateway.core.errors import ReadError
+from gateway.core.errors import ReadError, Unreadable
 from gateway.fhir.goods import as_used, goods_copied, goods_in
 from gateway.fhir.identity import to_record
 from gateway.fhir.names import SHARED_DRUG, Resource, part
@@ -118,9 +118,14 @@ async def _shared_drug(
     version = reference.partition("/_history/")[2]
     if record in written and not version:
         return written[record]
-    (stored,) = await context.read_stored([(record, int(version) if version.isdecimal() else None)])
-    # Another member's outage must not block a prescription. The web app shows the gap.
-    return resource_of(stored) if isinstance(stored, Opened) else None
+    wanted = record, int(version) if version.isdecimal() else None
+    # Even an HL7 v2 message needs an authorized read, because the drug is not its own record.
+    (stored,) = await context.store.reader.versions(context.requester, [wanted])
+    # Another member's outage or mistake must not block a prescription. The web app shows the gap.
+    try:
+        return resource_of(stored) if isinstance(stored, Opened) else None
+    except Unreadable:
+        return None
 
 
 def _parts(element: Resource) -> list[Value]:

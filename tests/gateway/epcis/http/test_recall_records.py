@@ -33,9 +33,11 @@ from gateway.index.record_index_follower import RecordIndexUpdater
 from gateway.index.search import stamps
 from gateway.index.search.index import Index
 from gateway.index.search.tables import CURSOR
+from gateway.records.writing import Destination
 from gateway.repository.recalls.goods import RecalledGoods, Serials
 from gateway.repository.recalls.patients import recall_alerts
-from ledger.ids import emergency_summary, restricted_category
+from ledger.access.decision import target_of
+from ledger.ids import emergency_summary, owner_of, restricted_category
 from ledger.schema.consortium import OrganizationReinstate, OrganizationSuspend
 from ledger.schema.identity import PrincipalBlock
 from ledger.schema.person import PatientMerge
@@ -517,10 +519,47 @@ async def test_a_dose_keeps_its_lot_if_the_shared_drug_changes(market: Market, a
     assert set((await listed(market, recall))[0]) == {"Before", "Versioned"}
 
 
-async def share(market: Market, drug: Any) -> str:
+@pytest.mark.parametrize("author", ["a", "b"])
+async def test_a_message_ends_an_order_for_a_shared_drug(market: Market, author: str) -> None:
+    async def order(at: int, *segments: str) -> Any:
+        data = message("RDE^O11", at, pid("1"), *segments)
+        await hospital.gateway.intake.accept(ADT, data, parse(data))
+        (entry,) = (await hospital.get("/MedicationRequest", who="service")).document["entry"]
+        return entry["resource"]
+
+    hospital, drug = market.harness.b, {"reference": await share(market, DRUG, author)}
+    active = await order(1, "ORC|NW|1", "RXE||7^Heparin")
+    del active["medicationCodeableConcept"]
+    path = f"/MedicationRequest/{active['id']}"
+    assert (await hospital.put(path, active | {"medicationReference": drug})).status == 200
+    await market.pass_time(3_600)
+    ended = await order(50, "ORC|DC|1")
+    assert (ended["status"], ended["medicationReference"]) == ("stopped", drug)
+    chart = await hospital.get(f"/{ended['subject']['reference']}/$everything", who="service")
+    assert b"shared-medication" in chart.body
+
+
+async def test_another_members_garbled_drug_blocks_no_dose(market: Market) -> None:
+    drug, gateway = await share(market, DRUG, "a"), market.harness.a.gateway
+    await write(market, "Ames", given({"reference": drug}))
+    record = bytes.fromhex(drug.partition("/")[2])
+    to = Destination(owner_of(record), target_of(decoded(gateway.chain.state), record).category)
+    await gateway.writer.write(
+        [to], lambda it: it.amend(to, record, 2, b"{"), actor=gateway.chain.wallet.principal
+    )
+    await market.harness.settled()
+    await write(market, "Bell", given({"reference": drug}))
+    recall = await recalled_lot(market)
+    (dose,) = (await listed(market, recall))[0]["Ames"]
+    await update(market, dose["reference"], status="stopped")
+    assert "Ames" in (await listed(market, recall))[0]
+
+
+async def share(market: Market, drug: Any, author: str = "b") -> str:
     """Creates a shared Medication, and returns its path."""
-    reply = await market.harness.b.post("/Medication", drug | PUBLIC)
+    reply = await getattr(market.harness, author).post("/Medication", drug | PUBLIC)
     assert reply.status == 201, reply.body
+    await market.harness.settled()
     return f"Medication/{reply.document['id']}"
 
 
