@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from chain.errors import Rejected
 from ledger.authority import organization_of
-from ledger.schema.goods import HELD_BY_EVENT, RECORDED_OUTPUT, REMARK, ItemEntry, RemarkEntry
+from ledger.schema.goods import RECORDED_OUTPUT, REMARK, ItemEntry, RemarkEntry
 from ledger.schema.stock import DoseLine
 from ledger.schema.supply_fields import Status
 from ledger.supply.amounts import LOT_MILLIONTHS_MAX
@@ -252,9 +252,7 @@ def _check_usable(context: EventContext, item: str, entry: ItemEntry) -> None:
     """Rejects an item that is on hold, or that was written off as unusable."""
     if entry.status == "decommissioned":
         # A later report, such as that of a waiting destruction, says nothing about a return.
-        was_held = entry.holds & ~HELD_BY_EVENT or (
-            entry.holds and Reports(context.state).may_be_open(item, context.at_ms)
-        )
+        was_held = Reports(context.state).may_have_been_held(item, entry.holds, context.at_ms)
         if was_held or is_defective(context, item):
             raise Rejected("supply.final")  # Unlike a hold, this lets a dose wait for the return.
     context.check_free(item, entry)

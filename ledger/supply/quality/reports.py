@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from chain.errors import Rejected
 from ledger.authority import organization_of
-from ledger.schema.goods import CONTAINER, NEVER, REMARK, EventEntry
+from ledger.schema.goods import CONTAINER, HELD_BY_EVENT, NEVER, REMARK, EventEntry
 from ledger.schema.quality import LIFTS, LIFTS_MAX
 from ledger.schema.supply_fields import NESTED_LEVELS_MAX
 from ledger.state import Overlay
@@ -176,6 +176,11 @@ class Reports:
         with while_reads_last():
             is_open = bool(self.open(item, at_ms))
         return is_open  # noqa: RET504 - the block can end early
+
+    def may_have_been_held(self, item: str, holds: int, at_ms: int) -> bool:
+        """Returns False only if an item, which now has the bit flags `holds`, has no holds or only
+        those of reports that were not open at `at_ms`."""
+        return bool(holds & ~HELD_BY_EVENT or (holds and self.may_be_open(item, at_ms)))
 
     def open(self, item: str, at_ms: int) -> list[Report]:
         """Returns the reports, its own or inherited, that an item itself had open at `at_ms`."""

@@ -58,6 +58,7 @@ from ledger.supply.naming import (
 from ledger.supply.quality.conditions import is_unsellable
 from ledger.supply.quality.holds import HOLD_CODES
 from ledger.supply.quality.onsets import held_since
+from ledger.supply.quality.reports import Reports
 from ledger.supply.quality.roles import classes_in, manufacturer_of_item
 from ledger.supply.queries.inventory import lots_of
 from ledger.supply.timeline import (
@@ -255,8 +256,20 @@ def _is_hold_excused(
     ages = [(hold, action.event_time_ms - ms) for hold, ms in _onsets(state, member, names)]
     begun = [(hold, age_ms) for hold, age_ms in ages if age_ms >= 0]
     if not begun:
-        return action.may_wait
+        return action.may_wait or _precedes_reports(state, action, names)
     return all(hold == "expired" and age_ms < _WESTMOST_MS for hold, age_ms in begun)
+
+
+def _precedes_reports(state: DecodedState, action: SupplyCapture, names: tuple[str, ...]) -> bool:
+    """Returns True for a dose of packs that only later reports hold. Such a dose is final if it has
+    waited for another event, and a report can overtake it meanwhile."""
+    reports, at_ms = Reports(Overlay(state)), action.event_time_ms
+    for found in (custody_of(state, it) for it in names):
+        if found is None or not found.holds or found.entry.contains:
+            return False
+        if reports.may_have_been_held(found.item, found.holds, at_ms):
+            return False
+    return bool(names) and rule_of(action).who == "dispenser"
 
 
 def _had_usable_goods(state: DecodedState, member: str, action: SupplyCapture) -> bool:
@@ -266,9 +279,12 @@ def _had_usable_goods(state: DecodedState, member: str, action: SupplyCapture) -
     if action.parent or not (rule.who == "dispenser" or rule.effect == "transform"):
         return False
     timeline, is_explained, ended_goods = long_timeline(state), False, dict[str, None]()
+    reports = Reports(Overlay(state), timeline)
     for name in names_in(action.items):
         found = custody_of(state, name)
-        if found is None or found.custodian != member or found.holds or found.shipment:
+        if found is None or found.custodian != member or found.shipment:
+            return False
+        if reports.may_have_been_held(name, found.holds, action.event_time_ms):
             return False
         if found.status == "dispensed" and "dispensed" in rule.before:
             # A ward may report part of a kit, although the ledger accepts only the whole.

@@ -115,10 +115,15 @@ async def play(market: Market, story: str, gtin: str = "", lot: str = "L1") -> A
 
 
 async def play_in_order(
-    market: Market, story: str, order: tuple[int, ...], gap_ms: int = 900_000, gtin: str = PRODUCT
+    market: Market,
+    story: str,
+    order: tuple[int, ...],
+    gap_ms: int = 900_000,
+    gtin: str = PRODUCT,
+    refusal: str = "",
 ) -> None:
     """Captures past events in an `order` of arrival. `@name` marks a patient, and a dispensing
-    without one goes to a ward."""
+    without one goes to a ward. A dose may be answered with the error code `refusal`."""
     await market.pass_time(7_200)
     start_ms, lines = int(market.harness.clock.now_s * 1_000) - 7_000_000, story.split(", ")
     for at in order:
@@ -130,6 +135,6 @@ async def play_in_order(
         sent = event(line, gtin, start_ms + position * gap_ms) | (WRONG if is_undone else {})
         headers = {"Medlock-Patient": patient} if patient else headers
         reply = await client.post("/events", document(sent), headers=headers)
-        assert reply.status < 300, reply.body
+        assert reply.status < 300 or (patient and reply.document["code"] == refusal), reply.body
         await market.retried()
     await market.pass_grace_period()

@@ -1,5 +1,6 @@
 """Reports of damage and temperatures that arrive before the events that they depend on."""
 
+import itertools
 from functools import partial
 from itertools import permutations
 from typing import Any
@@ -473,11 +474,40 @@ async def test_a_queued_write_off_keeps_its_goods_from_other_members(
     assert [it["code"] for it in job["errors"]] == ["supply.quarantined"]
 
 
-async def test_a_later_hold_does_not_get_a_released_packs_dose_published(market: Market) -> None:
+FOUND = "H decommissioning #a unknown"
+RELEASED = "H decommissioning #a damaged, H inspecting #a conformant"
+DAMAGED = "H inspecting #a damaged"
+
+
+@pytest.mark.parametrize(
+    ("story", "order"),
+    [
+        (story, order)
+        for story in (
+            f"{RELEASED}, H administering #a @Ann, H destroying #a damaged",
+            f"{RELEASED}, H dispensing #a @Ann, {DAMAGED}",
+            f"{FOUND}, H receiving #a, H administering #a @Ann, H inspecting #a alarm",
+        )
+        for order in itertools.permutations(range(3, 7))
+    ],
+)
+async def test_a_later_hold_gets_no_dose_published(
+    market: Market, story: str, order: tuple[int, ...]
+) -> None:
+    assert await published(market, story, order) == []
+
+
+@pytest.mark.parametrize("dose", ["H administering #a @Ann", "H dispensing #a @Ann"])
+@pytest.mark.parametrize("order", [(3, 4, 5), (4, 3, 5)])
+async def test_an_earlier_hold_gets_a_dose_published(
+    market: Market, dose: str, order: tuple[int, ...]
+) -> None:
+    assert await published(market, f"{FOUND}, {DAMAGED}, {dose}", order) == ["rejected.not_free"]
+
+
+async def published(market: Market, story: str, order: tuple[int, ...]) -> list[str]:
+    """Returns the attempts after a pack's delivery and a `story`, whose steps count from 3."""
     await market.register(PRODUCT)
-    story = (
-        "M commissioning #a, M shipping #a >H, H receiving #a, H decommissioning #a damaged, "
-        "H inspecting #a conformant, H administering #a @Ann, H destroying #a damaged"
-    )
-    await stories.play_in_order(market, story, (0, 1, 2, 3, 5, 6, 4))
-    assert await attempts(market) == []
+    story = f"M commissioning #a, M shipping #a >H, H receiving #a, {story}"
+    await stories.play_in_order(market, story, (0, 1, 2, *order), refusal="supply.quarantined")
+    return await attempts(market)
