@@ -16,7 +16,7 @@ from itertools import islice
 from typing import Final
 
 from client.bundle import objects_at
-from client.fhir_json import Value, canonical
+from client.fhir_json import Number, Value, canonical
 from gateway.core.errors import ReadError, Unreadable
 from gateway.fhir.goods import as_used, goods_copied, goods_in
 from gateway.fhir.identity import to_record
@@ -33,12 +33,17 @@ from ledger.identity.links import person_of
 from ledger.ids import owner_of
 from ledger.state import StateReader, decoded
 
-_COPIED: Final = {
-    "code": "valueCodeableConcept",
-    "form": "valueCodeableConcept",
-    "itemCodeableConcept": "valueCodeableConcept",
-    "strength": "valueRatio",
+_CODING: Final = dict.fromkeys(("system", "version", "code", "display"), str)
+_CONCEPT: Final = {"coding": [_CODING], "text": str}
+_QUANTITY: Final = {"value": Number} | dict.fromkeys(("comparator", "unit", "system", "code"), str)
+_RATIO: Final = {"numerator": _QUANTITY, "denominator": _QUANTITY}
+_DESCRIBED: Final = {
+    "code": _CONCEPT,
+    "form": _CONCEPT,
+    "ingredient": [{"itemCodeableConcept": _CONCEPT, "strength": _RATIO}],
 }
+"""What is copied. Anything else, such as nested extensions, could make the copy unreadable."""
+_DESCRIPTION_BYTES_MAX: Final = 64 << 10
 _GOODS_MAX: Final = VALUES_MAX + 1
 """One more than the index takes, so that a recall knows if goods are missing."""
 
@@ -65,7 +70,7 @@ async def with_shared_drug(
     state = context.store.chain.state
     shared = _shared_record(state, record, resource)
     drug = (shared and await _shared_drug(context, shared, _reference(resource), written)) or {}
-    parts = _parts(drug) if shared and _belongs_to_organization(state, shared) else []
+    parts = _description(drug) if shared and _belongs_to_organization(state, shared) else []
     if not keeps_batches(state, record, resource):
         return with_drug_description(resource, parts)
     return await context.in_thread(partial(_with_batches, resource, drug, parts, stored))
@@ -128,10 +133,31 @@ async def _shared_drug(
         return None
 
 
+def _description(drug: Resource) -> list[Value]:
+    """Returns the nested extensions that describe a Medication, or none if they are too large."""
+    known = _having_shape(drug, _DESCRIBED)
+    parts = _parts(known) if isinstance(known, dict) else []
+    return parts if len(canonical(parts)) <= _DESCRIPTION_BYTES_MAX else []
+
+
+def _having_shape(value: Value, shape: object) -> Value:
+    """Returns as much of `value` as has the members and types of `shape`, or None."""
+    if isinstance(shape, dict) and isinstance(value, dict):
+        members = ((name, _having_shape(value.get(name), it)) for name, it in shape.items())
+        return {name: it for name, it in members if it} or None
+    if isinstance(shape, list) and isinstance(value, list):
+        return [it for each in value if (it := _having_shape(each, shape[0]))]
+    return value if type(value) is shape else None
+
+
 def _parts(element: Resource) -> list[Value]:
     """Returns the nested extensions for a Medication or for one of its ingredients."""
-    ingredients = (_parts(each) for _, each in objects_at(element, ("ingredient",)))
+    ingredients = objects_at(element, ("ingredient",))
     return [
-        *(part(name, **{key: element[name]}) for name, key in _COPIED.items() if name in element),
-        *(part("ingredient", extension=each) for each in ingredients if each),
+        *(
+            part(name, **{"valueRatio" if name == "strength" else "valueCodeableConcept": value})
+            for name, value in element.items()
+            if name != "ingredient"
+        ),
+        *(part("ingredient", extension=_parts(each)) for _, each in ingredients),
     ]

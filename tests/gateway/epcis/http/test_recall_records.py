@@ -8,7 +8,7 @@ import tracemalloc
 from base64 import b64encode
 from dataclasses import replace
 from datetime import UTC
-from functools import partial
+from functools import partial, reduce
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -519,40 +519,60 @@ async def test_a_dose_keeps_its_lot_if_the_shared_drug_changes(market: Market, a
     assert set((await listed(market, recall))[0]) == {"Before", "Versioned"}
 
 
-@pytest.mark.parametrize("author", ["a", "b"])
-async def test_a_message_ends_an_order_for_a_shared_drug(market: Market, author: str) -> None:
+def nested(levels: int) -> Any:
+    inner = {"extension": [nested(levels - 1)]} if levels else {"valueString": "x"}
+    return {"url": "urn:x", **inner}
+
+
+HOSTILE: dict[str, Any] = {
+    "nothing": {},
+    "deep": {"code": {"text": "Heparin", "extension": [nested(30)]}},
+    "recursive": reduce(lambda it, _: {"ingredient": [it]}, range(30), {"code": {"text": "x"}}),
+    "null": {"code": None, "form": "x", "ingredient": [{"strength": {"numerator": [[]]}}]},
+    "invalid": {"code": {"coding": [{"code": " ", "system": 1}]}},
+    "dangling": {
+        "code": {"extension": [{"url": "urn:x", "valueReference": {"reference": "Patient/0"}}]}
+    },
+    "large": {"code": {"text": "x" * 70_000}},
+    "no JSON": None,
+}
+
+
+@pytest.mark.parametrize("change", HOSTILE)
+async def test_another_members_drug_blocks_no_order_or_dose(market: Market, change: str) -> None:
     async def order(at: int, *segments: str) -> Any:
         data = message("RDE^O11", at, pid("1"), *segments)
         await hospital.gateway.intake.accept(ADT, data, parse(data))
         (entry,) = (await hospital.get("/MedicationRequest", who="service")).document["entry"]
         return entry["resource"]
 
-    hospital, drug = market.harness.b, {"reference": await share(market, DRUG, author)}
+    hospital, author = market.harness.b, market.harness.a.gateway
+    drug = {"reference": await share(market, DRUG, "a")}
+    await write(market, "Early", given(drug))
     active = await order(1, "ORC|NW|1", "RXE||7^Heparin")
     del active["medicationCodeableConcept"]
     path = f"/MedicationRequest/{active['id']}"
     assert (await hospital.put(path, active | {"medicationReference": drug})).status == 200
+    record = bytes.fromhex(drug["reference"].partition("/")[2])
+    to = Destination(owner_of(record), target_of(decoded(author.chain.state), record).category)
+    content = b"{" if HOSTILE[change] is None else json.dumps(DRUG | HOSTILE[change]).encode()
+    await author.writer.write(
+        [to], lambda it: it.amend(to, record, 2, content), actor=author.chain.wallet.principal
+    )
     await market.pass_time(3_600)
+
+    assert (await order(40, "ORC|HD|1"))["status"] == "on-hold"
     ended = await order(50, "ORC|DC|1")
     assert (ended["status"], ended["medicationReference"]) == ("stopped", drug)
     chart = await hospital.get(f"/{ended['subject']['reference']}/$everything", who="service")
-    assert b"shared-medication" in chart.body
-
-
-async def test_another_members_garbled_drug_blocks_no_dose(market: Market) -> None:
-    drug, gateway = await share(market, DRUG, "a"), market.harness.a.gateway
-    await write(market, "Ames", given({"reference": drug}))
-    record = bytes.fromhex(drug.partition("/")[2])
-    to = Destination(owner_of(record), target_of(decoded(gateway.chain.state), record).category)
-    await gateway.writer.write(
-        [to], lambda it: it.amend(to, record, 2, b"{"), actor=gateway.chain.wallet.principal
-    )
-    await market.harness.settled()
-    await write(market, "Bell", given({"reference": drug}))
+    assert (chart.status, len(chart.body) < 20_000) == (200, True)
+    assert change != "nothing" or b"shared-medication" in chart.body
+    late = await write(market, "Late", given(drug))
+    assert (await hospital.get(f"/Patient/{late.hex()}/$everything")).status == 200
     recall = await recalled_lot(market)
-    (dose,) = (await listed(market, recall))[0]["Ames"]
+    (dose,) = (await listed(market, recall))[0]["Early"]
     await update(market, dose["reference"], status="stopped")
-    assert "Ames" in (await listed(market, recall))[0]
+    assert "Early" in (await listed(market, recall))[0]
 
 
 async def share(market: Market, drug: Any, author: str = "b") -> str:
