@@ -27,6 +27,7 @@ def refused(chain: SupplyHarness, event: SupplyCapture) -> tuple[str, str]:
         ((ItemGroup("b", ("1",)), ItemGroup("a", ("1",))), "action.not_in_order", "items"),
         ((ItemGroup("a", ("1",)), ItemGroup("a", ("2",))), "action.not_in_order", "items"),
         ((ItemGroup("a", ("b/c",)),), "capture.unclear_item", "items[0].names"),
+        ((ItemGroup("01", (f"{GTIN}x",)),), "capture.unclear_item", "items[0].stem"),
         ((ItemGroup(f"01/{GTIN}", ("1",)),), "capture.unclear_item", "items[0].stem"),
         ((ItemGroup(f"01/{GTIN}/10/L/21", ("1",)),), "capture.unclear_item", "items[0].stem"),
         ((ItemGroup("", (f"01/{GTIN}/10/L",)),), "capture.unclear_item", "items[0].names[0]"),
