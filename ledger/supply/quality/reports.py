@@ -179,8 +179,11 @@ class Reports:
 
     def may_have_been_held(self, item: str, holds: int, at_ms: int) -> bool:
         """Returns False only if an item, which now has the bit flags `holds`, has no holds or only
-        those of reports that were not open at `at_ms`."""
-        return bool(holds & ~HELD_BY_EVENT or (holds and self.may_be_open(item, at_ms)))
+        those of reports that were not `blocking` it at `at_ms`."""
+        if holds and not holds & ~HELD_BY_EVENT:
+            with while_reads_last():
+                return bool(self.blocking(item, at_ms))
+        return bool(holds)
 
     def open(self, item: str, at_ms: int) -> list[Report]:
         """Returns the reports, its own or inherited, that an item itself had open at `at_ms`."""

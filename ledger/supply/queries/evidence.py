@@ -256,20 +256,9 @@ def _is_hold_excused(
     ages = [(hold, action.event_time_ms - ms) for hold, ms in _onsets(state, member, names)]
     begun = [(hold, age_ms) for hold, age_ms in ages if age_ms >= 0]
     if not begun:
-        return action.may_wait or _precedes_reports(state, action, names)
+        # A dose is final once it has waited for a return, and a report can overtake it meanwhile.
+        return action.may_wait or _had_usable_goods(state, member, action)
     return all(hold == "expired" and age_ms < _WESTMOST_MS for hold, age_ms in begun)
-
-
-def _precedes_reports(state: DecodedState, action: SupplyCapture, names: tuple[str, ...]) -> bool:
-    """Returns True for a dose of packs that only later reports hold. Such a dose is final if it has
-    waited for another event, and a report can overtake it meanwhile."""
-    reports, at_ms = Reports(Overlay(state)), action.event_time_ms
-    for found in (custody_of(state, it) for it in names):
-        if found is None or not found.holds or found.entry.contains:
-            return False
-        if reports.may_have_been_held(found.item, found.holds, at_ms):
-            return False
-    return bool(names) and rule_of(action).who == "dispenser"
 
 
 def _had_usable_goods(state: DecodedState, member: str, action: SupplyCapture) -> bool:
@@ -279,27 +268,26 @@ def _had_usable_goods(state: DecodedState, member: str, action: SupplyCapture) -
     if action.parent or not (rule.who == "dispenser" or rule.effect == "transform"):
         return False
     timeline, is_explained, ended_goods = long_timeline(state), False, dict[str, None]()
-    reports = Reports(Overlay(state), timeline)
+    reports, at_ms = Reports(Overlay(state), timeline), action.event_time_ms
     for name in names_in(action.items):
         found = custody_of(state, name)
         if found is None or found.custodian != member or found.shipment:
             return False
-        if reports.may_have_been_held(name, found.holds, action.event_time_ms):
+        has_begun = any(since_ms <= at_ms for _, since_ms in _onsets(state, member, [name]))
+        if has_begun or reports.may_have_been_held(name, found.holds, at_ms):
             return False
         if found.status == "dispensed" and "dispensed" in rule.before:
             # A ward may report part of a kit, although the ledger accepts only the whole.
             is_explained |= not applies_to(rule, found.entry, found.status)
         elif found.status != "active":
-            if not _was_usable(state, timeline, found, action):
+            if not _was_usable(timeline, found, action):
                 return False
             is_explained = True
             ended_goods |= dict.fromkeys((name, *found.containers))
     return is_explained and not _is_repeat(state, member, ended_goods, action)
 
 
-def _was_usable(
-    state: DecodedState, timeline: Timeline, found: Custody, action: SupplyCapture
-) -> bool:
+def _was_usable(timeline: Timeline, found: Custody, action: SupplyCapture) -> bool:
     """Returns True if an item was fit for use at the time of `action`, and its later events can
     follow that use. A pack that was written off without a defect, as by a count or the EU's
     verification, is still fit for use."""
@@ -322,7 +310,6 @@ def _was_usable(
         bool((was_missing and not is_dispensed_again) or applies_to(rule, entry, last.status))
         and all(it.member == member and _are_compatible(rule, it.rule) for it in later)
         and not has_defect([it for it in events if time_of(it) <= at_ms], member)
-        and all(since_ms > at_ms for _, since_ms in _onsets(state, member, [found.item]))
     )
 
 

@@ -505,6 +505,35 @@ async def test_an_earlier_hold_gets_a_dose_published(
     assert await published(market, f"{FOUND}, {DAMAGED}, {dose}", order) == ["rejected.not_free"]
 
 
+PACKED = "M commissioning #ab, M packing case #ab, M shipping case >H, H receiving case"
+LOOSE = "M commissioning #ab, M shipping #ab >H, H receiving #ab"
+
+
+@pytest.mark.parametrize(
+    "story",
+    [
+        f"{PACKED}, H inspecting case damaged, H administering #a",
+        f"{PACKED}, H inspecting case damaged, H administering #a, H unpacking case #a",
+        f"{PACKED}, H inspecting case damaged, H administering #a, H destroying case",
+        f"{PACKED}, H inspecting case damaged, H dispensing #a, H unpacking case #a, {FOUND}",
+        f"{LOOSE}, H inspecting #b damaged, H administering #ab, {DAMAGED}",
+        f"{LOOSE}, H inspecting #b damaged, {FOUND}, H administering #ab, {DAMAGED}",
+        f"M commissioning #a, H administering #a, M shipping #a >H, H receiving #a, {DAMAGED}",
+    ],
+)
+async def test_later_events_excuse_no_improper_dose(market: Market, story: str) -> None:
+    """The dose arrives last, as a final request."""
+    await market.register(PRODUCT)
+    lines = story.split(", ")
+    (at,) = (at for at, it in enumerate(lines) if "administering" in it or "dispensing" in it)
+    dose_ms = int(market.harness.clock.now_s * 1_000) + 200_000 + at * 900_000
+    await stories.play_in_order(market, story, tuple(it for it in range(len(lines)) if it != at))
+    headers = {"Medlock-Patient": "Ann", "Medlock-Final": "true"}
+    job = await market.b.capture(stories.event(lines[at], PRODUCT, dose_ms), **headers)
+    assert job["errors"]
+    assert await attempts(market)
+
+
 async def published(market: Market, story: str, order: tuple[int, ...]) -> list[str]:
     """Returns the attempts after a pack's delivery and a `story`, whose steps count from 3."""
     await market.register(PRODUCT)
