@@ -18,7 +18,7 @@ from typing import Final
 from client.bundle import objects_at
 from client.fhir_json import Number, Value, canonical
 from gateway.core.errors import ReadError, Unreadable
-from gateway.fhir.goods import as_used, goods_copied, goods_in
+from gateway.fhir.goods import as_used, goods_copied, goods_in, goods_named
 from gateway.fhir.identity import to_record
 from gateway.fhir.names import SHARED_DRUG, Resource, part
 from gateway.fhir.references import relative
@@ -90,7 +90,8 @@ def _with_batches(
         as_used((gtin, lot[:CODE_CHARACTERS_MAX], serial[:CODE_CHARACTERS_MAX]))
         for gtin, lot, serial in islice(goods_in(drug), _GOODS_MAX)
     ]
-    goods = current + [it for it in kept if it not in current]
+    # The earlier goods come first, or the drug's author could push them out with new ones.
+    goods = kept + [it for it in current if it not in kept and any(goods_named(it))]
     return with_drug_description(resource, [*parts, *goods[:_GOODS_MAX]])
 
 

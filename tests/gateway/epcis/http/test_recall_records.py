@@ -622,6 +622,20 @@ async def test_a_dose_keeps_many_lots(market: Market, count: int, caution: str) 
     assert [it["cautions"] for it in found["Ames"]] == [[caution]]
 
 
+@pytest.mark.parametrize(("kind", "value"), [("LOT", "Z9"), ("UDI", "(10)\t(99)x")])
+async def test_new_lots_displace_no_earlier_one(market: Market, kind: str, value: str) -> None:
+    recall, drug = await recalled_lot(market), await share(market, DRUG)
+    await write(market, "Ames", given({"reference": drug}))
+    (dose,) = (await listed(market, recall))[0]["Ames"]
+    number = {"type": {"coding": [{"code": kind}]}, "value": value}
+    flood = [{"itemReference": {"identifier": number}}] * 257
+    bare = {"id": drug.partition("/")[2], "resourceType": "Medication"} | PUBLIC
+    for change in ({"ingredient": flood}, {"batch": {"lotNumber": "Z9"}}):
+        assert (await market.harness.b.put(f"/{drug}", bare | change)).status == 200
+        await update(market, dose["reference"], note=[{"text": next(iter(change))}])
+        assert "Ames" in (await listed(market, recall))[0]
+
+
 async def test_a_shared_drugs_description_cannot_be_searched_or_forged(market: Market) -> None:
     drug = await share(market, DRUG | {"batch": {"lotNumber": "L2"}})
     forged = extensions("shared-medication", as_used((PRODUCT, "L1", "")))
