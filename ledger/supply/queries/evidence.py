@@ -8,7 +8,7 @@ pack is as informative as a suspect report.
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from itertools import islice
+from itertools import chain, islice
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
@@ -257,8 +257,16 @@ def _is_hold_excused(
     begun = [(hold, age_ms) for hold, age_ms in ages if age_ms >= 0]
     if not begun:
         # A dose is final once it has waited for a return, and a report can overtake it meanwhile.
-        return action.may_wait or _had_usable_goods(state, member, action)
+        return action.may_wait or (
+            _lists_only_packs(state, action) and _had_usable_goods(state, member, action)
+        )
     return all(hold == "expired" and age_ms < _WESTMOST_MS for hold, age_ms in begun)
+
+
+def _lists_only_packs(state: DecodedState, action: SupplyCapture) -> bool:
+    """Returns True if an event has no quantities or contents, whose holds its items do not show."""
+    entries = (item_of(state, it) for it in names_in(action.items))
+    return not action.quantities and not any(it and it.contains for it in entries)
 
 
 def _had_usable_goods(state: DecodedState, member: str, action: SupplyCapture) -> bool:
@@ -267,14 +275,15 @@ def _had_usable_goods(state: DecodedState, member: str, action: SupplyCapture) -
     rule = rule_of(action)
     if action.parent or not (rule.who == "dispenser" or rule.effect == "transform"):
         return False
+    goods = chain(names_in(action.items), (it.item_class for it in action.quantities))
+    at_ms, has_only_packs = action.event_time_ms, _lists_only_packs(state, action)
     timeline, is_explained, ended_goods = long_timeline(state), False, dict[str, None]()
-    reports, at_ms = Reports(Overlay(state), timeline), action.event_time_ms
+    reports = Reports(Overlay(state), timeline)
     for name in names_in(action.items):
         found = custody_of(state, name)
         if found is None or found.custodian != member or found.shipment:
             return False
-        has_begun = any(since_ms <= at_ms for _, since_ms in _onsets(state, member, [name]))
-        if has_begun or reports.may_have_been_held(name, found.holds, at_ms):
+        if reports.may_have_been_held(name, found.holds, at_ms) if has_only_packs else found.holds:
             return False
         if found.status == "dispensed" and "dispensed" in rule.before:
             # A ward may report part of a kit, although the ledger accepts only the whole.
@@ -284,7 +293,9 @@ def _had_usable_goods(state: DecodedState, member: str, action: SupplyCapture) -
                 return False
             is_explained = True
             ended_goods |= dict.fromkeys((name, *found.containers))
-    return is_explained and not _is_repeat(state, member, ended_goods, action)
+    if not is_explained or any(ms <= at_ms for _, ms in _onsets(state, member, goods)):
+        return False
+    return not _is_repeat(state, member, ended_goods, action)
 
 
 def _was_usable(timeline: Timeline, found: Custody, action: SupplyCapture) -> bool:

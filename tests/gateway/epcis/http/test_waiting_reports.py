@@ -507,6 +507,8 @@ async def test_an_earlier_hold_gets_a_dose_published(
 
 PACKED = "M commissioning #ab, M packing case #ab, M shipping case >H, H receiving case"
 LOOSE = "M commissioning #ab, M shipping #ab >H, H receiving #ab"
+MIXED = "M commissioning #a, M commissioning 5, M shipping #a 5 >H, H receiving #a 5"
+BESIDE = "M commissioning #ab, M packing case #b, M shipping case #a >H, H receiving case #a"
 
 
 @pytest.mark.parametrize(
@@ -518,6 +520,10 @@ LOOSE = "M commissioning #ab, M shipping #ab >H, H receiving #ab"
         f"{PACKED}, H inspecting case damaged, H dispensing #a, H unpacking case #a, {FOUND}",
         f"{LOOSE}, H inspecting #b damaged, H administering #ab, {DAMAGED}",
         f"{LOOSE}, H inspecting #b damaged, {FOUND}, H administering #ab, {DAMAGED}",
+        f"{MIXED}, H inspecting 5 damaged, H administering #a 5, H destroying #a",
+        f"{MIXED}, H inspecting 5 damaged, H administering #a 5, H destroying #a, {DAMAGED}",
+        f"{BESIDE}, H inspecting #b damaged, {FOUND}, H administering case #a",
+        f"{BESIDE}, H inspecting #b damaged, H dispensing case #a, H destroying #a",
         f"M commissioning #a, H administering #a, M shipping #a >H, H receiving #a, {DAMAGED}",
     ],
 )
