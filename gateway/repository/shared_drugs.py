@@ -37,7 +37,7 @@ _CODING: Final = dict.fromkeys(("system", "version", "code", "display"), str)
 _CONCEPT: Final = {"coding": [_CODING], "text": str}
 _QUANTITY: Final = {"value": Number} | dict.fromkeys(("comparator", "unit", "system", "code"), str)
 _RATIO: Final = {"numerator": _QUANTITY, "denominator": _QUANTITY}
-_DESCRIBED: Final = {
+_COPIED: Final = {
     "code": _CONCEPT,
     "form": _CONCEPT,
     "ingredient": [{"itemCodeableConcept": _CONCEPT, "strength": _RATIO}],
@@ -125,7 +125,7 @@ async def _shared_drug(
     if record in written and not version:
         return written[record]
     wanted = record, int(version) if version.isdecimal() else None
-    # Even an HL7 v2 message needs an authorized read, because the drug is not its own record.
+    # `read_stored` would skip authorization for an HL7 v2 message, but the drug may not be ours.
     (stored,) = await context.store.reader.versions(context.requester, [wanted])
     # Another member's outage or mistake must not block a prescription. The web app shows the gap.
     try:
@@ -136,18 +136,18 @@ async def _shared_drug(
 
 def _description(drug: Resource) -> list[Value]:
     """Returns the nested extensions that describe a Medication, or none if they are too large."""
-    known = _having_shape(drug, _DESCRIBED)
+    known = _pruned(drug, _COPIED)
     parts = _parts(known) if isinstance(known, dict) else []
     return parts if len(canonical(parts)) <= _DESCRIPTION_BYTES_MAX else []
 
 
-def _having_shape(value: Value, shape: object) -> Value:
-    """Returns as much of `value` as has the members and types of `shape`, or None."""
+def _pruned(value: Value, shape: object) -> Value:
+    """Returns `value` without the members that `shape` lacks or gives another type."""
     if isinstance(shape, dict) and isinstance(value, dict):
-        members = ((name, _having_shape(value.get(name), it)) for name, it in shape.items())
+        members = ((name, _pruned(value.get(name), it)) for name, it in shape.items())
         return {name: it for name, it in members if it} or None
     if isinstance(shape, list) and isinstance(value, list):
-        return [it for each in value if (it := _having_shape(each, shape[0]))]
+        return [it for each in value if (it := _pruned(each, shape[0]))]
     return value if type(value) is shape else None
 
 

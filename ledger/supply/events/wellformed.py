@@ -154,6 +154,7 @@ def _check_group(group: ItemGroup, field: str) -> None:
             f"{field}.names",
             "a name in a group with a common prefix must not contain a slash",
         )
+    # The slash is added so that the stem "01" is checked too.
     if f"{group.stem}/".startswith(_TRADE_ITEM) and _PACKS.match(group.stem) is None:
         raise InvalidMessage("capture.unclear_item", f"{field}.stem", "expected 01/GTIN/21")
     if len(group.stem) + 1 + max(map(len, names)) > ITEM_BYTES_MAX:

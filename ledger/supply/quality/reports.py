@@ -178,8 +178,8 @@ class Reports:
         return is_open  # noqa: RET504 - the block can end early
 
     def may_have_been_held(self, item: str, holds: int, at_ms: int) -> bool:
-        """Returns False only if an item, which now has the bit flags `holds`, has no holds or only
-        those of reports that were not `blocking` it at `at_ms`."""
+        """Returns True if an item's current `holds` (bit flags) may have applied at `at_ms`. Only
+        the holds of reports can be ruled out, and only while the reads last."""
         if holds and not holds & ~HELD_BY_EVENT:
             with while_reads_last():
                 return bool(self.blocking(item, at_ms))

@@ -256,7 +256,7 @@ def _is_hold_excused(
     ages = [(hold, action.event_time_ms - ms) for hold, ms in _onsets(state, member, names)]
     begun = [(hold, age_ms) for hold, age_ms in ages if age_ms >= 0]
     if not begun:
-        # A dose is final once it has waited for a return, and a report can overtake it meanwhile.
+        # While a dose waits, a later report can hold its pack. The last attempt is then final.
         return action.may_wait or (
             _lists_only_packs(state, action) and _had_usable_goods(state, member, action)
         )
@@ -264,7 +264,8 @@ def _is_hold_excused(
 
 
 def _lists_only_packs(state: DecodedState, action: SupplyCapture) -> bool:
-    """Returns True if an event has no quantities or contents, whose holds its items do not show."""
+    """Returns True if an event lists no quantities and no filled containers. Those can have holds
+    that `Reports.may_have_been_held` does not see."""
     entries = (item_of(state, it) for it in names_in(action.items))
     return not action.quantities and not any(it and it.contains for it in entries)
 
@@ -275,7 +276,6 @@ def _had_usable_goods(state: DecodedState, member: str, action: SupplyCapture) -
     rule = rule_of(action)
     if action.parent or not (rule.who == "dispenser" or rule.effect == "transform"):
         return False
-    goods = chain(names_in(action.items), (it.item_class for it in action.quantities))
     at_ms, has_only_packs = action.event_time_ms, _lists_only_packs(state, action)
     timeline, is_explained, ended_goods = long_timeline(state), False, dict[str, None]()
     reports = Reports(Overlay(state), timeline)
@@ -283,7 +283,8 @@ def _had_usable_goods(state: DecodedState, member: str, action: SupplyCapture) -
         found = custody_of(state, name)
         if found is None or found.custodian != member or found.shipment:
             return False
-        if reports.may_have_been_held(name, found.holds, at_ms) if has_only_packs else found.holds:
+        is_unclear = found.holds and not has_only_packs
+        if is_unclear or reports.may_have_been_held(name, found.holds, at_ms):
             return False
         if found.status == "dispensed" and "dispensed" in rule.before:
             # A ward may report part of a kit, although the ledger accepts only the whole.
@@ -293,6 +294,7 @@ def _had_usable_goods(state: DecodedState, member: str, action: SupplyCapture) -
                 return False
             is_explained = True
             ended_goods |= dict.fromkeys((name, *found.containers))
+    goods = chain(names_in(action.items), (it.item_class for it in action.quantities))
     if not is_explained or any(ms <= at_ms for _, ms in _onsets(state, member, goods)):
         return False
     return not _is_repeat(state, member, ended_goods, action)

@@ -1,6 +1,5 @@
 """Reports of damage and temperatures that arrive before the events that they depend on."""
 
-import itertools
 from functools import partial
 from itertools import permutations
 from typing import Any
@@ -474,7 +473,7 @@ async def test_a_queued_write_off_keeps_its_goods_from_other_members(
     assert [it["code"] for it in job["errors"]] == ["supply.quarantined"]
 
 
-FOUND = "H decommissioning #a unknown"
+MISSING = "H decommissioning #a unknown"
 RELEASED = "H decommissioning #a damaged, H inspecting #a conformant"
 DAMAGED = "H inspecting #a damaged"
 
@@ -486,15 +485,16 @@ DAMAGED = "H inspecting #a damaged"
         for story in (
             f"{RELEASED}, H administering #a @Ann, H destroying #a damaged",
             f"{RELEASED}, H dispensing #a @Ann, {DAMAGED}",
-            f"{FOUND}, H receiving #a, H administering #a @Ann, H inspecting #a alarm",
+            f"{MISSING}, H receiving #a, H administering #a @Ann, H inspecting #a alarm",
         )
-        for order in itertools.permutations(range(3, 7))
+        for order in permutations(range(3, 7))
     ],
 )
 async def test_a_later_hold_gets_no_dose_published(
     market: Market, story: str, order: tuple[int, ...]
 ) -> None:
-    assert await published(market, story, order) == []
+    refusal = "supply.quarantined" if order.index(6) < order.index(5) else ""
+    assert await published(market, story, order, refusal) == []
 
 
 @pytest.mark.parametrize("dose", ["H administering #a @Ann", "H dispensing #a @Ann"])
@@ -502,7 +502,7 @@ async def test_a_later_hold_gets_no_dose_published(
 async def test_an_earlier_hold_gets_a_dose_published(
     market: Market, dose: str, order: tuple[int, ...]
 ) -> None:
-    assert await published(market, f"{FOUND}, {DAMAGED}, {dose}", order) == ["rejected.not_free"]
+    assert await published(market, f"{MISSING}, {DAMAGED}, {dose}", order) == ["rejected.not_free"]
 
 
 PACKED = "M commissioning #ab, M packing case #ab, M shipping case >H, H receiving case"
@@ -517,12 +517,12 @@ BESIDE = "M commissioning #ab, M packing case #b, M shipping case #a >H, H recei
         f"{PACKED}, H inspecting case damaged, H administering #a",
         f"{PACKED}, H inspecting case damaged, H administering #a, H unpacking case #a",
         f"{PACKED}, H inspecting case damaged, H administering #a, H destroying case",
-        f"{PACKED}, H inspecting case damaged, H dispensing #a, H unpacking case #a, {FOUND}",
+        f"{PACKED}, H inspecting case damaged, H dispensing #a, H unpacking case #a, {MISSING}",
         f"{LOOSE}, H inspecting #b damaged, H administering #ab, {DAMAGED}",
-        f"{LOOSE}, H inspecting #b damaged, {FOUND}, H administering #ab, {DAMAGED}",
+        f"{LOOSE}, H inspecting #b damaged, {MISSING}, H administering #ab, {DAMAGED}",
         f"{MIXED}, H inspecting 5 damaged, H administering #a 5, H destroying #a",
         f"{MIXED}, H inspecting 5 damaged, H administering #a 5, H destroying #a, {DAMAGED}",
-        f"{BESIDE}, H inspecting #b damaged, {FOUND}, H administering case #a",
+        f"{BESIDE}, H inspecting #b damaged, {MISSING}, H administering case #a",
         f"{BESIDE}, H inspecting #b damaged, H dispensing case #a, H destroying #a",
         f"M commissioning #a, H administering #a, M shipping #a >H, H receiving #a, {DAMAGED}",
     ],
@@ -536,13 +536,16 @@ async def test_later_events_excuse_no_improper_dose(market: Market, story: str) 
     await stories.play_in_order(market, story, tuple(it for it in range(len(lines)) if it != at))
     headers = {"Medlock-Patient": "Ann", "Medlock-Final": "true"}
     job = await market.b.capture(stories.event(lines[at], PRODUCT, dose_ms), **headers)
-    assert job["errors"]
-    assert await attempts(market)
+    (error,) = job["errors"]
+    kind = "rejected.not_free" if error["code"] == "supply.final" else "rejected.held"
+    assert await attempts(market) == [kind]
 
 
-async def published(market: Market, story: str, order: tuple[int, ...]) -> list[str]:
+async def published(
+    market: Market, story: str, order: tuple[int, ...], refusal: str = ""
+) -> list[str]:
     """Returns the attempts after a pack's delivery and a `story`, whose steps count from 3."""
     await market.register(PRODUCT)
     story = f"M commissioning #a, M shipping #a >H, H receiving #a, {story}"
-    await stories.play_in_order(market, story, (0, 1, 2, *order), refusal="supply.quarantined")
+    await stories.play_in_order(market, story, (0, 1, 2, *order), refusal=refusal)
     return await attempts(market)
