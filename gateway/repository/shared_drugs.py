@@ -29,7 +29,6 @@ from gateway.repository.context import Context
 from gateway.repository.resources import resource_of, with_drug_description
 from ledger import queries
 from ledger.access.decision import is_restricted
-from ledger.identity.links import person_of
 from ledger.ids import owner_of
 from ledger.state import StateReader, decoded
 
@@ -107,11 +106,10 @@ def _shared_record(state: StateReader, user: bytes, resource: Resource) -> bytes
         return None
     if _belongs_to_organization(state, record):
         return record
-    owner, view = owner_of(user), decoded(state)
-    if owner_of(record) == owner or resource["resourceType"] not in USING_TYPES:
+    # A merged patient counts as another one, because a merge can be undone.
+    if owner_of(record) == owner_of(user) or resource["resourceType"] not in USING_TYPES:
         return None
-    is_own = owner_of(record) in person_of(view, owner).merged(owner)
-    return None if is_own or is_restricted(view, record) else record
+    return None if is_restricted(decoded(state), record) else record
 
 
 def _belongs_to_organization(state: StateReader, record: bytes) -> bool:

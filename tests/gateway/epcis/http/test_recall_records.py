@@ -1172,6 +1172,27 @@ async def test_a_lot_beside_a_reason_for_refusal_needs_a_status(market: Market) 
         await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
 
 
+async def test_a_dose_keeps_its_lot_after_a_merge_with_the_drugs_owner(market: Market) -> None:
+    hospital, recall = market.harness.b, await recalled_lot(market)
+    order = use("MedicationRequest", medicationReference=FIRST, intent="plan")
+    ames = await write(market, "Ames", DRUG, order)
+    (entry,) = (await hospital.get("/Medication?lot=L1", who="service")).document["entry"]
+    drug = f"Medication/{entry['resource']['id']}"
+    bell = await write(market, "Bell", given({"reference": drug}))
+    (dose,) = (await listed(market, recall))[0]["Bell"]
+    await update(market, drug, batch={"lotNumber": "L2"})
+    builder = hospital.gateway.chain.builder()
+    change = builder.new_case(bell)
+    builder.add(PatientMerge(change, hospital.staff["clinician"].principal, ames))
+    builder.approve_change(change, hospital.staff["auditor"])
+    for each in (bell, ames):
+        builder.approve_by(each, market.harness.wallet(each).signing_key)
+    await hospital.gateway.chain.commit(builder)
+    await update(market, dose["reference"], status="stopped")
+    ((found,),) = (await listed(market, recall))[0].values()
+    assert found["reference"] == dose["reference"]
+
+
 async def test_an_erasure_leaves_other_patients_their_drugs_lot(market: Market) -> None:
     hospital, recall = market.harness.b, await recalled_lot(market)
     named = DRUG | {"code": DRUG["code"] | {"text": "Mixed for Ames"}}
