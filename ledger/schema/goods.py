@@ -65,6 +65,10 @@ from ledger.schema.table import (
 BizStep = Annotated[str, Meta(min_length=1, max_length=64, pattern=r"^[!-~]+\Z")]
 """An EPCIS business step (CBV 2.0) without its URI prefix, or `other` if user-defined."""
 Disposition = Annotated[str, Meta(min_length=1, max_length=64, pattern=r"^[!-~]+\Z")]
+EventNumber = Unsigned
+"""The sequence number of an EPCIS event on the chain, starting at 1."""
+FailedRight = Annotated[str, Meta(max_length=64)]
+"""The code of a check of rights that an event failed, or an empty string."""
 
 
 class PartyRegister(Record, frozen=True, tag="party.register"):
@@ -260,6 +264,15 @@ class ClaimDecide(Record, frozen=True, tag="claim.decide"):
     upheld: bool
 
 
+class EventStrike(Record, frozen=True, tag="event.strike"):
+    """Strikes another member's event, which then counts as never sent. It stays on the chain.
+
+    Sender: an administrator or auditor of a regulator.
+    """
+
+    event: EventNumber
+
+
 GoodsAction: TypeAlias = (
     PartyRegister
     | ProductRegister
@@ -268,6 +281,7 @@ GoodsAction: TypeAlias = (
     | ProductShare
     | SupplyCapture
     | ClaimDecide
+    | EventStrike
 )
 
 
@@ -289,8 +303,6 @@ HELD_QUARANTINED: Final = (
 """All flags in an item's `holds` that mean quarantine: by the custodian, the manufacturer or a
 regulator, or because the custodian's event reported a problem. Items inherit their container's
 flags when they are unpacked."""
-EventNumber = Unsigned
-"""The sequence number of an EPCIS event on the chain, starting at 1."""
 
 
 class History(Record, frozen=True):
@@ -790,6 +802,10 @@ class EventEntry(Record, frozen=True):
     whole: Hash | None = None
     from_device: bool = False
     replaces: EventKey | None = None
+    version: Unsigned = 1
+    failed_right: FailedRight = ""
+    has_foreign_parent: bool = False
+    has_unsigned_readings: bool = False
 
 
 class LinksEntry(Record, frozen=True):

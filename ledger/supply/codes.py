@@ -99,6 +99,22 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "product.unknown_organization": Explanation(
             "No member has this id.", "Check the id. GET /v1/members lists the members."
         ),
+        "strike.not_permitted": Explanation(
+            "Only a regulator can strike an event, and it cannot strike its own.",
+            "Ask a regulator to strike the event. To withdraw your own, declare it an error.",
+        ),
+        "strike.unknown_event": Explanation(
+            "No event has this number.", "Check the number with medlock supply trace."
+        ),
+        "supply.behind": Explanation(
+            "The node has recorded events about these goods that it has not judged yet.",
+            "Set the goods aside, and scan them again in a few minutes.",
+        ),
+        "supply.unjudged": Explanation(
+            "The event is recorded, but a rule of the supply view failed on it. This is a defect "
+            "in Medlock, and the scanner refuses the event's goods.",
+            "Set the goods aside, and report the defect with the event's number.",
+        ),
         "supply.already_commissioned": Explanation(
             "The item is already commissioned, and a serial number can be used only once.",
             "If your label is genuine, it may have been copied. Report the item as suspect. To "
