@@ -12,9 +12,10 @@ from typing import Annotated, Any, Final, Literal, TypeVar, Union, get_args, get
 from msgspec import defstruct, field, structs
 
 from chain.codec import Codec, Record
+from ledger.schema.goods import EventStrike
 
 T = TypeVar("T")
-ADDITIONS: Final[dict[int, tuple[object, ...]]] = {}
+ADDITIONS: Final[dict[int, tuple[object, ...]]] = {2: (EventStrike,)}
 """What each rules version after the first adds: a member of a union, such as an action, as its
 class; a field or parameter as `(class, name)`; and a value of a `Literal` as `(Role, value)`."""
 

@@ -2,6 +2,7 @@
 
 from chain.genesis import Parameters
 from chain.validators import ValidatorSet
+from ledger.governance.switch import stored_parameters, switched
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.request import is_blocked, valid_keys
 from ledger.schema.consortium import (
@@ -14,7 +15,6 @@ from ledger.schema.consortium import (
 from ledger.schema.identity import (
     ORGANIZATION,
     OWNER,
-    PARAMETERS,
     PRINCIPAL,
     STAFF,
     VALIDATOR_SET,
@@ -35,9 +35,7 @@ def parameters(state: StateReader) -> Parameters:
 
 def parameters_in(state: EntryReader) -> Parameters:
     """Returns the network parameters, including any uncommitted changes in `state`."""
-    found = state.read(PARAMETERS.prefix, PARAMETERS)
-    assert found is not None, "the parameters are missing from the state"
-    return found
+    return switched(stored_parameters(state))
 
 
 def highest_parameters_in(state: EntryReader) -> Parameters:

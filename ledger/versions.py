@@ -2,7 +2,7 @@
 
 The state specifies the version for the next block. A published version must never change: nodes
 running different software execute the same blocks with it. A release includes its own version and
-the previous one.
+the previous one, except that none includes version 1 (see `ledger.governance.switch`).
 """
 
 from collections.abc import Callable
@@ -30,7 +30,7 @@ class RuleSet(NamedTuple):
 
 
 RULE_SETS: Final[dict[int, RuleSet]] = {
-    1: RuleSet("0.1.0rc1", in_version(ACTION, 1), check_action, RULES)
+    2: RuleSet("0.1.0rc2", in_version(ACTION, 2), check_action, RULES)
 }
 """Maps each rules version that this software supports to its rules. No ledger rule may read this
 mapping, because it differs between nodes that run different software."""

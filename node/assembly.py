@@ -126,6 +126,7 @@ def assemble(parts: Parts, keys: Sequence[SigningKey], votes: VoteStore) -> Memb
         relay=RelayTable(parts.me),
         evidence=EvidenceLog(),
         checkpoint=checkpoint,
+        is_switching=active.is_switching,
     )
     if parts.later_members is not None:
         survivor = Survivor(parts.me, parts.genesis, parts.store, stored)

@@ -34,7 +34,7 @@ class Translation(NamedTuple):
     incoming: Callable[[bytes], bytes]
 
 
-WIRE_VERSIONS: Final[dict[int, Mapping[int, Translation]]] = {1: {}}
+WIRE_VERSIONS: Final[dict[int, Mapping[int, Translation]]] = {2: {}}
 """The supported wire versions, each with translations for the frame kinds that differ in it."""
 
 

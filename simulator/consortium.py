@@ -21,7 +21,9 @@ from simulator.runtime.machine import Keyring
 
 NAMES: Final = (*"abcdefghijklm", *(f"o{each}" for each in "abcdefghijklmnopqrstu"))
 MEMBERS_MAX: Final = len(NAMES)
-PARAMETERS: Final = Parameters(timeout_base_ms=1_000, timeout_ms_max=8_000, idle_timeout_ms=5_000)
+PARAMETERS: Final = Parameters(
+    rules_version=2, timeout_base_ms=1_000, timeout_ms_max=8_000, idle_timeout_ms=5_000
+)
 _ENCRYPTION: Final = EncryptionKey(ENCRYPTION_SUITE, b"e" * ENCRYPTION_KEY_BYTES)
 ADDRESSES: Final = ("127.0.0.1:1",)
 """A placeholder address for every node; the simulated network ignores it."""

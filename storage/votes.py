@@ -5,6 +5,7 @@ docs/consensus.md, ADR 0052). Records and blocks are opaque bytes here. Its dire
     log                the entries since the newer snapshot, stored twice: once in each half
     mark               the highest sequence number ever saved
     override-NNNNNN    an operator's decision to vote despite a lost vote record, kept permanently
+    switch             the blocks of the new rules that were voted for at the switch (ADR 0048)
     contradicted       exists if the record lacks a vote signed with this node's key
     forgotten          exists if an operator has said that the directory is an old copy
 
@@ -50,6 +51,7 @@ _HEAD_BYTES: Final = _HASH_BYTES + 4
 _SLOTS: Final = ("slot-0", "slot-1")
 _LOG: Final = "log"
 _MARK: Final = "mark"
+_SWITCH: Final = "switch"
 _OVERRIDE: Final = "override-"
 _MARKERS: Final[tuple["Condition", ...]] = ("forgotten", "contradicted")
 """The reasons to distrust the vote record that are each stored as an empty file of that name."""
@@ -236,11 +238,7 @@ class VoteStore:
         self._disk.make_directory(self.directory)
         names = self._override_names()
         number = 1 + (int(names[-1].removeprefix(_OVERRIDE)) if names else 0)
-        path = self.directory / f"{_OVERRIDE}{number:06}"
-        unfinished = path.with_name(path.name + _UNFINISHED)
-        self._write(unfinished, note)
-        self._disk.replace(unfinished, path)
-        self._disk.sync_directory(self.directory)
+        self._replace(self.directory / f"{_OVERRIDE}{number:06}", note)
         self.renew()
 
     def overrides(self) -> tuple[bytes, ...]:
@@ -254,6 +252,18 @@ class VoteStore:
             for name in self._disk.names(self.directory)
             if name.startswith(_OVERRIDE) and name.removeprefix(_OVERRIDE).isdecimal()
         ]
+
+    def switch_votes(self) -> set[bytes]:
+        """Returns the block hashes that `add_switch_votes` has stored."""
+        raw = self._read(self.directory / _SWITCH) or b""
+        return {raw[start : start + _HASH_BYTES] for start in range(0, len(raw), _HASH_BYTES)}
+
+    def add_switch_votes(self, hashes: set[bytes]) -> None:
+        """Durably notes that the blocks with these `hashes` follow the new rules. Call it before
+        saving a vote for one of them at the height of the switch."""
+        known = self.switch_votes()
+        if not hashes <= known:
+            self._replace(self.directory / _SWITCH, b"".join(sorted(known | hashes)))
 
     def save(
         self, record: bytes, blocks: Mapping[bytes, bytes], keep: Collection[bytes] = ()
@@ -311,6 +321,13 @@ class VoteStore:
             return None
         with closing(self._disk.open(path)) as file:
             return file.read_at(0, file.size())
+
+    def _replace(self, path: Path, raw: bytes) -> None:
+        """Writes a file atomically and durably."""
+        unfinished = path.with_name(path.name + _UNFINISHED)
+        self._write(unfinished, raw)
+        self._disk.replace(unfinished, path)
+        self._disk.sync_directory(self.directory)
 
     def _write(self, path: Path, raw: bytes) -> None:
         """Overwrites a file in place and syncs it. This is not atomic."""

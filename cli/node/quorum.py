@@ -65,6 +65,8 @@ def sign(options: ConnectionOptions, file: Path, gone: tuple[str, ...], *, yes: 
         )
         document = _confirm(signed, genesis, "Sign this statement irrevocably?", confirmed=yes)
         with contextlib.closing(VoteStore(directory.votes_path)) as votes:
+            if survivor.is_switching:
+                votes.add_switch_votes({signed.checkpoint.header.hash})
             record_seal(votes, signed)
         write_document(file, to_document(signed))
     missing = sorted(set(document["survivors"]) - set(signed.checkpoint.certificate.signers))

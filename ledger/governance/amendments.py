@@ -9,6 +9,7 @@ from msgspec.structs import astuple, replace
 from chain.errors import InvalidMessage, Rejected
 from chain.genesis import PARAMETER_RANGES, TESTNET_PARAMETERS, Parameters, check_parameters
 from ledger.additions import added_after
+from ledger.governance.switch import record_switch
 from ledger.queries import highest_parameters_in, parameters_in, pending_activation
 from ledger.request import BlockContext, Request
 from ledger.schema.consortium import (
@@ -89,6 +90,7 @@ def schedule(request: Request, subject: RulesActivate) -> None:
 
 def end_block(state: Overlay, block: BlockContext) -> None:
     """Activates the approved rules version for the next block once its time has come."""
+    record_switch(state)
     pending = pending_activation(state)
     if pending is not None and pending.at_ms <= block.timestamp_ms:
         following = replace(parameters_in(state), rules_version=pending.version)

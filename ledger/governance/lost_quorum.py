@@ -9,6 +9,7 @@ from ledger.authority import is_organization_suspended
 from ledger.governance.decisions import record_decision
 from ledger.governance.membership import set_validators
 from ledger.governance.proposals import set_suspension
+from ledger.governance.switch import record_switch
 from ledger.ids import organization_owner
 from ledger.request import BlockContext, valid_keys
 from ledger.schema.consortium import OrganizationSuspend, ValidatorRemove
@@ -25,6 +26,7 @@ def recover(
 
     Raises `Rejected` if the validator set has changed too often.
     """
+    record_switch(state)
     remaining = ValidatorSet(tuple(each for each in validators if each.member in survivors))
     set_validators(state, remaining.validators)
     for member in validators.members:

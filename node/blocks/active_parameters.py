@@ -8,6 +8,7 @@ from msgspec.structs import asdict
 from chain.block import Header
 from consensus.timing import Timing
 from ledger.execute import check_validity
+from ledger.governance.switch import is_switching
 from ledger.prepare import Prepared, prepare_again
 from ledger.queries import highest_parameters_in, latest_activation, parameters_in
 from ledger.state import decoded
@@ -29,6 +30,7 @@ class ActiveParameters:
         state = decoded(store.state)
         self.software = software
         self.parameters = parameters_in(state)
+        self.is_switching = is_switching(state)
         self.highest = highest_parameters_in(state)
         self.activation = latest_activation(state)
         check_software(software, self.parameters.rules_version, self.activation)

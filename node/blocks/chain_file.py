@@ -16,7 +16,8 @@ from chain.codec import NEWER_FORMAT, Codec, Record
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from chain.types import ChainId, Hash, Height, RulesVersion
-from ledger.queries import parameters
+from ledger.governance.switch import stored_parameters
+from ledger.state import decoded
 from node.operator.directory import describe_invalid
 from node.operator.errors import NewerFile, OperatorError, VerificationFailed
 from storage.blocks import RESULTS, BlockReader
@@ -32,7 +33,7 @@ PAGE_BYTES: Final = 1 << 16
 
 class ChainHead(Record, frozen=True):
     """The header of an exported chain file, which identifies the network and the last block.
-    `rules_version` applies to the block after that."""
+    `rules_version` is the one that the state names after that block."""
 
     magic: Literal["medlock-chain"]
     chain_id: ChainId
@@ -67,7 +68,7 @@ def export_chain(store: Store, genesis: Genesis, first: int = 1) -> Generator[by
     """Yields a chain export, as chunks of bytes, from height `first` to the current tip."""
     with store.snapshot() as state:
         heights = range(first, state.header.height + 1)
-        rules_version = parameters(state).rules_version
+        rules_version = stored_parameters(decoded(state)).rules_version
         yield from export_frames(store, genesis, heights, state.scan(b""), rules_version)
 
 

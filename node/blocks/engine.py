@@ -62,8 +62,9 @@ from limits.queue import FairQueue
 from limits.usage import Producer, Usage
 from node.blocks.authentication import Unverified, authenticate, check_body, checks, proof_of
 from node.blocks.execution import Executed, InvalidBlock
+from node.blocks.switch_votes import voted_blocks
 from node.clock import Clock
-from node.operator.errors import Diverged, OtherHistory
+from node.operator.errors import Diverged, OtherHistory, SwitchRefused
 from node.workers import Workers
 from storage.votes import Condition, VoteStore
 
@@ -246,6 +247,7 @@ class Engine:
         relay: RelayTable,
         evidence: EvidenceLog,
         checkpoint: Checkpoint | None,
+        is_switching: bool = False,
     ) -> None:
         self._me = me
         self._genesis_hash = genesis_hash
@@ -258,6 +260,8 @@ class Engine:
         self._relay = relay
         self.evidence = evidence
         self._checkpoint = checkpoint
+        self._is_switching = is_switching
+        """Whether the next block is the first one after the retired rules."""
         self._recovered = recovered(checkpoint)
         self.needs_statement: str | None = None
         """Why the next block was refused, if it needs a recovery statement that this node lacks."""
@@ -538,6 +542,11 @@ class Engine:
         try:
             return await self._host.validate(block, fresh=False, certified=True)
         except InvalidBlock as error:
+            if self._is_switching:
+                raise SwitchRefused(
+                    f"switch_after names block {height - 1}, but the other members have certified "
+                    f"a block {height} that does not follow the new rules: {error}"
+                ) from error
             raise Diverged(
                 f"this node cannot reproduce certified block {height}: {error}"
             ) from error
@@ -595,6 +604,8 @@ class Engine:
             self._votes.renew()
         if (accepted := effect.record.accepted) is not None:
             self._host.sync_attachments(self._executed.get(accepted.block_hash))
+        if self._is_switching:
+            self._votes.add_switch_votes(voted_blocks(effect.record, self.tip.header.height + 1))
         blocks = {block.header.hash: BLOCK.encode(block) for block in effect.blocks}
         self._votes.save(VOTE_RECORD.encode(effect.record), blocks, effect.keep)
 
@@ -625,6 +636,7 @@ class Engine:
         # Durable before `adopt`: persisting a vote at the next height overwrites this height's
         # record, which is safe only once the decision itself survives a crash.
         self.tip = await self._host.commit(executed, certificate)
+        self._is_switching = False
         if self.tip.validators != before:
             self._validators_since = _validators_since(self.tip)
             self.evidence.forget_from(self._validators_since)

@@ -216,6 +216,12 @@ def _principal_ids(value: Any) -> tuple[str, ...]:
     return ids
 
 
+def _block_hash(value: Any) -> str:
+    if not isinstance(value, str) or not re.fullmatch("[0-9a-fA-F]{64}", value):
+        raise ValueError("a block hash of 64 hex digits, as medlock inspect shows it")
+    return value.lower()
+
+
 def _webhook(value: Any) -> str:
     expected = "an https URL without user or password; http only for 127.0.0.1 or [::1]"
     try:
@@ -286,6 +292,12 @@ class NodeConfig:
             True,
         ),
     ] = 0
+    switch_after: Annotated[
+        str | None,
+        Setting(
+            "switch_after", _block_hash, "hash of the last block of a chain that 0.1.0rc1 has run"
+        ),
+    ] = None
     workers: Annotated[
         int, Setting("workers", _integer(1, 64), "threads for cryptography and disk I/O")
     ] = 2

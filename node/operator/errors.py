@@ -344,11 +344,24 @@ class UpgradeRequired(OperatorError):
 class RulesRetired(OperatorError):
     number, code, kind = "E039", "software.too_new", Kind.MISCONFIGURED
     cause = "these blocks require an earlier version of Medlock"
-    why = "a release executes only its own rules version and the previous one; nothing is damaged"
+    why = "a release does not execute all earlier versions of the rules; nothing is damaged"
     fix = (
         "go back to the release that wrote these blocks, and run each release in turn until its "
         "rules are active; if the network already has newer rules, you can instead move data/ away "
         "and run medlock chain import"
+    )
+
+
+class SwitchRefused(OperatorError):
+    number, code, kind = "E086", "software.switch_refused", Kind.MISCONFIGURED
+    cause = "this node cannot switch to version 2 of the rules yet"
+    why = (
+        "this software cannot execute version 1, so all members must switch after the same block; "
+        "nothing is damaged"
+    )
+    fix = (
+        "remove switch_after and run Medlock 0.1.0rc1 until all members can stop at the same "
+        "block. If the others have already switched, move data/ away and run medlock chain import"
     )
 
 

@@ -23,7 +23,9 @@ from consensus.messages import PreparedCertificate
 from consensus.votes import VOTE_RECORD, VoteRecord
 from ledger import queries
 from ledger.governance.queries import suspended_members
+from ledger.governance.switch import is_switching
 from ledger.prepare import prepare
+from ledger.state import decoded
 from node.blocks.authentication import check_prepared
 from node.blocks.execution import Executor, InvalidBlock
 from node.operator.errors import InvalidCheckpoint, InvalidStatement, RecoveryRefused
@@ -212,6 +214,11 @@ class Survivor:
                     "records, and tell the signers before they install the statement"
                 ),
             ) from None
+
+    @property
+    def is_switching(self) -> bool:
+        """Whether the next block is the first one after the retired rules."""
+        return is_switching(decoded(self._store.state))
 
     @property
     def _height(self) -> int:

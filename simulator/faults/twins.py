@@ -43,7 +43,9 @@ PACES_S: Final = (0.15, 0.25, 0.35, 1.5, 5.0)
 a block, and the longest lets every validator take a turn as primary."""
 _CONDITIONS: Final = NetworkConditions(delay_ms_min=90, delay_ms_max=110)
 HEALED_S: Final = 60.0
-_PARAMETERS: Final = Parameters(timeout_base_ms=1_000, timeout_ms_max=1_000, idle_timeout_ms=2_000)
+_PARAMETERS: Final = Parameters(
+    rules_version=2, timeout_base_ms=1_000, timeout_ms_max=1_000, idle_timeout_ms=2_000
+)
 
 
 class Round(NamedTuple):

@@ -40,7 +40,10 @@ CHANGES: dict[str, Change] = {
 
 def sender(change: Change) -> None:
     signed = Harness().prepared("admin-a", enroll_action(bytes(16))).signed
-    prepare(SIGNED.encode(replace(signed, signature=change(signed.signature))), Parameters())
+    prepare(
+        SIGNED.encode(replace(signed, signature=change(signed.signature))),
+        Parameters(rules_version=2),
+    )
 
 
 def enrolled_key(change: Change) -> None:

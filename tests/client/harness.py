@@ -74,7 +74,13 @@ def found_consortium(random: Random) -> Consortium:
         members.append(_member(name, role, key, [service, administrator], bytes([index + 1]) * 32))
     return Consortium(
         wallets,
-        Genesis("net", 1_000, Parameters(**TESTNET_PARAMETERS), tuple(members), "hospital-a"),
+        Genesis(
+            "net",
+            1_000,
+            Parameters(rules_version=2, **TESTNET_PARAMETERS),
+            tuple(members),
+            "hospital-a",
+        ),
     )
 
 
@@ -282,7 +288,8 @@ class Node:
         submission = SUBMISSION.decode(body)
         self.ledger.commit(submission.transaction, submission.attachments)
         return self._transaction(
-            prepare(submission.transaction, Parameters()).id, receipt=to_base64url(b"receipt")
+            prepare(submission.transaction, Parameters(rules_version=2)).id,
+            receipt=to_base64url(b"receipt"),
         )
 
     def _transaction(self, transaction_id: bytes, **more: str) -> web.StreamResponse:

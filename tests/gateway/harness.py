@@ -82,7 +82,7 @@ class Hospitals:
             )
             for name, staff in self.staff.items()
         )
-        chosen = replace(parameters or Parameters(), **TESTNET_PARAMETERS)
+        chosen = replace(parameters or Parameters(), rules_version=2, **TESTNET_PARAMETERS)
         self.genesis = Genesis("test-chain", 1_699_999_999_000, chosen, members, VALIDATOR)
         self.network = Network(self.genesis.chain_id, self.genesis.hash)
 

@@ -40,7 +40,10 @@ async def test_consumers_get_only_successful_actions_of_subscribed_types(
     builder.add(ConsentRevoke(consent))
     built = harness.sign(builder)
     rejected = Entry(
-        prepare(built.raw, Parameters()), harness.b.chain.wallet.signing_key.public, 0.0, "test"
+        prepare(built.raw, Parameters(rules_version=2)),
+        harness.b.chain.wallet.signing_key.public,
+        0.0,
+        "test",
     )
     harness.solo._pool[rejected.id] = rejected
     harness.solo.commit()

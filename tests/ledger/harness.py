@@ -25,6 +25,7 @@ from ledger import queries
 from ledger.actions import ACTION, Action
 from ledger.execute import BlockContext, Execution, admissible, check_standing, execute
 from ledger.genesis import genesis_writes
+from ledger.governance.switch import switched
 from ledger.ids import member_owned, organization_owner, owner_of, restored_principal
 from ledger.prepare import Prepared, prepare
 from ledger.rules import attachments_of
@@ -190,14 +191,14 @@ def members() -> tuple[Member, ...]:
 
 
 def genesis(parameters: Parameters | None = None) -> Genesis:
-    return Genesis("net", START_MS, parameters or Parameters(), members(), "hospital-a")
+    return Genesis("net", START_MS, switched(parameters or Parameters()), members(), "hospital-a")
 
 
 class Harness:
     """An in-memory ledger. `submit` commits one transaction per block, and `commit` several."""
 
     def __init__(self, parameters: Parameters | None = None) -> None:
-        self.parameters = parameters or Parameters()
+        self.parameters = switched(parameters or Parameters())
         self.state = DictState(dict(genesis_writes(genesis(self.parameters))))
         self.height = 0
         self.timestamp_ms = START_MS

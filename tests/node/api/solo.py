@@ -144,7 +144,9 @@ class Consortium:
             self._member("hospital-b", (cast.other_administrator,), None),
             self._member("wholesaler", (cast.wholesaler,), None),
         )
-        parameters = Parameters(attachment_bytes_max=ATTACHMENT_BYTES_MAX, **TESTNET_PARAMETERS)
+        parameters = Parameters(
+            rules_version=2, attachment_bytes_max=ATTACHMENT_BYTES_MAX, **TESTNET_PARAMETERS
+        )
         return Genesis("test-chain", START_MS - 1_000, parameters, members, ME)
 
     def _member(self, name: str, staff: Sequence[Wallet], node: NodeEntry | None) -> Member:
