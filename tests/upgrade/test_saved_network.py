@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from client.api import Client
+from testnet.goods.names import gln
 from tests.network.gateways import Gateways
 from tests.network.harness import NODES, ORGANIZATIONS, Testnet, medlock, run, running
 from tests.support import zygote
@@ -42,7 +43,10 @@ async def ask(
 async def test_every_node_keeps_the_last_block_and_adds_to_it(
     network: Testnet, answers: Answers
 ) -> None:
-    height = await network.commit("hospital-a")
+    # A command dates its transaction by block time, which may be ahead of this machine's clock.
+    options = ("--as", "regulator-administrator", "--json")
+    registered = network.run("supply", "party", "register", gln("regulator"), *options).document
+    height = registered["height"]
     await network.wait_for_agreement(height)
     assert height > answers["height"]
     for node in NODES:
