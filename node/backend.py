@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from prometheus_client import CollectorRegistry
 
@@ -20,12 +20,18 @@ from ledger.prepare import Prepared
 from limits.usage import Tables
 from node.health.condition import Reason
 from storage.attachments import AttachmentStore
-from storage.protocols import Store
+from storage.protocols import StateSnapshot, Store
+
+if TYPE_CHECKING:
+    from supply_view.answers.findings import Finding
+    from supply_view.snapshot import Snapshot
 
 T = TypeVar("T")
 CONFIRM_TRIES_MAX: Final = 5
 """How many times a request asks the validators to confirm that this node has every block, before it
 treats the node as behind. Each attempt waits up to one second."""
+VIEW_WAIT_S: Final = 2.0
+"""How long a request waits for the supply view to reach the node's last block."""
 
 
 class Busy(MedlockError):  # noqa: N818 - names the condition
@@ -36,6 +42,15 @@ class Busy(MedlockError):  # noqa: N818 - names the condition
     def __init__(self, code: str, cause: str, retry_after_s: int = 1) -> None:
         super().__init__(code, cause)
         self.retry_after_s = retry_after_s
+
+
+class ViewUnavailable(Busy):
+    """The node's supply view cannot answer now, for example because it is being rebuilt."""
+
+    fix = "try again shortly or at another node; the node's operator can see why in medlock status"
+
+    def __init__(self, cause: str = "this node's supply view is being rebuilt") -> None:
+        super().__init__("supply.view_unavailable", cause, retry_after_s=5)
 
 
 class CopiesRemainError(Exception):
@@ -109,8 +124,9 @@ class Backend(Protocol):
         """Admits a signed transaction with its inline `attachments`, and returns its ID.
 
         Raises `InvalidMessage` if it is malformed, badly signed or expired, `Rejected` if the
-        ledger would reject it now, or `Busy` if it should be sent again later, for example because
-        the mempool is full or the node is stopping. Resubmitting is not an error.
+        ledger would reject it now or the supply view refuses it, or `Busy` if it should be sent
+        again later, for example because the mempool is full or the node is stopping. Resubmitting
+        is not an error.
         """
 
     async def submit_many(
@@ -145,6 +161,19 @@ class Backend(Protocol):
 
     def fresh(self, height: int) -> FreshBlock | None:
         """Returns the block at `height` if it is recent enough to be cached, otherwise None."""
+
+    async def read_goods(
+        self, read: "Callable[[Snapshot, StateSnapshot], T]", *, wait_s: float = VIEW_WAIT_S
+    ) -> T:
+        """Calls `read` in a worker thread, with the supply view and a state that is no older.
+
+        Waits up to `wait_s` for the view to reach the node's last block, and otherwise sets the
+        snapshot's `is_behind`. Raises `ViewUnavailable` if there is no usable view.
+        """
+
+    async def try_goods(self, sender: bytes, actions: Sequence[Action]) -> "list[Finding]":
+        """Returns the findings that the principal `sender` would get for `actions`, and records
+        nothing. Raises `ViewUnavailable` if the view is behind, or would park the actions."""
 
     def announce(self, attachments: Sequence[bytes]) -> None:
         """Announces to the validators that this node stores the attachments of a transaction that
