@@ -1,0 +1,1 @@
+"""The supply view: judges the committed supply chain facts in the order in which they happened."""
