@@ -82,6 +82,7 @@ class Directory:
         self.data_path = path / "data"
         self.attachments_path = path / "attachments"
         self.objects_path = path / "objects"
+        self.supply_path = path / "supply"
         self.log_path = path / "log"
         self.reload_path = self.log_path / "reload.json"
         self.reserve_path = path / "reserve"
