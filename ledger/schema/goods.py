@@ -1025,6 +1025,12 @@ STAND_IN: Final = Table(
     "stand-in/", NumberEntry, binary("report") + terminated("member") + text("class")
 )
 """The millionths of each lot that are on hold for a report which has yet to be accepted."""
+DECLARATION: Final = Table(
+    "declaration/",
+    NumberEntry,
+    binary("event key") + binary("organization") + binary("facts") + _BINDING,
+)
+"""The number of each error declaration, by the event that it withdraws, which may arrive later."""
 EVENT_COUNT: Final = Table("events", NumberEntry, SINGLETON)
 """The number of captured events."""
 ATTACHED_DEVICE: Final = Table("device/", AttachedEntry, binary("device"))

@@ -344,6 +344,8 @@ RECALL_COVERED: Final = Table(
     "recall-covered/", CoveredEntry, binary("recall") + uint32("position")
 )
 """The packs, lots and products that a recall covers, in the order in which it reached them."""
+RECALL_NAMED: Final = Table("recall-named/", NumberEntry, binary("recall") + text("item or class"))
+"""The position in `recall-covered/` of the goods that a recall has named since rules version 2."""
 RECALLED_PACK: Final = Table("recalled-pack/", PackRecalls, text("item"))
 """Packs that are recalled by serial number."""
 RECALL_OVERFLOW: Final = Table("recall-overflow/", OverflowEntry, binary("hash"))

@@ -1,7 +1,5 @@
-"""Rules for registering and correcting locations, products and lots, and for sharing the keys that
-hide serial numbers."""
-
-from itertools import islice
+"""Rules for registering locations and products, and for sharing the keys that hide serial
+numbers."""
 
 from msgspec.structs import asdict, replace
 
@@ -10,18 +8,10 @@ from ledger.authority import is_regulator, organization_of
 from ledger.ids import organization_owner
 from ledger.request import Request
 from ledger.schema.goods import (
-    LOT,
-    OWN_EXPIRY,
     PARTY,
     PRODUCT,
     PRODUCT_SHARE,
-    REGISTERED,
-    VOUCHED,
-    Amendment,
     Assignment,
-    LotAmend,
-    LotEntry,
-    NumberEntry,
     PartyEntry,
     PartyRegister,
     ProductEntry,
@@ -31,11 +21,10 @@ from ledger.schema.goods import (
     ShareEntry,
 )
 from ledger.schema.identity import ORGANIZATION
-from ledger.schema.supply_fields import EARLIER_DATES_MAX
-from ledger.state import EntryReader
+from ledger.state import EntryReader, Overlay
 from ledger.succession import acting_for, check_not_former
-from ledger.supply.naming import is_under, product_name
-from ledger.supply.quality.roles import manufacturer_of_class
+from ledger.supply.naming import gtin_of, is_product, is_under, product_name
+from ledger.supply.roles import product_of
 
 
 def check_prefix(state: EntryReader, member: str, name: str, field: str = "") -> None:
@@ -76,16 +65,12 @@ def register_party(request: Request, action: PartyRegister) -> None:
 
 
 def register_product(request: Request, action: ProductRegister) -> None:
-    """Registers a GTIN to the sender's organization, which must be a manufacturer. Registering it
-    again keeps its quality holds, its recalls and the key that hides its serial numbers."""
+    """Registers a GTIN to the sender's organization. Registering it again keeps its quality holds,
+    its recalls and the key that hides its serial numbers."""
     organization, known = request.member, PRODUCT.get(request.state, action.gtin)
-    if organization_of(request.state, organization).role != "manufacturer":
-        raise Rejected("product.not_manufacturer", "gtin")
     owner = None if known is None else known.manufacturer
-    if owner != organization and not _is_offered(known, organization):
-        if owner is not None:
-            raise Rejected("product.exists", "gtin")
-        check_prefix(request.state, organization, product_name(action.gtin), "gtin")
+    if owner != organization:
+        _check_new_owner(request, action.gtin, known)
     fields = {name: value for name, value in asdict(action).items() if name != "gtin"}
     entry = ProductEntry(manufacturer=organization, holds=0, recalls=(), **fields)
     if known is not None:
@@ -98,7 +83,30 @@ def register_product(request: Request, action: ProductRegister) -> None:
         elif owner is not None and known.seals is not None:
             entry = replace(entry, seals=_swap_keys(request, action.gtin, owner, known.seals))
     PRODUCT.put(request.state, action.gtin, entry=entry)
-    REGISTERED.put(request.state, organization, action.gtin, entry=NumberEntry(0))
+
+
+def _check_new_owner(request: Request, gtin: str, known: ProductEntry | None) -> None:
+    """Rejects a member that may not take a GTIN. Any member can use its own prefix, for outputs
+    such as unit doses, but only a manufacturer can take over another company's product."""
+    member = organization_of(request.state, request.member)
+    if member.role != "manufacturer" and not is_under(product_name(gtin), member.gs1_prefixes):
+        raise Rejected("product.not_manufacturer", "gtin")
+    if _is_offered(known, member.id):
+        return
+    if known is not None and known.manufacturer is not None:
+        raise Rejected("product.exists", "gtin")
+    check_prefix(request.state, member.id, product_name(gtin), "gtin")
+
+
+def flag_product(state: Overlay, name: str, flag: int, *, is_set: bool) -> None:
+    """Sets or clears a flag in `ProductEntry.holds`, if `name` is a whole registered product."""
+    product = product_of(state, name)
+    if product is None or not is_product(name):
+        return
+    holds = product.holds & ~flag
+    if is_set:
+        holds |= flag
+    PRODUCT.put(state, gtin_of(name), entry=replace(product, holds=holds))
 
 
 def _swap_keys(request: Request, gtin: str, previous: str, seals: bytes) -> bytes:
@@ -151,39 +159,6 @@ def _check_member(state: EntryReader, organization: str) -> None:
     if ORGANIZATION.get(state, organization) is None:
         raise Rejected("product.unknown_organization", "organization")
     check_not_former(state, organization, "organization")
-
-
-def amend_lot(request: Request, action: LotAmend) -> None:
-    """Changes a lot's expiry date, regardless of the product's shelf life."""
-    state = request.state
-    lot = LOT.get(state, action.lot)
-    if lot is None or not (lot.pieces or lot.amount):
-        raise Rejected("amendment.unknown_lot", "lot")
-    if request.member != manufacturer_of_class(state, action.lot) and not is_regulator(request):
-        _correct_intake(request, action, lot)
-        return
-    earlier = [] if lot.amendment is None else list(lot.amendment.earlier_ms)
-    if lot.expires_ms is not None and lot.expires_ms not in {*earlier, action.expires_ms}:
-        earlier.append(lot.expires_ms)
-    if len(earlier) > EARLIER_DATES_MAX:
-        del earlier[1]
-    amendment = Amendment(request.member, request.block.timestamp_ms, action.reason, tuple(earlier))
-    LOT.put(
-        state,
-        action.lot,
-        entry=replace(lot, expires_ms=action.expires_ms, amendment=amendment, has_own_dates=False),
-    )
-
-
-def _correct_intake(request: Request, action: LotAmend, lot: LotEntry) -> None:
-    """Corrects the expiry date that a member gave in an intake. Labels must show the new date."""
-    state, name = request.state, action.lot
-    if lot.from_manufacturer or lot.amendment or not VOUCHED.get(state, name, request.member):
-        raise Rejected("amendment.not_permitted", "lot")
-    OWN_EXPIRY.put(state, name, request.member, entry=NumberEntry(action.expires_ms))
-    is_shared = len(list(islice(state.scan(VOUCHED.prefix_for(name), VOUCHED), 2))) > 1
-    expires_ms = lot.expires_ms if is_shared else action.expires_ms
-    LOT.put(state, name, entry=replace(lot, expires_ms=expires_ms, has_own_dates=is_shared))
 
 
 def share_product(request: Request, action: ProductShare) -> None:

@@ -1,9 +1,10 @@
-"""A regulator's decisions that an event counts as never sent. The supply view applies them."""
+"""Rules for the decisions that change no state. The supply view reads them from the blocks."""
 
 from chain.errors import Rejected
 from ledger.authority import is_regulator
 from ledger.request import Request
-from ledger.schema.goods import EVENT, ClaimDecide, EventStrike
+from ledger.schema.goods import EVENT, ClaimDecide, EventStrike, LotAmend
+from ledger.schema.quality import ExcursionDispose
 
 
 def strike(request: Request, action: EventStrike) -> None:
@@ -22,3 +23,8 @@ def decide_claim(request: Request, action: ClaimDecide) -> None:
     only evidence of a cloned serial number."""
     if not is_regulator(request) or request.member == action.organization:
         raise Rejected("claim.not_permitted", "organization")
+
+
+def leave_to_view(_request: Request, _action: ExcursionDispose | LotAmend) -> None:
+    """Accepts a decision whose standing depends on the goods, such as on who took them in or what
+    is inside them. The view ignores it if the sender's organization has none."""
