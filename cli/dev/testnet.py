@@ -27,10 +27,13 @@ from cli.output import (
     print_line,
     print_progress,
     table,
+    wants_json,
 )
+from ledger.governance.switch import RETIRED_RELEASE
 from node.operator.errors import (
     NetworkNotReady,
     NodeNotRunning,
+    SwitchRefused,
     TestnetExists,
 )
 from testnet import processes
@@ -54,6 +57,7 @@ from testnet.network import (
 from testnet.network import heal as heal_links
 from testnet.network import partition as cut_links
 from testnet.state import DEFAULT_DIRECTORY, Testnet, is_testnet, load_testnet
+from testnet.upgrade import needs_upgrade, upgrade
 
 FOLLOW_POLL_S: Final = 0.2
 
@@ -91,6 +95,12 @@ testnet = click.Group("testnet", [demo, env])
 @click.option(
     "--no-samples", is_flag=True, help="Start with an empty ledger and no key custodians."
 )
+@click.option(
+    "--upgrade",
+    "may_upgrade",
+    is_flag=True,
+    help=f"Upgrade a network of Medlock {RETIRED_RELEASE} without asking.",
+)
 @click.option("--detach", is_flag=True, help="Exit once the network is up and leave it running.")
 @json_option
 def up(  # noqa: PLR0913 - one parameter per option
@@ -102,6 +112,7 @@ def up(  # noqa: PLR0913 - one parameter per option
     overrides: tuple[str, ...],
     launcher: str | None,
     no_samples: bool,
+    may_upgrade: bool,
     detach: bool,
 ) -> None:
     """Create the network if needed, and start it.
@@ -115,6 +126,8 @@ def up(  # noqa: PLR0913 - one parameter per option
             raise TestnetExists(
                 f"the network in {path} already exists; --set applies only to new networks"
             )
+        if needs_upgrade(network):
+            _upgrade(network, is_confirmed=may_upgrade)
     else:
         settings = Settings(
             4 if validators is None else validators,
@@ -294,6 +307,28 @@ def down(path: Path, delete: bool) -> None:  # noqa: FBT001 - click's
     if delete:
         purge(network)
     print_document({"stopped": stopped, "purged": delete}, f"stopped {len(stopped)} nodes")
+
+
+def _upgrade(network: Testnet, *, is_confirmed: bool) -> None:
+    """Upgrades a network of the retired rules, if the user agrees."""
+    outdated = f"Medlock {RETIRED_RELEASE} made the network in {network.path}"
+    consequence = (
+        f"an upgrade keeps all records and goods, but {RETIRED_RELEASE} cannot run the network "
+        "afterward"
+    )
+    if not is_confirmed and sys.stdin.isatty() and not wants_json():
+        is_confirmed = click.confirm(f"{outdated}; {consequence}. Upgrade it?", err=True)
+    if not is_confirmed:
+        raise SwitchRefused(
+            f"{outdated}, so it needs an upgrade",
+            why=consequence,
+            fix=(
+                "run the command again with --upgrade. To start over instead, first run: "
+                f"{_program_name()} testnet down --purge --dir {network.path}"
+            ),
+        )
+    last = upgrade(network)
+    print_progress(f"Upgraded the network, which continues after block {last.height}.")
 
 
 def _bring_up(

@@ -22,6 +22,7 @@ from client.wallets.wallet import Wallet, decrypt_wallet
 from gateway import backup as backups
 from gateway.backup import Backup
 from gateway.keys.vault import VAULT_KEY
+from ledger.versions import RULE_SETS
 from node.operator.directory import Directory
 from node.operator.errors import BackupOutdated, InvalidArgument, OperatorError
 from node.operator.keys import (
@@ -148,7 +149,19 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
     _print(
         found,
         f"The keys' passphrase is in {config.keys_passphrase_file or directory.keys_path}.\n"
-        f"Next: medlock run --dir {path}",
+        f"Next: {_next_step(directory)}",
+    )
+
+
+def _next_step(directory: Directory) -> str:
+    run = f"medlock run --dir {directory.path}"
+    if directory.data_path.exists() or not directory.genesis_path.exists():
+        return run
+    if directory.genesis().parameters.rules_version in RULE_SETS:
+        return run
+    return (
+        f"medlock chain import --dir {directory.path} --api URL, with another member's node, "
+        f"because this software cannot execute the chain's first blocks. Then: {run}"
     )
 
 

@@ -24,9 +24,10 @@ from client.errors import ApiError
 from client.files import read_bounded, write_atomically
 from client.genesis_file import MemberList, write_document
 from client.verifier import assumption, describe_signers, statement, verify_receipt
+from ledger.governance.switch import RETIRED_VERSION
 from node.blocks.chain_file import READ_BYTES, ChainReader
 from node.maintenance.chain_import import ChainImport
-from node.maintenance.chain_verification import CHECKED, verify_chain
+from node.maintenance.chain_verification import CHECKED, CHECKED_WITHOUT_EXECUTION, verify_chain
 from node.operator.directory import Directory, read_members
 from node.operator.errors import DownloadInterrupted, InvalidArgument, NewerFile, VerificationFailed
 from storage.unfinished import PARTS
@@ -110,10 +111,15 @@ def import_chain(options: ConnectionOptions, file: Path | None) -> None:
             cause = error.cause if reader is None else f"{reader.place}: {error.cause}"
             raise DownloadInterrupted(cause, fix=job.how_to_continue(), origin=error) from None
     height, block_hash = job.tip.height, job.tip.hash.hex()
+    step = f"medlock run --dir {directory.path}"
+    if reader.head.rules_version == RETIRED_VERSION:
+        step = (
+            f"if the members switch to the new rules after that block, set switch_after to its "
+            f"hash and run {step}; otherwise import a later export"
+        )
     print_document(
         {"height": height, "block_hash": block_hash},
-        f"imported the chain up to block {height}:{block_hash}\n"
-        f"next: medlock run --dir {directory.path}",
+        f"imported the chain up to block {height}:{block_hash}\nnext: {step}",
     )
 
 
@@ -193,6 +199,7 @@ def verify(
     with file.open("rb") as stream, Bar("Verifying", file.stat().st_size) as bar:
         found = verify_chain(stream, genesis, bar.to, checkpoint=checkpoint, history=history)
     assumed = assumption(found.header.height, checkpoint, confirmed=found.confirmed)
+    checks = CHECKED if found.is_executed else CHECKED_WITHOUT_EXECUTION
     document = {
         "valid": True,
         "height": found.header.height,
@@ -203,9 +210,16 @@ def verify(
         "signers": list(found.signers),
         "confirmed": found.confirmed,
         "assumption": assumed,
-        "checked": list(CHECKED),
+        "checked": list(checks),
+        "executed": found.is_executed,
     }
-    checked = "\n".join(f"  checked {each}" for each in CHECKED)
+    checked = "\n".join(f"  checked {check}" for check in checks)
+    if not found.is_executed:
+        checked += (
+            f"\nThe chain begins with version {genesis.parameters.rules_version} of the rules, "
+            "which this software does not execute. All blocks were therefore checked by their "
+            "certificates, as in an import."
+        )
     text = (
         f"VALID height {found.header.height}, {found.transactions} transactions"
         f" ({found.rejected} rejected)\n{checked}\n"

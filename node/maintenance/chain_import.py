@@ -1,30 +1,26 @@
 """Imports a chain export into a stopped node, without executing its transactions.
 
-The source is not trusted. A quorum's certificate vouches for each header, and the headers' roots
-cover the transactions, results, validator sets and state. The store's indexes are rebuilt locally.
+The source is not trusted: the blocks must have certificates, and the state must match the last
+block. The store's indexes are rebuilt locally.
 """
 
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import NoReturn
 
-from chain.block import result_root
+from chain.block import Header
 from chain.errors import InvalidMessage
 from chain.genesis import GENESIS
-from chain.lineage import check_step, recovered
-from chain.merkle import MerkleTree
-from chain.transaction import SIGNED
-from chain.validators import ValidatorSet
 from ledger.versions import RULE_SETS
 from node.assembly import begin_chain
-from node.blocks.chain_file import ChainEntry, ChainReader, export_frames
+from node.blocks.chain_file import ChainReader, export_frames
+from node.maintenance.certified_blocks import CertifiedBlocks
 from node.maintenance.chain_verification import execute_export
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory, describe_invalid
 from node.operator.errors import ChainExists, DiskFull, NewerFile, VerificationFailed
 from node.operator.software import VERSION
 from node.process.disk_space import disk_capacity
-from storage.blocks import block_changes
 from storage.unfinished import UnfinishedStore
 
 
@@ -37,17 +33,19 @@ class ChainImport:
         if directory.data_path.exists():
             raise ChainExists(f"{directory.data_path} already exists")
         self._genesis, self._members = directory.genesis(), directory.members()
-        self._recovered = recovered(None if self._members is None else self._members.checkpoint)
         self._config, self._path = config, directory.path
         self._store = UnfinishedStore(
             directory.data_path,
             partial(begin_chain, genesis=self._genesis),
             "snappy" if config.leveldb_compression == "snappy" else None,
         )
-        self.tip = self._store.tip()
+        self._checkpoint = None if self._members is None else self._members.checkpoint
+        self._blocks = CertifiedBlocks(self._store, self._genesis, self._checkpoint)
+
+    @property
+    def tip(self) -> Header:
         """The header of the last block that has been verified and stored."""
-        stored = self._store.validators_at(self.tip.height + 1)
-        self._validators = ValidatorSet.decode(stored) if stored else self._genesis.validators
+        return self._blocks.tip
 
     def add_blocks(self, reader: ChainReader, progress: Callable[[int], None]) -> None:
         """Verifies and stores the blocks not yet imported. Calls `progress` with each height.
@@ -64,7 +62,7 @@ class ChainImport:
         for height, entry in reader.blocks():
             if height > self.tip.height:
                 try:
-                    self._add(entry)
+                    self._blocks.add(entry)
                 except InvalidMessage as error:
                     raise reader.failure(describe_invalid(error)) from None
             progress(height)
@@ -112,9 +110,8 @@ class ChainImport:
                 progress(min(number, last))
                 yield frame
 
-        checkpoint = None if self._members is None else self._members.checkpoint
         if genesis.parameters.rules_version in RULE_SETS:
-            execute_export(ChainReader(frames()), genesis, checkpoint, store.path)
+            execute_export(ChainReader(frames()), genesis, self._checkpoint, store.path)
         raise VerificationFailed(f"the state does not match block {last}")
 
     def how_to_continue(self) -> str:
@@ -131,31 +128,6 @@ class ChainImport:
 
     def close(self) -> None:
         self._store.close()
-
-    def _add(self, entry: ChainEntry) -> None:
-        block, results, following = entry.block, entry.results, entry.next_validators
-        header, validators = block.header, self._validators
-        if (header.height, header.parent_hash) != (self.tip.height + 1, self.tip.hash):
-            raise InvalidMessage("block.other_parent", "header")
-        check_step(header, entry.certificate, validators, self._genesis, self._recovered, "")
-        if self._members is not None:
-            self._members.checkpoint.check_header(header)
-        if header.history_root != self._store.history_root(self.tip):
-            raise InvalidMessage("block.other_root", "header.history_root")
-        if following is not None:
-            validators = ValidatorSet.decode(following)
-        changes = header.next_validators_hash != header.validators_hash
-        if validators.hash != header.next_validators_hash or changes != (following is not None):
-            raise InvalidMessage("chain.other_validators", "next_validators")
-        ids = [SIGNED.decode(raw).id for raw in block.transactions]
-        if MerkleTree(block.transactions).root != header.transaction_root:
-            raise InvalidMessage("chain.other_transactions", "transactions")
-        if len(results) != len(ids) or result_root(results) != header.result_root:
-            raise InvalidMessage("chain.other_results", "results")
-        before = self._store.transactions_count()
-        writes = block_changes(block, entry.certificate, results, following, ids, before)
-        self._store.add_block(header, writes)
-        self.tip, self._validators = header, validators
 
     def _check_history(self) -> None:
         """Checks all imported blocks against the directory's checkpoint. This includes blocks from

@@ -2,7 +2,9 @@
 
 import tempfile
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from dataclasses import dataclass, replace
+from functools import partial
 from itertools import zip_longest
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -21,15 +23,20 @@ from ledger.queries import latest_activation
 from ledger.queries import parameters as parameters_of
 from ledger.queries import validators as validators_of
 from ledger.request import BlockContext
+from ledger.schema.identity import PARAMETERS
 from ledger.state import decoded
+from ledger.versions import RULE_SETS
 from node.assembly import begin_chain
 from node.blocks.chain_file import READ_BYTES, ChainEntry, ChainReader
 from node.blocks.execution import Executed, Executor, InvalidBlock
+from node.maintenance.certified_blocks import CertifiedBlocks
+from node.maintenance.versions import rules_version_in
 from node.operator.directory import describe_invalid
 from node.operator.errors import OperatorError, VerificationFailed
 from node.operator.software import check_software, installed_software
 from storage.integrity import create_store
 from storage.store import LedgerStore
+from storage.unfinished import UnfinishedStore
 
 CHECKED: Final = (
     "hash chain from genesis",
@@ -40,6 +47,12 @@ CHECKED: Final = (
     "the exported state equals the result of the execution",
 )
 """The descriptions of the checks that verifying a chain export performs."""
+CHECKED_WITHOUT_EXECUTION: Final = (
+    *CHECKED[:3],
+    "the exported state matches the state root of the last block",
+)
+"""The checks of a chain that begins with rules that this software does not execute."""
+_WRONG_VERSION: Final = "the header of the export has the wrong rules version"
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +60,8 @@ class VerifiedChain:
     """The result of verifying a chain export: its last block and its transaction counts.
 
     `signers` are the validators that signed the last block. `confirmed` says whether hashes link
-    that block to the checkpoint used for verification.
+    that block to the checkpoint used for verification. Unless `is_executed`, the blocks were
+    checked only by their certificates.
     """
 
     header: Header
@@ -55,6 +69,7 @@ class VerifiedChain:
     rejected: int
     signers: tuple[str, ...]
     confirmed: bool = False
+    is_executed: bool = True
 
 
 def verify_chain(
@@ -65,7 +80,8 @@ def verify_chain(
     checkpoint: Checkpoint | None = None,
     history: HistoryProof | None = None,
 ) -> VerifiedChain:
-    """Verifies an exported chain by executing it from `genesis`. `progress` gets the bytes read.
+    """Verifies an exported chain by executing it from `genesis`, or by its certificates if this
+    software lacks its first rules. `progress` gets the bytes read.
 
     The `history` proof for its last block confirms an export that ends before `checkpoint`. Raises
     `VerificationFailed` for the first block that is invalid or contradicts the checkpoint, or
@@ -77,13 +93,50 @@ def verify_chain(
             yield chunk
             progress(file.tell())
 
-    found = execute_export(ChainReader(chunks()), genesis, checkpoint)
+    reader = ChainReader(chunks())
+    if genesis.parameters.rules_version < min(RULE_SETS):
+        found = _check_certificates(reader, genesis, checkpoint)
+    else:
+        found = execute_export(reader, genesis, checkpoint)
     if checkpoint is None:
         return found
     try:
         return replace(found, confirmed=checkpoint.confirms(found.header, history))
     except InvalidMessage as error:
         raise _invalid_block(found.header.height, describe_invalid(error)) from None
+
+
+def _check_certificates(
+    reader: ChainReader, genesis: Genesis, checkpoint: Checkpoint | None
+) -> VerifiedChain:
+    """Verifies an export as an import does. Not even its later blocks can be executed, because an
+    export lacks the state that the last block of the earlier rules left."""
+    reader.check_network(genesis)
+    begin = partial(begin_chain, genesis=genesis)
+    with (
+        tempfile.TemporaryDirectory(prefix="medlock-verify-") as scratch,
+        closing(UnfinishedStore(Path(scratch) / "state", begin, None)) as store,
+    ):
+        blocks = CertifiedBlocks(store, genesis, checkpoint)
+        transactions = rejected = 0
+        signers: tuple[str, ...] = ()
+        for height, entry in reader.blocks():
+            try:
+                blocks.add(entry)
+            except InvalidMessage as error:
+                raise _invalid_block(height, describe_invalid(error)) from None
+            transactions += len(entry.results)
+            rejected += sum(not result.ok for result in entry.results)
+            signers = entry.certificate.signers
+        parameters = b""
+        for page in reader.state():
+            store.add_state(page)
+            parameters = dict(page).get(PARAMETERS.key(), parameters)
+        if not store.finish(lambda _: None):
+            raise VerificationFailed(f"the state does not match block {blocks.tip.height}")
+    if reader.head.rules_version != rules_version_in(parameters):
+        raise VerificationFailed(_WRONG_VERSION)
+    return VerifiedChain(blocks.tip, transactions, rejected, signers, is_executed=False)
 
 
 def execute_export(
@@ -143,7 +196,7 @@ def _replay(
         if theirs != ours:
             raise VerificationFailed(f"state entry {number} differs from the executed state")
     if reader.head.rules_version != parameters_of(store.state).rules_version:
-        raise VerificationFailed("the header of the export has the wrong rules version")
+        raise VerificationFailed(_WRONG_VERSION)
     signers = () if tip.certificate is None else tip.certificate.signers
     return VerifiedChain(tip.header, transactions, rejected, signers)
 

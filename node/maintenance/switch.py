@@ -33,7 +33,7 @@ def check_switch(directory: Directory, tip: Header, switch_after: str | None) ->
         )
     if switch_after != tip.hash.hex():
         raise SwitchRefused(f"switch_after is {switch_after}, but this node's chain ends at {last}")
-    if _has_old_vote(directory, tip.height):
+    if has_old_vote(directory, tip.height):
         raise SwitchRefused(
             f"this node has voted for a block after block {tip.height}, which switch_after names"
         )
@@ -52,7 +52,8 @@ def check_fresh_start(genesis: Genesis) -> None:
         )
 
 
-def _has_old_vote(directory: Directory, height: int) -> bool:
+def has_old_vote(directory: Directory, height: int) -> bool:
+    """Returns whether the old release in `directory` has voted for a block above `height`."""
     with closing(VoteStore(directory.votes_path, UnchangedDisk())) as votes:
         stored = votes.load()
         new_votes = votes.switch_votes()

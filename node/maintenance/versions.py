@@ -60,6 +60,23 @@ def open_chain(directory: Directory) -> LedgerStore:
     return open_store(directory.data_path, directory.genesis().hash)
 
 
+def retired_tip(directory: Directory) -> Header | None:
+    """Returns the last header of a stopped node whose state has the retired rules, or else None.
+    Changes nothing, and leaves a store that it cannot read for the node to report."""
+    try:
+        with unchanged_database(directory, directory.data_path, prefix=_SCRATCH) as pairs:
+            if _stored_version(pairs) == RETIRED_VERSION:
+                return _last_header(directory, pairs)
+    except (StoreDamaged, StoreMissing, DecodeError):
+        return None
+    return None
+
+
+def rules_version_in(parameters: bytes) -> int:
+    """Returns the rules version in the encoded `parameters` of any release."""
+    return msgpack.decode(parameters[1:], type=_AnyParameters).rules_version
+
+
 def _check_rules(directory: Directory, config: NodeConfig, pairs: KeyValues) -> None:
     version = _stored_version(pairs)
     if version == RETIRED_VERSION:
@@ -74,8 +91,7 @@ def _check_rules(directory: Directory, config: NodeConfig, pairs: KeyValues) -> 
 
 
 def _stored_version(pairs: KeyValues) -> int:
-    parameters = pairs.get(keyspace.STATE + PARAMETERS.key()) or b""
-    return msgpack.decode(parameters[1:], type=_AnyParameters).rules_version
+    return rules_version_in(pairs.get(keyspace.STATE + PARAMETERS.key()) or b"")
 
 
 def _last_header(directory: Directory, pairs: KeyValues) -> Header:

@@ -8,6 +8,7 @@ from importlib.metadata import version
 from typing import Final
 
 from chain.text import fingerprint
+from ledger.governance.switch import RETIRED_RELEASE, RETIRED_VERSION
 from ledger.schema.consortium import ActivationEntry
 from ledger.versions import RULE_SETS
 from node.health.warnings import NodeWarning
@@ -75,6 +76,19 @@ def warnings_of(
                 (
                     "compare the fingerprint from medlock genesis show with the other members; "
                     "the node that differs needs the consortium's genesis.json and an empty data/"
+                ),
+            )
+        elif peer.software is not None and peer.software.rules_version == RETIRED_VERSION:
+            yield NodeWarning(
+                "peer.other_version",
+                (
+                    f"{peer.member} runs Medlock {peer.software.name} and this node runs "
+                    f"{software.name}; they have different rules, so they cannot connect"
+                ),
+                (
+                    f"upgrade {peer.member}, with the same switch_after. If the members have not "
+                    "switched yet, stop this node, remove switch_after and run Medlock "
+                    f"{RETIRED_RELEASE} again; either way, no data is lost"
                 ),
             )
         elif peer.software is not None and common_version(software, peer.software) is None:

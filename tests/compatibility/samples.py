@@ -1,7 +1,6 @@
 """Makes and unpacks a version's sample files. Their keys belong to a discarded test network."""
 
 import json
-import re
 import shutil
 import sys
 import tarfile
@@ -54,17 +53,15 @@ def request(url: str, token: str, body: object = None) -> Any:
 
 def make(target: Path) -> None:
     """Writes the samples to the folder `target`, whose name is the version."""
-    if target.exists() and re.fullmatch(r"[0-9.]+", target.name):
+    if target.exists():
         raise SystemExit(
-            f"{target} belongs to a final release, so later versions must open it as it is. "
+            f"{target} exists, and later versions must open it as it is. "
             "To save new samples, raise the version first."
         )
     with tempfile.TemporaryDirectory() as scratch, LocalNetwork(1) as network:
         ids = _write_records(network)
         _capture_events(network)
         _save(network, ids, Path(scratch))
-        if target.exists():
-            shutil.rmtree(target)
         target.mkdir()
         for each in Path(scratch).iterdir():
             shutil.copyfile(each, target / each.name)

@@ -11,10 +11,12 @@ from shutil import rmtree
 
 import msgpack
 import pytest
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from client.wallets.encrypted_file import lock, unlock
 from gateway.backup import collect, gateway_database
+from ledger.schema.identity import PARAMETERS
+from ledger.versions import RULE_SETS
 from node.operator.directory import Directory
 from node.operator.keys import RANDOM_PASSPHRASE
 from storage import keyspace
@@ -71,8 +73,20 @@ def wallet_with_more_fields() -> None:
 def newer_export(*, rules: bool) -> None:
     """Raises the format or the rules version, which are the first and last byte of the header."""
     rmtree(NODE.data_path)
-    header_bytes = Path("chain.bin").read_bytes()[1]
-    newer_format("chain.bin", 1 + header_bytes if rules else 2)
+    if not rules:
+        newer_format("chain.bin", 2)
+        return
+    raw = bytearray(Path("chain.bin").read_bytes())
+    raw[1 + raw[1]] = max(RULE_SETS) + 1
+    Path("chain.bin").write_bytes(raw)
+
+
+def skipped_rules() -> str:
+    """Stores this release's rules version, and returns the code of the release after the next."""
+    parameters = replace(NODE.genesis().parameters, rules_version=max(RULE_SETS))
+    with closing(LevelKeyValues.open(NODE.data_path)) as pairs:
+        pairs.write_batch([(keyspace.STATE + PARAMETERS.key(), PARAMETERS.encode(parameters))])
+    return SKIPPING
 
 
 def store_format(version: int) -> None:
@@ -89,7 +103,7 @@ def gateway_format(version: int) -> None:
 # Each case has a preparation, which may return code for the node's process to run first, and then
 # a command, its error code and a part of its advice.
 CASES = {
-    "skipped rules": (lambda: SKIPPING, RUN, "software.too_new", "each release in turn"),
+    "skipped rules": (skipped_rules, RUN, "software.too_new", "each release in turn"),
     "skipped store": (partial(store_format, 1), RUN, "store.too_old", "each release in turn"),
     "skipped gateway": (
         partial(gateway_format, 0),

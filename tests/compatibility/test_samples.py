@@ -47,8 +47,16 @@ def running(medlock: Terminal, directory: str) -> Iterator[Callable[[str], Any]]
             node.kill()
 
 
+def agree_to_switch(medlock: Terminal, directory: str) -> None:
+    """Sets `switch_after` to the node's last block. A later chain ignores the setting."""
+    inspected = medlock.run("inspect", "--dir", directory, "--json").document
+    config = Path(directory, "node.toml")
+    config.write_text(f'switch_after = "{inspected["chain"]["block_hash"]}"\n{config.read_text()}')
+
+
 def test_node_directory_and_wallet(medlock: Terminal, ids: Any) -> None:
     ok(medlock, "inspect --deep --dir node")
+    agree_to_switch(medlock, "node")
     with running(medlock, "node") as get:
         assert "Asthma" in ok(medlock, f"record get {ids['record']} {PATIENT}")
         assert "hospital-b" in ok(medlock, f"consent list {PATIENT}")
@@ -68,6 +76,7 @@ def test_backup_and_export(medlock: Terminal, ids: Any) -> None:
     ok(medlock, "chain import chain.bin --dir restored")
     # A restored node fetches the ciphertext from its peers, but this one has none.
     Path("node/attachments").replace("restored/attachments")
+    agree_to_switch(medlock, "restored")
     with running(medlock, "restored") as get:
         assert get("/epcis/queries/received")["query"] == {"EQ_bizStep": ["receiving"]}
         assert "hospital-a" in ok(medlock, f"supply locate {VIAL} --dir restored")
@@ -83,8 +92,9 @@ def test_this_version_has_samples() -> None:
     assert VERSION in VERSIONS or ".dev" in VERSION, "run scripts/compatibility"
 
 
-def test_samples_of_a_final_release_are_never_replaced(tmp_path: Path) -> None:
-    (tmp_path / "0.1.0").mkdir()
-    with pytest.raises(SystemExit, match="final release"):
-        make(tmp_path / "0.1.0")
-    assert not any((tmp_path / "0.1.0").iterdir())
+def test_saved_samples_are_never_replaced(tmp_path: Path) -> None:
+    saved = tmp_path / "0.1.0rc1"
+    saved.mkdir()
+    with pytest.raises(SystemExit, match="raise the version"):
+        make(saved)
+    assert not any(saved.iterdir())

@@ -27,7 +27,7 @@ def answers() -> Answers:
 @pytest.fixture(scope="module")
 def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
     saved = unpack(tmp_path_factory.mktemp("upgrade") / "testnet")
-    with running(saved.path) as started:
+    with running(saved.path, "--upgrade") as started:
         yield started
 
 
