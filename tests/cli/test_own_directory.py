@@ -120,7 +120,7 @@ ARGUMENTS = {
     "consortium organization restore": ["hospital-b", "node/card.json"],
     "consortium organization remove": ["hospital-b", "--loss", "nothing"],
     "consortium parameters propose": ["term_blocks=5"],
-    "consortium rules activate": ["1"],
+    "consortium rules activate": ["2"],
     "consortium rules cancel": ["2"],
     "chain history": ["1", "--checkpoint", "event.json", "-o", "output"],
     "careplan propose": [PLAN, "--patient", ID],

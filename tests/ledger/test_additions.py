@@ -11,11 +11,13 @@ from chain.codec import Codec, Record, pack
 from chain.errors import InvalidMessage
 from chain.genesis import GENESIS
 from chain.transaction import BODY, SIGNED
+from ledger.actions import ACTION
 from ledger.additions import ADDITIONS, in_version
+from ledger.governance.switch import RETIRED_VERSION
 from ledger.versions import RULE_SETS
 
 Color = Literal["red", "blue"]
-FINGERPRINTS = {1: "d23e75ba0ab3bb69"}
+FINGERPRINTS = {1: "d23e75ba0ab3bb69", 2: "4dd409901022981b"}
 """Identifies the input that each rules version decodes. A released entry must never change."""
 
 
@@ -61,7 +63,7 @@ def test_additions_are_hidden_at_every_depth(monkeypatch: pytest.MonkeyPatch) ->
 
 def test_the_software_has_the_current_and_the_previous_rules() -> None:
     current = max(RULE_SETS)
-    assert set(RULE_SETS) == {max(1, current - 1), current}
+    assert set(RULE_SETS) == {current - 1, current} - {RETIRED_VERSION}
 
 
 def layout(part: object) -> object:
@@ -76,10 +78,11 @@ def layout(part: object) -> object:
     return part
 
 
-@pytest.mark.parametrize("version", RULE_SETS)
+@pytest.mark.parametrize("version", [RETIRED_VERSION, *RULE_SETS])
 def test_every_addition_is_listed(version: int) -> None:
-    codecs = [in_version(each, version) for each in (GENESIS, SIGNED, BODY)]
-    types = inspect.multi_type_info(each.shape for each in (*codecs, RULE_SETS[version].actions))
+    """The retired version counts too, because its blocks are still read."""
+    codecs = [in_version(each, version) for each in (GENESIS, SIGNED, BODY, ACTION)]
+    types = inspect.multi_type_info(each.shape for each in codecs)
     assert sha256(repr(layout(types)).encode()).hexdigest()[:16] == FINGERPRINTS.get(version), (
         f"rules {version} now decode other input, so nodes would disagree during an upgrade; list "
         "the change in ADDITIONS, or update FINGERPRINTS if these rules are not released yet"

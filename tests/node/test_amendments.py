@@ -24,7 +24,7 @@ from node.node_backend import NodeBackend
 from node.operator.errors import OperatorError
 from node.operator.software import warnings_of
 from p2p.mesh import Channel, PeerView
-from p2p.versions import SoftwareVersion
+from p2p.versions import SoftwareVersion, common_version
 from p2p.wire import TransactionBatch, TransactionItem, encode
 from simulator.consortium import VALID_MS, administrator_id, enroll_action
 from tests.ledger.harness import ENCRYPTION, digest, key, person
@@ -34,7 +34,7 @@ from tests.support.next_version import NEW, OLD, BulletinPost
 from tests.support.signatures import BLANK_SIGNATURE
 
 HOUR_MS = 3_600_000
-FAR_AHEAD = SoftwareVersion("0.3.0", 3, 2, 3)
+FAR_AHEAD = SoftwareVersion("0.3.0", 4, 3, 4)
 DEVICE = PrincipalEnroll(
     member_owned(person("sensor"), "a"), "device", key("sensor").public, ENCRYPTION
 )
@@ -54,7 +54,7 @@ class Voted(LoneValidator):
         shown = []
         for member in OTHERS if isinstance(subject, RulesActivate) else ():
             signing = consortium.keys[member].newest
-            said = Readiness(member, signing.public, 0, self.now_ms, 2)
+            said = Readiness(member, signing.public, 0, self.now_ms, 3)
             shown.append(sign_readiness(said, signing, self.simulation.genesis.hash))
         vote = ProposalVote(proposal, "for", tuple(shown))
         votes = [self.signed(vote, sender=each) for each in OTHERS]
@@ -170,7 +170,7 @@ def test_peer_with_other_parameters_or_rules_is_not_penalized(one: Voted) -> Non
 
 def test_pending_transactions_are_rechecked_under_newly_active_rules(one: Voted) -> None:
     usual, strict = one.awaited(one.transaction()), one.awaited(one.signed(DEVICE))
-    one.apply_proposal(RulesActivate(2, NEW.name, 0, forced=True))
+    one.apply_proposal(RulesActivate(3, NEW.name, 0, forced=True))
     assert strict.exception().code == next_version.STRICTER
     (waiting,) = one.node.parts.mempool
     one.decide(one.executed(waiting.prepared.raw, one.signed(BulletinPost(digest("n")))).block)
@@ -179,7 +179,7 @@ def test_pending_transactions_are_rechecked_under_newly_active_rules(one: Voted)
 
 def test_client_is_told_to_retry_if_the_rules_change_during_admission(one: Voted) -> None:
     before = one.node.parameters
-    one.apply_proposal(RulesActivate(2, NEW.name, 0, forced=True))
+    one.apply_proposal(RulesActivate(3, NEW.name, 0, forced=True))
     one.node.parameters = before
     with pytest.raises(Busy, match=r"rules\.changed"):
         one.result(NodeBackend(one.node).submit(one.transaction(), ()))
@@ -187,7 +187,7 @@ def test_client_is_told_to_retry_if_the_rules_change_during_admission(one: Voted
 
 def test_build_overtaken_by_an_activation_drops_no_transaction(one: Voted) -> None:
     entry, tip = one.pool(one.transaction()), one.node.engine.tip
-    one.apply_proposal(RulesActivate(2, NEW.name, 0, forced=True))
+    one.apply_proposal(RulesActivate(3, NEW.name, 0, forced=True))
     executor = one.node.proposals._executor
     executed, stale = executor.build(tip.header, tip.validators, [entry], one.now_ms, "d")
     assert (executed.prepared, stale) == ([], [])
@@ -197,7 +197,7 @@ def test_old_software_warns_after_the_vote_and_stops_at_the_activation(
     one: Voted,
 ) -> None:
     store = one.node.parts.store
-    one.apply_proposal(RulesActivate(2, NEW.name, 1, forced=True))
+    one.apply_proposal(RulesActivate(3, NEW.name, 1, forced=True))
     one.node.active = ActiveParameters(store, OLD)
     (warning,) = one.node.health.warnings()
     assert warning.cause.startswith("this chain needs Medlock 0.2.0 or later from 20")
@@ -232,3 +232,13 @@ def test_incompatible_versions_cause_a_warning_that_names_the_older_node(ours, o
         "peer.other_version",
         f"upgrade {older}; the upgrade keeps its data",
     )
+
+
+def test_a_peer_with_the_retired_rules_causes_a_warning_that_names_both_ways_forward() -> None:
+    theirs = SoftwareVersion("0.1.0rc1", 1, 1, 1)
+    peer = PeerView("b", (), None, None, 0, None, False, 0, 0, 0, None, None, None, theirs, b"g")
+    (warning,) = warnings_of(OLD, b"g", None, [peer])
+    assert common_version(OLD, theirs) is None
+    assert warning.code == "peer.other_version"
+    assert "upgrade b, with the same switch_after" in warning.fix
+    assert "remove switch_after and run Medlock 0.1.0rc1" in warning.fix

@@ -24,7 +24,7 @@ from tests.support.randomness import random_bytes
 from tests.support.waiting import TIMEOUT_S, async_until
 
 GENESIS = b"g" * 32
-SOFTWARE = SoftwareVersion("0.1.0", 1, 1, 1)
+SOFTWARE = SoftwareVersion("0.1.0", 2, 2, 2)
 LIMITS = Limits(
     tick_s=0.02,
     close_s=0.2,

@@ -116,12 +116,12 @@ async def test_rejects_a_certificate_issued_by_a_member(harness, identity):
 
 HELLOS = {
     "another member's name": (
-        HANDSHAKE.encode(Hello(b"g" * 32, "bob", "bulk", b"i" * 16, SoftwareVersion("1", 1, 1, 1))),
+        HANDSHAKE.encode(Hello(b"g" * 32, "bob", "bulk", b"i" * 16, SoftwareVersion("1", 2, 2, 2))),
         "hello.wrong_member",
     ),
     "the other channel": (
         HANDSHAKE.encode(
-            Hello(b"g" * 32, "mallory", "consensus", b"i" * 16, SoftwareVersion("1", 1, 1, 1))
+            Hello(b"g" * 32, "mallory", "consensus", b"i" * 16, SoftwareVersion("1", 2, 2, 2))
         ),
         "hello.wrong_channel",
     ),

@@ -15,7 +15,7 @@ _, BATCH = encode(TransactionBatch((TransactionItem(b"transaction", ()),)))
 
 
 @pytest.mark.parametrize(
-    ("releases", "version"), [((OLD, OLD), 1), ((OLD, NEW), 1), ((NEW, OLD), 1), ((NEW, NEW), 2)]
+    ("releases", "version"), [((OLD, OLD), 2), ((OLD, NEW), 2), ((NEW, OLD), 2), ((NEW, NEW), 3)]
 )
 async def test_nodes_use_the_highest_common_wire_version(harness, releases, version):
     with next_version.installed():
@@ -26,13 +26,13 @@ async def test_nodes_use_the_highest_common_wire_version(harness, releases, vers
         await async_until(lambda: len(alice.sees("bob")) == len(bob.sees("alice")) == 2)
         assert alice.network.send("bob", Channel.BULK, Kind.TRANSACTIONS, BATCH)
         await async_until(lambda: bob.payloads == [BATCH])
-        # The header, the batch, and in version 2 one byte for its new field.
-        assert bob.view("alice").bytes_in == 2 + len(BATCH) + (version == 2)
+        # The header, the batch, and in version 3 one byte for its new field.
+        assert bob.view("alice").bytes_in == 2 + len(BATCH) + (version == 3)
         assert (alice.view("bob").software, bob.view("alice").software) == releases[::-1]
 
 
 async def test_incompatible_versions_do_not_connect_and_both_report_why(harness):
-    later = SoftwareVersion("0.3.0", 3, 2, 3)
+    later = SoftwareVersion("0.3.0", 4, 3, 4)
     alice, bob = await harness.node("alice", release=OLD), await harness.node("bob", release=later)
     alice.network.set_members([bob.card])
     bob.network.set_members([type(alice.card)("alice", alice.card.certificate_der, ())])

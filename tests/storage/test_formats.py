@@ -18,11 +18,11 @@ def pairs() -> MemoryKeyValues:
 
 def test_previous_version_reads_the_store_until_the_new_rules_are_active(pairs) -> None:
     with next_version.installed():
-        LedgerStore.open(pairs).convert(1)
+        LedgerStore.open(pairs).convert(2)
     assert pairs.get(next_version.CONVERTED) is None
     LedgerStore.open(pairs)
     with next_version.installed():
-        LedgerStore.open(pairs).convert(2)
+        LedgerStore.open(pairs).convert(3)
         LedgerStore.open(pairs)
     assert pairs.get(next_version.CONVERTED) is not None
     with pytest.raises(StoreTooNew):
@@ -40,10 +40,10 @@ def test_interrupted_conversion_is_resumed(pairs, monkeypatch) -> None:
         yield [(b"m/second", b"2")]
 
     monkeypatch.setitem(
-        formats.CONVERSIONS, keyspace.FORMAT_VERSION, formats.Conversion(1, batches)
+        formats.CONVERSIONS, keyspace.FORMAT_VERSION, formats.Conversion(2, batches)
     )
     with pytest.raises(OSError, match="no power"):
-        LedgerStore.open(pairs).convert(1)
+        LedgerStore.open(pairs).convert(2)
     for _ in range(2):
-        LedgerStore.open(pairs).convert(1)
+        LedgerStore.open(pairs).convert(2)
     assert (pairs.get(b"m/second"), calls) == (b"2", [0, 1])

@@ -365,7 +365,7 @@ class Solo:
         if not self.is_ready:
             raise NotReady(cause="the test says so")
         validator = self.consortium.validator
-        word = Readiness(self.me, validator.public, self.status()["height"], 1, 1)
+        word = Readiness(self.me, validator.public, self.status()["height"], 1, 2)
         return (sign_readiness(word, validator, self.genesis.hash),)
 
     def close(self) -> None:

@@ -90,14 +90,14 @@ def test_upgrade_campaign_names_the_failing_seed(
 def test_only_connections_between_two_new_nodes_translate(
     harness: UpgradeHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    outgoing, incoming = WIRE_VERSIONS[2][Kind.TRANSACTIONS]
+    outgoing, incoming = WIRE_VERSIONS[3][Kind.TRANSACTIONS]
     translated: list[bytes] = []
 
     def counted(payload: bytes) -> bytes:
         translated.append(payload)
         return incoming(payload)
 
-    monkeypatch.setitem(WIRE_VERSIONS, 2, {Kind.TRANSACTIONS: Translation(outgoing, counted)})
+    monkeypatch.setitem(WIRE_VERSIONS, 3, {Kind.TRANSACTIONS: Translation(outgoing, counted)})
     assert harness.result_of("d", OLD) == "acknowledged"
     assert not translated
     assert harness.result_of("b", OLD) == "acknowledged"
@@ -108,7 +108,7 @@ def test_nodes_without_a_common_wire_version_do_not_connect(
     harness: UpgradeHarness,
 ) -> None:
     simulation = harness.simulation
-    simulation.install("a", SoftwareVersion("0.3.0", 2, 2, 2))
+    simulation.install("a", SoftwareVersion("0.3.0", 3, 3, 3))
     simulation.advance(1)
     assert simulation.network.is_linked("a", "b")
     assert not simulation.network.is_linked("a", "d")
