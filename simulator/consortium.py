@@ -14,6 +14,7 @@ from chain.transport import sign_transport_owner, transport_certificate
 from ledger.actions import ACTION, Action
 from ledger.ids import member_owned, organization_owner
 from ledger.schema.consortium import NodeAnnounce
+from ledger.schema.goods import EventContent
 from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.record import CategoryOpen
 from simulator.runtime.clocks import EPOCH_MS
@@ -101,6 +102,22 @@ class Consortium:
         opening = CategoryOpen(organization_owner(sender), nonce, digest)
         refs = (AttachmentRef(digest, size),)
         return self._signed(sender, nonce, now_ms, (opening,), refs), content
+
+    def with_event(
+        self, sender: str, now_ms: int, capture: Callable[[EventContent], Action]
+    ) -> tuple[bytes, tuple[bytes, ...]]:
+        """Returns a signed transaction with the supply event that `capture` builds, and its
+        attachments. It opens a category of its own, and so depends on no other transaction."""
+        nonce = self._next_nonce()
+        attachments = (b"seals " + nonce, b"document " + nonce)
+        refs = tuple(
+            AttachmentRef(attachment_hash(content, administrator_id(sender)), len(content))
+            for content in attachments
+        )
+        seals, document = refs
+        opening = CategoryOpen(organization_owner(sender), nonce, seals.hash)
+        event = capture(EventContent(nonce, 0, document.hash, sha256(nonce).digest()))
+        return self._signed(sender, nonce, now_ms, (opening, event), refs), attachments
 
     def copy(self, sender: str, original: Transaction, action: Action) -> tuple[bytes, bytes]:
         """Returns a transaction with `action` and the attachments of another member's `original`,

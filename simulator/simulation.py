@@ -35,6 +35,7 @@ from simulator.clients import Clients, Submission
 from simulator.cluster import Cluster, Violation
 from simulator.consortium import PARAMETERS, member_names
 from simulator.event_dispatcher import EventDispatcher
+from simulator.goods import Goods
 from simulator.membership import Membership
 from simulator.runtime.disk import Loss
 from simulator.runtime.filters import Filter
@@ -107,6 +108,7 @@ class Simulation(Cluster):
             self.administrators = Administrators(self, self.deliver)
             self.membership = Membership(self, self.administrators, self._restart_running)
             self.amendments = Amendments(self, self.administrators)
+            self.goods = Goods(self.consortium, self.streams["goods"])
             self.observers: list[Observer] = [*(make() for make in invariants), *observers]
             self._listener = EventDispatcher(self, self.observers, self._cut)
             self._clients = Clients(self.loop, self._acknowledged, self.report)
@@ -448,13 +450,15 @@ class Simulation(Cluster):
         raw: bytes | None = None,
         attachments: tuple[bytes, ...] = (),
         attachment_bytes: int = 0,
+        supply_event: bool = False,
         by_node_clock: bool = False,
     ) -> Submission:
         """Submits a transaction to `node`, by default a random running one, and does not wait.
 
         Pass `raw` and `attachments` to submit an existing transaction. Otherwise, one is generated,
-        with an attachment if `attachment_bytes` is not 0. With `by_node_clock`, the client signs
-        with the node's wall time, even if that is wrong.
+        with an attachment if `attachment_bytes` is not 0, or with the next event from `goods` if
+        `supply_event` is set. With `by_node_clock`, the client signs with the node's wall time,
+        even if that is wrong.
         """
         if node is None:
             if not self.running:
@@ -463,7 +467,9 @@ class Simulation(Cluster):
         machine = self.machines[node]
         sender = machine.member
         at_ms = machine.clock.wall_ms() if by_node_clock else self.signing_ms(node)
-        if raw is None and attachment_bytes:
+        if raw is None and supply_event:
+            raw, attachments = self.goods.next_transaction(at_ms)
+        elif raw is None and attachment_bytes:
             raw, content = self.consortium.with_attachment(sender, at_ms, attachment_bytes)
             attachments = (content,)
         elif raw is None:

@@ -137,6 +137,8 @@ class Chaos:
         if clients.random() < self._profile.attachments:
             size = clients.choice((10, 1_000, 20_000))
             simulation.submit(node, attachment_bytes=size, by_node_clock=by_node_clock)
+        elif simulation.streams["supply events"].random() < self._profile.supply_events:
+            simulation.submit(node, supply_event=True, by_node_clock=by_node_clock)
         else:
             simulation.submit(node, by_node_clock=by_node_clock)
 

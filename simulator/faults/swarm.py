@@ -32,6 +32,7 @@ COPYCAT_SHARE: Final = 0.25
 _ON_ANY_MEMBER: Final = tuple(each for each in ADVERSARIES if each != COPYCAT)
 LOST_QUORUM_SHARE: Final = 0.2
 OUTAGES_SHARE: Final = 0.25
+SUPPLY_SHARE: Final = 0.3
 LOAD_SHARE: Final = 0.2
 LARGE_LOAD_SHARE: Final = 0.6
 """The probability that a run simulates heavy load if it has ten or more validators."""
@@ -46,6 +47,8 @@ class FaultProfile:
     transactions: int = 30
     attachments: float = 0.0
     """The fraction of transactions that have an attachment."""
+    supply_events: float = 0.0
+    """The fraction of the other transactions that report a supply event."""
     conditions: NetworkConditions = field(default_factory=NetworkConditions)
     partitions: float = 0.0
     filters: float = 0.0
@@ -109,6 +112,8 @@ def draw(seed: int) -> FaultProfile:
     _draw_added_adversaries(profile, streams["choosers"])
     _draw_copycat(profile, streams["copycat"])
     profile.loses_quorum = streams["lost quorum"].random() < LOST_QUORUM_SHARE
+    if streams["supply"].random() < SUPPLY_SHARE:
+        profile.supply_events = 0.6
     return profile
 
 

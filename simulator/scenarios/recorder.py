@@ -34,7 +34,7 @@ _ACTIONS: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
 }
 """Maps methods of `Simulation` and `Membership` to their action and arguments in scenario files."""
 _MEMBERSHIP_METHODS: Final = ("announce", "rotate", "admit", "remove")
-_SUBMIT_OPTIONS: Final = ("attachment_bytes", "by_node_clock")
+_SUBMIT_OPTIONS: Final = ("attachment_bytes", "supply_event", "by_node_clock")
 _OTHER_METHODS: Final = ("start", "submit", "partition", "show", "drop")
 
 

@@ -300,6 +300,7 @@ class ScenarioActions(Observer):
             submission = self.simulation.submit(
                 node,
                 attachment_bytes=arguments.get("attachment_bytes", 0),
+                supply_event=arguments.get("supply_event", False),
                 by_node_clock=arguments.get("by_node_clock", False),
             )
             if event_id:

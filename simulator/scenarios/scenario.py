@@ -88,6 +88,7 @@ _ARGUMENTS: Final[dict[str, dict[str, type | tuple[type, ...]]]] = {
         "node": str,
         "count": int,
         "attachment_bytes": int,
+        "supply_event": bool,
         "again": str,
         "by_node_clock": bool,
     },
@@ -149,7 +150,7 @@ _EXPECTED: Final[dict[str, type | tuple[type, ...]]] = {
 }
 INVARIANT_NAMES: Final = (
     "S1", "S2", "S3", "S4", "S5", "S6", "S7", "S8", "S9", "validator", "valid", "blame", "held",
-    "live", "leak", "stopped", "stuck",
+    "live", "view", "leak", "stopped", "stuck",
 )  # fmt: skip
 """The invariants that `expect.violation` can name."""
 _TOP: Final = {
