@@ -17,6 +17,7 @@ from client.wallets.encrypted_file import lock, unlock
 from gateway.backup import collect, gateway_database
 from ledger.schema.identity import PARAMETERS
 from ledger.versions import RULE_SETS
+from node.maintenance.versions import retired_tip
 from node.operator.directory import Directory
 from node.operator.keys import RANDOM_PASSPHRASE
 from storage import keyspace
@@ -61,6 +62,14 @@ def encrypt_backup(plain: bytes) -> None:
     Path("backup.bin").write_bytes(
         lock("medlock-backup", plain, passphrase(), RANDOM_PASSPHRASE, bytes)
     )
+
+
+def newer_node_keys() -> None:
+    """Also agrees to the switch, which a node checks before it reads its keys."""
+    newer_format("node/keys/node.keys")
+    if (tip := retired_tip(NODE)) is not None:
+        setting = f'switch_after = "{tip.hash.hex()}"\n'
+        NODE.config_path.write_text(setting + NODE.config_path.read_text())
 
 
 def wallet_with_more_fields() -> None:
@@ -113,7 +122,7 @@ CASES = {
     ),
     "newer store": (partial(store_format, 255), RUN, "store.too_new", "install"),
     "newer gateway": (partial(gateway_format, 99), BACK_UP, "database.too_new", "run that version"),
-    "newer node keys": (partial(newer_format, "node/keys/node.keys"), RUN, NEWER, "install"),
+    "newer node keys": (newer_node_keys, RUN, NEWER, "install"),
     "newer backup": (partial(backup_of, "10.0.0rc1"), RESTORE, "file.too_new", "10.0.0rc1"),
     "newer backup field": (
         partial(backup_of, "9.0.0", new=1),

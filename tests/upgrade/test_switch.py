@@ -23,13 +23,15 @@ from node.operator.directory import Directory
 from storage.integrity import create_store
 from storage.votes import VoteStore
 from testnet import processes
+from testnet.transcript import Shell
 from tests.network.harness import NODES, Testnet, medlock
+from tests.network.transcript import runbook
 from tests.support import zygote
 from tests.support.file_hashes import file_hashes
 from tests.support.waiting import TIMEOUT_S, until
 from tests.upgrade.saved_network import CHAIN_EXPORT, load_answers, unpack
 
-pytestmark = [pytest.mark.network, pytest.mark.long]
+pytestmark = [pytest.mark.network, pytest.mark.slow]
 ANSWERS = load_answers()
 HEIGHT: int = ANSWERS["height"]
 HASH: str = ANSWERS["block_hash"]
@@ -228,6 +230,18 @@ async def test_a_node_that_names_an_earlier_block_stops_and_then_imports(
     network.up()
     await network.wait_for_agreement(await network.commit("wholesaler"))
     assert (await network.get("wholesaler"))["height"] > height
+
+
+async def test_the_runbook_prints_the_documented_output(
+    network: Testnet, node: Directory, tmp_path: Path
+) -> None:
+    start_without(network, node)
+    shell = Shell(tmp_path, f"{zygote.program().parent}:{os.environ['PATH']}")
+    shell.variables |= {"DIR": str(node.path), "LAST_BLOCK": HASH}
+    for block in runbook("Upgrade from 0.1.0rc1"):
+        shell.check(block)
+    assert (tmp_path / "stock-after.csv").read_text().count("\n") > 1
+    await network.wait_for_agreement(await network.commit("wholesaler"))
 
 
 def test_verify_finds_a_changed_block_or_state(node: Directory, tmp_path: Path) -> None:
