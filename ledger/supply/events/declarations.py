@@ -34,7 +34,7 @@ def link_to_event(
     """Notes the `declaration` that gets `number`. Returns the number of the event that it
     withdraws, or None if that has yet to arrive."""
     state = request.state
-    declared = _declared_number(request, action)
+    declared = _declared_number(request, action, declaration.facts)
     if declared is not None:
         _check_match(request, indexed_event(state, declared), declaration)
         _set_error(state, declared, number)
@@ -58,14 +58,16 @@ def link_to_declaration(request: Request, event: EventEntry, number: int) -> int
     return found.number
 
 
-def _declared_number(request: Request, action: SupplyCapture) -> int | None:
-    found = EVENT_NUMBER.get(request.state, action.event, request.author, action.binding)
-    if found is None:
-        # The event may have been stored as a recording, because it failed a check of rights.
-        found = EVENT_NUMBER.get(request.state, action.event, request.author, False)
-    if found is None:
-        return None
-    return found.number
+def _declared_number(request: Request, action: SupplyCapture, facts: bytes) -> int | None:
+    state = request.state
+    found = EVENT_NUMBER.get(state, action.event, request.author, action.binding)
+    if found is not None:
+        return found.number
+    # The event may have become a recording, but a different event can also have that key.
+    recording = EVENT_NUMBER.get(state, action.event, request.author, False)
+    if recording is not None and indexed_event(state, recording.number).facts == facts:
+        return recording.number
+    return None
 
 
 def _check_match(request: Request, event: EventEntry, declaration: EventEntry) -> None:

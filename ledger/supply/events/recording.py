@@ -34,7 +34,7 @@ _VERSION: Final = 2
 def capture(request: Request, action: SupplyCapture) -> None:
     """Checks an EPCIS event or an error declaration, and stores it under the next number."""
     _check_content(request, action)
-    _check_new(request, action, is_binding=action.binding)
+    _check_new(request, action)
     number = count_events(request.state) + 1
     entry = _entry_of(request, action, number)
     if entry.from_device and (action.declares_error or is_count(action)):
@@ -54,9 +54,9 @@ def _admit(request: Request, action: SupplyCapture, entry: EventEntry) -> EventE
     try:
         rights.check_rights(request, action, entry.facts)
     except Rejected as rejection:
-        if not _counts_for_recalls(action):
+        recorded = EVENT_NUMBER.get(request.state, action.event, request.author, False)
+        if recorded is not None or not _counts_for_recalls(action):
             raise
-        _check_new(request, action, is_binding=False)
         return replace(entry, binding=False, failed_right=rejection.code)
     check_form(request, action)
     if action.vouched and rule_of(action).effect == "commission":
@@ -87,8 +87,8 @@ def _check_content(request: Request, action: SupplyCapture) -> None:
         raise Rejected(rejection.code, f"content.{rejection.field}") from None
 
 
-def _check_new(request: Request, action: SupplyCapture, *, is_binding: bool) -> None:
-    if EVENT_NUMBER.get(request.state, own_key(action), request.author, is_binding) is None:
+def _check_new(request: Request, action: SupplyCapture) -> None:
+    if EVENT_NUMBER.get(request.state, own_key(action), request.author, action.binding) is None:
         return
     if action.declares_error:
         raise Rejected("supply.event_exists", "declaration")

@@ -40,10 +40,12 @@ def check_rights(request: Request, action: SupplyCapture, facts: bytes) -> None:
 def _is_forwarded(request: Request, action: SupplyCapture, facts: bytes) -> bool:
     """Returns True if another member has captured the same event, and has not withdrawn it.
     Partners forward the files that they receive, and the view would blame them for those events."""
+    if not action.may_wait:
+        return False  # The author can insist, or anyone could block an event by copying it first.
     if action.vouched:
         return False  # Two members can get the same outside file, which the view must see.
     if verdict_of(action) == "hold":
-        return False  # Nobody may silence a report of a problem by copying it first.
+        return False  # A report of a problem must hold the goods at the first try.
     state = request.state
     for _, found in state.scan(EVENT_NUMBER.prefix_for(action.event), EVENT_NUMBER):
         entry = indexed_event(state, found.number)
