@@ -61,7 +61,6 @@ DECISIONS: Final = {
     "identity.cancel": "identity.not_pending",
     "identity.overrule": "identity.not_objected",
     "proposal.recount": "proposal.ended",
-    "quarantine.lift": "quarantine.unknown",
     "recall.close": "recall.closed",
 }
 """Decisions on an existing entry, which a regulator or another member may also make."""
@@ -77,7 +76,6 @@ SHARED: Final = DECISIONS | {
     "custodians.approve": "custodians.not_proposed",
     "emergency.close": "emergency.not_open",
     "erasure.attest": "erasure.attested_already",
-    "excursion.dispose": "excursion.unknown",
     "gateway.fence": "gateway.fenced",
     "handover.accept": "handover.not_approved",
     "key.grant": "key.granted_already",

@@ -17,40 +17,29 @@ from ledger.queries import validators
 from ledger.request import BlockContext
 from ledger.rules import RULES, TABLES
 from ledger.schema.goods import (
-    LotAmend,
     PartyRegister,
-    ProductRegister,
     ProductShare,
-    RegisterAssign,
 )
 from ledger.schema.identity import KeyRotate
 from ledger.schema.stock import NoticePost
-from ledger.schema.supply_fields import LotFacts
 from ledger.state import DecodedState, Overlay
-from ledger.supply.cards import ask_for_count
 from tests.ledger.care_scenario import care_scenario
 from tests.ledger.governance_harness import agree, card_of, change, decide, joining, leave
 from tests.ledger.harness import Harness, digest, key, person
 from tests.ledger.supply.harness import (
     COLD,
     SupplyHarness,
-    groups,
     lot,
     pack,
-    quantities,
-    reading,
 )
 from tests.ledger.supply.quality_harness import (
-    CASE,
     acknowledgment,
-    closing,
     quarantine,
     recall,
     suspect_report,
     verification_request,
     verification_response,
 )
-from tests.ledger.supply.stock_harness import register_group
 
 ROOT: Final = Path(__file__).parents[2]
 PAGE: Final = (ROOT / "docs" / "ledger.md").read_text()
@@ -112,7 +101,6 @@ def test_every_table_is_used_with_its_entry_type(monkeypatch: pytest.MonkeyPatch
     blocking = KeyRotate(person("doctor-a"), key("nobody").public, None, 0)
     assert Harness().submit("admin-a", blocking).ok
     supply_scenario(SupplyHarness())
-    ask_for_count(Overlay(DecodedState(care.state)), "hospital-a", lot(), 0)
     changing = Harness()
     agree(changing, joining("in", card_of("clinic")), "clinic")
     leave(changing, "hospital-a", "clinic")
@@ -129,105 +117,20 @@ def test_every_table_is_used_with_its_entry_type(monkeypatch: pytest.MonkeyPatch
 
 def supply_scenario(chain: SupplyHarness) -> None:
     """Runs a scenario that touches every supply chain table."""
-    one, two = pack("1", COLD), pack("2", COLD)
-    bulk = quantities((lot("bulk", COLD), 5, 0, "KGM"))
-    register_group(chain)
-    owed = quantities((lot("owed"), 5, 0, ""))
-    assert chain.commission("manufacturer", quantities=owed, event_time_ms=0).ok
-    for receiver, at_ms in (("hospital", chain.timestamp_ms), ("pharmacy", chain.timestamp_ms - 9)):
-        fields: dict[str, Any] = {"quantities": owed, "event_time_ms": at_ms, "may_wait": True}
-        assert chain.ship("manufacturer", receiver, **fields).ok
-    assert chain.submit("manufacturer-service", PartyRegister("9521141000014")).ok
-    assert chain.submit("manufacturer-service", ProductShare(COLD, "hospital", digest("sealed"))).ok
-    expires_ms = chain.timestamp_ms + 900_000_000
-    assert chain.commission("manufacturer", one, two, expires_ms=expires_ms, quantities=bulk).ok
-    assert chain.pack("manufacturer", CASE, one).ok
-    assert chain.attach("manufacturer", CASE, "manufacturer-logger").ok
-    start_ms = chain.timestamp_ms
-    chain.pass_time(4_000_000)
-    warm = reading("manufacturer-logger", start_ms, start_ms + 4_000_000, 12_000, 12_000)
-    assert chain.observe("manufacturer", "sensor_reporting", CASE, readings=(warm,)).ok
-    assert chain.unpack("manufacturer", CASE).ok
-    mixed = chain.event(
-        "transformation",
-        None,
-        "x",
-        quantities=bulk,
-        outputs=groups(["urn:bag"]),
-        lot=LotFacts("BAG", None),
-        part_of=bytes(32),
-        transformation=bytes(32),
-    )
-    assert chain.capture("manufacturer", mixed).ok
-    assert chain.commission("manufacturer", quantities=bulk).ok
-    assert chain.ship("manufacturer", "hospital", two, quantities=bulk).ok
-    assert chain.receive("hospital", two).ok
-    assert chain.pack("hospital", "urn:tote", two).ok
-    assert chain.dispense("hospital", two).ok
-    vague = quantities((lot("owed"), 1, 0, "KGM"))
-    assert chain.observe("pharmacy", "inspecting", quantities=vague, disposition="damaged").ok
-    assert chain.capture("hospital", chain.event("transformation", None, "x", binding=False)).ok
-    chain.recall(pack("faulty"))
-    assert chain.commission("manufacturer", pack("sold")).ok
-    assert chain.ship("manufacturer", None, pack("sold")).ok
-    assert chain.commission("hospital", pack("sold"), vouched=True).ok
-    assert chain.commission("pharmacy", pack("sold"), vouched=True).ok
-    foreign = pack("1", "09529999000013")
-    assert chain.commission("pharmacy", foreign, expires_ms=expires_ms, vouched=True).ok
-    assert chain.commission("manufacturer", quantities=bulk).ok
-    assert chain.ship("manufacturer", None, quantities=bulk).ok
-    assert chain.receive("manufacturer", quantities=bulk, disposition="returned", vouched=True).ok
-    assert chain.pack("manufacturer", "urn:crate", quantities=bulk).ok
-    assert chain.dispense("hospital", quantities=bulk).ok  # The receipt is implied.
-    for _ in range(16):
-        assert chain.observe("manufacturer", "inspecting", one).ok
-    late = pack("late")
-    assert chain.commission("manufacturer", late).ok
-    chain.pass_time(60_000)
-    assert chain.pack("manufacturer", "urn:box", late).ok
-    unpacked_ms = chain.timestamp_ms + 30_000
-    chain.pass_time(60_000)
-    assert chain.ship("manufacturer", "hospital", "urn:box").ok
-    assert chain.receive("hospital", "urn:box").ok
-    assert chain.unpack("manufacturer", "urn:box", late, event_time_ms=unpacked_ms).ok
-    refill = pack("refill")
-    assert chain.commission("manufacturer", refill).ok
-    assert chain.pack("manufacturer", "urn:bin", refill).ok
-    assert chain.pack("manufacturer", "urn:cart", "urn:bin").ok
-    taken_ms = chain.timestamp_ms + 30_000
-    chain.pass_time(60_000)
-    assert chain.pack("manufacturer", "urn:bin", refill, may_wait=True).ok
-    for step, names in enumerate((("urn:cart", "urn:bin"), ("urn:bin",))):
-        assert chain.unpack("manufacturer", *names, event_time_ms=taken_ms + step, may_wait=True).ok
-    stray, made_ms = pack("stray"), chain.timestamp_ms
-    assert chain.commission("manufacturer", stray).ok
-    chain.pass_time(60_000)
-    assert chain.ship("manufacturer", "hospital", stray).ok
-    assert chain.ship(
-        "manufacturer", "pharmacy", stray, event_time_ms=made_ms + 30_000, may_wait=True
-    ).ok
-    assert chain.dispense("hospital", pack("unknown"), binding=False).ok
-    five, ten = (quantities((lot("counted"), count, 0, "")) for count in (5, 10))
-    assert chain.commission("manufacturer", lot=None, quantities=ten).ok
-    assert chain.pack("manufacturer", "urn:counted", quantities=five).ok
-    assert chain.ship("manufacturer", "pharmacy", "urn:counted", quantities=five).ok
-    assert chain.receive("pharmacy", quantities=five).ok
-    complete = "completeness_verified"
-    assert chain.observe("pharmacy", "stock_taking", disposition=complete, quantities=ten).ok
-    assert chain.observe("pharmacy", "holding", quantities=five, stands_for=bytes(32)).ok
+    item = pack("1", COLD)
+    commissioning = chain.event("object", "ADD", "commissioning", [item])
+    assert chain.capture("manufacturer", commissioning).ok
+    assert chain.declare("manufacturer", commissioning).ok
     actions = (
-        recall(lot(gtin=COLD), late),
+        PartyRegister("9521141000014"),
+        ProductShare(COLD, "hospital", digest("sealed")),
+        recall(lot(gtin=COLD)),
         acknowledgment(),
-        closing(lift=True),
-        RegisterAssign(COLD, "rival"),
-        LotAmend(lot(gtin=COLD), expires_ms + 1, "Shortage"),
-        quarantine(one),
-        suspect_report(one),
-        suspect_report(pack("never-made"), "early"),
-        verification_request(one),
+        quarantine(lot(gtin=COLD)),
+        suspect_report(item),
+        verification_request(item),
         verification_response("genuine"),
-        NoticePost("shortage", f"01/{COLD}", None, expires_ms, ""),
-        ProductRegister("09521141012369", None, 0, None, False, None, None, group="197361"),
+        NoticePost("shortage", f"01/{COLD}", None, chain.timestamp_ms + 60_000, ""),
     )
     assert chain.submit("manufacturer-admin", *actions).ok
 

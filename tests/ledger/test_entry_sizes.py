@@ -117,16 +117,8 @@ def test_full_block_of_the_longest_results_can_be_read() -> None:
     assert RESULTS.decode(RESULTS.encode(results)) == results
 
 
-def test_largest_shipment_can_be_voided() -> None:
-    chain = SupplyHarness()
-    pallets, events = largest_shipment(chain, 60)
-    assert all(chain.capture("manufacturer", each).ok for each in events)
-    assert chain.observe("manufacturer", "void_shipping", pallets[0]).ok
-
-
 @pytest.mark.parametrize("characters", [61, 100])
-def test_lot_number_that_could_overflow_a_shipment_is_invalid(characters: int) -> None:
-    """With 100 characters, the shipment was once committed and stopped every node that read it."""
+def test_overlong_lot_number_is_invalid(characters: int) -> None:
     chain = SupplyHarness()
     _, events = largest_shipment(chain, characters)
     with pytest.raises(InvalidMessage) as refused:

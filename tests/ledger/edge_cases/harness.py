@@ -114,7 +114,6 @@ class EdgeCaseHarness(SupplyHarness):
         self.genesis_hash = genesis.hash
         self.state = DictState(dict(genesis_writes(genesis)))
         self._events = count()
-        self.captures = {}
         self.local_head = bytes(32)
         """The committed head of hospital A's local log."""
         self.contents: dict[bytes, bytes] = {}

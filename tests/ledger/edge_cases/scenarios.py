@@ -52,6 +52,7 @@ from ledger.schema.custodians import CUSTODIAN_NAMING, CustodiansApprove, Custod
 from ledger.schema.fields import Deferred, Period, StandingKey
 from ledger.schema.goods import (
     ClaimDecide,
+    EventStrike,
     LotAmend,
     PartyRegister,
     ProductLabel,
@@ -958,6 +959,11 @@ def decide_claim(harness: EdgeCaseHarness, run: str) -> Scenario:
     yield example("regulator-admin", ClaimDecide("wholesaler", facts_of(event), True))
 
 
+def strike_event(harness: EdgeCaseHarness, run: str) -> Scenario:
+    yield made(harness, run)[1]
+    yield example("regulator-admin", EventStrike(1))
+
+
 def pack_goods(harness: EdgeCaseHarness, run: str) -> Scenario:
     item, step = made(harness, run)
     yield step
@@ -1071,17 +1077,13 @@ def close_recall(harness: EdgeCaseHarness, run: str) -> Scenario:
     yield example("manufacturer-admin", closing(name, lift=True))
 
 
-def place_quarantine(harness: EdgeCaseHarness, run: str) -> Scenario:
-    item, step = made(harness, run)
-    yield step
-    yield example("manufacturer-admin", replace(quarantine(item), note=digest("why")))
+def place_quarantine(_: EdgeCaseHarness, run: str) -> Scenario:
+    yield example("manufacturer-admin", replace(quarantine(lot(f"L{run}")), note=digest("why")))
 
 
-def lift_quarantine(harness: EdgeCaseHarness, run: str) -> Scenario:
-    item, step = made(harness, run)
-    yield step
-    yield by("manufacturer-admin", quarantine(item))
-    yield example("manufacturer-admin", quarantine_lift(item, "manufacturer"))
+def lift_quarantine(_: EdgeCaseHarness, run: str) -> Scenario:
+    yield by("manufacturer-admin", quarantine(lot(f"L{run}")))
+    yield example("manufacturer-admin", quarantine_lift(lot(f"L{run}"), "manufacturer"))
 
 
 def dispose_excursion(harness: EdgeCaseHarness, run: str) -> Scenario:
@@ -1215,6 +1217,7 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     commission,
     take_in,
     decide_claim,
+    strike_event,
     pack_goods,
     ship_goods,
     transform_goods,

@@ -27,8 +27,7 @@ from ledger.schema.identity_change import (
 )
 from ledger.schema.record import CategoryRotate, RecordPut
 from ledger.schema.succession import KeyInherited, KeyRange
-from ledger.supply.queries.items import lots_in_stock
-from ledger.supply.queries.recalled import progress_of
+from ledger.supply import lookups
 from node.network.peers import peer_addresses
 from tests.ledger.consent_harness import (
     ANNA,
@@ -74,10 +73,9 @@ from tests.ledger.harness import (
     registration,
     separation,
 )
-from tests.ledger.supply.harness import RIVALS, SupplyHarness, lot, pack, quantities
+from tests.ledger.supply.harness import RIVALS, SupplyHarness, lot, pack
 from tests.ledger.supply.quality_harness import (
     closing,
-    pending_verifications,
     quarantine,
     quarantine_lift,
     recall,
@@ -184,8 +182,7 @@ def test_suspended_member_is_removed_despite_its_stock_and_shipments() -> None:
     agree(chain, suspension("out", "wholesaler"), "wholesaler")
     leave(chain, "wholesaler")
 
-    assert lots_in_stock(chain.state, "wholesaler", 9) == (lot(),)
-    assert chain.custody(pack("2")).custodian == "wholesaler"
+    assert chain.entry().organization == "wholesaler"
     for member in ("hospital", "manufacturer"):
         rotated = CategoryRotate(organization_owner(member), GENERAL, 1, digest("seals"))
         assert chain.submit(f"{member}-service", rotated) == OK
@@ -193,19 +190,6 @@ def test_suspended_member_is_removed_despite_its_stock_and_shipments() -> None:
     assert chain.receive("hospital", pack("1"), content=content) == OK
     assert chain.observe("manufacturer", "void_shipping", pack("3"), content=content) == OK
     assert chain.submit("manufacturer-admin", recall(lot())) == OK
-
-
-def test_stock_index_lists_only_lots_that_the_member_has() -> None:
-    chain, amount = SupplyHarness(), quantities((lot("bulk"), 5, 0, "KGM"))
-    assert chain.commission("manufacturer", pack("1"), quantities=amount).ok
-    assert lots_in_stock(chain.state, "manufacturer", 9) == (lot(), lot("bulk"))
-    assert chain.ship("manufacturer", "hospital", quantities=amount).ok
-    assert lots_in_stock(chain.state, "manufacturer", 9) == (lot(),)
-    assert lots_in_stock(chain.state, "hospital", 9) == ()
-    assert chain.receive("hospital", quantities=amount).ok
-    assert lots_in_stock(chain.state, "hospital", 9) == (lot("bulk"),)
-    assert chain.dispense("hospital", quantities=amount).ok
-    assert lots_in_stock(chain.state, "hospital", 9) == ()
 
 
 @pytest.mark.parametrize(
@@ -467,7 +451,7 @@ def test_successor_is_responsible_for_a_manufacturers_products(sold: SupplyHarne
     assert sold.submit("manufacturer-admin", recall(lot()), quarantine(pack("1"))) == OK
     assert sold.submit("hospital-nurse", verification_request(pack("9", RIVALS), "own")) == OK
     leave(sold, "manufacturer", "rival")
-    assert sorted(pending_verifications(sold, "rival")) == sorted(map(person, ("own", "question")))
+    assert person("question") in dict(lookups.open_verifications(sold.state, "manufacturer"))
     for action in (
         verification_response("genuine"),
         closing(lift=True),
@@ -476,15 +460,23 @@ def test_successor_is_responsible_for_a_manufacturers_products(sold: SupplyHarne
     ):
         assert not sold.submit("wholesaler-admin", action).ok
         assert sold.submit("rival-admin", action) == OK
-    assert pending_verifications(sold, "rival") == [person("own")]
+    assert not list(lookups.open_verifications(sold.state, "manufacturer"))
+    assert list(dict(lookups.open_verifications(sold.state, "rival"))) == [person("own")]
 
 
-def test_recall_includes_a_former_members_dispensings(sold: SupplyHarness) -> None:
+def test_regulator_verifies_the_product_of_a_manufacturer_without_a_successor(
+    sold: SupplyHarness,
+) -> None:
+    leave(sold, "manufacturer")
+    assert sold.submit("regulator-admin", verification_request(pack("1"), "again")) == OK
+    assert sold.submit("regulator-admin", verification_response("genuine", "again")) == OK
+
+
+def test_recall_awaits_a_former_members_response(sold: SupplyHarness) -> None:
     assert sold.dispense("hospital", pack("1")).ok
     leave(sold, "hospital")
     assert sold.submit("manufacturer-admin", recall(lot())) == OK
-    told, _, _ = progress_of(sold.state, person("recall"))
-    assert [(each[0], each.dispensings) for each in told] == [("hospital", 1)]
+    assert ("hospital", None) in lookups.acknowledgments(sold.state, person("recall"))
 
 
 def test_former_regulators_hold_passes_to_the_patients_hospital() -> None:

@@ -17,21 +17,20 @@ from ledger.schema.consent import AccessLog, ConsentGrant
 from ledger.schema.consortium import ProposalRecount, ProposalVote
 from ledger.schema.fields import ACCESSED_RECORDS_MAX, STANDING_KEYS_MAX
 from ledger.schema.identity import KeyRotate, OrganizationRekey
-from ledger.schema.quality import RecallClose, RecallOpen
+from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import RECALLED_MAX
-from ledger.supply.events.event_context import FUTURE_MS
+from supply_view.order import SKEW_MS
 from tests.ledger.consent_harness import ANNA, access, consent_of, grant
 from tests.ledger.governance_harness import change, recount, vote
 from tests.ledger.harness import ENCRYPTION, GENERAL, Harness, genesis, key, person
 from tests.ledger.supply.harness import SupplyHarness, lot, pack
-from tests.ledger.supply.quality_harness import closing, recall
+from tests.ledger.supply.quality_harness import recall
 from tests.support.encryption import hybrid_key
 from tests.support.randomness import random_bytes
 
 LOWEST = Parameters(**{name: each.lowest for name, each in PARAMETER_RANGES.items()})
 HIGHEST = Parameters(**{name: each.highest for name, each in PARAMETER_RANGES.items()})
 LARGEST = {
-    RecallClose: closing(lift=True),
     RecallOpen: recall(*(lot(str(each)) for each in range(RECALLED_MAX))),
     ProposalVote: replace(vote("v"), readiness=(None,) * VALIDATORS_MAX),
     ProposalRecount: replace(recount("v"), readiness=(None,) * VALIDATORS_MAX),
@@ -83,8 +82,8 @@ def test_faulty_primary_is_replaced_before_a_transaction_expires() -> None:
     assert max(chain.VALIDITY_MS, api.VALIDITY_MS) <= LOWEST.validity_ms_max
 
 
-def test_block_time_drift_rejects_no_current_event_or_readiness_statement() -> None:
-    assert 2 * HIGHEST.timestamp_drift_ms_max < min(FUTURE_MS, READY_MS_MAX)
+def test_block_time_drift_redates_no_current_event_and_rejects_no_readiness_statement() -> None:
+    assert 2 * HIGHEST.timestamp_drift_ms_max < min(SKEW_MS, READY_MS_MAX)
 
 
 def test_patients_have_a_day_to_object_to_a_recovery_that_takes_at_most_a_month() -> None:

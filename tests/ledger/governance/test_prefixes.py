@@ -8,7 +8,7 @@ from chain.errors import InvalidMessage
 from chain.genesis import Genesis, Member, Parameters, check_genesis
 from ledger.schema.consortium import OrganizationPrefixes, ProposalOpen
 from ledger.schema.goods import PartyRegister
-from ledger.supply.queries.items import organization_at
+from ledger.supply.lookups import organization_at
 from tests.ledger.governance_harness import decide, departure, joining, removal, vote
 from tests.ledger.harness import ENCRYPTION, START_MS, key, person, principal
 from tests.ledger.supply.harness import PREFIXES, SupplyHarness, members

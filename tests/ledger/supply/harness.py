@@ -9,15 +9,11 @@ from msgspec.structs import replace
 from chain.block import Result
 from chain.genesis import Genesis, Member, Parameters
 from chain.types import Role
-from ledger.execute import Execution
 from ledger.genesis import genesis_writes
 from ledger.ids import organization_owner
-from ledger.prepare import Prepared
 from ledger.schema.goods import (
-    EVENT,
-    HELD_QUARANTINED,
-    PRODUCT,
     EventContent,
+    EventEntry,
     ProductRegister,
     SupplyCapture,
 )
@@ -32,10 +28,8 @@ from ledger.schema.supply_fields import (
     Reading,
 )
 from ledger.state import DecodedState, Overlay
-from ledger.supply.custody import Custody, custody_of
-from ledger.supply.quality.holds import lift_hold, place_hold
-from ledger.supply.queries.daily_use import DailyUse, Recent
-from ledger.supply.queries.manifests import Manifest
+from ledger.supply import lookups
+from ledger.supply.events.numbers import count_events
 from tests.ledger.harness import (
     GENERAL,
     START_MS,
@@ -123,8 +117,6 @@ class SupplyHarness(Harness):
         genesis = Genesis("net", START_MS, self.parameters, (*members(), *others), "manufacturer")
         self.state = DictState(dict(genesis_writes(genesis)))
         self._events = count()
-        self.captures: dict[tuple[bytes, int], SupplyCapture] = {}
-        self._daily_use = DailyUse()
         for name in ROLES:
             assert self.submit(f"{name}-service", opening(organization_owner(name))).ok
         for manufacturer, gtin, range_mc in (
@@ -137,31 +129,11 @@ class SupplyHarness(Harness):
             )
             assert self.submit(f"{manufacturer}-service", registered).ok
 
-    def commit(self, *transactions: Prepared) -> Execution:
-        for each in transactions:
-            for index, action in enumerate(each.actions):
-                if isinstance(action, SupplyCapture):
-                    self.captures[each.id, index] = action
-        return super().commit(*transactions)
-
-    def manifest(self, event: SupplyCapture) -> Manifest:
-        number = [it.event for _, it in EVENT.scan(self.state)].index(event.event) + 1
-        return Manifest(self.state, lambda *at: self.captures[at], number)
-
-    def gtins_in(self, group: str) -> tuple[str, ...]:
-        """Returns the products of a group, which a node keeps in memory."""
-        found = PRODUCT.scan(self.state)
-        return tuple(gtin.decode() for gtin, product in found if product.group == group)
-
-    def recent(self, who: str) -> Recent:
-        """Returns a member's recent use, and checks that a restart would not change it."""
-        running, restarted = (
-            each.recent(self.state, lambda *at: self.captures[at], who, self.timestamp_ms)
-            for each in (self._daily_use, DailyUse())
-        )
-        for gtin in {*running.products, *restarted.products}:
-            assert running.products[gtin][1:] == restarted.products[gtin][1:]
-        return running
+    def entry(self, number: int | None = None) -> EventEntry:
+        """Returns the entry of an event, by default the latest."""
+        found = lookups.event(self.state, number or count_events(DecodedState(self.state)))
+        assert found is not None
+        return found
 
     def capture(self, who: str, event: SupplyCapture) -> Result:
         """Captures an event as the service of `who` and returns the result."""
@@ -236,12 +208,6 @@ class SupplyHarness(Harness):
     def dispense(self, who: str, *items: str, **fields: Any) -> Result:
         return self.observe(who, "dispensing", *items, **{"tag": TAG, **fields})
 
-    def custody(self, item: str) -> Custody:
-        """Returns the custody of a known item."""
-        found = custody_of(DecodedState(self.state), item)
-        assert found is not None
-        return found
-
     def change(self, *changes: Callable[[Overlay], None]) -> None:
         """Applies `changes` directly to the state."""
         overlay = Overlay(DecodedState(self.state))
@@ -249,14 +215,6 @@ class SupplyHarness(Harness):
             change(overlay)
         overlay.keep()
         self.state.apply(overlay.encoded())
-
-    def hold(self, item: str, bit: int = HELD_QUARANTINED) -> None:
-        """Sets a quality hold bit on an item."""
-        self.change(lambda overlay: place_hold(overlay, item, bit))
-
-    def lift(self, item: str, bit: int = HELD_QUARANTINED) -> None:
-        """Clears a quality hold bit on an item."""
-        self.change(lambda overlay: lift_hold(overlay, item, bit))
 
     def recall(self, item_class: str) -> None:
         """Recalls a lot, or a product by its GTIN, as the regulator."""
@@ -276,7 +234,7 @@ class SupplyHarness(Harness):
         return self.capture(who, event)
 
     def declare(self, who: str, event: SupplyCapture) -> Result:
-        """Reverses `event` with an error declaration."""
+        """Withdraws `event` with an error declaration."""
         number = next(self._events)
         return self.capture(who, replace(event, declaration=digest(f"declaration {number}")))
 

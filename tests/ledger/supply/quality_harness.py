@@ -2,9 +2,7 @@
 
 from chain.types import Hash
 from ledger.schema.quality import (
-    QUARANTINE,
     ExcursionDispose,
-    QuarantineEntry,
     QuarantineLift,
     QuarantinePlace,
     RecallAcknowledge,
@@ -24,8 +22,6 @@ from ledger.schema.supply_fields import (
     Totals,
     Verdict,
 )
-from ledger.state import StateReader
-from ledger.supply.queries.alerts import alerts
 from tests.ledger.harness import person
 from tests.ledger.supply.harness import GTIN, SupplyHarness
 
@@ -78,15 +74,6 @@ def verification_request(
     return VerificationRequest(person(name), item, lot)
 
 
-def pending_verifications(chain: SupplyHarness, member: str) -> list[bytes]:
-    """Returns the IDs of the requests in a member's alerts, which it fetches one per page."""
-    pages = [alerts(chain.state, member, chain.timestamp_ms, 1)]
-    while (after := pages[-1].next) is not None:
-        pages.append(alerts(chain.state, member, chain.timestamp_ms, 1, after))
-    found = (each for page in pages for each in page.alerts)
-    return [bytes.fromhex(each.subject) for each in found if each.kind == "verification"]
-
-
 def verification_response(verdict: Verdict, name: str = "question") -> VerificationRespond:
     return VerificationRespond(person(name), verdict, None)
 
@@ -101,8 +88,3 @@ def sold_to(
     """Transfers the manufacturer's packs to `buyer`."""
     assert chain.ship(manufacturer, buyer, *packs).ok
     assert chain.receive(buyer, *packs).ok
-
-
-def quarantines_of(state: StateReader, subject: str) -> tuple[QuarantineEntry, ...]:
-    """Returns the quarantines on an item, lot or product, excluding those on its containers."""
-    return tuple(QUARANTINE.decode(raw) for _, raw in state.scan(QUARANTINE.prefix_for(subject)))

@@ -1,11 +1,9 @@
 """Helpers for tests of stock lists and notices."""
 
 from chain.types import DAY_MS
-from client.models.stock import StockRow
 from ledger.schema.goods import ProductRegister
 from ledger.schema.stock import NoticeKind, NoticePost
 from ledger.schema.supply_fields import Amount, ClassQuantities
-from node.api.routes.stock_list import stock_list
 from tests.ledger.supply.harness import SupplyHarness, lot, quantities
 
 SMALL, LARGE, GROUP = "09521141012376", "09521141012383", "308191"
@@ -31,12 +29,6 @@ def deliver(
     assert chain.commission("manufacturer", lot=name, expires_ms=expires_ms, quantities=goods).ok
     assert chain.ship("manufacturer", who, quantities=goods).ok
     assert chain.receive(who, quantities=goods).ok
-
-
-def row_of(chain: SupplyHarness, who: str, name: str = f"01/{SMALL}", unit: str = "") -> StockRow:
-    rows = stock_list(chain.state, who, chain.timestamp_ms, chain.recent(who), details=True)
-    (row,) = (each for each in rows if (each.id, each.unit) == (name, unit))
-    return row
 
 
 def notice(

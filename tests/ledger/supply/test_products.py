@@ -1,4 +1,4 @@
-"""Registering locations and products, correcting them, and sharing product keys."""
+"""Registering locations and products, transferring them, and sharing product keys."""
 
 import pytest
 from msgspec.structs import replace
@@ -15,11 +15,10 @@ from ledger.schema.goods import (
     ProductShare,
     RegisterAssign,
 )
-from ledger.schema.supply_fields import EARLIER_DATES_MAX, Reading
-from ledger.supply.queries import items
+from ledger.supply import lookups
 from ledger.wellformed import check_action
 from tests.ledger.harness import digest
-from tests.ledger.supply.harness import COLD, GTIN, PREFIXES, SupplyHarness, lot, pack
+from tests.ledger.supply.harness import COLD, GTIN, PREFIXES, SupplyHarness, groups, lot, pack
 
 GLN = "9521146000019"
 NEW = "09521141099999"
@@ -31,8 +30,8 @@ def registration(gtin: str = NEW, seals: bytes | None = None) -> ProductRegister
 
 def test_a_location_belongs_to_one_organization(chain: SupplyHarness) -> None:
     assert chain.submit("pharmacy-admin", PartyRegister(GLN)) == OK
-    assert items.organization_at(chain.state, GLN) == "pharmacy"
-    assert items.organization_at(chain.state, "0" * 13) is None
+    assert lookups.organization_at(chain.state, GLN) == "pharmacy"
+    assert lookups.organization_at(chain.state, "0" * 13) is None
     assert chain.submit("hospital-service", PartyRegister(GLN)) == Result(
         "supply.foreign_prefix", "actions[0].gln"
     )
@@ -55,7 +54,7 @@ def test_a_gtin_belongs_to_one_manufacturer(chain: SupplyHarness) -> None:
     assert chain.submit("rival-admin", registration()) == Result(
         "product.exists", "actions[0].gtin"
     )
-    entry = items.product(chain.state, NEW)
+    entry = lookups.product(chain.state, NEW)
     assert entry is not None
     assert (entry.manufacturer, entry.range_mc, entry.holds, entry.recalls) == (
         "manufacturer",
@@ -98,7 +97,8 @@ def test_gs1_keys_are_registered_only_under_own_prefixes(chain: SupplyHarness, p
         own, foreign = (f"{identifier}/{extension}{each}01" for each in (PREFIXES["rival"], prefix))
         assert chain.commission("rival", foreign).code == "supply.foreign_prefix", foreign
         assert chain.commission("rival", own) == OK
-        assert chain.pack("rival", foreign, own).code == "supply.foreign_prefix", foreign
+        assert chain.pack("rival", foreign, own) == OK
+        assert chain.entry().has_foreign_parent, foreign
 
 
 def test_prefix_must_be_at_its_place_in_the_key(chain: SupplyHarness) -> None:
@@ -108,20 +108,13 @@ def test_prefix_must_be_at_its_place_in_the_key(chain: SupplyHarness) -> None:
 
 
 def test_repeated_registration_replaces_limits_and_keeps_recalls(chain: SupplyHarness) -> None:
-    before, after = pack("1"), pack("2")
-    warm = (Reading(None, chain.timestamp_ms, chain.timestamp_ms, 25_000, 25_000),)
-    assert chain.commission("manufacturer", before, after) == OK
-    assert chain.observe("manufacturer", "sensor_reporting", before, readings=warm) == OK
     corrected = replace(registration(GTIN), name="Insulin 100 units/mL", group="311041", units=5)
-    assert chain.submit("manufacturer-admin", corrected) == OK
-    assert chain.observe("manufacturer", "sensor_reporting", after, readings=warm) == OK
-    assert (bool(chain.custody(before).holds), bool(chain.custody(after).holds)) == (False, True)
-
     chain.recall(GTIN)
     assert chain.submit("manufacturer-admin", corrected) == OK
-    entry = items.product(chain.state, GTIN)
+    entry = lookups.product(chain.state, GTIN)
     assert entry is not None
     assert (entry.name, entry.group, entry.units) == ("Insulin 100 units/mL", "311041", 5)
+    assert entry.range_mc == (2_000, 8_000)
     assert (len(entry.recalls), entry.seals) == (1, digest("seals"))
 
 
@@ -145,20 +138,20 @@ def test_product_is_assigned_in_two_steps(chain: SupplyHarness, who: str) -> Non
     assert chain.commission("rival", pack("1")) == OK
     assert chain.commission("manufacturer", pack("2")).code == "supply.not_manufacturer"
     assert chain.submit("manufacturer-admin", registration(GTIN)).code == "product.exists"
-    entry = items.product(chain.state, GTIN)
+    entry = lookups.product(chain.state, GTIN)
     assert entry is not None
     assert (entry.seals, entry.assignment) == (digest("sealed"), None)
-    shares = dict(items.product_shares(chain.state, GTIN))
+    shares = dict(lookups.product_shares(chain.state, GTIN))
     assert shares[organization_owner("manufacturer")].sealed == digest("seals")
 
 
 def test_assigned_location_stays_with_its_new_owner(chain: SupplyHarness) -> None:
     assert chain.submit("pharmacy-admin", PartyRegister(GLN), RegisterAssign(GLN, "hospital")) == OK
-    assert items.organization_at(chain.state, GLN) == "pharmacy"
+    assert lookups.organization_at(chain.state, GLN) == "pharmacy"
     assert chain.submit("wholesaler-admin", PartyRegister(GLN)).code == "supply.foreign_prefix"
     assert chain.submit("hospital-admin", PartyRegister(GLN)) == OK
     assert chain.submit("pharmacy-admin", PartyRegister(GLN)).code == "party.exists"
-    assert items.organization_at(chain.state, GLN) == "hospital"
+    assert lookups.organization_at(chain.state, GLN) == "hospital"
 
 
 @pytest.mark.guarantee("G22")
@@ -184,50 +177,20 @@ def test_owner_withdraws_its_own_offer_but_not_a_regulators(chain: SupplyHarness
     assert chain.submit("hospital-admin", PartyRegister(GLN)) == OK
 
 
-@pytest.mark.parametrize("who", ["manufacturer-auditor", "regulator-admin"])
-def test_extended_lot_is_dispensed_after_its_printed_date(chain: SupplyHarness, who: str) -> None:
-    printed_ms = chain.timestamp_ms + 100_000
-    later_ms = printed_ms + 10**10  # Beyond the product's shelf life.
-    assert chain.commission("manufacturer", pack("1"), expires_ms=printed_ms) == OK
-    assert chain.ship("manufacturer", "hospital", pack("1")) == OK
-    assert chain.receive("hospital", pack("1")) == OK
-    chain.pass_time(200_000)
-    assert chain.dispense("hospital", pack("1")).code == "supply.expired"
+def test_any_member_registers_its_own_gtin_for_outputs_only(chain: SupplyHarness) -> None:
+    unit_dose = f"0{PREFIXES['hospital']}000017"
+    dose = pack("1", unit_dose)
+    assert chain.submit("hospital-admin", registration(unit_dose)) == OK
 
-    assert chain.submit(who, LotAmend(lot(), later_ms, "Shortage")) == OK
-    assert chain.dispense("hospital", pack("1")) == OK
-    assert chain.commission("manufacturer", pack("2"), expires_ms=printed_ms) == OK
-    assert chain.commission("manufacturer", pack("3"), expires_ms=later_ms) == OK
-    other = chain.commission("manufacturer", pack("4"), expires_ms=printed_ms + 1)
-    assert other.code == "supply.lot_expiry_differs"
+    repacking = chain.event("transformation", None, "x", [pack("1")], outputs=groups([dose]))
+    assert chain.capture("hospital", repacking) == OK
+    assert chain.entry().binding
+    assert chain.commission("hospital", pack("2", unit_dose)).code == "supply.not_manufacturer"
 
 
-def test_lot_keeps_its_first_date_through_any_number_of_amendments(chain: SupplyHarness) -> None:
-    first_ms = chain.timestamp_ms + 100_000
-    assert chain.commission("manufacturer", pack("1"), expires_ms=first_ms) == OK
-    for expires_ms in range(1, EARLIER_DATES_MAX + 3):
-        assert chain.submit("manufacturer-admin", LotAmend(lot(), expires_ms, "Typo")) == OK
-    entry = items.lot(chain.state, lot())
-    assert entry is not None
-    assert [entry.is_labeled(each) for each in (first_ms, 1, expires_ms - 1)] == [True, False, True]
-    assert chain.ship("manufacturer", "hospital", pack("1")).code == "supply.expired"
-
-
-def test_only_quality_unit_or_regulator_amends_a_lot(chain: SupplyHarness) -> None:
-    assert chain.commission("manufacturer", pack("1")) == OK
-    assert chain.ship("manufacturer", "wholesaler", pack("1")) == OK
-    assert chain.receive("wholesaler", pack("1")) == OK
-    chain.recall(lot("never"))
-    before = items.lot(chain.state, lot())
-    for who, name, code in (
-        ("wholesaler-admin", lot(), "amendment.not_permitted"),
-        ("rival-admin", lot(), "amendment.not_permitted"),
-        ("manufacturer-service", lot(), "sender.wrong_kind"),
-        ("manufacturer-admin", lot("L2"), "amendment.unknown_lot"),
-        ("regulator-admin", lot("never"), "amendment.unknown_lot"),
-    ):
-        assert chain.submit(who, LotAmend(name, 10**13, "Shortage")).code == code, (who, name)
-    assert items.lot(chain.state, lot()) == before
+def test_only_a_manufacturer_takes_over_another_companys_product(chain: SupplyHarness) -> None:
+    assert chain.submit("manufacturer-admin", registration(), RegisterAssign(NEW, "hospital")) == OK
+    assert chain.submit("hospital-admin", registration()).code == "product.not_manufacturer"
 
 
 @pytest.mark.parametrize("text", ["\x1b[2J", "a\nb", "\x9b2J", "\u202eabc", "\t=1"])

@@ -59,7 +59,7 @@ def test_two_thousand_items_fit_a_transaction_and_a_block(chain: SupplyHarness) 
     event = chain.event("object", "ADD", "x", [pack(f"{n:020}") for n in range(2_000)])
     prepared = chain.prepared("manufacturer-service", event)
     assert prepared.weight <= chain.parameters.block_weight_max
-    assert weight_of(replace(event, binding=False)) == weight_of(chain.event("object", "ADD", "x"))
+    assert weight_of(replace(event, binding=False)) == weight_of(event)
     assert lane_of([event]) == Lane.NORMAL
     with pytest.raises(InvalidMessage) as caught:
         chain.prepared("manufacturer-service", event, event)

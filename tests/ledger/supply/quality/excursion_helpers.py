@@ -2,12 +2,10 @@
 
 from chain.block import OK
 from tests.ledger.harness import person
-from tests.ledger.supply.harness import COLD, SupplyHarness, pack, reading
-from tests.ledger.supply.quality_harness import CASE, sold_to
+from tests.ledger.supply.harness import SupplyHarness, reading
 
 STEP_MS = 1_500_000
 WARM_MC = 12_000
-ONE, TWO = pack("1", COLD), pack("2", COLD)
 
 
 def warm(chain: SupplyHarness, who: str, item: str, steps: int) -> str:
@@ -28,15 +26,3 @@ def attach(chain: SupplyHarness, who: str, item: str) -> None:
         "association", "ADD", "installing", parent=item, devices=(person(f"{who}-logger"),)
     )
     assert chain.capture(who, event) == OK
-
-
-def held_case(chain: SupplyHarness) -> str:
-    """Overheats a case of two packs at the wholesaler, and returns the id of the revealing
-    event."""
-    chain.commission("manufacturer", ONE, TWO)
-    chain.pack("manufacturer", CASE, ONE, TWO)
-    sold_to(chain, "wholesaler", CASE)
-    attach(chain, "wholesaler", CASE)
-    event = warm(chain, "wholesaler", CASE, 3)
-    assert chain.ship("wholesaler", "pharmacy", CASE).code == "supply.excursion"
-    return event
