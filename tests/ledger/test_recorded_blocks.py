@@ -2,8 +2,8 @@
 
 `recorded/rules-N` contains the edge-case scenarios, including rejected transactions. If this test
 fails, the change would fork existing chains, so it belongs in a new rules version. Only an
-unpublished version may be recorded again, with `--rewrite-transcripts`. Version 2 comes from
-`tests.support.next_version`.
+unpublished version may be recorded again, with `--rewrite-transcripts`. Version 3 comes from
+`tests.support.next_version`. Version 1 is retired, so its blocks are only read.
 """
 
 import lzma
@@ -21,10 +21,11 @@ from chain.genesis import Genesis
 from chain.readiness import Readiness, sign_readiness
 from chain.transaction import BODY, SIGNED
 from ledger import queries
-from ledger.actions import kind_of
+from ledger.actions import ACTION, kind_of
 from ledger.codes import REJECTIONS
 from ledger.execute import Execution, admissible, check_standing
 from ledger.governance.queries import proposal as proposal_of
+from ledger.governance.switch import RETIRED_VERSION
 from ledger.prepare import Prepared, prepare
 from ledger.schema.consortium import ProposalVote
 from ledger.state import decoded
@@ -153,21 +154,21 @@ def variants(scenario: ScenarioFactory, step: Step) -> Iterator[Step]:
 
 def record(version: int) -> Recording:
     harness = Recorder()
-    if version == 1:
+    if version == 2:
         harness.run_scenarios()
         harness.decide(joining("in", card_of("clinic")))
         harness.decide(change("terms", term_blocks=7))
     shown = [
         sign_readiness(
-            Readiness(each.member, each.public_key, harness.height, harness.timestamp_ms, 2),
+            Readiness(each.member, each.public_key, harness.height, harness.timestamp_ms, 3),
             key(f"{each.member} votes"),
             harness.genesis_hash,
         )
         for each in queries.validators(harness.state)
     ]
-    harness.decide(activation("two", 2, after_ms=1), shown)
+    harness.decide(activation("three", 3, after_ms=1), shown)
     harness.commit()
-    if version == 2:
+    if version == 3:
         harness.apply(by("hospital-a-admin", next_version.BulletinPost(digest("notice"))))
     return harness.recording
 
@@ -175,7 +176,7 @@ def record(version: int) -> Recording:
 @pytest.fixture(scope="module", autouse=True)
 def _rerecord(request: pytest.FixtureRequest) -> None:
     if request.config.getoption("--rewrite-transcripts"):
-        for version, release in ((1, nullcontext), (2, next_version.installed)):
+        for version, release in ((2, nullcontext), (3, next_version.installed)):
             with release():
                 raw = msgspec.msgpack.encode(record(version))
             (RECORDED / f"rules-{version}").write_bytes(lzma.compress(raw))
@@ -190,7 +191,7 @@ def recording_of(version: int) -> Recording:
     ("release", "version"),
     [
         *((nullcontext, each) for each in RULE_SETS),
-        *((next_version.installed, each) for each in (1, 2)),
+        *((next_version.installed, each) for each in (2, 3)),
     ],
 )
 def test_recorded_blocks_replay_to_their_roots(release, version: int) -> None:
@@ -199,18 +200,26 @@ def test_recorded_blocks_replay_to_their_roots(release, version: int) -> None:
         chain = Chain(recording.genesis)
         for block in recording.blocks:
             assert chain.replay(block).block_hash == block.header.hash
-        assert queries.parameters(chain.store.state).rules_version == 2
+        assert queries.parameters(chain.store.state).rules_version == 3
 
 
 def test_the_recording_has_every_kind_of_action() -> None:
     """Fails if an action is added to a published rules version."""
     recorded = {
         kind_of(action)
-        for block in recording_of(1).blocks
+        for block in recording_of(2).blocks
         for raw in block.transactions
         for action in BODY.decode(SIGNED.decode(raw).body).actions
     }
-    assert recorded == set(RULE_SETS[1].rules), (
-        "if version 1 is unpublished, add the action to SCENARIOS in edge_cases/scenarios.py "
+    assert recorded == set(RULE_SETS[2].rules), (
+        "if version 2 is unpublished, add the action to SCENARIOS in edge_cases/scenarios.py "
         "and run this file with --rewrite-transcripts"
     )
+
+
+def test_the_actions_of_the_retired_version_keep_their_encoding() -> None:
+    """Gateways and views are built from all blocks, whichever rules executed them."""
+    for block in recording_of(RETIRED_VERSION).blocks:
+        for raw in block.transactions:
+            for action in BODY.decode(SIGNED.decode(raw).body).actions:
+                assert ACTION.encode(ACTION.decode(action)) == action
