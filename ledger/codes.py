@@ -12,7 +12,7 @@ from ledger.explanation import Explanation
 from ledger.governance.codes import GOVERNANCE_REJECTIONS
 from ledger.identity.recovery_codes import RECOVERY_REJECTIONS
 from ledger.supply.codes import SUPPLY_REJECTIONS
-from ledger.supply.quality.codes import QUALITY_REJECTIONS
+from ledger.supply.view_codes import VIEW_CODES
 
 _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
     {
@@ -620,7 +620,7 @@ REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 **GOVERNANCE_REJECTIONS,
                 **RECOVERY_REJECTIONS,
                 **SUPPLY_REJECTIONS,
-                **QUALITY_REJECTIONS,
+                **VIEW_CODES,
             }.items()
         )
     )

@@ -9,6 +9,8 @@ import pytest
 from chain.codec import NEWER_FORMAT
 from ledger.codes import INVALID, REJECTIONS
 from ledger.governance.rates import RATES
+from ledger.supply.codes import RESERVED_CODES
+from ledger.supply.view_codes import VIEW_CODES
 
 ROOT = Path(__file__).parents[2]
 LEDGER = sorted((ROOT / "ledger").rglob("*.py"))
@@ -34,7 +36,12 @@ def raised(paths: list[Path], blame: str) -> set[str]:
 
 
 def test_explanations_match_the_rejection_codes() -> None:
-    assert set(REJECTIONS) == raised(LEDGER, "Rejected") | {rate.code for rate in RATES}
+    of_consensus = raised(LEDGER, "Rejected") | {rate.code for rate in RATES}
+    assert REJECTIONS.keys() - VIEW_CODES.keys() == of_consensus
+
+
+def test_reserved_codes_are_not_reused() -> None:
+    assert not set(RESERVED_CODES) & {*REJECTIONS, *INVALID}
 
 
 def test_explanations_match_the_invalid_input_codes() -> None:
@@ -53,7 +60,7 @@ def test_codes_fit_a_result_and_explanations_are_sentences() -> None:
 
 def test_every_rule_has_a_test_that_names_its_code() -> None:
     tests = "".join(path.read_text() for path in Path(__file__).parent.rglob("test_*.py"))
-    untested = [code for code in REJECTIONS if f'"{code}"' not in tests]
+    untested = [code for code in REJECTIONS if code not in VIEW_CODES and f'"{code}"' not in tests]
     assert untested == [], "test each of these codes in tests/ledger"
 
 
