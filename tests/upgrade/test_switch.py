@@ -28,7 +28,7 @@ from tests.network.harness import NODES, Testnet, medlock
 from tests.network.transcript import runbook
 from tests.support import zygote
 from tests.support.file_hashes import file_hashes
-from tests.support.waiting import TIMEOUT_S, until
+from tests.support.waiting import TIMEOUT_S, async_until, until
 from tests.upgrade.saved_network import CHAIN_EXPORT, load_answers, unpack
 
 pytestmark = [pytest.mark.network, pytest.mark.slow]
@@ -206,6 +206,30 @@ async def test_nodes_restart_after_voting_for_the_first_new_block(network: Testn
     assert last_header(directories[primary]).height == HEIGHT
     network.up()
     await network.wait_for_agreement(await network.commit(primary))
+
+
+async def test_survivors_recover_a_quorum_that_was_lost_at_the_switch(
+    network: Testnet, tmp_path: Path
+) -> None:
+    survivors = [Directory(network.path / name) for name in ("hospital-a", "hospital-b")]
+    for survivor in survivors:
+        set_switch_after(survivor, HASH)
+    network.local.restart("hospital-a", "hospital-b")
+
+    async def hears_the_other_survivor() -> bool:
+        seen = await network.why_stalled("hospital-a")
+        heights = {voter["member"]: voter["height"] for voter in seen["validators"]}
+        return bool(heights["hospital-b"] == HEIGHT)
+
+    await async_until(hears_the_other_survivor)
+    statement = tmp_path / "statement.json"
+    gone = ("--gone", "manufacturer", "--gone", "wholesaler")
+    medlock("quorum", "sign", statement, *gone, "--dir", survivors[0].path, "--yes")
+    medlock("quorum", "sign", statement, "--dir", survivors[1].path, "--yes")
+    for survivor in survivors:
+        medlock("quorum", "install", statement, "--dir", survivor.path, "--yes")
+    network.local.restart("hospital-a", "hospital-b")
+    assert await network.commit("hospital-a") > HEIGHT + 1
 
 
 async def test_a_node_that_names_an_earlier_block_stops_and_then_imports(
