@@ -1,4 +1,4 @@
-"""Products, items, lots, containers, shipments and the events that change them."""
+"""Products, locations, and the events that report what happens to goods."""
 
 from typing import Annotated, Final, Literal, TypeAlias
 
@@ -101,7 +101,8 @@ class ProductRegister(Record, frozen=True, tag="product.register"):
     `intake` lets other members bring in, from outside the consortium, packs and lots that the
     manufacturer never commissioned.
 
-    Sender: an administrator or service of a manufacturer.
+    Sender: an administrator or service. A member that is not a manufacturer can register only a
+    GTIN under its own prefixes, for the outputs of its transformations.
     """
 
     gtin: Gtin
@@ -133,7 +134,7 @@ class LotAmend(Record, frozen=True, tag="lot.amend"):
     """Changes when a lot expires. Labels that show the earlier date still count as genuine.
 
     Sender: an administrator or auditor of the manufacturer or of a regulator, or of a member that
-    corrects the date in its own intake.
+    corrects the date in its own intake. The supply view ignores an amendment by any other member.
     """
 
     lot: LotName
@@ -172,34 +173,30 @@ class ProductLabel(Record, frozen=True):
 
 
 class SupplyCapture(Record, frozen=True, tag="supply.capture"):
-    """Records an EPCIS 2.0 event, reduced to the fields that the rules need, and applies its
-    effect.
+    """Records an EPCIS 2.0 event, reduced to the fields that the supply view needs.
 
     `items` is the event's epcList, childEPCs or inputEPCList, and `quantities` the matching
     quantity list. Transformations also have `outputs` and `output_quantities`; events with the same
-    `transformation` (a hash of its id) describe one transformation together. A `binding` event must
-    be consistent with the state and changes it; a non-binding event is only recorded. `conditions`
-    lists persistent dispositions, sensor alerts and `ward_stock`, sorted. `receiver` is a
-    shipment's recipient, and `tag` an opaque reference to the patient who got the goods. `event` is
-    the event's ledger key, a hash of its eventID. An error declaration copies the event that it
-    reverses, and has its own ledger key in `declaration`.
+    `transformation` (a hash of its id) describe one transformation together. The view applies a
+    `binding` event to its goods. Any other is a recording, which moves nothing but counts for
+    recalls. `conditions` lists persistent dispositions, sensor alerts and `ward_stock`, sorted.
+    `receiver` is a shipment's recipient, and `tag` an opaque reference to the patient who got the
+    goods. `event` is the event's ledger key, a hash of its eventID. An error declaration copies the
+    event that it withdraws, and has its own ledger key in `declaration`.
 
     A `vouched` event reports goods delivered or returned by a company outside the consortium, and
     the sender is responsible for it. `labels` names the unregistered products that it commissions.
-    `due_ms` says when a shipment should arrive, instead of the consortium's default. If an event
-    `may_wait`, a rejection that a missing earlier event could explain is not treated as evidence.
-    A `heavy` event weighs more, and may therefore move more lots and search more containers.
-    `shipper` is the member whose goods are received or voided. `despite_hold` admits that goods on
-    quality hold were given to a patient, so that they leave the stock. A recording that `disputes`
-    says that the sender has items which another member's late event took, and makes them suspect.
-    An intake, or a receipt from outside, that `awaits_sale` is rejected without blame if a member
-    has yet to export its goods. A recorded packing or transformation that `was_refused` stands in
-    for a binding event, so other members' recalls follow it. An observation that holds the goods of
-    a rejected report `stands_for` the key of that report (`ledger.supply.quality.stand_ins`).
+    `due_ms` says when a shipment should arrive, instead of the consortium's default. An event that
+    `may_wait` is not final: a finding that a missing event could explain blames no one at first,
+    and the event is rejected if another member has captured it. `shipper` is the member whose goods
+    are received or voided. `despite_hold` admits that held goods were given to a patient.
     The parts of a divided event have the same `part_of`. An item then stays in its container if an
     earlier part has listed that container. A gateway sets `from_device` if it relays a device's
     event. Such an event releases no goods, and cannot be a count or an error declaration. If an
     event `replaces` its recording under another ledger key, queries count only one of the two.
+
+    `heavy`, `disputes`, `awaits_sale`, `was_refused` and `stands_for` are set in blocks of rules
+    version 1. They are part of the encoding, and consensus does not act on them.
 
     Sender: an administrator, clinician, device or service of an organization that may perform the
     event's business step.
@@ -243,7 +240,7 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
 
     @property
     def declares_error(self) -> bool:
-        """True if this is an error declaration, which reverses an earlier event."""
+        """True if this is an error declaration, which withdraws another event."""
         return self.declaration is not None
 
     @property
@@ -254,7 +251,7 @@ class SupplyCapture(Record, frozen=True, tag="supply.capture"):
 
 class ClaimDecide(Record, frozen=True, tag="claim.decide"):
     """Decides a `claim` of `organization` to goods that another member took in first. If it is
-    `upheld`, capturing its event again annuls the other intake. Otherwise, the claim is deleted.
+    `upheld`, the other intake counts as never sent. Otherwise, the claim is dismissed.
 
     Sender: an administrator or auditor of a regulator other than `organization`.
     """
@@ -331,12 +328,10 @@ class PartyEntry(Record, frozen=True):
 
 
 class Recalled(Record, frozen=True):
-    """The mark that a recall leaves on a pack, lot or product. It remains if that is lifted.
+    """The mark that a recall of a whole product leaves in its entry. It remains if that is lifted.
 
-    `source` is the recalled lot or product that this one was made from, or None if the recall names
-    this one directly. If a member recalled only the goods that it brought in from outside the
-    consortium, `voucher` is that member. `sole` is true if all of the lot came from that member, in
-    which case the recall also blocks goods of the lot whose origin is unknown.
+    If a member recalled only the goods that it brought in from outside the consortium, `voucher` is
+    that member. Only rules version 1 set `source` and `sole`.
     """
 
     recall: SupplyId
@@ -349,8 +344,9 @@ Recalls = Annotated[tuple[Recalled, ...], Meta(max_length=RECALLS_MAX)]
 
 
 class ProductEntry(Record, frozen=True):
-    """A registered product, with the fields of `ProductRegister` and its holds and recalls.
-    `manufacturer` is None if the product's manufacturer is not a member."""
+    """A registered product, with the fields of `ProductRegister`. `manufacturer` is None if the
+    product's manufacturer is not a member. `holds` and `recalls` show the decisions that name the
+    whole product. Only the supply view says whether particular goods may be used."""
 
     manufacturer: MemberId | None
     range_mc: MilliCelsiusRange | None
@@ -756,16 +752,20 @@ class ShipmentEntry(Record, frozen=True):
 class EventEntry(Record, frozen=True):
     """A captured event: its position on the chain and the fields that histories display.
 
-    `facts` is the hash of its content. If the event gave its items a final status, such as
-    dispensed, or took them back into stock, `before` is their previous status. `error` is the
-    number of the event that reversed this one or, if `declares_error` is set, of the event that
-    this one reverses. `holds_stock` is true if it quarantined its organization's whole stock of a
-    lot. `excursion` is true if it revealed a temperature excursion, and `reports_problem` if its
-    terms or manual readings mark its goods as unusable.
-    `late` is true if it was put before events that had arrived first, and `only_devices` if it
-    lists measuring devices but no goods. It `stands_for` the rejected report with that key.
+    `facts` is the hash of its content. `error` is the number of the declaration that withdraws it
+    or, if `declares_error` is set, of the event that it withdraws. `reports_problem` is true if its
+    terms mark its goods as unusable, and `only_devices` if it lists measuring devices but no goods.
     The parts of a divided event have the same `whole`. An event `from_device` releases nothing.
     If the event's recording has another ledger key, the event `replaces` that key.
+
+    `version` is that of the rules that recorded it. If a dose, export or transformation became a
+    recording because it failed a check of rights, `failed_right` is that check's code. A packing
+    other than an intake `has_foreign_parent` if its container has no GTIN, but a GS1 key outside
+    the member's prefixes. An event `has_unsigned_readings` if one names a device, and the sender is
+    neither that device nor a service of its organization.
+
+    Only version 1 set `before`, `holds_stock`, `late` and `excursion`, or a `shipment` other than
+    the number of a shipping itself. They are part of the encoding, and the view has those answers.
     """
 
     transaction: Hash

@@ -40,8 +40,8 @@ class RecallOpen(Record, frozen=True, tag="recall.open"):
     """Recalls packs, lots or whole products and, if `outcomes` is set, all lots made from them.
 
     A lot or product includes the GTINs that differ only in the indicator digit. Send further
-    actions with the same `recall` to add to its scope, or to continue through many derived lots.
-    The first action's `outcomes`, `recall_class` and `note` apply to the whole recall.
+    actions with the same `recall` to add to its scope. The first action's `outcomes`,
+    `recall_class` and `note` apply to the whole recall.
 
     Sender: an administrator or auditor of a regulator or of the manufacturer of the whole `scope`.
     If a product has no manufacturer, a member can also recall the goods that it vouched for.
@@ -72,8 +72,6 @@ class RecallAcknowledge(Record, frozen=True, tag="recall.acknowledge"):
 
 class RecallClose(Record, frozen=True, tag="recall.close"):
     """Closes a recall. The goods stay on quality hold, unless `lift` marks the recall as a mistake.
-
-    To lift a recall of many packs, repeat the action until the recall's `unreleased` is 0.
 
     Sender: an administrator or auditor of the organization that opened it or of a regulator.
     """
@@ -153,7 +151,7 @@ class VerificationRespond(Record, frozen=True, tag="verification.respond"):
     `genuine`, from an administrator or auditor, closes the item's suspect reports and lifts their
     quality hold. `suspect` and `counterfeit` put the item on hold.
 
-    Sender: any staff of the manufacturer except devices.
+    Sender: any staff, except devices, of the manufacturer or of a regulator that made the request.
     """
 
     verification: SupplyId
@@ -175,23 +173,19 @@ QualityAction: TypeAlias = (
 
 
 class Ahead(Record, frozen=True):
-    """A cursor in a recall's search for lots that were made from the recalled goods.
-
-    The search goes through the recall's list of lots and products, and `position` is the index of
-    the current one. `outcome` is the last lot found to be made from it, or "" if none yet.
-    """
+    """Where rules version 1 stopped a recall's search for derived lots."""
 
     position: Unsigned
     outcome: ItemOrEmpty
 
 
 class RecallEntry(Record, frozen=True):
-    """A recall. `lifted` means that it was closed as a mistake. `covered` counts its lots and
-    products so far. `ahead` is where the search for lots made from them resumes (None if done).
+    """A recall. `lifted` means that it was closed as a mistake. `covered` is the length of its list
+    in `recall-covered/`.
 
     `scope` has only the names in the first action, and `named` counts those in all actions.
-    `outcomes` says whether derived lots are included. The packs and overflow marks that lifting
-    must still release are among the first `unreleased` entries of its list.
+    `outcomes` says whether derived lots are included. Only rules version 1 set `ahead` and
+    `unreleased`, which are part of the encoding.
     """
 
     organization: MemberId
@@ -224,7 +218,8 @@ class OverflowEntry(Record, frozen=True):
 
 
 class CoveredEntry(Record, frozen=True):
-    """A pack, lot or product in a recall, and the recalled `source` it came from, if any."""
+    """A pack, lot or product in a recall. Rules version 1 also listed derived lots, with the
+    recalled `source` that they came from."""
 
     item_class: ItemClass
     source: ItemClass | None
@@ -245,7 +240,7 @@ class AcknowledgmentEntry(Record, frozen=True):
 
 class QuarantineEntry(Record, frozen=True):
     """An active quarantine. `right` says whether the custodian, manufacturer or a regulator placed
-    it. If an event placed it, `reason` can be that event's disposition, such as `damaged`."""
+    it. Under rules version 1, events placed some, with a disposition as their `reason`."""
 
     organization: MemberId
     right: Right
@@ -289,8 +284,8 @@ class SuspectEntry(Record, frozen=True):
     genuine.
 
     `cleared` is how many times the item had been found genuine before the report. The report is
-    closed once the item's `SuspicionEntry` counts more such findings than that. `taker` is the
-    member whose late event took the item from the reporter, if any.
+    closed once the item's `SuspicionEntry` counts more such findings than that. Only rules
+    version 1 set `taker`, the member whose late event took the item from the reporter.
     """
 
     organization: MemberId
@@ -343,7 +338,7 @@ LINEAGE: Final = Table("lineage/", NumberEntry, terminated("goods or member") + 
 RECALL_COVERED: Final = Table(
     "recall-covered/", CoveredEntry, binary("recall") + uint32("position")
 )
-"""The packs, lots and products that a recall covers, in the order in which it reached them."""
+"""The packs, lots and products that a recall names, in the order of their addition."""
 RECALL_NAMED: Final = Table("recall-named/", NumberEntry, binary("recall") + text("item or class"))
 """The position in `recall-covered/` of the goods that a recall has named since rules version 2."""
 RECALLED_PACK: Final = Table("recalled-pack/", PackRecalls, text("item"))
@@ -367,7 +362,7 @@ FILING: Final = Table("filing/", FilingEntry, text("item or class"))
 QUARANTINE: Final = Table(
     "quarantine/", QuarantineEntry, terminated("item or class") + binary("organization")
 )
-"""Active quarantines."""
+"""Active quarantines of lots and products, and those of items from rules version 1."""
 LIFTS: Final = Table("lifts/", LiftsEntry, text("item"))
 """When people lifted the holds of events, which an item's history does not show."""
 EXCURSION: Final = Table("excursion/", ExcursionEntry, text("item"))

@@ -1,7 +1,7 @@
 """Classifies business steps, dispositions and alerts by whether the goods may still be used.
 
 The tables cover every business step and disposition of CBV 2.0 (sections 7.1 and 7.2) and every
-sensor alert. `ledger.supply.quality.verdicts` applies the result.
+sensor alert. The supply view applies the result.
 """
 
 from collections.abc import Iterator, Mapping
@@ -113,7 +113,7 @@ DISPOSITIONS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
 ALERTS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
     {
         "ALARM_CONDITION": "hold",
-        # The sensor failed. `cold_chain` handles goods that were not measured.
+        # The sensor failed. Goods that go unmeasured for too long are held anyway.
         "ERROR_CONDITION": None,
     }
 )
