@@ -23,9 +23,8 @@ from node.operator.directory import Directory
 from storage.integrity import create_store
 from storage.votes import VoteStore
 from testnet import processes
-from testnet.transcript import Shell
 from tests.network.harness import NODES, Testnet, medlock
-from tests.network.transcript import runbook
+from tests.network.transcript import RunbookShell, runbook
 from tests.support import zygote
 from tests.support.file_hashes import file_hashes
 from tests.support.waiting import TIMEOUT_S, async_until, until
@@ -259,8 +258,9 @@ async def test_a_node_that_names_an_earlier_block_stops_and_then_imports(
 async def test_the_runbook_prints_the_documented_output(
     network: Testnet, node: Directory, tmp_path: Path
 ) -> None:
+    network.secure()
     start_without(network, node)
-    shell = Shell(tmp_path, f"{zygote.program().parent}:{os.environ['PATH']}")
+    shell = RunbookShell(tmp_path)
     shell.variables |= {"DIR": str(node.path), "LAST_BLOCK": HASH}
     for block in runbook("Upgrade from 0.1.0rc1"):
         shell.check(block)
