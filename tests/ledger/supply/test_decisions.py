@@ -15,6 +15,8 @@ from ledger.schema.goods import (
     ClaimDecide,
     EventStrike,
     LotAmend,
+    ProductRegister,
+    RegisterAssign,
 )
 from ledger.schema.quality import QUARANTINE, QuarantineEntry
 from ledger.schema.supply_fields import Verdict
@@ -179,6 +181,19 @@ def test_response_closes_or_opens_reports(
     assert reporters(chain, PACK) == still_reporting
     assert sum(found.open for found in lookups.suspects(chain.state, 9)) == len(still_reporting)
     assert not list(lookups.open_verifications(chain.state, "manufacturer"))
+
+
+def test_earlier_manufacturer_clears_nothing(chain: SupplyHarness) -> None:
+    registration = ProductRegister("09521141099999", None, 0, None, False, None, None)
+    item = pack("1", registration.gtin)
+    offer = RegisterAssign(registration.gtin, "rival")
+    assert chain.submit("manufacturer-admin", registration, offer) == OK
+    assert chain.submit("hospital-nurse", suspect_report(item), verification_request(item)) == OK
+    assert chain.submit("rival-admin", registration) == OK
+
+    assert chain.submit("manufacturer-admin", verification_response("genuine")) == OK
+
+    assert reporters(chain, item) == ["hospital"]
 
 
 def test_request_is_made_once_and_answered_once_by_its_addressee(chain: SupplyHarness) -> None:

@@ -9,6 +9,7 @@ from chain.block import OK
 from ledger.schema.goods import ProductRegister, Recalled, RegisterAssign
 from ledger.schema.quality import RECALL as RECALLS
 from ledger.schema.quality import RECALL_COVERED, Ahead, CoveredEntry, RecallEntry
+from ledger.schema.supply_fields import RECALLS_MAX
 from ledger.supply import lookups
 from ledger.supply.naming import gtin_of, packaging_levels
 from ledger.supply.recalls import NAMED_MAX, RECALLS_PER_MEMBER_MAX
@@ -51,6 +52,7 @@ def overwrite(chain: SupplyHarness, **fields: Any) -> None:
         ("pharmacy", lot("L1", OUTSIDE), "ok"),
         ("rival", lot(), "recall.not_permitted"),
         ("hospital", PRODUCT, "recall.not_permitted"),
+        ("regulator", f"{PRODUCT}/22/variant", "supply.unknown_product"),
         ("regulator", CASE, "supply.unknown_product"),
         ("regulator", "01/04099999000011", "supply.unknown_product"),
     ],
@@ -93,6 +95,18 @@ def test_one_member_cannot_fill_a_products_list_of_recalls(chain: SupplyHarness)
     assert product is not None
     assert len(product.recalls) == RECALLS_PER_MEMBER_MAX + 1
     assert product.recalls[-1] == Recalled(RECALL, None)
+
+
+def test_products_list_of_recalls_is_bounded() -> None:
+    importers = [f"importer-{number}" for number in range(RECALLS_MAX // RECALLS_PER_MEMBER_MAX)]
+    chain = SupplyHarness(more=dict.fromkeys(importers, "wholesaler"))
+    product = f"01/{OUTSIDE}"
+    assert chain.commission("hospital", pack("1", OUTSIDE), vouched=True) == OK
+    for number, importer in enumerate(importers * RECALLS_PER_MEMBER_MAX):
+        assert chain.submit(f"{importer}-admin", recall(product, name=f"r{number}")) == OK
+
+    assert chain.submit("regulator-admin", recall(product)).code == "recall.too_many"
+    assert chain.submit("regulator-admin", closing("r0", lift=True), recall(product)) == OK
 
 
 def test_packs_are_recalled_although_only_their_cases_were_taken_in(chain: SupplyHarness) -> None:

@@ -113,6 +113,13 @@ def test_event_is_declared_once(chain: SupplyHarness, has_arrived: bool) -> None
     assert chain.declare("hospital", as_event).code == "supply.declared_already"
 
 
+def test_withdrawn_recording_keeps_its_first_declaration(chain: SupplyHarness) -> None:
+    event = dose(chain)
+    assert chain.capture("wholesaler", event) == OK
+    assert chain.declare("wholesaler", replace(event, binding=False)) == OK
+    assert chain.declare("wholesaler", event).code == "supply.declared_already"
+
+
 @pytest.mark.parametrize(
     ("delay_ms", "code"), [(UNDO_MS, "ok"), (UNDO_MS + 1, "supply.undo_too_late")]
 )

@@ -22,6 +22,7 @@ from ledger.schema.goods import (
 from ledger.schema.supply_fields import LOT_AMOUNT_MAX, Reading
 from ledger.supply import lookups
 from ledger.supply.events.weight import BASE_WEIGHT
+from tests.ledger.governance_harness import leave
 from tests.ledger.harness import GENERAL, digest, person
 from tests.ledger.supply.harness import (
     RIVALS,
@@ -260,6 +261,19 @@ def test_event_replaces_only_its_own_recording(chain: SupplyHarness, is_same: bo
     assert chain.submit("hospital-service", recording, event) == OK
 
     assert lookups.is_replaced(chain.state, chain.entry(1)) == is_same
+    assert (chain.entry().replaces == recording.event) == is_same
+
+
+def test_only_an_existing_recording_is_replaced_and_only_once(chain: SupplyHarness) -> None:
+    recording = build(chain, "dispensing", {"tag": TAG, "binding": False})
+    early, first, second = (
+        replace(recording, event=digest(name), binding=True, replaces=recording.event)
+        for name in ("early", "first", "second")
+    )
+
+    assert chain.submit("hospital-service", early, recording, first, second) == OK
+
+    assert [chain.entry(number).replaces for number in (1, 3, 4)] == [None, recording.event, None]
 
 
 def test_event_id_is_used_once_by_each_member(chain: SupplyHarness) -> None:
@@ -333,6 +347,7 @@ def test_intake_registers_only_unknown_products(chain: SupplyHarness) -> None:
         ("hospital", "pack", {"parent": "urn:tote"}, False),
         ("hospital", "pack", {"parent": pack("kit")}, False),
         ("hospital", "unpack", {"parent": CASE}, False),
+        ("hospital", "pack", {"binding": False}, False),
     ],
 )
 def test_entry_notes_a_foreign_parent(
@@ -389,9 +404,23 @@ def test_device_neither_counts_nor_withdraws(
 
 def test_shipping_is_due_within_a_year_and_begins_a_shipment(chain: SupplyHarness) -> None:
     due_ms = chain.next_block.timestamp_ms + 366 * DAY_MS
-    assert chain.ship("manufacturer", "hospital", PACK, due_ms=due_ms) == OK
-    assert chain.ship("manufacturer", None, PACK) == OK
-    assert (chain.entry(1).shipment, chain.entry(2).shipment) == (1, None)
+    shipping = build(chain, "shipping", {"receiver": "hospital", "due_ms": due_ms})
+    others = (
+        replace(shipping, binding=False),
+        replace(shipping, declaration=digest("declaration")),
+        build(chain, "shipping", {}),
+        build(chain, "void_shipping", {"receiver": "hospital"}),
+    )
+
+    assert chain.submit("manufacturer-service", shipping, *others) == OK
+
+    assert [chain.entry(number).shipment for number in range(1, 6)] == [1, None, None, None, None]
+
+
+def test_document_needs_a_new_key_after_a_member_has_left(chain: SupplyHarness) -> None:
+    leave(chain, "rival")
+    result = chain.observe("hospital", "storing", PACK)
+    assert (result.ok, result.field) == (False, "actions[0].content.epoch")
 
 
 @pytest.mark.parametrize("fields", [{}, {"binding": False}, {"heavy": True}])
