@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 from prometheus_client import CollectorRegistry
 
@@ -21,10 +21,8 @@ from limits.usage import Tables
 from node.health.condition import Reason
 from storage.attachments import AttachmentStore
 from storage.protocols import StateSnapshot, Store
-
-if TYPE_CHECKING:
-    from supply_view.answers.findings import Finding
-    from supply_view.snapshot import Snapshot
+from supply_view.answers.findings import Finding
+from supply_view.snapshot import Snapshot
 
 T = TypeVar("T")
 CONFIRM_TRIES_MAX: Final = 5
@@ -163,7 +161,7 @@ class Backend(Protocol):
         """Returns the block at `height` if it is recent enough to be cached, otherwise None."""
 
     async def read_goods(
-        self, read: "Callable[[Snapshot, StateSnapshot], T]", *, wait_s: float = VIEW_WAIT_S
+        self, read: Callable[[Snapshot, StateSnapshot], T], *, wait_s: float = VIEW_WAIT_S
     ) -> T:
         """Calls `read` in a worker thread, with the supply view and a state that is no older.
 
@@ -171,7 +169,7 @@ class Backend(Protocol):
         snapshot's `is_behind`. Raises `ViewUnavailable` if there is no usable view.
         """
 
-    async def try_goods(self, sender: bytes, actions: Sequence[Action]) -> "list[Finding]":
+    async def try_goods(self, sender: bytes, actions: Sequence[Action]) -> list[Finding]:
         """Returns the findings that the principal `sender` would get for `actions`, and records
         nothing. Raises `ViewUnavailable` if the view is behind, or would park the actions."""
 

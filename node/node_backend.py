@@ -9,11 +9,12 @@ from chain.errors import InvalidMessage, Rejected
 from chain.readiness import SignedReadiness
 from client.models.node import ActivitySample, DiskStatus, NodeStatus, PeerStatus
 from consensus.evidence import VerifiedEvidence
+from ledger.actions import Action
 from ledger.execute import defect_error
 from ledger.schema.care import ERASURE
 from ledger.state import decoded
 from limits.usage import Tables
-from node.backend import Busy, Committed, CopiesRemainError, FreshBlock
+from node.backend import VIEW_WAIT_S, Busy, Committed, CopiesRemainError, FreshBlock
 from node.blocks.admission import Offered, OnChain, Outcome, is_light
 from node.blocks.mempool import Entry
 from node.blocks.receipts import ReceiptWriter
@@ -22,9 +23,13 @@ from node.blocks.stall import explain_stall
 from node.health.condition import Reason
 from node.member import MemberNode
 from node.operator.config import NodeConfig
+from node.supply.questions import Questions
 from node.validators.sets import RemovalStatus
 from node.workers import CHOSEN, run_sized, using
 from p2p.mesh import Channel
+from storage.protocols import StateSnapshot
+from supply_view.answers.findings import Finding
+from supply_view.snapshot import Snapshot
 
 T = TypeVar("T")
 BACKLOG_BLOCKS: Final = 2
@@ -52,6 +57,7 @@ class NodeBackend:
         self.tables.add(node.usage)
         self._receipts = ReceiptWriter(parts.store)
         self._removal = RemovalStatus(parts.me, parts.genesis, parts.store)
+        self._goods = Questions(self, node.supply, parts.clock.wall_ms, parts.metrics)
         self.health = node.health
 
     # Transactions.
@@ -74,11 +80,10 @@ class NodeBackend:
             if entry is None
         ]
         parameters = node.parameters
-        admitted = iter(
-            await node.admission.run(parts.api_workers, offered, parameters, strict=True)
-            if offered
-            else ()
-        )
+        checked: list[Outcome] = []
+        if offered:
+            checked = await node.admission.run(parts.api_workers, offered, parameters, strict=True)
+        admitted = iter(await self._goods.screened(checked))
         outcomes: list[bytes | Exception] = []
         fresh: list[bytes] = []
         for entry in known:
@@ -184,6 +189,14 @@ class NodeBackend:
     def fresh(self, height: int) -> FreshBlock | None:
         return self._node.waiting.fresh(height)
 
+    async def read_goods(
+        self, read: Callable[[Snapshot, StateSnapshot], T], *, wait_s: float = VIEW_WAIT_S
+    ) -> T:
+        return await self._goods.read(read, wait_s)
+
+    async def try_goods(self, sender: bytes, actions: Sequence[Action]) -> list[Finding]:
+        return await self._goods.trial(sender, actions)
+
     def announce(self, attachments: Sequence[bytes]) -> None:
         self._node.replication.announce(attachments)
 
@@ -259,6 +272,7 @@ class NodeBackend:
             "vote_override": None if node.vote_override is None else node.vote_override.document(),
             "attachments_missing": node.replication.missing,
             "objects_backlog": 0 if node.parts.objects is None else node.parts.objects.backlog,
+            "supply_view": node.supply.status(),
             "disk": self._disk(self.me),
             "syncing": node.sync.active,
             "caught_up": not self.health.is_behind(),

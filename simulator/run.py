@@ -2,7 +2,8 @@
 
 First only a quorum of validators (the "core") is healed. It must have every transaction for which a
 client got a receipt, and commit again within f+2 view changes. Then all honest nodes must converge
-on identical state. Some seeds go on to lose their quorum and recover. No task may be leaked.
+on identical state and equal supply views. Some seeds go on to lose their quorum and recover. No
+task may be leaked.
 """
 
 import os
@@ -389,6 +390,7 @@ def require_convergence(simulation: Simulation) -> None:
         height = simulation.height(honest[0])
         raise Violation("live", honest[0], height, "nodes at the same block have different states")
     require_receipts(simulation, honest)
+    require_equal_views(simulation, honest)
 
 
 def _all_run_at_one_tip(simulation: Simulation, names: list[str]) -> bool:
@@ -400,6 +402,31 @@ def _all_run_at_one_tip(simulation: Simulation, names: list[str]) -> bool:
         and all(machine.process is not None for machine in machines)
         and len({machine.tip for machine in machines}) == 1
     )
+
+
+def require_equal_views(simulation: Simulation, honest: list[str]) -> None:
+    """Checks that the supply views of the nodes in `honest` catch up, and are then equal."""
+    require(
+        simulation,
+        partial(_all_views_caught_up, simulation, honest),
+        honest[0],
+        "the supply views do not catch up with the chain",
+    )
+    digests = {name: simulation.machines[name].view_host.view.digest() for name in honest}
+    for name, digest in digests.items():
+        if digest != digests[honest[0]]:
+            description = f"its supply view differs from that of {honest[0]} at the same block"
+            raise Violation("view", name, simulation.height(name), description)
+
+
+def _all_views_caught_up(simulation: Simulation, names: list[str]) -> bool:
+    for name in names:
+        machine = simulation.machines[name]
+        if machine.process is None or machine.view_host.parked:
+            return False
+        if not machine.process.node.supply.has_reached(machine.height):
+            return False
+    return _all_run_at_one_tip(simulation, names)
 
 
 def require_receipts(simulation: Simulation, honest: list[str]) -> None:

@@ -98,6 +98,15 @@ class MempoolSize(TypedDict):
     bytes: int
 
 
+class SupplyViewStatus(TypedDict):
+    """The node's view of the goods. `state` is `starting`, `following`, `rebuilding` or `failing`.
+    `height` is the last block that it has, and `parked` counts the facts that it has yet to run."""
+
+    state: str
+    height: int
+    parked: int
+
+
 class NodeStatus(TypedDict):
     """A node's position on the chain and in consensus, and its health.
 
@@ -127,6 +136,7 @@ class NodeStatus(TypedDict):
     vote_override: dict[str, Any] | None
     attachments_missing: int
     objects_backlog: int
+    supply_view: SupplyViewStatus
     disk: DiskStatus | None
     syncing: bool
     caught_up: bool

@@ -169,6 +169,16 @@ class Metrics:
             "Committed attachments that are still to be fetched",
             registry=self.registry,
         )
+        self.supply_view_height = Gauge(
+            "medlock_supply_view_height_blocks",
+            "Height of the last block that the supply view has",
+            registry=self.registry,
+        )
+        self.supply_view_parked = Gauge(
+            "medlock_supply_view_parked_facts",
+            "Facts that the supply view has stored and has yet to run",
+            registry=self.registry,
+        )
         self._problems: tuple[list[str], list[str]] | None = None
 
     def set_problems(self, reasons: list[str], warnings: list[str]) -> None:

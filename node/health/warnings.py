@@ -25,6 +25,8 @@ WarningCode = Literal[
     "disk.scarce",
     "disk.low",
     "objects.failing",
+    "supply.view_rebuilding",
+    "supply.view_failing",
     "emergency.review_overdue",
     "erasure.withheld",
     "gateway.failures",

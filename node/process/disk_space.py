@@ -93,6 +93,11 @@ class DiskSpace:
         """The last measured free space, from most to least: `enough`, `scarce`, `low`, `full`."""
         return "enough" if self.report is None else self.report.level
 
+    @property
+    def is_low(self) -> bool:
+        """Whether the disk is so full that the node avoids large writes."""
+        return self.level in {"low", "full"}
+
     def check(self) -> None:
         """Measures free space and, if there is room, creates the file that reserves space for
         emergencies. Blocking. Raises `DiskFull` if the disk is too full to run a node."""
@@ -137,7 +142,7 @@ class DiskSpace:
         """Raises `Busy` if there is too little space for new records or, if `upload_bytes` is
         given, for an attachment of that size whose transaction is not known yet."""
         is_small = upload_bytes is not None and upload_bytes <= SMALL_UPLOAD_BYTES
-        if self.level in {"low", "full"} and not is_small:
+        if self.is_low and not is_small:
             raise Busy("storage.low", "the node's disk is nearly full", RETRY_S)
 
     def _level_for(self, total: int, free: int, days_left: int | None) -> DiskLevel:

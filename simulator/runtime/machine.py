@@ -31,6 +31,7 @@ from node.node_backend import NodeBackend
 from node.operator.directory import check_extends
 from node.operator.software import installed_software
 from node.process.peer_events import PeerEvents
+from node.supply.memory_host import MemoryHost
 from simulator.runtime.clocks import InlineWorkers, MachineClock
 from simulator.runtime.disk import Files, Loss, MachineDisk, SimulatedDisk
 from simulator.runtime.keyvalues import Batch, MachineKeyValues, Tables
@@ -247,6 +248,8 @@ class Machine:
         self.device = SimulatedDisk()
         self.ledger = Tables(self.device.faults)
         self.index = Tables(self.device.faults)
+        self.view_host = MemoryHost()
+        """The supply view. It survives a wipe or restore, after which the node must rebuild it."""
         self.slowness = 1.0
         self.honest = True
         self.data_lost = False
@@ -325,6 +328,7 @@ class Machine:
             later_members=self.later_members,
             save_members=self.save_members,
             software=self.release,
+            view_host=self.view_host,
         )
         process.endpoint.slowness = self.slowness
         keys = tuple(_WatchedKey(self, key, self._listener) for key in self.keyring.held)

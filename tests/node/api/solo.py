@@ -34,11 +34,12 @@ from client.models.node import ActivitySample, NodeStatus, PeerStatus
 from client.wallets.wallet import Wallet, card, new_wallet
 from consensus.evidence import VerifiedEvidence
 from ledger import queries
+from ledger.actions import Action
 from ledger.ids import organization_owner
 from ledger.schema.identity import VALIDATOR_SET
 from limits.usage import Tables
 from node.assembly import begin_chain
-from node.backend import Busy, Committed, FreshBlock, NotReady
+from node.backend import VIEW_WAIT_S, Busy, Committed, FreshBlock, NotReady, ViewUnavailable
 from node.blocks.admission import Admission, Admitted, Offered, OnChain
 from node.blocks.execution import Executor
 from node.blocks.mempool import Entry
@@ -47,8 +48,14 @@ from node.blocks.references import follow_block, tombstones
 from node.blocks.waiting import Waiting
 from node.health.condition import Reason
 from node.health.metrics import Metrics
+from node.supply.memory_host import MemoryHost
+from node.supply.questions import Questions
+from node.supply.upkeep import Upkeep
 from storage.attachments import AttachmentStore
 from storage.memory import MemoryKeyValues, memory_store
+from storage.protocols import StateSnapshot
+from supply_view.answers.findings import Finding
+from supply_view.snapshot import Snapshot
 
 T = TypeVar("T")
 ME = "hospital-a"
@@ -161,6 +168,25 @@ class Consortium:
         )
 
 
+class OnDemandUpkeep(Upkeep):
+    """Feeds the supply view when a request waits for it, so that it needs no task and no time."""
+
+    def __init__(self, solo: "Solo", waiting: Waiting) -> None:
+        super().__init__(solo.store, waiting, MemoryHost())
+        self._solo = solo
+
+    async def wait_for(self, height: int, wait_s: float) -> bool:
+        if self._solo.is_view_unavailable:
+            raise ViewUnavailable
+        if not self.is_readable:
+            await self.open()
+        if not self._solo.is_view_stuck:
+            await self.catch_up()
+        if self.host.parked and not self._solo.keeps_parked:
+            await self.host.run_parked()
+        return self.has_reached(height)
+
+
 @dataclass
 class Solo:
     """Implements `node.backend.Backend`."""
@@ -176,6 +202,11 @@ class Solo:
     busy: Busy | None = None
     failure: Exception | None = None
     groups: list[int] = field(default_factory=list)
+    keeps_parked: bool = False
+    """Whether the supply view leaves its parked facts parked."""
+    is_view_stuck: bool = False
+    """Whether the supply view stays where the last read left it, and so falls behind."""
+    is_view_unavailable: bool = False
     uses_threads: ClassVar[bool] = False
     """Whether blocking work runs in threads, which costs more than most of that work and makes its
     order vary between runs. The `threads` marker turns this on."""
@@ -199,6 +230,8 @@ class Solo:
         self._executor = Executor(self.genesis, self.store)
         self._receipts = ReceiptWriter(self.store)
         self._waiting = Waiting(0)
+        self.supply = OnDemandUpkeep(self, self._waiting)
+        self._goods = Questions(self, self.supply, lambda: self.clock.now_ms, Metrics())
         self._pool: dict[bytes, Entry] = {}
         self.autocommit = False
 
@@ -268,7 +301,7 @@ class Solo:
             strict=True,
         )
         outcomes: list[bytes | Exception] = []
-        for each in admitted:
+        for each in await self._goods.screened(admitted):
             if isinstance(each, InvalidMessage | Rejected):
                 outcomes.append(each)
             elif isinstance(each, OnChain):
@@ -309,6 +342,14 @@ class Solo:
 
     def fresh(self, height: int) -> FreshBlock | None:
         return self._waiting.fresh(height)
+
+    async def read_goods(
+        self, read: Callable[[Snapshot, StateSnapshot], T], *, wait_s: float = VIEW_WAIT_S
+    ) -> T:
+        return await self._goods.read(read, wait_s)
+
+    async def try_goods(self, sender: bytes, actions: Sequence[Action]) -> list[Finding]:
+        return await self._goods.trial(sender, actions)
 
     def announce(self, attachments: Sequence[bytes]) -> None:
         self.offers += [(each, self.attachments.size(each)) for each in attachments]
