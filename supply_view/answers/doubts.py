@@ -1,0 +1,210 @@
+"""Why the scanner must not approve goods, although the rules have no objection to them."""
+
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
+
+from supply_view.answers.stays import Stay, Stays
+from supply_view.facts import (
+    ClaimDecision,
+    Decision,
+    Event,
+    EventId,
+    Fact,
+    LotStatement,
+    Replacement,
+    Strike,
+    Withdrawal,
+)
+from supply_view.indexes import Deciding, Naming, OfJob, WithId
+from supply_view.names import product_of
+from supply_view.rules.cold_chain import HostOf
+from supply_view.rules.goods import HERE, ITEMS, Children, Contents, Stock
+from supply_view.rules.judge import named_by
+from supply_view.rules.rows import MadeBy, Unapplied, Unjudged
+from supply_view.snapshot import Snapshot
+
+WALK_MAX: Final = 100_000
+"""The most facts that a query follows before it gives a cautious answer."""
+
+
+class TooLongError(Exception):
+    """Raised when a walk has visited more than `WALK_MAX` facts."""
+
+
+class Walk:
+    """Counts the facts that a query visits."""
+
+    def __init__(self, snapshot: Snapshot, limit: int = WALK_MAX) -> None:
+        self.snapshot = snapshot
+        self._left = limit
+
+    def events(self, numbers: Iterable[int]) -> Iterator[Event]:
+        for number in numbers:
+            self._left -= 1
+            if self._left < 0:
+                raise TooLongError
+            yield self.snapshot.event(number)
+
+    def naming(self, name: str) -> list[Event]:
+        return list(self.events(self.snapshot.numbers(Naming(name))))
+
+
+# The member's own word.
+
+
+class _Path(NamedTuple):
+    """A pack and the containers that it was reported in, with its stays and its latest release."""
+
+    names: tuple[str, ...]
+    stays: tuple[Stay, ...]
+    released_ms: int
+
+
+def own_report(walk: Walk, member: str, pack: str) -> Event | None:
+    """Returns a member's report of a problem with a pack or its container, or its use that could
+    not take the pack, unless the member has released the pack since (convention 16)."""
+    snapshot, stays = walk.snapshot, Stays(walk.snapshot)
+    paths = [_Path((pack,), (), 0)]
+    for path in paths:
+        name = path.names[-1]
+        events = walk.naming(name)
+        own = [event for event in events if event.member == member]
+        released_ms = max([path.released_ms, *_releases(snapshot, member, name, own)])
+        unapplied = {key.number for key in snapshot.row_keys(Unapplied, name)}
+        for event in own:
+            is_report = event.reports_problem or event.number in unapplied
+            is_current = is_report and event.at_ms > released_ms
+            if is_current and all(stay.covers(event) for stay in path.stays):
+                return event
+        for event in events:
+            if event.step == "pack" and event.parent and event.parent not in path.names:
+                for stay in stays.begun_by(event, {name}):
+                    paths.append(
+                        _Path((*path.names, event.parent), (*path.stays, stay), released_ms)
+                    )
+    return None
+
+
+def _releases(snapshot: Snapshot, member: str, name: str, own: list[Event]) -> Iterator[int]:
+    for event in own:
+        if event.releases:
+            yield event.at_ms
+    for decision in decisions_on(snapshot, name):
+        if decision.kind == "lift" and (member in decision.acts_for or decision.is_from_regulator):
+            yield decision.committed_ms
+
+
+def decisions_on(snapshot: Snapshot, item: str) -> list[Decision]:
+    facts = map(snapshot.fact, snapshot.numbers(Deciding(item)))
+    return [fact for fact in facts if isinstance(fact, Decision)]
+
+
+def own_suspicion(snapshot: Snapshot, member: str, item: str) -> Decision | None:
+    """Returns a member's open suspect report on an item. One that came before the item itself has
+    placed no hold."""
+    report = None
+    for decision in decisions_on(snapshot, item):
+        if decision.kind == "suspect" and member in decision.acts_for:
+            report = decision
+        elif decision.kind == "genuine" and decision.is_from_quality_unit:
+            report = None
+    return report
+
+
+# Facts that the view has not applied.
+
+
+def unapplied_facts(walk: Walk, member: str, name: str) -> set[str]:
+    """Returns `behind` if a parked fact could concern the scanned goods, and `unjudged` if a fact
+    on which a rule has failed could. Only those of the member and of the goods' holders count."""
+    snapshot = walk.snapshot
+    codes = dict.fromkeys(snapshot.parked(), "behind")
+    codes.update({key.number: "unjudged" for key in snapshot.row_keys(Unjudged)})
+    if not codes:
+        return set()
+    related = _related(walk, name)
+    found = set()
+    for number, code in codes.items():
+        if code not in found and _concerns(snapshot, snapshot.fact(number), member, related):
+            found.add(code)
+    return found
+
+
+def _concerns(snapshot: Snapshot, fact: Fact, member: str, related: dict[str, set[str]]) -> bool:
+    # These come from those who may decide about any goods, or watch over them on the way.
+    has_standing = fact.member == member or isinstance(fact, Decision | Strike | ClaimDecision)
+    has_standing = has_standing or (isinstance(fact, Event) and fact.is_from_observer)
+    for name in related.keys() & _names_in(snapshot, fact):
+        if has_standing or any(_has_had(snapshot, fact.member, goods) for goods in related[name]):
+            return True
+    return False
+
+
+def _names_in(snapshot: Snapshot, fact: Fact) -> set[str]:
+    ids: tuple[EventId, ...] = ()
+    names: set[str] = set()
+    match fact:
+        case Event():
+            names.update(named_by(fact))
+            hosts = (snapshot.cell(HostOf(reading.device)) for reading in fact.readings)
+            names.update(host.item for host in hosts if host is not None)
+        case Decision():
+            names.add(fact.subject)
+        case LotStatement():
+            names.update(stated.lot for stated in fact.lots)
+        case Withdrawal() | Replacement():
+            ids = (EventId(fact.member, fact.key),)
+        case Strike(events=events) | ClaimDecision(rivals=events):
+            ids = events
+    for event_id in ids:
+        for event in snapshot.events(WithId(event_id)):
+            names.update(named_by(event))
+    return names
+
+
+def _related(walk: Walk, name: str) -> dict[str, set[str]]:
+    """Returns the scanned goods, all inside them, all that those were made from, and each container
+    that any of these was ever reported in. The keys are the names by which a fact can mean them."""
+    sources = _sources(walk, name)
+    related: dict[str, set[str]] = {}
+    tree = walk.snapshot.tree()
+    for source in sources:
+        item = tree.find(source)
+        if item is not None and item.lot:
+            related.setdefault(item.lot, set()).add(source)
+    seen = set(sources)
+    for inner in sources:
+        related.setdefault(inner, set()).add(inner)
+        for event in walk.naming(inner):
+            if event.step == "pack" and event.parent not in seen:
+                seen.add(event.parent)
+                sources.append(event.parent)
+    return related
+
+
+def _sources(walk: Walk, name: str) -> list[str]:
+    snapshot, tree = walk.snapshot, walk.snapshot.tree()
+    sources, seen = [name], {name}
+    for source in sources:
+        item = tree.find(source)
+        more = list(snapshot.sums(Children(source)))
+        contents = snapshot.sums(Contents(source))
+        more.extend(graded.lot for graded in contents if graded.grade not in ITEMS)
+        for made in snapshot.row_keys(MadeBy, source if item is None else item.lot):
+            for event in walk.events(snapshot.numbers(OfJob(made.job))):
+                more.extend(event.items)
+                more.extend(quantity.lot for quantity in event.quantities)
+        sources.extend(set(more) - seen)
+        seen.update(more)
+    return sources
+
+
+def _has_had(snapshot: Snapshot, member: str, goods: str) -> bool:
+    tree = snapshot.tree(member)
+    location = tree.locate(goods)
+    if location is not None:
+        return tree.standing(location) != "stranger"
+    for state in HERE:
+        if any(snapshot.additions(Stock(member, state, product_of(goods), goods))):
+            return True
+    return False

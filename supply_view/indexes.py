@@ -1,0 +1,165 @@
+"""Lists facts by what they name. An index says what was reported, not whether it is true, so it
+also has the facts that are parked, withdrawn or have findings."""
+
+from collections.abc import Iterator
+
+from ledger.supply.naming import is_class
+from supply_view.engine.keys import Index
+from supply_view.facts import (
+    USES,
+    ClaimDecision,
+    Decision,
+    Event,
+    EventId,
+    Fact,
+    Recall,
+    RecallLift,
+    Registration,
+    Withdrawal,
+)
+from supply_view.names import made_lots, product_of, without_level
+
+
+class Naming(Index, frozen=True, tag="n"):
+    """The events that name an item or lot, other than as an output."""
+
+    name: str
+
+
+class Making(Index, frozen=True, tag="making"):
+    """The transformations that name an item or lot as an output."""
+
+    name: str
+
+
+class MakingLot(Index, frozen=True, tag="making lot"):
+    """The commissionings, intakes and transformations that make goods of a lot."""
+
+    product: str
+    lot: str
+
+
+class NamingLot(Index, frozen=True, tag="naming lot"):
+    """The uses, packings and transformations that name a quantity of a lot."""
+
+    product: str
+    lot: str
+
+
+class UsingProduct(Index, frozen=True, tag="using"):
+    """The events that give out or transform goods of a product, or `ANY_GOODS`."""
+
+    product: str
+
+
+class OfJob(Index, frozen=True, tag="job"):
+    """The events of a transformation."""
+
+    job: str
+
+
+class OfEvent(Index, frozen=True, tag="event"):
+    """The facts that come from the event with this number on the chain."""
+
+    event: int
+
+
+class WithId(Index, frozen=True, tag="id"):
+    """The event with this ID, and its recording."""
+
+    id: EventId
+
+
+class OfClaim(Index, frozen=True, tag="claim"):
+    """A member's intakes with this content, and the decisions on them."""
+
+    member: str
+    claim: bytes
+
+
+class Registering(Index, frozen=True, tag="product"):
+    product: str
+
+
+class Deciding(Index, frozen=True, tag="decision"):
+    """The decisions about an item."""
+
+    item: str
+
+
+class DecidingClass(Index, frozen=True, tag="class decision"):
+    """The decisions about a lot or product."""
+
+    name: str
+
+
+class RecallingClass(Index, frozen=True, tag="class recall"):
+    """The recalls of a lot or product at any packaging level (`without_level`)."""
+
+    name: str
+
+
+class RecallingPack(Index, frozen=True, tag="pack recall"):
+    product: str
+    pack: str
+
+
+class OfRecall(Index, frozen=True, tag="recall"):
+    """The facts that open and extend a recall."""
+
+    recall: bytes
+
+
+class LiftingRecall(Index, frozen=True, tag="recall lift"):
+    recall: bytes
+
+
+def indexes_of(fact: Fact) -> Iterator[Index]:
+    match fact:
+        case Event():
+            yield from _of_goods(fact)
+            yield OfEvent(fact.event)
+            yield WithId(fact.id)
+            if fact.is_intake:
+                yield OfClaim(fact.member, fact.content_hash)
+        case Withdrawal():
+            yield OfEvent(fact.event)
+        case ClaimDecision():
+            yield OfClaim(fact.claimant, fact.claim)
+        case Registration():
+            yield Registering(fact.product)
+        case Decision() if is_class(fact.subject):
+            yield DecidingClass(fact.subject)
+        case Decision():
+            yield Deciding(fact.subject)
+        case Recall():
+            yield from _of_recall(fact)
+        case RecallLift():
+            yield LiftingRecall(fact.recall)
+
+
+def _of_goods(event: Event) -> Iterator[Index]:
+    lots = [quantity.lot for quantity in event.quantities]
+    yield from map(Naming, event.items)
+    yield from map(Naming, lots)
+    if event.parent:
+        yield Naming(event.parent)
+    for lot in made_lots(event):
+        yield MakingLot(product_of(lot), lot)
+    if event.job:
+        yield OfJob(event.job)
+        yield from map(Making, event.outputs)
+    if event.step in {*USES, "transform", "pack"}:
+        for lot in lots:
+            yield NamingLot(product_of(lot), lot)
+    if event.step in {*USES, "transform"}:
+        yield from map(UsingProduct, set(map(product_of, [*event.items, *lots])))
+
+
+def _of_recall(recall: Recall) -> Iterator[Index]:
+    yield OfRecall(recall.recall)
+    for name in recall.scope:
+        if is_class(name):
+            yield RecallingClass(without_level(name))
+        else:
+            yield RecallingPack(product_of(name), name)

@@ -1,0 +1,223 @@
+"""Moves the quantities that an event names, and applies counts."""
+
+from collections import Counter
+from functools import partial
+from itertools import product
+
+from supply_view.facts import ARRIVALS, Quantity
+from supply_view.rules import containers, piles
+from supply_view.rules.cold_chain import is_out_of_range
+from supply_view.rules.goods import (
+    BARRED,
+    HELD_QUANTITIES,
+    PACKS,
+    USABLE,
+    Boxes,
+    Delivery,
+    Grade,
+    Hold,
+    ImpliedReceipts,
+    Node,
+    Place,
+    Route,
+    Routes,
+    State,
+)
+from supply_view.rules.lots import lot_expiry, unit_of
+from supply_view.rules.reports import judge_quantity
+from supply_view.rules.rows import Counted
+from supply_view.rules.run import Move, Run
+
+
+def carry_quantity(run: Run, quantity: Quantity, move: Move) -> None:
+    if not has_right_unit(run, quantity):
+        if run.event.reports_problem:
+            judge_quantity(run, quantity)
+        return
+    lot = quantity.lot
+    other = _other_party(run, lot)
+    accepts = partial(_accepts, run, other)
+    taken = Counter[Grade]()
+    for place, grade in _sources(run, move, other):
+        wanted = quantity.amount - taken.total()
+        if wanted and not (quantity.unit and grade in PACKS):
+            taken[grade] += piles.take(run, place, lot, grade, wanted, accepts)
+    unbacked = _settle_shortage(run, quantity, quantity.amount - taken.total())
+    if move.gives and not run.event.is_unsellable:
+        _check_free(run, lot, taken)
+    taken["unbacked"] += unbacked
+    target = Place(other, "active") if run.event.is_refusal else run.target(move)
+    for grade, amount in (+taken).items():
+        _put(run, target, lot, grade, amount)
+
+
+def has_right_unit(run: Run, quantity: Quantity) -> bool:
+    """Returns whether a quantity has its lot's unit, and makes a finding if not."""
+    if unit_of(run.step, quantity.lot) in {None, quantity.unit}:
+        return True
+    run.finding("unit_differs", quantity.lot)
+    return False
+
+
+def _other_party(run: Run, lot: str) -> str:
+    """Returns the event's other member. A refusal that names none means the oldest delivery."""
+    if run.event.other or not run.event.is_refusal:
+        return run.event.other
+    for delivery in run.step.sums(Boxes(Place(run.member, "way"), lot)):
+        assert isinstance(delivery, Delivery), "only deliveries are on the way"
+        return delivery.sender
+    return run.member
+
+
+def _is_senders_voiding(run: Run) -> bool:
+    return run.event.step == "void" and bool(run.event.other) and not run.event.is_refusal
+
+
+def _source_states(run: Run, move: Move) -> tuple[State, ...]:
+    event = run.event
+    if event.is_on_ward:
+        return ("dispensed",)
+    if event.step != "return":
+        return move.quantities_from
+    if event.other not in {"", run.member}:
+        return ("way",)
+    states = move.quantities_from
+    if event.is_intake:
+        states = ("exported",)
+    elif event.other:  # The goods come from the member itself, so not from a delivery.
+        states = ("dispensed", "sold")
+    if event.is_found:
+        return ("decommissioned", "lost", *states, "exported")
+    return states
+
+
+def _sources(run: Run, move: Move, other: str) -> list[tuple[Place, Grade]]:
+    """Returns where a quantity may come from, in order (conventions 3 and 4)."""
+    event = run.event
+    places = []
+    for state in _source_states(run, move):
+        is_receivers = state == "way" and _is_senders_voiding(run)
+        places.append(Place(other if is_receivers else run.member, state))
+    gets_rid_of_goods = not move.gives or event.is_returned
+    if event.step == "pack" or event.is_loss:
+        gets_rid_of_goods = False
+    if event.step in ARRIVALS or gets_rid_of_goods:
+        held_first: tuple[Grade, ...] = (*HELD_QUANTITIES, *USABLE, "pack_held")
+        return list(product(places, held_first))
+    return [*product(places, USABLE), *product(places, BARRED)]
+
+
+def _accepts(run: Run, other: str, box: Delivery | str) -> bool:
+    step = run.event.step
+    if isinstance(box, str):  # A receipt of goods in a container usually names that container.
+        return step != "receive" or run.has_waited
+    if _is_senders_voiding(run):
+        return box.sender == run.member
+    if step in ARRIVALS and other:
+        return box.sender == other
+    return step != "return" or box.is_returned or run.has_waited
+
+
+def _settle_shortage(run: Run, quantity: Quantity, lacking: int) -> int:
+    """Handles the part of a quantity that was not there. Returns how much moves as unbacked."""
+    step, lot = run.event.step, quantity.lot
+    if lacking and step == "receive":  # An earlier use may have implied this part of the receipt.
+        implied = ImpliedReceipts(run.member, lot)
+        explained = min(lacking, run.step.sums(implied).get(True, 0))
+        run.step.add(implied, True, -explained)
+        lacking -= explained
+    if not lacking:
+        return 0
+    if not run.is_last_try:
+        run.lacking_quantities.append(quantity._replace(amount=lacking))
+        return 0
+    run.finding("not_in_transit" if step in ARRIVALS else "not_enough", lot)
+    return 0 if step == "void" else lacking
+
+
+def _check_free(run: Run, lot: str, taken: Counter[Grade]) -> None:
+    """Makes a finding for each reason why a quantity should not have been given out."""
+    is_held = taken["held"] or taken["pack_held"] or run.is_stopped(lot)
+    if is_held or taken["spoiled"] or is_out_of_range(run, lot):
+        run.finding("held_inside", lot, blames=False)
+    if taken["spoiled"]:
+        run.bequeath([Hold("excursion", run.number)])
+    if taken["unbacked"]:
+        run.finding("suspect", lot, blames=False)
+        run.bequeath([Hold("disputed", run.number)])
+    if 0 < lot_expiry(run.step, lot, run.member) <= run.at_ms:
+        run.finding("expired", lot)
+
+
+def _put(run: Run, target: Node, lot: str, grade: Grade, amount: int) -> None:
+    event = run.event
+    if grade in {"found", *PACKS} and event.step in {"ship", "pack"}:
+        run.finding("unverified", lot)
+        grade = "unbacked"
+    elif grade in PACKS and event.step == "dispense":
+        grade = "found"
+    if grade in {"good", "found"} and _goes_on_hold(run, lot):
+        grade = "held"
+    piles.add(run, target, lot, grade, amount)
+    if event.step == "pack":
+        containers.note_packed(run, [lot], 0)
+    elif event.step == "ship":
+        run.step.add(Routes(lot), Route(run.member, event.other), 1)
+
+
+def _goes_on_hold(run: Run, lot: str) -> bool:
+    event = run.event
+    if event.is_refusal or event.reports_problem or is_out_of_range(run, lot):
+        return True
+    return event.step == "ship" and run.is_stopped(lot)
+
+
+def count(run: Run, quantity: Quantity) -> None:
+    """A count is true at its time, but cannot say which serial numbers are there (conventions 7
+    and 8)."""
+    if quantity.amount and not has_right_unit(run, quantity):
+        return
+    lot = quantity.lot
+    stock = run.stock(run.shelf, lot)
+    surplus = quantity.amount - stock.total()
+    grades = {*stock, *run.stock(Place(run.member, "way"), lot)}
+    unexplained = 0
+    if surplus and not grades.isdisjoint(PACKS):
+        run.finding("count_unclear", lot, blames=False)
+        unexplained = -1
+    elif surplus < 0:
+        _book_loss(run, lot, -surplus)
+    elif surplus > 0:
+        unexplained = _book_surplus(run, lot, quantity.amount)
+    run.step.emit(Counted(run.member, lot), unexplained)
+
+
+def _book_loss(run: Run, lot: str, loss: int) -> None:
+    for grade in (*USABLE, *BARRED):
+        taken = piles.take(run, run.shelf, lot, grade, loss, piles.anywhere)
+        piles.add(run, Place(run.member, "lost"), lot, grade, taken)
+        loss -= taken
+
+
+def _book_surplus(run: Run, lot: str, counted: int) -> int:
+    """Takes back what earlier counts lost, and then deliveries without any receipt. Returns the
+    rest, which is found."""
+
+    def surplus() -> int:
+        # Taking goods from a case on the way also receives the rest of that case.
+        return max(0, counted - run.stock(run.shelf, lot).total())
+
+    def is_not_missing(box: Delivery | str) -> bool:
+        return isinstance(box, str) or not piles.is_missing(run, box)
+
+    sources: list[tuple[State, tuple[Grade, ...]]] = [
+        ("lost", (*HELD_QUANTITIES, "good", "found")),
+        ("way", ("good", *HELD_QUANTITIES)),
+    ]
+    for state, grades in sources:
+        for grade in grades:
+            taken = piles.take(run, Place(run.member, state), lot, grade, surplus(), is_not_missing)
+            piles.add(run, run.shelf, lot, grade, taken)
+    found = surplus()
+    piles.add(run, run.shelf, lot, "found", found)
+    return found
