@@ -20,7 +20,8 @@ from msgspec import Struct, json
 
 from supply_view.answers.findings import Finding
 from supply_view.facts import BlockFacts, Fact
-from supply_view.view import Progress, UnusableViewError, View, copy_file
+from supply_view.snapshot import Progress
+from supply_view.view import UnusableViewError, View, copy_file
 
 LENGTH: Final = struct.Struct(">I")
 _NODE_SIGNALS: Final = ("SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGUSR1", "SIGUSR2")

@@ -7,8 +7,7 @@ from typing import Final, Literal, Protocol, TypeVar
 from node.health.warnings import NodeWarning
 from supply_view.answers.findings import Finding
 from supply_view.facts import BlockFacts, Fact
-from supply_view.snapshot import Snapshot
-from supply_view.view import Progress
+from supply_view.snapshot import Progress, Snapshot
 
 T = TypeVar("T")
 FaultKind = Literal["unusable", "disk", "stopped", "defect"]

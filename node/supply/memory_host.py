@@ -8,8 +8,8 @@ from typing import TypeVar
 
 from supply_view.answers.findings import Finding
 from supply_view.facts import BlockFacts, Fact
-from supply_view.snapshot import Snapshot
-from supply_view.view import Progress, View
+from supply_view.snapshot import Progress, Snapshot
+from supply_view.view import View
 
 T = TypeVar("T")
 

@@ -15,8 +15,8 @@ from supply_view import keeper
 from supply_view.answers.findings import Finding
 from supply_view.facts import BlockFacts, Fact
 from supply_view.keeper import Keeper, Reply, Request
-from supply_view.snapshot import Snapshot
-from supply_view.view import WORK_PER_SECOND, Progress
+from supply_view.snapshot import Progress, Snapshot
+from supply_view.view import WORK_PER_SECOND
 
 T = TypeVar("T")
 WATCH_S: Final = 1.0

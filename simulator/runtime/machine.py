@@ -390,6 +390,8 @@ class Machine:
         to `loss`. Returns the count of half-written files."""
         self.ledger.lose_power(loss, self._rng)
         self.index.lose_power(loss, self._rng)
+        if loss == "torn":
+            self.view_host = MemoryHost()  # The view is not synced, so this is the worst case.
         return self.device.lose_power(loss, self._rng)
 
     def wipe_data(self) -> None:

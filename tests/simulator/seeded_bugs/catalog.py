@@ -9,6 +9,7 @@ from tests.simulator.seeded_bugs import (
     members,
     memory,
     stress,
+    supply,
     upgrades,
 )
 from tests.simulator.seeded_bugs.bug import Bug
@@ -20,6 +21,7 @@ BUGS: Final[tuple[Bug, ...]] = (
     *liveness.BUGS,
     *members.BUGS,
     *stress.BUGS,
+    *supply.BUGS,
     *upgrades.BUGS,
 )
 CHECKERS: Final = tuple(f"S{number}" for number in range(1, 10))
