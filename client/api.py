@@ -42,6 +42,14 @@ from client.endpoints import Endpoint, Listing
 from client.errors import ApiError, CommitRejected, OutcomeUnknown, Tampered, UsageError
 from client.genesis_file import MemberList
 from client.models.blocks import TransactionStatus
+from client.models.findings import (
+    CHECK,
+    EVENTS_ASKED_MAX,
+    Check,
+    CheckFinding,
+    CheckResult,
+    EventFindings,
+)
 from client.models.patients import ListedRecord
 from client.models.supply import LotHolders, SupplyAlerts
 from client.transport import (
@@ -58,6 +66,7 @@ from client.wire import CONTENT_TYPE, SUBMISSION, Submission
 from ledger.codes import REJECTIONS
 from ledger.ids import organization_owner
 from ledger.schema.fields import Purpose
+from ledger.schema.goods import SupplyCapture
 from ledger.schema.identity import PARAMETERS, OrganizationEntry, PrincipalEntry
 
 _LOG: Final = logging.getLogger("medlock.client")
@@ -459,6 +468,33 @@ class Client:
         pages = [page async for page in self.pages(endpoints.HOLDERS, "after", epc)]
         holders = tuple(holder for page in pages for holder in page.holders)
         return replace(pages[0], holders=holders, next=None)
+
+    async def event_findings(
+        self, numbers: Sequence[int], wait_s: float = 2.0
+    ) -> list[EventFindings]:
+        """Returns the present findings of the committed events with these `numbers`, in order.
+        Waits up to `wait_s` for the node's view."""
+        found: list[EventFindings] = []
+        wait_ms = round(wait_s * 1_000)
+        for start in range(0, len(numbers), EVENTS_ASKED_MAX):
+            asked = numbers[start : start + EVENTS_ASKED_MAX]
+            listed = " ".join(map(str, asked))
+            answer = await self.get(endpoints.FINDINGS, events=listed, wait_ms=wait_ms)
+            if [event.number for event in answer.events] != list(asked):
+                raise unusable("the node returned the findings of other events")
+            found += answer.events
+            wait_ms = 0
+        return found
+
+    async def check_events(self, actions: Sequence[SupplyCapture]) -> Sequence[CheckFinding]:
+        """Returns the findings that `actions` would get if they were captured now."""
+        body = CHECK.encode(Check(tuple(actions)))
+        headers = {"Content-Type": CONTENT_TYPE}
+        request = Request("POST", endpoints.CHECK_PATH, {}, body, headers)
+        result = decode(CheckResult, (await self._transport.call(request)).document())
+        if any(finding.index >= len(actions) for finding in result.findings):
+            raise unusable("the node returned a finding for an event that was not checked")
+        return result.findings
 
     async def supply_alerts(
         self, from_height: int | None = None, organization: str | None = None

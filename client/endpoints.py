@@ -10,7 +10,7 @@ from typing import Any, Final, Generic, TypeVar
 from chain.genesis import Genesis
 from chain.history import HistoryProof
 from chain.types import PrincipalId
-from client.models import blocks, consortium, node, patients, stock, supply
+from client.models import blocks, consortium, findings, node, patients, stock, supply
 from client.models.paging import GoodsPage, Page, RecallPage, listed
 from ledger.access.cases import Case
 from ledger.schema.care import CarePlanEntry, EmergencyEntry, GoalReportEntry, HoldEntry
@@ -125,6 +125,8 @@ VERIFICATIONS: Final = Listing(
 STOCK: Final = Endpoint("/v1/stock", stock.StockList)
 GROUP_STOCK: Final = Endpoint("/v1/stock/{group}", stock.GroupStock)
 NOTICES: Final = Listing("/v1/notices", stock.Notice)
+FINDINGS: Final = Endpoint("/v1/supply/findings", findings.FindingsOfEvents)
+CHECK_PATH: Final = "/v1/supply/check"
 WAITING: Final = Listing("/v1/supply/waiting", supply.WaitingEvent, GoodsPage)
 """Only a node with a gateway serves this endpoint."""
 SUPPLY_ALERTS: Final = Endpoint("/v1/supply/alerts", supply.SupplyAlerts)

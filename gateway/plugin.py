@@ -151,8 +151,8 @@ def extension_of(gateway: Gateway) -> Extension:
             cleared=gateway.cleared_recalls,
             rejected=gateway.rejected_messages,
         )
-        app[API].waiting_goods = gateway.supply.waiting_goods
         app[API].sales_gaps[gateway.chain.member] = partial(sales_gaps, gateway.resources)
+        app[API].grace_ms = gateway.supply.grace_ms
         app[API].is_capturing = gateway.supply.is_capturing
 
     async def reindex() -> Mapping[str, int]:

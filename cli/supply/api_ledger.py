@@ -1,7 +1,7 @@
 """Gives `client.epcis.capture` the chain through any member's node, with the keys of a wallet."""
 
-from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from itertools import product
 from textwrap import wrap
 from typing import TypeVar
@@ -9,17 +9,19 @@ from typing import TypeVar
 from chain.errors import InvalidMessage, Kind, Rejected
 from cli.session import Session
 from client import endpoints
-from client.api import Argument, Submitted, now_ms
+from client.api import Argument, Submitted
 from client.builder import TransactionBuilder
 from client.committed_events import download_document, read_event
 from client.crypto.category import CategoryKey, CategoryName
-from client.epcis.capture import Captured, Owners, Readers, Stored
 from client.epcis.events import Event
 from client.epcis.facts import parties_named, products_named
+from client.epcis.ledger import Owners, Readers, Stored
 from client.errors import ApiError, NotARecipient, Tampered
 from client.event_capture import readers_category
+from client.models.findings import CheckFinding, EventFindings
+from client.transport import unusable
 from client.writing import event_target
-from ledger.schema.goods import EVENT, EVENT_NUMBER
+from ledger.schema.goods import EVENT, EVENT_NUMBER, SupplyCapture
 from ledger.schema.supply_fields import Amount
 from node.api.server.limits import QUERY_TEXT_MAX
 from node.operator.errors import TransactionRejected
@@ -37,7 +39,6 @@ class ApiLedger:
         self._reader = session.api.reader()
         self._products = session.products()
         self.wallet = session.wallet
-        self.now_ms = now_ms
         self.builder = session.api.builder
         self.value = session.api.value
         self.parameters = session.api.parameters
@@ -75,7 +76,7 @@ class ApiLedger:
             number = await self.value(key, EVENT_NUMBER)
             if number and (entry := await self.value(EVENT.key(number.number), EVENT)):
                 document = await download_document(self._reader, self._api, self._chain_id, entry)
-                found.append(Stored(entry, document))
+                found.append(Stored(number.number, entry, document))
         return found
 
     async def exports(self, name: str) -> AsyncIterator[tuple[Event | None, Amount | None]]:
@@ -101,18 +102,33 @@ class ApiLedger:
         await self._send(rotation)
         return key
 
-    async def commit(self, builder: TransactionBuilder, _events: Sequence[Captured]) -> None:
+    async def commit(
+        self, builder: TransactionBuilder, events: Sequence[tuple[bytes, bool]]
+    ) -> list[int]:
         self.committed = await self._send(builder)
+        return [await self._number(key, binding=binding) for key, binding in events]
+
+    async def _number(self, key: bytes, *, binding: bool) -> int:
+        # A binding event that lacks a right is stored as a recording.
+        for is_binding in dict.fromkeys((binding, False)):
+            place = EVENT_NUMBER.key(key, self.wallet.author, is_binding)
+            if found := await self.value(place, EVENT_NUMBER):
+                return found.number
+        raise unusable("the node has committed an event, but does not know its number")
+
+    async def check(self, actions: Sequence[SupplyCapture]) -> Sequence[CheckFinding]:
+        with _as_invalid_message():
+            return await self._api.check_events(actions)
+
+    async def findings(self, numbers: Sequence[int], wait_s: float) -> list[EventFindings]:
+        return await self._api.event_findings(numbers, wait_s)
 
     async def _send(self, builder: TransactionBuilder) -> Submitted:
         try:
-            return await self._session.commit(builder)
+            with _as_invalid_message():
+                return await self._session.commit(builder)
         except TransactionRejected as error:
             raise Rejected(error.code, error.field, error.why) from None
-        except ApiError as error:
-            if error.kind in {Kind.INVALID, Kind.TOO_LARGE}:
-                raise InvalidMessage(error.code, error.field, error.cause) from None
-            raise
 
     async def _get(self, endpoint: endpoints.Endpoint[T], *path: Argument) -> T | None:
         try:
@@ -121,3 +137,14 @@ class ApiLedger:
             if error.kind is not Kind.MISSING:
                 raise
             return None
+
+
+@contextmanager
+def _as_invalid_message() -> Iterator[None]:
+    """Gives the node's objection to the form of an action the type that the gateway sees."""
+    try:
+        yield
+    except ApiError as error:
+        if error.kind in {Kind.INVALID, Kind.TOO_LARGE}:
+            raise InvalidMessage(error.code, error.field, error.cause) from None
+        raise

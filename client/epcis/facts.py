@@ -90,10 +90,6 @@ _KINDS: Final[Mapping[EventType, EventKind]] = MappingProxyType(
         EventType.ASSOCIATION: "association",
     }
 )
-_VOIDS_EXPORT: Final = (
-    "only a shipment to a member can be voided; to cancel a sale to an outside customer, declare "
-    "its shipping an error, or receive the goods as `returned` with that customer as their source"
-)
 _RECEIVERS: Final = ("possessing_party", "location", "owning_party")
 """The destination types that identify the receiver of a shipment, in order of preference. The owner
 comes last, because goods can be shipped straight to the owner's customer."""
@@ -468,10 +464,7 @@ def receiver_of(event: Event, parties: Mapping[str, str]) -> str | None:
     `parties` maps GLNs to members. Raises `InvalidMessage` if a shipment has no destination, or
     has different GLNs under one EPCIS destination type."""
     if event.biz_step == "void_shipping":
-        member = _member_among(event.destinations, parties)
-        if event.destinations and member is None:
-            raise InvalidMessage("facts.receiver", "receiver", _VOIDS_EXPORT)
-        return member
+        return _member_among(event.destinations, parties)
     if event.biz_step != "shipping":
         return None
     if not event.destinations and event.action is not Action.DELETE:

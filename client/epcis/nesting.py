@@ -15,7 +15,7 @@ _Keys = Mapping[str, bytes | None]
 
 
 class Nesting:
-    """How goods are packed on the ledger, or will be after the events passed to `expect`. Its
+    """How goods are packed in the view, or will be after the events passed to `expect`. Its
     methods take the product `keys` that hide serial numbers."""
 
     def __init__(self, containers_of: Callable[[list[str]], Awaitable[list[str | None]]]) -> None:

@@ -4,18 +4,21 @@ Companies outside the consortium are not registered: any GLN that no member owns
 Only the encrypted event documents name the companies, so the ledger cannot make these checks.
 """
 
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from hashlib import sha256
-from typing import Final
+from typing import Final, cast
 
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage
+from client.epcis.document import parse_document
 from client.epcis.events import Event, Typed
-from client.epcis.facts import has_ward_source, products_named, receiver_of
+from client.epcis.facts import has_ward_source, is_adverse, products_named, receiver_of
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.master_data import ProductData
-from client.epcis.planning import PlannedEvent
+from client.epcis.parts import derived_id, parts_of
+from client.epcis.planning import PlannedEvent, fallback_id
+from client.fhir_json import Value, canonical
 from client.supply.dispensing import tags_of
 from client.wallets.wallet import Wallet
 from ledger.ids import intake_record
@@ -63,10 +66,9 @@ def as_intake(
                 if dates - {lot.expires_ms}:
                     cause = "an earlier event gives this lot another expiry date"
                     raise _refused(each, "intake.two_expiry_dates", "ilmd", cause)
-        is_report = each.is_report
-        if not fits_intake(outline):
-            has_items = bool(outline.items or outline.parent) and not each.is_declared
-            is_report = has_items and (is_report or rule_of(outline).spends_goods)
+        is_report = False
+        if not fits_intake(outline) and not each.is_declared and (outline.items or outline.parent):
+            is_report = bool(outline.readings) or is_adverse(event) or rule_of(outline).spends_goods
         found.append(
             replace(
                 each,
@@ -83,6 +85,50 @@ def as_intake(
     digest = tags_of(wallet, "", sha256(file).hexdigest())[-1]
     record = intake_record(wallet.author, digest, wallet.principal)
     return (*(replace(each, file=file, record=record) for each in found[:1]), *found[1:])
+
+
+def holds_of_intake(events: Iterable[PlannedEvent]) -> list[PlannedEvent]:
+    """Returns the observations that apply those reports in a supplier's file that can only be
+    recorded themselves."""
+    holds = []
+    for event in events:
+        if event.is_intake and event.is_report and not event.binding:
+            (observation,) = parse_document(canonical(_observation(event))).events
+            binding = replace(event, binding=True, file=b"", record=None, due_ms=None)
+            for part_id, document in parts_of(observation):
+                holds.append(replace(binding, id=part_id, document=document))
+    return holds
+
+
+def _observation(report: PlannedEvent) -> dict[str, Value]:
+    """Returns the JSON of an event that repeats the problem or the temperatures of `report`.
+
+    A file must not use up the member's goods, so items that it calls used go on hold instead. Its
+    quantities are left out, because they may mean goods that the member never got.
+    """
+    event = report.parsed()
+    items: list[Value] = []
+    for name in ("epcList", "childEPCs", "inputEPCList"):
+        items += cast("list[Value]", event.raw.get(name, []))
+    if event.parent:
+        items.append(event.raw["parentID"])
+    kept = ["eventTime", "eventTimeZoneOffset", "readPoint", "bizLocation"]
+    if is_adverse(event):
+        kept.append("disposition")
+    else:
+        kept.append("sensorElementList")
+    step = "inspecting"
+    if is_adverse(event) or rule_of(report.outline(event)).spends_goods:
+        step = "holding"
+    return {
+        **{name: event.raw[name] for name in kept if name in event.raw},
+        "@context": list(event.context),
+        "type": "ObjectEvent",
+        "eventID": derived_id(fallback_id(report), "holding"),
+        "action": "OBSERVE",
+        "bizStep": step,
+        "epcList": items,
+    }
 
 
 def with_file(plan: Sequence[PlannedEvent], step: Sequence[PlannedEvent]) -> list[PlannedEvent]:
@@ -103,37 +149,54 @@ def addressed(
     `member` is the capturing organization, and `parties` maps GLNs to their owners.
     Raises `InvalidDocument` if an intake ships goods to anyone but `member`.
     """
-    found = list(planned)
-    for position, each in enumerate(planned):
-        if b"shipping" not in each.document and b"sourceList" not in each.document:
-            continue
-        event = each.parsed()
-        outline, sources = each.outline(event), set(glns_of(event.sources))
-        rule = rule_of(outline)
-        is_receipt = each.binding and rule.who == "receiver"
-        if is_receipt and sources and sources.isdisjoint(parties):
-            is_back = rule.effect == "receive" and outline.disposition == RETURNED
-            is_back = is_back and not has_ward_source(event)  # Its GLN may be unregistered.
-            found[position] = replace(
-                each, visibility="parties", vouched=is_back, is_from_outside=not is_back
-            )
-        if not is_export(outline):
-            continue
-        try:
-            receiver = receiver_of(event, parties)
-        except InvalidMessage:
-            receiver = None  # The capture will fail, and its recording must be private too.
-        if each.vouched and receiver != member and not each.declares_error:
-            cause = "the file ships goods to a GLN that your organization has not registered"
-            if not event.destinations:
-                cause = "the shipping names no destination; ask the supplier to add your GLN"
-            raise _refused(each, "intake.not_for_you", "destinationList", cause)
-        if receiver is None:
-            found[position] = replace(each, visibility="parties", is_export=True)
-    if sum(each.is_export or each.vouched for each in found) > 1 and any(map(is_return, found)):
+    found = [_addressed(event, member, parties) for event in planned]
+    crossing = sum(event.is_export or event.vouched for event in found)
+    if crossing > 1 and any(map(is_return, found)):
         # A return starts a new transaction, because it is checked against the chain.
-        return tuple(replace(each, stepwise=True) for each in found)
+        return tuple(replace(event, stepwise=True) for event in found)
     return tuple(found)
+
+
+def _addressed(planned: PlannedEvent, member: str, parties: Mapping[str, str]) -> PlannedEvent:
+    if b"shipping" not in planned.document and b"sourceList" not in planned.document:
+        return planned
+    event = planned.parsed()
+    outline = planned.outline(event)
+    rule = rule_of(outline)
+    if planned.binding and rule.who == "receiver" and _are_outside(event.sources, parties):
+        is_back = rule.effect == "receive" and outline.disposition == RETURNED
+        is_back = is_back and not has_ward_source(event)  # Its GLN may be unregistered.
+        return replace(planned, visibility="parties", vouched=is_back)
+    if rule.effect == "void" and _are_outside(event.destinations, parties):
+        return replace(planned, visibility="parties")
+    if is_export(outline):
+        return _addressed_shipping(planned, event, member, parties)
+    return planned
+
+
+def _addressed_shipping(
+    planned: PlannedEvent, event: Event, member: str, parties: Mapping[str, str]
+) -> PlannedEvent:
+    try:
+        receiver = receiver_of(event, parties)
+        is_sale = receiver is None
+    except InvalidMessage:
+        # The capture will fail, and the recording of a possible sale must be private too.
+        receiver = None
+        is_sale = parties.keys().isdisjoint(glns_of(event.destinations))
+    if planned.vouched and receiver != member and not planned.declares_error:
+        cause = "the file ships goods to a GLN that your organization has not registered"
+        if not event.destinations:
+            cause = "the shipping names no destination; ask the supplier to add your GLN"
+        raise _refused(planned, "intake.not_for_you", "destinationList", cause)
+    if receiver is None:
+        return replace(planned, visibility="parties", is_export=is_sale)
+    return planned
+
+
+def _are_outside(listed: Sequence[Typed], parties: Mapping[str, str]) -> bool:
+    glns = glns_of(listed)
+    return bool(glns) and parties.keys().isdisjoint(glns)
 
 
 def _refused(event: PlannedEvent, code: str, field: str, cause: str) -> InvalidDocument:

@@ -1,6 +1,6 @@
 """Divides an EPCIS event that is too large for one ledger action into smaller events.
 
-The ledger leaves an item in its container only if the same or an earlier part lists that too.
+The view leaves an item in its container only if the same or an earlier part lists that too.
 Goods can be repacked between two attempts, so the parts that are on the chain keep their items.
 """
 
@@ -40,7 +40,7 @@ Around = Mapping[Identifier, Sequence[Identifier]]
 @dataclass(frozen=True, slots=True, repr=False)
 class Division:
     """What the chain says about an event that has to be divided. `captured` has the parts that are
-    there already or waiting, by number. `readers` are the members that the whole event concerns.
+    there already, by number. `readers` are the members that the whole event concerns.
     """
 
     around: Around = field(default_factory=dict)

@@ -402,14 +402,14 @@ class SupplyAlert(Record, frozen=True):
 
 
 class WaitingEvent(Record, frozen=True):
-    """An EPCIS event that waits in the gateway for an earlier event, at most until `until_ms`.
+    """An EPCIS event that waits for a missing event until `until_ms`, or for the node's view.
 
-    `code` and `detail` say why the ledger cannot accept it yet, and `goods` names the item or lot
-    concerned, if any. If it is `recorded`, recalls already find it. `events` counts the events that
-    wait together in the capture `job`, including this one, and `caller` has sent them.
+    The event is `recorded` on the chain with this `number`. `code` and `detail` say why it waits,
+    and `goods` names the item or lot concerned, if any. With the code `supply.behind`, the node has
+    not judged it yet, and `until_ms` is null. `caller` has sent it, in the capture `job` if any.
 
-    The code `capture.queued` marks the first of a job's `events` that have had no attempt yet, for
-    example during an outage. They have no time limit, so `until_ms` is null.
+    The code `capture.queued` marks the first of a job's `events` that are not on the chain yet, for
+    example during an outage. Their `until_ms` and `number` are null.
     """
 
     id: str
@@ -423,6 +423,7 @@ class WaitingEvent(Record, frozen=True):
     job: str
     caller: PrincipalId
     until_ms: Milliseconds | None
+    number: EventNumber | None = None
 
 
 class SupplyAlerts(GoodsReport, frozen=True):

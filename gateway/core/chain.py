@@ -10,7 +10,7 @@ from chain.block import Header
 from chain.errors import InvalidMessage, Kind, MedlockError, Rejected
 from chain.genesis import Parameters
 from chain.keys import EncryptionKey
-from chain.transaction import by_hash
+from chain.transaction import BODY, SIGNED, by_hash
 from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.crypto.category import Recipient
 from client.crypto.sealing import Random
@@ -27,6 +27,7 @@ from ledger.prepare import prepare
 from ledger.schema.goods import EventEntry
 from ledger.schema.record import RecordEntry
 from ledger.state import DecodedState
+from node.api.routes.findings import findings_of, findings_of_check
 from node.api.routes.supply import actions_of
 from node.backend import Backend, Busy, Committed, is_current
 from node.blocks.admission import QUOTA_EXCEEDED, account_of
@@ -121,6 +122,9 @@ class Chain:
         self.results = store.results
         self.written_keys = store.written_keys
         self.receipt = backend.receipt
+        self.findings_of = partial(findings_of, backend)
+        self.check_events = partial(findings_of_check, backend)
+        self.read_goods = backend.read_goods
         self.supply_actions = partial(actions_of, store)
 
         self.attachment_writer = backend.attachments.writer
@@ -146,6 +150,15 @@ class Chain:
         """Returns an attachment with sealed keys, which every node downloads by itself. Raises the
         attachment store's errors. Blocking."""
         return self._backend.attachments.read(digest)
+
+    def sender_of(self, transaction: bytes) -> bytes:
+        """Returns the principal that signed a committed transaction. Blocking."""
+        position = self._backend.store.find_transaction(transaction)
+        assert position is not None, "the transaction is not committed"
+        height, index = position
+        block = self.block(height)
+        assert block is not None, "the store lacks the block of a committed transaction"
+        return BODY.decode(SIGNED.decode(block.transactions[index]).body).sender
 
     def is_fetched(self, digest: bytes) -> bool:
         """Returns whether an attachment has been downloaded or erased. Blocking."""

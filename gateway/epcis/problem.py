@@ -8,8 +8,9 @@ from collections.abc import Mapping
 from typing import Any, Final, Literal, cast
 
 from chain.errors import Kind, Rejected
-from client.epcis.capture import EVENT_EXISTS, CaptureFailed
+from client.epcis.failures import EVENT_EXISTS, CaptureFailed
 from client.epcis.faults import InvalidDocument
+from client.epcis.judging import CORRECT_RECORDED
 from client.errors import NotARecipient
 from node.api.server import problems
 from node.api.server.problems import Problem
@@ -106,6 +107,11 @@ def _of_failure(failure: CaptureFailed) -> EpcisProblem:
         problem.field = failure.event.pointer(*re.findall(r"[^.\[\]]+", error.field))
     if failure.recorded:
         problem.extra["recorded"] = True
+    if failure.goods:
+        problem.extra["goods"] = failure.goods
+    if failure.number is not None:
+        problem.extra["eventNumber"] = failure.number
+        problem.fix = f"{CORRECT_RECORDED} {problem.fix}".rstrip()
     return problem
 
 

@@ -18,7 +18,7 @@ from gateway.epcis.model.documents import ResultEvent
 from gateway.keys.keyring import Keyring
 from ledger.queries import principal
 from ledger.schema.goods import EVENT, EventEntry
-from ledger.supply.queries.items import event_number, recording_number
+from ledger.supply.lookups import event_number, recording_number
 from node.backend import Busy
 
 T = TypeVar("T")
@@ -75,7 +75,7 @@ class EventDocuments:
                 assert sender is not None, "a committed transaction's sender is unknown"
                 member = sender.organization
                 number = event_number(state, each.key, member, binding=each.binding)
-                # The ledger stores a contested intake as a recording.
+                # The ledger stores an event that lacks a right as a recording.
                 found.append(number or event_number(state, each.key, member, binding=False))
         return [number for number in found if number is not None]
 

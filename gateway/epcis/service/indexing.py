@@ -62,10 +62,12 @@ class EventIndexer(BlockConsumer):
         for part in _parts(self.progress.seen, max(numbers, default=0)):
             await self._add_absent(part, seen=part)
 
-    async def add(self, committed: Sequence[Committed]) -> None:
-        """Indexes the newly `committed` events right away, so that the caller can query them."""
+    async def add(self, committed: Sequence[Committed]) -> list[int]:
+        """Indexes the newly `committed` events right away, so that the caller can query them.
+        Returns their numbers."""
         numbers = await self._chain.in_thread(lambda: self._documents.numbers(committed))
         await self._add_absent(numbers, seen=())
+        return numbers
 
     async def rebuild(self) -> int:
         """Reindexes every event and returns the number of indexed events. Nothing is deleted first,

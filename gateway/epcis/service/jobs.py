@@ -8,15 +8,17 @@ from msgspec.structs import replace
 
 from chain.codec import Codec
 from chain.types import Milliseconds, PrincipalId, RecordId, Unsigned
-from client.epcis.capture import Outcome
+from client.epcis.capture import Submission
+from client.epcis.committing import Captured
 from client.epcis.document import EVENTS_MAX
+from client.epcis.failures import KEEP_CAPTURED, CaptureFailed
+from client.epcis.judging import Judgment, Wait
 from client.epcis.planning import PlannedEvent
 from client.fhir_json import Number, Value
 from client.redacted import Redacted
 from gateway.database import Database, Primary
 from gateway.epcis.model.documents import instant
-from gateway.epcis.problem import EXCEPTION
-from gateway.epcis.service.watches import FINGERPRINT_BYTES
+from gateway.epcis.problem import EXCEPTION, to_problem
 
 JOB_ID_BYTES: Final = 16
 JOB_BYTES_MAX: Final = 64 << 20
@@ -24,8 +26,8 @@ JOB_BYTES_MAX: Final = 64 << 20
 Behaviour = Literal["rollback", "proceed"]
 JobId = Annotated[bytes, Meta(min_length=JOB_ID_BYTES, max_length=JOB_ID_BYTES)]
 JOBS_KEPT_MAX: Final = 10_000
-"""Maximum number of finished capture jobs kept. The caller with the most jobs loses their oldest
-first."""
+"""Maximum number of capture jobs kept, apart from queued ones. The caller with the most jobs loses
+their oldest first."""
 SCHEMA: Final = Primary(
     "capture jobs",
     (
@@ -39,12 +41,18 @@ SCHEMA: Final = Primary(
     ),
 )
 _CONTEXT: Final = "capture job"
+_FINISHED: Final = 0
+_QUEUED: Final = 1
+_WAITING: Final = 2
+"""The values of the column `running`. All events of a waiting job are on the chain."""
+_StoredWait = tuple[int, str, str, str, bool, bytes]
 
 
 class JobError(Redacted, frozen=True):
-    """The reason that an event was not captured. `index` is its position in the request, or None if
+    """The reason that an event did not succeed. `index` is its position in the request, or None if
     the error applies to all events, and `field` points to the cause. `recorded` is true if the
-    gateway committed another event in its place, to keep track of the goods."""
+    chain has the event all the same, under this `number`, or the recordings that recalls need.
+    `goods` is the item or lot of a finding."""
 
     exception: str
     code: str
@@ -55,6 +63,30 @@ class JobError(Redacted, frozen=True):
     field: str
     fix: str = ""
     recorded: bool = False
+    number: Unsigned | None = None
+    event_id: str = ""
+    goods: str = ""
+
+    @staticmethod
+    def of(failure: CaptureFailed, event: PlannedEvent | None) -> "JobError":
+        """Converts `failure`, which concerns `event` or else all events."""
+        problem = to_problem(failure)
+        error = JobError(
+            problem.exception,
+            problem.code,
+            "Event rejected",
+            problem.cause,
+            problem.status,
+            None,
+            problem.field,
+            problem.fix,
+            failure.recorded,
+            failure.number,
+            goods=failure.goods,
+        )
+        if event is None:
+            return error
+        return replace(error, index=event.index, event_id=event.id)
 
     def document(self) -> dict[str, Value]:
         """Returns the error in the JSON format of an API problem."""
@@ -71,40 +103,27 @@ class JobError(Redacted, frozen=True):
             found["recorded"] = True
         if self.index is not None:
             found["eventIndex"] = Number(str(self.index))
+        if self.event_id:
+            found["eventID"] = self.event_id
+        if self.goods:
+            found["goods"] = self.goods
+        if self.number is not None:
+            found["eventNumber"] = Number(str(self.number))
         return found
 
 
-class Wait(Redacted, frozen=True):
-    """Why the event at position `index` of the request is waiting: the rejection `code` of its
-    latest attempt, and the item or lot that it concerns (`goods`), which may be empty.
-    `fingerprint` tells after a restart whether those goods have changed since."""
-
-    index: Unsigned
-    code: str
-    detail: str
-    goods: str
-    recorded: bool
-    fingerprint: Annotated[bytes, Meta(max_length=FINGERPRINT_BYTES)]
-
-    def document(self) -> dict[str, Value]:
-        return {
-            "eventIndex": Number(str(self.index)),
-            "code": self.code,
-            "detail": self.detail,
-            "goods": self.goods,
-            "recorded": self.recorded,
-        }
-
-
 class Job(Redacted, frozen=True):
-    """A background job that captures the events of one request. `to_do` has those that are untried
-    or waiting. `captured` counts the committed events, and `exported` those that shipped
+    """A background job that captures the events of one request.
+
+    `to_do` has the events that have yet to be submitted, after a `check` against the view if the
+    request asked for one. `sent` has those that are on the chain, until the job finishes.
+    `captured` counts the events that have succeeded, and `exported` those of them that shipped
     goods out of the consortium. If the events came in a file from a supplier outside the
     consortium, `record` is the ID of the record that stores the file. The job stops if the `term`
-    of its `caller` ends. Once all events have been tried, `waits` has one entry for each of the
-    remaining `batches`. `digest` identifies the request, so that a repeat is recognized.
-    `waited_ms` is how much of the grace period the job had used when it was saved. The events on
-    the chain up to the number `after_event` were there before the job was accepted."""
+    of its `caller` ends.
+
+    The fields named `reserved` only keep their places in the jobs that 0.1.0rc1 stored.
+    """
 
     id: JobId
     caller: PrincipalId
@@ -117,10 +136,12 @@ class Job(Redacted, frozen=True):
     exported: Unsigned = 0
     record: RecordId | None = None
     term: Unsigned = 0
-    waits: Annotated[tuple[Wait, ...], Meta(max_length=EVENTS_MAX)] = ()
-    digest: Annotated[bytes, Meta(max_length=32)] = b""
-    waited_ms: Unsigned = 0
-    after_event: Unsigned = 0
+    reserved_1: Annotated[tuple[_StoredWait, ...], Meta(max_length=EVENTS_MAX)] = ()
+    reserved_2: Annotated[bytes, Meta(max_length=32)] = b""
+    reserved_3: Unsigned = 0
+    reserved_4: Unsigned = 0
+    sent: Annotated[tuple[Captured, ...], Meta(max_length=EVENTS_MAX)] = ()
+    check: bool = False
 
     @property
     def running(self) -> bool:
@@ -128,47 +149,65 @@ class Job(Redacted, frozen=True):
 
     @property
     def size(self) -> int:
-        """The size in bytes of the job's events and any supplier's file, or 0 once it finishes."""
-        return sum(len(each.document) + len(each.file) for each in self.to_do)
+        """The size in bytes of the events to submit, and of any supplier's file."""
+        return sum(len(event.document) + len(event.file) for event in self.to_do)
 
     @property
-    def batches(self) -> list[tuple[PlannedEvent, ...]]:
-        """The events to do, in the groups that succeed, fail or wait together."""
-        return [self.to_do] if self.behaviour == "rollback" else [(each,) for each in self.to_do]
+    def next_events(self) -> tuple[PlannedEvent, ...]:
+        """The next events to submit, which the ledger accepts or rejects together."""
+        if self.behaviour == "rollback":
+            return self.to_do
+        return self.to_do[:1]
 
-    def with_outcome(self, outcome: Outcome, refused: Sequence[int]) -> "Job":
-        """Adds what an attempt has found on the chain. Of that, the events at the positions
-        `refused` are errors instead. An attempt at a `rollback` document also reports the events
-        that earlier attempts captured."""
-        unreported = {*refused}.difference(it.index for it in self.errors) if refused else ()
-        errors = (*self.errors, *(replace(_REFUSED, index=it) for it in sorted(unreported)))
-        captured = len(outcome.captured) - len(refused)
-        exported = sum(it.event.is_export for it in outcome.captured)
-        if self.behaviour == "proceed":
-            captured, exported = captured + self.captured, exported + self.exported
-        elif captured < self.captured:
-            return replace(self, errors=errors)
+    def after(self, submission: Submission, events: Sequence[PlannedEvent]) -> "Job":
+        """Returns the job after the `submission` of `events`, which are the first ones to do."""
+        sent = (*self.sent, *map(_without_content, submission.captured))
+        job = replace(self, sent=sent, record=submission.record or self.record)
+        if self.behaviour == "rollback":
+            # The submission includes the events that earlier attempts have counted.
+            job = replace(job, captured=0, exported=0)
+        if submission.failure is None:
+            return replace(job, to_do=self.to_do[len(events) :])
+        blamed = submission.failure.event
+        if len(events) == 1:
+            blamed = events[0]
+        error = JobError.of(submission.failure, blamed)
+        if submission.captured:
+            error = replace(error, fix=f"{error.fix} {KEEP_CAPTURED}".lstrip())
+        return job.without(events, error)
+
+    def without(self, events: Sequence[PlannedEvent], error: JobError) -> "Job":
+        """Returns the job after `error` has stopped `events`, which are the first ones to do."""
+        errors = self.errors
+        if errors[-1:] != (error,):
+            errors += (error,)
+        return replace(self, to_do=self.to_do[len(events) :], errors=errors)
+
+    def judged(self, judgment: Judgment) -> "Job":
+        """Returns the job with the view's `judgment` of its sent events added to its results."""
+        errors = [JobError.of(failure, failure.event) for failure in judgment.failures]
+        exported = sum(sent.event.is_export for sent in judgment.confirmed)
         return replace(
-            self, captured=captured, errors=errors, exported=exported, record=outcome.record
+            self,
+            sent=(),
+            errors=(*self.errors, *errors),
+            captured=self.captured + len(judgment.confirmed),
+            exported=self.exported + exported,
         )
 
-    def with_error(self, error: JobError) -> "Job":
-        is_repeat = self.errors[-1:] == (error,)
-        return self if is_repeat else replace(self, errors=(*self.errors, error))
-
-    def document(self) -> dict[str, Value]:
-        """Returns the job's JSON as EPCIS defines it, plus extras such as the count of events."""
+    def document(self, waits: Sequence[Wait] = ()) -> dict[str, Value]:
+        """Returns the job's JSON as EPCIS defines it, plus extras such as its events' `waits`."""
         found: dict[str, Value] = {
             "captureID": self.id.hex(),
             "createdAt": instant(self.created_ms),
             "running": self.running,
             "success": not self.errors,
             "captureErrorBehaviour": self.behaviour,
-            "errors": [each.document() for each in self.errors],
+            "errors": [error.document() for error in self.errors],
             "eventsCaptured": Number(str(self.captured)),
         }
-        if self.waits:
-            found["waiting"] = [each.document() for each in self.waits]
+        if waits:
+            found["waiting"] = [_wait_document(wait) for wait in waits]
         if self.exported:
             found["eventsExported"] = Number(str(self.exported))
         if self.record is not None:
@@ -176,6 +215,24 @@ class Job(Redacted, frozen=True):
         if self.finished_ms is not None:
             found["finishedAt"] = instant(self.finished_ms)
         return found
+
+
+def _without_content(captured: Captured) -> Captured:
+    """Drops what the chain has, so that a waiting job is small and holds no patient tags."""
+    event = replace(captured.event, document=b"", file=b"", tags=(), fallback_tags=(), labels=())
+    return replace(captured, event=event)
+
+
+def _wait_document(wait: Wait) -> dict[str, Value]:
+    return {
+        "eventIndex": Number(str(wait.captured.event.index)),
+        "eventID": wait.captured.event.id,
+        "eventNumber": Number(str(wait.captured.number)),
+        "code": wait.code,
+        "detail": wait.detail,
+        "goods": wait.goods,
+        "recorded": True,
+    }
 
 
 JOB: Final = Codec[Job](Job, name="capture_job", bytes_max=JOB_BYTES_MAX)
@@ -188,17 +245,6 @@ _DAMAGED: Final = JobError(
     index=None,
     field="",
     fix="query the events, and capture the missing ones again",
-)
-_REFUSED: Final = JobError(
-    "ValidationException",
-    "epcis.refused",
-    "Event rejected",
-    "the goods were on a quality hold, but they have left the stock because they were given out",
-    status=422,
-    index=None,
-    field="",
-    fix="scan the goods to see the hold, and check on the patient",
-    recorded=True,
 )
 
 
@@ -225,31 +271,39 @@ class JobStore:
     def put(self, job: Job) -> None:
         caller = self._keys.tag(_CONTEXT, job.caller)
         sealed = self._keys.seal(JOB.encode(job), _CONTEXT, job.id, caller)
+        state = _state_of(job)
         with self._database.writing() as rows:
             rows.run(
                 "INSERT INTO capture_job (number, id, caller, created_ms, running, sealed) VALUES "
                 "((SELECT coalesce(max(number), 0) + 1 FROM capture_job), ?, ?, ?, ?, ?) "
                 "ON CONFLICT (id) DO UPDATE "
                 "SET running = excluded.running, sealed = excluded.sealed",
-                (job.id, caller, job.created_ms, int(job.running), sealed),
+                (job.id, caller, job.created_ms, state, sealed),
             )
-            if job.running:
+            if state == _QUEUED:
                 return
             kept = rows.all(
-                "SELECT count(*), min(number) FROM capture_job WHERE running = 0 "
-                "GROUP BY caller ORDER BY 1 DESC, 2"
+                "SELECT count(*), min(number) FROM capture_job WHERE running != ? "
+                "GROUP BY caller ORDER BY 1 DESC, 2",
+                (_QUEUED,),
             )
             if sum(count for count, _ in kept) > JOBS_KEPT_MAX:
                 rows.run("DELETE FROM capture_job WHERE number = ?", (kept[0][1],))
 
     def running(self) -> list[Job]:
-        """Returns the unfinished capture jobs in the order in which they were accepted."""
-        return [it for it in self._select(b"", "running = 1 ORDER BY number + 0") if it.running]
+        """Returns the jobs that have events to submit, in the order in which they were accepted."""
+        jobs = self._select(b"", "running = ? ORDER BY number + 0", _QUEUED)
+        return [job for job in jobs if job.running]
+
+    def waiting(self) -> list[Job]:
+        """Returns the jobs that had waiting events when they were last read, oldest first."""
+        return self._select(b"", "running = ? ORDER BY number + 0", _WAITING)
 
     def running_since(self) -> dict[bytes, int]:
-        """Maps the ID of each unfinished capture job to the time at which it was accepted."""
+        """Maps the ID of each job that has events to submit to the time when it was accepted."""
         with self._database.reading() as rows:
-            return dict(rows.all("SELECT id, created_ms FROM capture_job WHERE running = 1"))
+            sql = "SELECT id, created_ms FROM capture_job WHERE running = ?"
+            return dict(rows.all(sql, (_QUEUED,)))
 
     def get(self, caller: bytes, name: bytes) -> Job | None:
         """Returns the capture job with the ID `name`, or None if `caller` has no such job."""
@@ -278,3 +332,11 @@ class JobStore:
                 or Job(name, caller, at_ms, at_ms, "proceed", (), 0, (_DAMAGED,))
                 for sealed, name, tag, at_ms in rows.all(sql, arguments)
             ]
+
+
+def _state_of(job: Job) -> int:
+    if not job.running:
+        return _FINISHED
+    if job.to_do:
+        return _QUEUED
+    return _WAITING

@@ -10,26 +10,26 @@ from chain.genesis import Parameters
 from client.builder import TransactionBuilder
 from client.committed_events import only_event
 from client.crypto.category import CategoryKey, CategoryName
-from client.epcis.capture import Captured, Owners, Readers, Stored
 from client.epcis.events import Event
 from client.epcis.facts import parties_named, products_named
+from client.epcis.ledger import Owners, Readers, Stored
 from client.errors import Tampered
 from client.event_capture import readers_category
+from client.models.findings import CheckFinding, EventFindings
 from client.wallets.wallet import Wallet
 from gateway.core.chain import Chain
 from gateway.epcis.service.event_documents import Committed
 from gateway.epcis.service.events import Events
 from gateway.epcis.service.indexing import EventIndexer
 from gateway.epcis.service.product_keys import ProductKeys
-from gateway.epcis.service.rejections import Rejections, nonce_of
 from gateway.keys.keyring import Keyring
 from gateway.records.writing import RecordWriter
-from ledger.schema.goods import PRODUCT
+from ledger.schema.goods import PRODUCT, SupplyCapture
 from ledger.schema.record import CATEGORY, RECORD
 from ledger.schema.supply_fields import Amount
 from ledger.state import StateReader, decoded
-from ledger.supply.custody import item_of
-from ledger.supply.queries import items
+from ledger.supply.lookups import organization_at
+from supply_view.answers.goods import container_of, exports_of
 
 T = TypeVar("T")
 
@@ -45,28 +45,26 @@ class LocalLedger:
         products: ProductKeys,
         events: Events,
         indexer: EventIndexer,
+        grace_ms: int,
     ) -> None:
         self._chain = chain
         self._keyring = keyring
         self._writer = writer
         self._products = products
-        self.serial_key = products.key
         self._events = events
         self._indexer = indexer
-        self.now_ms = chain.clock.wall_ms
+        self._grace_ms = grace_ms
         self._seed: bytes | None = None
-        self._job: bytes | None = None
-        self.rejections = Rejections(chain)
         self.in_thread = chain.in_thread
 
     @property
     def wallet(self) -> Wallet:
         return self._chain.wallet
 
-    def for_attempt(self, job: bytes, seed: bytes) -> Self:
-        """Returns a copy that commits the events of `job`, and whose builders use `seed`."""
+    def with_seed(self, seed: bytes) -> Self:
+        """Returns a copy whose builders use `seed`."""
         ledger = copy(self)
-        ledger._job, ledger._seed = job, seed  # noqa: SLF001 - the same class
+        ledger._seed = seed  # noqa: SLF001 - the same class
         return ledger
 
     def builder(self) -> TransactionBuilder:
@@ -82,10 +80,9 @@ class LocalLedger:
         return await self.value(RECORD.key(record), RECORD) is not None
 
     async def containers_of(self, names: Sequence[str]) -> list[str | None]:
-        found = await self.in_thread(
-            lambda: [item_of(decoded(self._chain.state), it) for it in names]
+        return await self._chain.read_goods(
+            lambda snapshot, _: [container_of(snapshot, name) for name in names]
         )
-        return [it.packed.container if it and it.packed else None for it in found]
 
     async def owners(self, events: Sequence[Event]) -> Owners:
         def look() -> Owners:
@@ -102,14 +99,17 @@ class LocalLedger:
 
     async def find(self, event_id: str, names: Sequence[bytes]) -> list[Stored]:
         return [
-            Stored(each.entry, each.document)
-            for each in await self._events.existing(event_id, names)
-            if each.entry.organization == self._chain.member
+            Stored(opened.number, opened.entry, opened.document)
+            for opened in await self._events.existing(event_id, names)
+            if opened.entry.organization == self._chain.member
         ]
 
     async def exports(self, name: str) -> AsyncIterator[tuple[Event | None, Amount | None]]:
-        found = items.exports(self._chain.state, self._chain.member, name)
-        for number, amount in await self.in_thread(lambda: list(found)):
+        member = self._chain.member
+        found = await self._chain.read_goods(
+            lambda snapshot, _: list(exports_of(snapshot, member, name))
+        )
+        for number, amount in found:
             opened = await self._events.open([number])
             yield only_event(opened[0].document) if opened else None, amount
 
@@ -125,17 +125,24 @@ class LocalLedger:
         category = readers_category("parties" if readers else "consortium", readers or ())
         return await self._writer.key_for(self._chain.owner, category, readers)
 
-    async def commit(self, builder: TransactionBuilder, events: Sequence[Captured]) -> None:
-        if job := self._job:
-            planned = [each.event for each in events]
-            builder.nonce = await self.in_thread(lambda: nonce_of(job, planned))
-            await self.rejections.check(job, builder.nonce, may_wait=planned[0].may_wait)
+    async def commit(
+        self, builder: TransactionBuilder, events: Sequence[tuple[bytes, bool]]
+    ) -> list[int]:
         await self._chain.commit(builder)
         sender = self.wallet.principal
-        await self._indexer.add([Committed(sender, it.key, it.event.binding) for it in events])
+        return await self._indexer.add([Committed(sender, *event) for event in events])
+
+    async def check(self, actions: Sequence[SupplyCapture]) -> list[CheckFinding]:
+        return await self._chain.check_events(self.wallet.principal, actions)
+
+    async def findings(self, numbers: Sequence[int], wait_s: float) -> list[EventFindings]:
+        now_ms = self._chain.next_block_ms()
+        return await self._chain.findings_of(
+            numbers, now_ms=now_ms, grace_ms=self._grace_ms, wait_s=wait_s
+        )
 
 
 def parties_of(state: StateReader, *events: Event) -> Mapping[str, str]:
     """Maps each GLN in `events` to the member that it is registered to. Omits unknown GLNs."""
     glns = {each for event in events for each in parties_named(event)}
-    return {gln: member for gln in glns if (member := items.organization_at(state, gln))}
+    return {gln: member for gln in glns if (member := organization_at(state, gln))}

@@ -27,7 +27,6 @@ from gateway.epcis.problem import EpcisProblem, not_found
 from gateway.epcis.service.event_documents import Opened
 from gateway.epcis.service.events import Events
 from gateway.epcis.service.product_keys import ProductKeys
-from gateway.epcis.service.waiting import WaitingEvents
 from ledger.queries import members
 from ledger.schema.goods import ITEM, PRODUCT, VOUCHED
 from ledger.schema.supply_fields import ClassQuantity
@@ -54,7 +53,6 @@ class Shipments:
     chain: Chain
     events: Events
     products: ProductKeys
-    waiting: WaitingEvents
     parties_file: Path | None
     affirms: bool
 
@@ -65,8 +63,7 @@ class Shipments:
         `parties_file` cannot be read or a serial number is known only as a hash. Raises `Busy`
         until this node has downloaded the events that the file is built from.
         """
-        # Look at these first, so that none takes effect unnoticed.
-        chain, waiting = self.chain, [dict(it.items) for it in self.waiting.in_order()]
+        chain = self.chain
         manifests = [
             Manifest(chain.state, chain.supply_actions(), number)
             for number in await self._shippings(event_id)
@@ -86,10 +83,7 @@ class Shipments:
         numbers = {*origins.values(), *(number for each in loads for number in each.events)}
         opened = await self.events.open(sorted(numbers), complete=True)
         file = await chain.in_thread(lambda: self._file(event_id, manifest, loads, origins, opened))
-        at_ms = file.shipping.event_time_ms
-        pending = (it for each in waiting for it, then_ms in each.items() if then_ms <= at_ms)
-        is_pending = await chain.in_thread(lambda: any(it in origins for it in pending))
-        file = replace(file, is_uncertain=is_pending or any(it.is_uncertain for it in manifests))
+        file = replace(file, is_uncertain=any(it.is_uncertain for it in manifests))
         return await chain.in_thread(lambda: file.xml(chain.clock.wall_ms()))
 
     async def _shippings(self, event_id: str) -> list[int]:

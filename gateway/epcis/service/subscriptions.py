@@ -44,7 +44,7 @@ from gateway.epcis.service.stored_queries import (
     Subscription,
 )
 from ledger import queries as ledger_queries
-from ledger.supply.queries.items import event
+from ledger.supply.lookups import event
 from limits.budget import FairBudget
 from limits.usage import Producer, Usage
 from node.clock import Clock

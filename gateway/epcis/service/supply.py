@@ -12,7 +12,6 @@ from client.crypto.category import CategoryKey
 from client.epcis.document import parse_document
 from client.epcis_reading import compare
 from client.event_capture import Visibility
-from client.supply.pending import Pending
 from gateway.core.chain import Chain
 from gateway.core.fair_executor import FairExecutor
 from gateway.core.retry import RETRY_S_MAX
@@ -56,7 +55,7 @@ class EpcisSettings:
     affirms: bool = False
     """Whether shipment files include the statement of compliance that US law (DSCSA) requires."""
     grace_ms: int = DAY_MS
-    """How long an event may wait for an earlier one before its rejection is final."""
+    """How long an event waits for a missing one that could explain its findings."""
 
 
 DEFAULTS: Final = EpcisSettings()
@@ -81,19 +80,21 @@ class Supply:
         self.products = ProductKeys(chain)
         self.binding = settings.binding
         self.visibility = settings.visibility
+        self.grace_ms = settings.grace_ms
         self.token_key = vault.derive(_TOKENS_KEY)
         database, documents = vault.database, EventDocuments(chain, keyring)
         self.index = EventIndex(database)
         self.events = Events(chain, documents, self.index, executor)
         self.indexer = EventIndexer(chain, documents, self.index, self._differs)
-        ledger = LocalLedger(chain, keyring, writer, self.products, self.events, self.indexer)
+        ledger = LocalLedger(
+            chain, keyring, writer, self.products, self.events, self.indexer, self.grace_ms
+        )
         self.jobs = JobStore(database)
-        self.captures = Captures(chain, ledger, self.events, self.jobs, rejected, settings.grace_ms)
+        self.captures = Captures(chain, ledger, self.events, self.jobs, rejected)
         self.shipments = Shipments(
             chain,
             self.events,
             self.products,
-            self.captures.waiting,
             settings.parties_file,
             settings.affirms,
         )
@@ -110,16 +111,16 @@ class Supply:
         self._loaded = False
 
     async def load(self) -> None:
-        """Loads the named queries, subscriptions and unfinished capture jobs on first use, because
+        """Loads the named queries, subscriptions and queued capture jobs on first use, because
         a node must start even if its database is down. Raises `Busy` while it is down."""
         async with self._loading:
             if self._loaded:
                 return
             await self.indexer.load()
             await self.queries.load()
-            unfinished = await self._chain.in_thread(self.jobs.running)
+            queued = await self._chain.in_thread(self.jobs.running)
             await self.subscriptions.load()
-            await self.captures.resume(unfinished)
+            self.captures.resume(queued)
             self._loaded = True
 
     async def run(self) -> None:
@@ -133,22 +134,12 @@ class Supply:
             tasks.create_task(self.captures.run(), name="capture jobs")
             tasks.create_task(self.subscriptions.run(), name="subscriptions")
 
-    async def waiting_goods(self, member: str) -> list[Pending]:
-        """Returns the queued and waiting events of `member`. They come in groups, because merging
-        those of large jobs would slow down each scan. Raises `Busy` like `load`."""
-        if member != self._chain.member:
-            return []
-        await self.load()
-        queued = (each.pending for each in self.captures.untried.values())
-        return [*self.captures.waiting.pending(), *queued]
-
     def is_capturing(self, member: str) -> bool:
-        return member == self._chain.member and (not self._loaded or bool(self.captures.untried))
+        return member == self._chain.member and (not self._loaded or bool(self.captures.queued))
 
     def usage(self) -> Iterator[Usage]:
         for table in (self.captures, self.queries, self.subscriptions):
             yield table.usage()
-        yield self.captures.waiting.usage()
 
     def document(self) -> dict[str, Any]:
         """Returns the `gateway.epcis` section of the node status."""

@@ -9,15 +9,16 @@ from urllib.parse import quote
 from aiohttp import web
 
 from chain.errors import InvalidMessage
-from client.epcis.capture import CaptureFailed
 from client.epcis.document import DOCUMENT_BYTES_MAX, EVENTS_MAX
+from client.epcis.failures import CaptureFailed
 from client.epcis.faults import Fault, InvalidDocument
 from client.epcis.planning import CaptureTooLarge
 from client.epcis.xml import NODES_MAX, is_xml
 from client.fhir_json import Value
 from gateway.epcis.model.documents import single_event
 from gateway.epcis.problem import EpcisProblem, not_found, to_problem
-from gateway.epcis.service.jobs import JOB_ID_BYTES, Job
+from gateway.epcis.service.captures import JobStatus
+from gateway.epcis.service.jobs import JOB_ID_BYTES
 from gateway.http.epcis import tokens
 from gateway.http.epcis.context import JSON_TYPES, RequestContext, json_response
 from gateway.http.epcis.lists import per_page
@@ -35,6 +36,8 @@ CAPTURE_TYPES: Final = (*JSON_TYPES, "application/xml", "text/xml")
 
 _XML_NODE_BYTES: Final = 400
 """The bytes of memory that an XML element or attribute takes while its document is parsed."""
+_VIEW_WAIT_S: Final = 2.0
+"""How long the request for one job waits for the view. A list of jobs does not wait."""
 _NAME: Final = struct.Struct(">QQ")
 """Converts between a 16-byte capture job ID and the two integers that a pagination token stores."""
 
@@ -52,13 +55,14 @@ async def capture(context: RequestContext) -> web.Response:
         if problem.status == 413:
             problem.headers.update(LIMIT_HEADERS)
         raise problem from None
-    return _accepted(context, job)
+    return _accepted(context, JobStatus(job))
 
 
-def _accepted(context: RequestContext, job: Job) -> web.Response:
+def _accepted(context: RequestContext, status: JobStatus) -> web.Response:
+    job = status.job
     location = f"{context.base}/capture/{job.id.hex()}"
     headers = {"Location": location, "GS1-Capture-Error-Behaviour": job.behaviour, **LIMIT_HEADERS}
-    return json_response(context, job.document(), 202, headers)
+    return json_response(context, job.document(status.waits), 202, headers)
 
 
 async def jobs(context: RequestContext) -> web.Response:
@@ -70,8 +74,10 @@ async def jobs(context: RequestContext) -> web.Response:
     last = more[0] if len(more) == 2 else None
     place = None if last is None else (last.created_ms, *_NAME.unpack(last.id))
     headers = tokens.next_link(context, place)
-    current = context.supply.captures.current
-    documents: list[Value] = [current(each).document() for each in rest[:page]]
+    documents: list[Value] = []
+    for stored in rest[:page]:
+        status = await context.supply.captures.status(stored, wait_s=0)
+        documents.append(status.job.document(status.waits))
     return json_response(context, documents, headers=headers)
 
 
@@ -87,18 +93,18 @@ async def job(context: RequestContext) -> web.Response:
     found = await context.in_thread(lambda: store.get(context.caller, name))
     if found is None:
         raise not_found("capture_job", "path.captureID")
-    found = context.supply.captures.current(found)
+    status = await context.supply.captures.status(found, _VIEW_WAIT_S)
     headers = {"GS1-Capture-Error-Behaviour": found.behaviour}
-    return json_response(context, found.document(), headers=headers)
+    return json_response(context, status.job.document(status.waits), headers=headers)
 
 
 async def capture_event(context: RequestContext) -> web.Response:
-    """Handles `POST /events` by capturing one event and returning it once it is committed, or its
-    job if it has to wait."""
+    """Handles `POST /events` by capturing one event and returning it once the view has confirmed
+    it, or a job if it waits."""
     async with _document(context) as raw:
         options = context.capture_options()
         result = await context.supply.captures.capture(context.caller, raw, options)
-    if isinstance(result, Job):
+    if isinstance(result, JobStatus):
         return _accepted(context, result)
     captured, is_export = result
     location = f"{context.base}/events/{quote(captured.id, safe='')}"

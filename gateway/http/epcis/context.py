@@ -47,6 +47,7 @@ EPC_FORMAT_DEFAULT: Final[EpcFormat] = "Always_GS1_Digital_Link"
 """The EPC format used without a `GS1-EPC-Format` header, per the standard's OpenAPI document."""
 PATIENT_HEADER: Final = "Medlock-Patient"
 FINAL_HEADER: Final = "Medlock-Final"
+CHECK_HEADER: Final = "Medlock-Check"
 NO_PATIENT_HEADER: Final = "Medlock-No-Patient"
 DUE_HEADER: Final = "Medlock-Due"
 INTAKE_HEADER: Final = "Medlock-Intake"
@@ -148,6 +149,7 @@ class RequestContext:
             intake=self._flag(INTAKE_HEADER),
             due_ms=self._due_ms(),
             final=self._flag(FINAL_HEADER),
+            check=self._flag(CHECK_HEADER),
         )
 
     def _due_ms(self) -> int | None:

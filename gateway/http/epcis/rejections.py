@@ -12,7 +12,7 @@ from gateway.http.app_keys import RESOURCES
 from gateway.http.epcis.context import INTAKE_HEADER, PATIENT_HEADER, RequestContext
 from gateway.index.cleared_recalls import MATCH_ANY
 from gateway.index.rejected_messages import DROPPED_JOB, Note
-from ledger.supply.queries.items import organization_at
+from ledger.supply.lookups import organization_at
 
 _READ_MAX: Final = 1 << 20
 _NAMES_MAX: Final = 1_000

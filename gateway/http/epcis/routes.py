@@ -167,10 +167,11 @@ _ROUTES: Final = (
         "/capture",
         "captureEvents",
         "Capture a document as a job (atomic with rollback, unless it is too large for one "
-        "transaction or is divided while it waits; Medlock-Visibility sets who can "
+        "transaction; Medlock-Visibility sets who can "
         "read it: consortium or parties; a dispensing needs Medlock-Patient or "
         "Medlock-No-Patient: true; Medlock-Intake: true takes in an outside supplier's file; "
-        "Medlock-Final: true rejects an event that would otherwise wait for an earlier one; "
+        "Medlock-Final: true reports a finding at once, instead of waiting for a missing event; "
+        "Medlock-Check: true refuses the whole document if any event would get a finding; "
         "Medlock-Due is the time by which shipments should arrive)",
         captures.capture,
         _CAPTURE,

@@ -26,6 +26,7 @@ from node.api.routes import (
     consortium,
     cosigning,
     events,
+    findings,
     operations,
     patients,
     privacy,
@@ -45,7 +46,7 @@ from node.backend import Backend
 
 _MODULES: Final = (
     *(web_app, transactions, batch, blocks, attachments, events, records, consents, patients),
-    *(cosigning, privacy, supply, stock, consortium, operations),
+    *(cosigning, privacy, supply, findings, stock, consortium, operations),
 )
 ROUTES: Final = tuple(route for module in _MODULES for route in module.ROUTES)
 _HANDLE_ERRORS: Final = web.AppKey[Middleware]("handle errors")
@@ -55,8 +56,8 @@ _PREFLIGHT: Final = {
     "Access-Control-Allow-Methods": "GET, HEAD, POST, PUT, PATCH, DELETE",
     "Access-Control-Allow-Headers": "Accept, Authorization, Cache-Control, Content-Type, "
     "GS1-Capture-Error-Behaviour, Idempotency-Key, If-Match, If-Modified-Since, If-None-Exist, "
-    "If-None-Match, Medlock-Correction, Medlock-Final, Medlock-Intake, Medlock-Patient, Prefer, "
-    "Purpose-Of-Use, X-Security-Context",
+    "If-None-Match, Medlock-Check, Medlock-Correction, Medlock-Final, Medlock-Intake, "
+    "Medlock-Patient, Prefer, Purpose-Of-Use, X-Security-Context",
     "Access-Control-Max-Age": "600",
 }
 _EXPOSED: Final = "ETag, Last-Modified, Location, Medlock-Warning, Retry-After, WWW-Authenticate"

@@ -15,6 +15,7 @@ from aiohttp import web
 from chain.block import Header
 from chain.codec import Record
 from chain.document import to_document
+from chain.types import DAY_MS
 from client.models.paging import EventGaps
 from client.supply.pending import Pending
 from client.wallets.cosigning import Cosigning
@@ -159,6 +160,8 @@ class ApiState:
     """Returns the gateway's key for a GTIN's hidden serial numbers, if any. Does blocking I/O."""
     waiting_goods: Callable[[str], Awaitable[list[Pending]]] | None = None
     """Returns a member's events that are queued or waiting in the gateway, if any."""
+    grace_ms: int = DAY_MS
+    """How long an event waits for a missing one that could explain its findings."""
     is_capturing: Callable[[str], bool] = lambda _: False
     """Returns whether the gateway may have events of a member that it has not tried to commit."""
     sales_gaps: dict[str, Callable[[], Awaitable[EventGaps]]] = field(default_factory=dict)

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from client.builder import TransactionBuilder
 from client.epcis.document import parse_document
-from client.epcis.planning import CaptureOptions, plan, recordings
+from client.epcis.planning import CaptureOptions, fallback_id, plan
 from client.wallets.wallet import new_wallet
 from ledger.ids import event_category
 from ledger.prepare import prepare
@@ -37,7 +37,7 @@ Submissions = Sequence[tuple[bytes, Sequence[bytes]]]
 
 def by_command(cli: SupplyCommands, event: Event, options: Options) -> Any:
     """Like every entrance, returns the error, or None."""
-    flags = [f"--{name}={value}" for name, value in options.items()]
+    flags = [f"--{name}={value}".removesuffix("=true") for name, value in options.items()]
     ran = cli.run("supply", "capture", cli.document(event), *flags, "--final", "--as", US, "--json")
     return ran.error if ran.code else None
 
@@ -83,6 +83,7 @@ def events_about(pack: str) -> dict[str, Event]:
         "retract": sent | {"errorDeclaration": {"declarationTime": "2023-11-15T00:00:00Z"}},
         "garble": sent | {"eventTime": "yesterday"},
         "give": events.dispensing(US, [pack], AT_MS + 4),
+        "give again": events.dispensing(US, [pack], AT_MS + 5),
         "sell": outsiders.sale(US, [pack]),
         "return": outsiders.came_back(US, [pack], CUSTOMER),
         "false return": outsiders.came_back(US, [pack], STRANGER),
@@ -111,6 +112,7 @@ class Case:
 
 
 PRIVATE, PUBLIC = {"visibility": "parties"}, {"visibility": "consortium"}
+CHECKED = {"check": "true", "patient": "a"}
 CASES = {
     "defaults": Case([("ship", {}, None)] * 2, ["public shipping"]),
     "visibility setting": Case([("ship", {}, None)], ["private shipping"], {**PRIVATE}),
@@ -132,6 +134,18 @@ CASES = {
         [
             ("give", {"patient": "a"}, None),
             ("give", {"patient": "b"}, "supply.event_exists, recorded"),
+        ],
+        ["public dispensing", "public dispensing recording"],
+    ),
+    "finding": Case(
+        [("sell", {}, None), *[("give", {"patient": "a"}, "supply.final, recorded")] * 2],
+        ["private shipping", "public dispensing"],
+    ),
+    "check": Case(
+        [
+            ("give", CHECKED, None),
+            ("give", CHECKED, None),
+            ("give again", CHECKED, "supply.final, recorded"),
         ],
         ["public dispensing", "public dispensing recording"],
     ),
@@ -185,8 +199,8 @@ def test_other_event_under_a_substitutes_id_is_not_a_recording(cli: SupplyComman
     given = events_about(cli.delivered()[0])["give"] | {"eventID": "urn:own:given"}
     parsed = parse_document(cli.document(given).read_bytes()).events
     (planned,) = plan(parsed, CaptureOptions(), new_wallet("service", US, random_bytes))
-    for each in recordings(planned, "supply.no_tag", {}, (), AT_MS):
-        other = given | {"eventID": each.id, "bizStep": "inspecting", "disposition": "active"}
+    for event_id in (planned.id, fallback_id(planned)):
+        other = given | {"eventID": event_id, "bizStep": "inspecting", "disposition": "active"}
         cli.capture(f"{US}-administrator", other)
     error = by_command(cli, given, {})
     assert (error["code"], bool(error.get("recorded"))) == ("supply.event_exists", False)
@@ -275,17 +289,4 @@ def test_command_lists_what_waits_in_the_gateway(cli: SupplyCommands) -> None:
     assert (row["step"], row["goods"]) == ("receiving", pack)
     assert "not in transit" in cli.output("supply", "waiting", "--as", US)
     cli.capture("manufacturer", events.shipping("manufacturer", [pack], US, AT_MS + 1))
-    until(lambda: "no event" in cli.output("supply", "waiting", "--as", US), "the receipt")
-
-
-def test_command_cannot_give_out_a_pack_whose_dispensing_waits(cli: SupplyCommands) -> None:
-    (pack,), (missing,) = cli.delivered(), cli.commission()
-    first, options = events.dispensing(US, [pack, missing], AT_MS + 4), {"patient": "Ann"}
-    assert by_route(None, cli, first, options | {"Final": "false"}) is None
-    second = first | {"epcList": ["urn:example:infusion:1", names.link(pack)]}
-    error = by_command(cli, second, {"patient": "Bob"})
-    declared = first | {"errorDeclaration": {"declarationTime": "2023-11-15T00:00:00Z"}}
-    assert by_route(None, cli, declared, options) is None
-    assert (error["code"], error["recorded"]) == ("capture.behind", True)
-    assert "medlock supply waiting" in error["fix"]
-    assert "--final" not in error["fix"], "a final request is rejected too"
+    assert "no event" in cli.output("supply", "waiting", "--as", US)

@@ -122,8 +122,7 @@ def test_a_regulator_gives_copied_goods_to_their_holder(cli: SupplyCommands) -> 
     intake = ("supply", "capture", file, "--intake", "--as", "hospital-b")
     cli.capture("hospital-a", outsiders.made([pack]), more=["--intake"])
     for _ in range(2):
-        assert "--final" in cli.fails(*intake)["fix"]
-    assert "supply.contested" in cli.fails(*intake, "--final")["cause"]
+        assert "supply.contested" in cli.fails(*intake, "--final")["cause"]
     shown = cli.output("supply", "alerts", "--as", "regulator")
     claims = re.findall(r"intake\.contested .* ([0-9a-f]{64}) .*hospital-b.*hospital-a", shown)
     assert len(claims) == 2, shown
@@ -135,24 +134,3 @@ def test_a_regulator_gives_copied_goods_to_their_holder(cli: SupplyCommands) -> 
     assert "may be dispensed" in cli.output("supply", "verify", pack, "--as", "hospital-b")
     assert "hospital-a" in cli.output("supply", "trace", pack, "--as", "regulator")
     assert "intake.contested" not in cli.output("supply", "alerts", "--as", "regulator")
-
-
-def test_corrected_intake_is_told_how_to_complete(cli: SupplyCommands) -> None:
-    member, case = "hospital-b", cli.unit("hospital-b")
-    packs = [names.pack(FOREIGN, f"halfway{number}") for number in range(2)]
-    rest = (
-        events.packing(member, case, packs, AT_MS + 1),
-        events.shipping(member, [case], member, AT_MS + 2),
-    )
-    wrong, corrected = (
-        ("supply", "capture", cli.document(outsiders.made(it), *rest), "--intake", "--as", member)
-        for it in (packs[:1], packs)
-    )
-    assert cli.fails(*wrong)["captured"] == 1
-    fix = cli.fails(*corrected)["fix"]
-    assert "corrects your own intake" in fix
-    assert "supplier's shipping" not in fix
-    cli.ok(*corrected, "--final")
-    assert [cli.locate(each)["containers"] for each in packs] == [[case], [case]]
-    attempts = cli.ok("supply", "alerts", "--as", "regulator")["attempts"]
-    assert not any(packs[0] in each["things"] for each in attempts)

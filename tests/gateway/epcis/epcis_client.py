@@ -164,6 +164,11 @@ def unpacking(number: int) -> dict[str, Any]:
     )
 
 
+def foreign(number: int) -> dict[str, Any]:
+    """Returns an event that consensus rejects, because no member has registered its product."""
+    return event(number, action="ADD", bizStep="commissioning")
+
+
 def event_id(number: int) -> str:
     return str(event(number)["eventID"])
 

@@ -16,7 +16,6 @@ from client.builder import CATEGORY_BYTES
 from client.transport import make_assertion
 from client.wire import ASSERTION_TYPE, CONTENT_TYPE, DISCOVERY_PATH, SUBMISSION, Submission
 from gateway.epcis.service.captures import JOB_BYTES_MIN
-from gateway.epcis.service.waiting import BATCH_BYTES_MIN
 from ledger.ids import organization_owner
 from ledger.schema.record import CategoryOpen
 from tests.gateway.epcis.epcis_client import document, event
@@ -241,15 +240,6 @@ async def captures(callers: Callers, table: Table) -> None:
     await posts(callers, "/epcis/capture", captured, table.limit // JOB_BYTES_MIN + EXCESS)
 
 
-async def early_events(callers: Callers, table: Table) -> None:
-    await posts(
-        callers,
-        "/epcis/events",
-        lambda n: captured(300 + n),
-        table.share // BATCH_BYTES_MIN + EXCESS,
-    )
-
-
 async def queries(callers: Callers, table: Table) -> None:
     await posts(callers, "/epcis/queries", query, table.limit + EXCESS)
 
@@ -321,10 +311,6 @@ async def captures_an_event(callers: Callers, number: int) -> None:
     await callers.request("POST", "/epcis/capture", 202, json=captured(500 + number))
 
 
-async def sends_an_early_event(callers: Callers, number: int) -> None:
-    await callers.request("POST", "/epcis/events", 202, json=captured(600 + number))
-
-
 async def names_a_query(callers: Callers, number: int) -> None:
     await callers.request("POST", "/epcis/queries", 201, json=query(1_000 + number))
 
@@ -391,7 +377,6 @@ PRODUCERS: Final = {
     "co-signings": Producer(cosignings, invites),
     "subscriptions": Producer(subscriptions, subscribes),
     "accesses to log": Producer(searches, reads),
-    "waiting events": Producer(early_events, sends_an_early_event),
     "capture jobs": Producer(captures, captures_an_event, needs_quorum=False),
     "mempool": Producer(transactions, submits, needs_quorum=False),
     "tokens": Producer(sign_ins, signs_in),

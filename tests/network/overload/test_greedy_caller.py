@@ -50,8 +50,6 @@ gateway.repository.patient_searches.WAITING_MAX = {2 * PATIENTS}
 gateway.records.access_log.WAITING_MAX = {2 * PATIENTS}
 gateway.records.local_log.FILE_BYTES_MAX = 4 << 20
 gateway.records.local_log.REPEATED_LINES_MAX = 0
-import gateway.epcis.service.waiting
-gateway.epcis.service.waiting.WAITING_BYTES_MAX = 4 << 20
 """
 """Lowers limits in each node at startup. The default share of accesses fills only on a machine
 that searches faster than it commits, and that of the local log takes minutes to fill.

@@ -7,13 +7,14 @@ from typing import Any, ClassVar
 from chain.ownership import owned
 from client.writing import organization_recipient
 from ledger import queries
-from ledger.schema.goods import EVENT, ITEM, ProductRegister
+from ledger.schema.goods import EVENT, ProductRegister
 from ledger.schema.quality import RecallClose, RecallOpen, SuspectReport
 from ledger.state import decoded
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import (
     EpcisClient,
     Harness,
+    encoded,
 )
 from tests.gateway.harness import Hospitals
 from tests.support.randomness import random_bytes
@@ -58,32 +59,25 @@ class Market:
             assert await events_there.wait_until_settled_past(number - 1) >= number
         assert attended
 
-    async def retried(self) -> None:
-        """Lets all gateways try their waiting events until none of them can make progress."""
-        store, tip = self.harness.solo.store, None
-        while tip != store.tip():
-            tip = store.tip()
-            for each in (self.a, self.b, self.third):
-                captures = each.hospital.gateway.supply.captures
-                await captures.retry_due()  # Only this sends events in shared transactions.
-                await captures.retry(captures.waiting.in_order())
-
     async def pass_grace_period(self) -> None:
-        """Advances the clock, so that the events which still wait are rejected."""
-        await self.pass_time(self.b.hospital.gateway.supply.captures.grace_ms / 1_000 + 1)
+        """Advances the clock, so that the events which still wait fail."""
+        await self.pass_time(self.b.hospital.gateway.supply.grace_ms / 1_000 + 1)
 
     async def pass_time(self, seconds: float) -> None:
-        await self.retried()
         self.harness.clock.now_s += seconds
-        for each in (self.a, self.b, self.third):
-            each.hospital.tokens.clear()
-        await self.retried()
+        for client in (self.a, self.b, self.third):
+            client.hospital.tokens.clear()
 
     def entry(self, number: int) -> Any:
         return EVENT.get(decoded(self.harness.solo.store.state), number)
 
-    def item(self, name: str) -> Any:
-        return ITEM.get(decoded(self.harness.solo.store.state), name)
+    async def item(self, name: str) -> Any:
+        """Returns what the API says about an item, or None if it is unknown."""
+        reply = await self.a.get(f"{self.a.hospital.runner.url}/v1/items/{encoded(name)}")
+        if reply.status == 404:
+            return None
+        assert reply.status == 200, reply.body
+        return reply.document
 
     async def register(self, product: str) -> None:
         action = ProductRegister(product, None, 0, None, False, None, None)

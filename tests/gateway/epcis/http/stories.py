@@ -136,5 +136,4 @@ async def play_in_order(
         headers = {"Medlock-Patient": patient} if patient else headers
         reply = await client.post("/events", document(sent), headers=headers)
         assert reply.status < 300 or (patient and reply.document["code"] == refusal), reply.body
-        await market.retried()
     await market.pass_grace_period()

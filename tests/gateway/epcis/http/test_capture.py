@@ -10,10 +10,9 @@ import pytest
 
 from client.epcis.document import EVENTS_MAX, parse_document
 from client.epcis.event_hash import event_hash_id
-from client.epcis.identifiers import parse_identifier
 from gateway.epcis.service.supply import EpcisSettings
 from ledger.schema.supply_fields import NAMES_MAX
-from ledger.supply.queries import items
+from ledger.supply import lookups
 from tests.client.epcis.xml_samples import HOSTILE, xml_document
 from tests.gateway.epcis.epcis_client import (
     AS_SENT,
@@ -28,6 +27,7 @@ from tests.gateway.epcis.epcis_client import (
     event,
     event_id,
     events_in,
+    foreign,
     next_link,
     problem,
     unpacking,
@@ -84,10 +84,10 @@ async def test_rollback_captures_nothing_if_one_event_fails(
 ) -> None:
     async with served(hospitals, tmp_path) as harness:
         client = EpcisClient(harness.a)
-        job = await client.capture(commissioned(1), unpacking(2))
+        job = await client.capture(commissioned(1), foreign(2))
         assert (job["success"], job["running"], job["eventsCaptured"]) == (False, False, 0)
         (error,) = job["errors"]
-        assert error["code"] == "supply.unknown_item"
+        assert error["code"] == "supply.unknown_product"
         assert (error["type"], error["status"]) == ("epcisException:ValidationException", 422)
         assert error["eventIndex"] == 1
         assert error["field"].startswith("/epcisBody/eventList/1/")
@@ -97,11 +97,11 @@ async def test_rollback_captures_nothing_if_one_event_fails(
 async def test_proceed_captures_the_valid_events(hospitals: Hospitals, tmp_path: Path) -> None:
     async with served(hospitals, tmp_path) as harness:
         client = EpcisClient(harness.a)
-        sent = (unpacking(1), commissioned(2), unpacking(3))
+        sent = (foreign(1), commissioned(2), foreign(3))
         job = await client.capture(*sent, behaviour="proceed")
         assert (job["success"], job["eventsCaptured"]) == (False, 1)
         assert [each["eventIndex"] for each in job["errors"]] == [0, 2]
-        assert {each["code"] for each in job["errors"]} == {"supply.unknown_item"}
+        assert {each["code"] for each in job["errors"]} == {"supply.unknown_product"}
         assert [each["eventID"] for each in events_in(await client.get("/events"))] == [event_id(2)]
 
 
@@ -212,11 +212,12 @@ async def test_non_binding_copy_does_not_block_the_binding_event(
             await EpcisClient(b).captured(commissioned(1))
             for _ in range(2):
                 await EpcisClient(harness.a).captured(commissioned(1))
-            pallet = items.item(solo.store.state, parse_identifier(PALLET).text, 0)
-            assert pallet is not None
-            assert pallet.custody.custodian == "hospital-a"
-            assert items.event(solo.store.state, 2) is not None
-            assert items.event(solo.store.state, 3) is None
+            pallet = await EpcisClient(harness.a).get(
+                f"{harness.a.runner.url}/v1/items/{encoded(PALLET)}"
+            )
+            assert pallet.document["custodian"] == "hospital-a"
+            assert lookups.event(solo.store.state, 2) is not None
+            assert lookups.event(solo.store.state, 3) is None
             await b.stop()
 
 

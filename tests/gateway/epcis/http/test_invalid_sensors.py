@@ -84,7 +84,8 @@ async def test_a_receipt_is_captured_and_holds_goods_that_may_be_spoiled(market:
         for _ in range(2):
             reply = await market.b.post("/events", document(receipt))
             assert reply.status == 201, (data, reply.body)
-        assert (market.item(pack).custodian, bool(market.item(pack).holds)) == (B, is_held), data
+        item = await market.item(pack)
+        assert (item["custodian"], bool(item["holds"])) == (B, is_held), data
 
 
 async def test_the_event_keeps_and_marks_what_was_invalid(market: Market) -> None:
@@ -113,7 +114,8 @@ async def test_other_movements_are_captured_but_a_mere_report_is_not(market: Mar
     dose = document(events.dispensing(B, packs[2:], AT_MS + 3) | data)
     reply = await market.b.post("/events", dose, headers={"Medlock-Patient": "7"})
     assert reply.status == 201, reply.body
-    assert all(market.item(each).holds for each in packs[:2])
+    for pack in packs[:2]:
+        assert (await market.item(pack))["holds"]
 
 
 def receipt_with(data: Any) -> bytes:

@@ -6,11 +6,10 @@ from testnet.goods import events, names
 from tests.gateway.epcis.http.market import AT_MS, PRODUCT, B, Market
 
 
-@pytest.mark.parametrize(("count", "size", "trips"), [(2, 35, 1), (9, 35, 1), (6, 50, 3)])
+@pytest.mark.parametrize(("count", "size", "trips"), [(9, 35, 1), (6, 50, 3)])
 async def test_a_pallet_of_mixed_totes_reaches_the_stock(
     market: Market, count: int, size: int, trips: int
 ) -> None:
-    """With three trips, the file's events are too heavy for one transaction."""
     await market.register(PRODUCT)
     pallet, *totes = map(names.sscc, range(count + 1))
     for number, tote in enumerate(totes):

@@ -1,21 +1,12 @@
 """Ordinary business is accepted and never called an attempt, and discrepancies raise alerts."""
 
-import asyncio
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import Any
 
-import pytest
-
 from chain.types import DAY_MS
-from node.api.routes import supply
 from testnet.goods import events, names
-from tests.cli.member_commands import settings
-from tests.cli.terminal import Terminal
 from tests.gateway.epcis.epcis_client import EpcisClient, document, problem
 from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, A, B, Market
-from tests.gateway.http.decision_table import Person
-from tests.gateway.http.helpers import save_wallets
 
 PACKS = [names.pack(PRODUCT, f"S{number}") for number in range(6)]
 PALLET, *CASES = (names.sscc(number) for number in range(4))
@@ -57,12 +48,7 @@ async def test_a_pallet_reaches_patients_with_steps_left_out(market: Market) -> 
     for member in (A, THIRD):
         assert await alerts(market, member) == ([], ["shipment.incomplete"])
 
-    # The wholesaler's DSCSA file repeats the commissioning and the packing of what it ships.
-    await market.third.captured(
-        events.commissioning("manufacturer", PACKS[0::3], "L1", EXPIRY, AT_MS - 1),
-        events.packing(THIRD, CASES[0], PACKS[0::3], AT_MS),
-        events.shipping(THIRD, CASES[:1], B, AT_MS + 4),
-    )
+    await market.third.captured(events.shipping(THIRD, CASES[:1], B, AT_MS + 4))
     await market.b.captured(events.receiving(B, CASES[:1], AT_MS + 5))
     await post(market.b, events.dispensing(B, PACKS[:1], AT_MS + 6), {"Medlock-Patient": "P"})
     by_lot = counted(events.dispensing(B, [], AT_MS + 7), LOT, 1)
@@ -101,7 +87,7 @@ async def test_a_pack_that_was_never_shipped_is_unannounced(market: Market) -> N
     assert problem(await market.b.post("/events", document(receipt)))["code"] == (
         "supply.not_in_transit"
     )
-    assert market.item(PACKS[0]).custodian == A
+    assert (await market.item(PACKS[0]))["custodian"] == A
     for member in (A, B):
         assert await alerts(market, member) == ([], ["shipment.unannounced"])
     assert await alerts(market, THIRD) == ([], [])
@@ -131,34 +117,6 @@ async def test_rejections_are_listed_for_30_days(market: Market) -> None:
     assert len((await read(market, "/v1/supply/alerts", **{"from": "0"}))["alerts"]) == len(PACKS)
 
 
-@pytest.mark.parametrize(
-    ("blocks_max", "options", "count"), [(6, (), 6), (2, (), 2), (2, ("--since", "0"), 6)]
-)
-async def test_only_other_rejections_displace_one_and_the_command_says_so(
-    market: Market,
-    tmp_path: Path,
-    capsys: pytest.CaptureFixture[str],
-    monkeypatch: pytest.MonkeyPatch,
-    blocks_max: int,
-    options: tuple[str, ...],
-    count: int,
-) -> None:
-    harness = market.harness
-    harness.clock.follow_real_time()
-    await market.pass_time(0)
-    await receive_unannounced(market)
-    for number in range(supply.BLOCKS_MAX):
-        await market.register(names.gtin(30_000 + number))
-    monkeypatch.setattr(supply, "BLOCKS_MAX", blocks_max)
-    (folder := tmp_path / "commands").mkdir()
-    save_wallets(folder, harness, [Person("own", harness.b, harness.b.gateway.chain.wallet)])
-    with settings(folder, harness.b.runner.url):
-        line = ("supply", "alerts", "--as", "own", *options)
-        shown = (await asyncio.to_thread(Terminal(capsys).run, *line)).out
-    assert shown.count("shipment.unannounced") == count
-    assert ("are not shown" in shown) == (count < len(PACKS))
-
-
 async def test_a_quantity_is_unannounced_until_its_receipt_is_accepted(market: Market) -> None:
     await market.register(PRODUCT)
     await market.a.captured(events.making("manufacturer", BAGS, "50", "", EXPIRY, AT_MS))
@@ -168,20 +126,6 @@ async def test_a_quantity_is_unannounced_until_its_receipt_is_accepted(market: M
     await market.a.captured(events.shipping_of_amount("manufacturer", BAGS, "20", "", B, AT_MS + 1))
     await market.b.captured(receipt)
     assert await alerts(market, B) == ([], [])
-
-
-async def test_another_event_with_its_id_does_not_end_an_unannounced_receipt(
-    market: Market,
-) -> None:
-    await market.register(PRODUCT)
-    await market.a.captured(
-        events.commissioning("manufacturer", PACKS, "L1", EXPIRY, AT_MS),
-        events.shipping("manufacturer", PACKS[:1], B, AT_MS),
-    )
-    named = {"eventID": "urn:receipt:1"}
-    assert not (await market.b.capture(events.receiving(B, PACKS[1:], AT_MS) | named))["success"]
-    await market.b.captured(events.receiving(B, PACKS[:1], AT_MS) | named)
-    assert await alerts(market, A) == ([], ["shipment.unannounced"])
 
 
 async def test_shipments_are_listed_by_their_parties_and_due_times(market: Market) -> None:

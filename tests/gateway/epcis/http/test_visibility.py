@@ -167,7 +167,8 @@ async def test_hidden_serial_numbers_become_tags(
         received = events.receiving("hospital-b", [PACK], AT_MS)
         await market.b.captured(received)
         await market.settled()
-    assert (market.item(tag).custodian, market.item(PACK)) == (B, None)
+    assert (await market.item(tag))["custodian"] == B
+    assert await market.item(PACK) is None
     for client in (market.a, market.b, market.third):
         reply = await client.get(f"/epcs/{encoded(PACK)}/events")
         assert len(events_in(reply)) == 3, "documents keep the printed serial number"
@@ -192,7 +193,7 @@ async def test_capturing_a_hidden_pack_requires_the_product_key(market: Market) 
     await market.share(secret, B)
     await market.b.captured(received)
     tag = names.pack(PRODUCT, hidden_serial(secret, PRODUCT, "SERIAL00471"))
-    assert market.item(tag).custodian == B
+    assert (await market.item(tag))["custodian"] == B
 
 
 async def test_wrongly_sealed_product_key_is_unusable(

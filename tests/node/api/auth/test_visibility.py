@@ -11,7 +11,7 @@ import pytest
 
 from cli.supply import api_ledger
 from client.builder import Provision, ProxyScope
-from client.epcis import capture
+from client.epcis import duplicates, preparing
 from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.access import patient_queries
 from ledger.access.decision import Actor
@@ -200,7 +200,9 @@ async def test_staff_may_read_every_table_that_a_capture_needs(
     node: Node, people: dict[str, Wallet]
 ) -> None:
     """The gateway shares this code but reads the state directly, so its tests would not notice."""
-    imported = (it for module in (api_ledger, capture) for it in vars(module).values())
+    imported = (
+        it for module in (api_ledger, duplicates, preparing) for it in vars(module).values()
+    )
     prefixes = {it.prefix for it in imported if isinstance(it, Table)}
     assert PARTY.prefix in prefixes
     for prefix in sorted(prefixes):
