@@ -4,15 +4,17 @@
 transformation that was ever reported, even if it has findings, is parked or was withdrawn.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from types import MappingProxyType
 from typing import NamedTuple
 
-from ledger.supply.naming import ANY_GOODS, MADE, is_class, is_product
+from ledger.supply.naming import ANY_GOODS, MADE, is_class, is_lot, is_product
 from supply_view.answers.doubts import WALK_MAX, TooLongError, Walk
 from supply_view.answers.findings import Finding, order_findings
 from supply_view.answers.orders import covered_levels, lifted_ms
 from supply_view.answers.stays import Stay, Stays, is_retracted
+from supply_view.engine.keys import Row
 from supply_view.facts import USES, Decision, Event, Recall
 from supply_view.indexes import (
     DecidingClass,
@@ -30,10 +32,12 @@ from supply_view.snapshot import Snapshot
 
 
 class Scope(NamedTuple):
-    """The packs, lots and products that a recall names, and whether it includes their outputs."""
+    """The packs, lots and products that a recall names, and whether it includes their outputs.
+    `added_ms` has the commit times of the names that were added after its opening."""
 
     names: tuple[str, ...]
     follows_outputs: bool = True
+    added_ms: Mapping[str, int] = MappingProxyType({})
 
 
 class Use(NamedTuple):
@@ -41,11 +45,13 @@ class Use(NamedTuple):
 
     If it `is_certain`, `portions` are the recalled goods in it. A pack that is recalled by serial
     number stands there in place of a lot. Otherwise, `names` are the event's items and lots that
-    may be or contain recalled goods.
+    may be or contain recalled goods. The recall has listed it since the commit at `listed_ms`, at
+    the latest.
     """
 
     event: Event
     is_certain: bool
+    listed_ms: int
     portions: tuple[Portion, ...] = ()
     names: tuple[str, ...] = ()
 
@@ -56,13 +62,19 @@ class Covered:
 
     `named` has the scope at all its packaging levels. `lots` has the lots that these mean, those
     that their cases were filled with, and those made from them. Each lot has the name in `named`
-    that leads to it, and `derived` has the ones that are not named themselves.
+    that leads to it, and `derived` has the ones that are not named themselves. All of these
+    goods have been covered since the commit at their `since_ms`.
+
+    `spellings` are among the `lots`, but differ from a named one in upper and lower case. To GS1
+    they are other lots, but far more often one of them was mistyped.
     """
 
     named: list[str] = field(default_factory=list)
     packs: list[str] = field(default_factory=list)
     lots: dict[str, str] = field(default_factory=dict)
     derived: dict[str, str] = field(default_factory=dict)
+    since_ms: dict[str, int] = field(default_factory=dict)
+    spellings: set[str] = field(default_factory=set)
 
 
 @dataclass
@@ -81,14 +93,24 @@ class Reach:
     parked: set[str]
 
 
+def parts_of(snapshot: Snapshot, recall: bytes) -> list[Recall]:
+    """Returns the facts that have opened and extended a recall."""
+    facts = map(snapshot.fact, snapshot.numbers(OfRecall(recall)))
+    return [fact for fact in facts if isinstance(fact, Recall)]
+
+
 def scope_of(snapshot: Snapshot, recall: bytes) -> Scope | None:
     """Returns what a recall names, or None if the view does not know it."""
-    parts = map(snapshot.fact, snapshot.numbers(OfRecall(recall)))
-    recalls = [fact for fact in parts if isinstance(fact, Recall)]
-    if not recalls:
+    parts = parts_of(snapshot, recall)
+    if not parts:
         return None
-    names = dict.fromkeys(name for part in recalls for name in part.scope)
-    return Scope(tuple(names), recalls[0].follows_outputs)
+    opening, *extensions = parts
+    added_ms: dict[str, int] = {}
+    for part in extensions:
+        for name in part.scope:
+            if name not in opening.scope:
+                added_ms.setdefault(name, part.committed_ms)
+    return Scope((*opening.scope, *added_ms), opening.follows_outputs, added_ms)
 
 
 def recalls_in_force(snapshot: Snapshot) -> Iterator[bytes]:
@@ -112,22 +134,40 @@ def covered_by(snapshot: Snapshot, scope: Scope) -> Covered:
     step = snapshot.tree().step
     covered = Covered()
     for name in scope.names:
+        added_ms = scope.added_ms.get(name, 0)
         if not is_class(name):
             covered.named.append(name)
             covered.packs.append(name)
+            covered.since_ms[name] = added_ms
             continue
         for level in covered_levels(step, name, snapshot.next_number):
             if level == name or _is_known(snapshot, level):
                 covered.named.append(level)
-                covered.lots.update(dict.fromkeys(lots_of(snapshot, level), level))
+                for lot in lots_of(snapshot, level):
+                    covered.lots[lot] = level
+                    covered.since_ms.setdefault(lot, added_ms)
     covered.named = list(dict.fromkeys(covered.named))
+    _add_spellings(snapshot, covered)
     sources = [*covered.packs, *covered.lots]
     for source in sources:
-        for lot in _leads_to(snapshot, source, scope):
+        for lot, links in _leads_to(snapshot, source, scope):
             if lot not in covered.lots:
                 covered.lots[lot] = covered.derived[lot] = covered.lots.get(source, source)
+                linked_ms = max(_first_commit(snapshot, link) for link in links)
+                covered.since_ms[lot] = max(covered.since_ms[source], linked_ms)
                 sources.append(lot)
     return covered
+
+
+def _add_spellings(snapshot: Snapshot, covered: Covered) -> None:
+    named = {name.lower(): name for name in covered.named if is_lot(name)}
+    for product in sorted(set(map(product_of, named))):
+        for lot in lots_of(snapshot, product):
+            name = named.get(lot.lower())
+            if name is not None and lot not in covered.lots:
+                covered.lots[lot] = name
+                covered.since_ms[lot] = covered.since_ms[name]
+                covered.spellings.add(lot)
 
 
 def _is_known(snapshot: Snapshot, name: str) -> bool:
@@ -138,12 +178,21 @@ def _is_known(snapshot: Snapshot, name: str) -> bool:
     return is_named or bool(snapshot.numbers(UsingProduct(product)))
 
 
-def _leads_to(snapshot: Snapshot, source: str, scope: Scope) -> Iterator[str]:
+def _leads_to(
+    snapshot: Snapshot, source: str, scope: Scope
+) -> Iterator[tuple[str, list[Row[bool]]]]:
+    """Yields each lot that a recall passes on to from `source`, with the rows that link the two."""
     for filled in snapshot.row_keys(InCase, source):
-        yield filled.lot
+        yield filled.lot, [filled]
     if scope.follows_outputs:
         for used in snapshot.row_keys(UsedBy, source):
-            yield from (made.lot for made in snapshot.row_keys(OutputOf, used.job))
+            for made in snapshot.row_keys(OutputOf, used.job):
+                yield made.lot, [used, made]
+
+
+def _first_commit(snapshot: Snapshot, row: Row[bool]) -> int:
+    first = min(number_at(position) for position, _ in snapshot.values(row))
+    return snapshot.fact(first).committed_ms
 
 
 def reach_of(snapshot: Snapshot, scope: Scope, walk_max: int = WALK_MAX) -> Reach:
@@ -155,16 +204,17 @@ def reach_of(snapshot: Snapshot, scope: Scope, walk_max: int = WALK_MAX) -> Reac
         walk.start(covered)
     except TooLongError:
         is_cut = True
-        walk.give_up()
-    uses = {}
-    for event, names in walk.found.values():
-        uses[event.event] = Use(event, is_certain=False, names=tuple(sorted(names)))
-    uses.update(_certain_uses(snapshot, covered))
+        walk.give_up(max(covered.since_ms.values(), default=0))
+    uses = dict(walk.found)
+    for use in _certain_uses(snapshot, covered):
+        # Only the walk knows when the packings that lead to an event were committed.
+        listed_ms = uses.get(use.event.event, use).listed_ms
+        uses[use.event.event] = use._replace(listed_ms=listed_ms)
     doubtful = walk.doubtful_lots - covered.lots.keys()
     return Reach(covered, uses, doubtful, is_cut, set(snapshot.parked().values()))
 
 
-def _certain_uses(snapshot: Snapshot, covered: Covered) -> dict[int, Use]:
+def _certain_uses(snapshot: Snapshot, covered: Covered) -> Iterator[Use]:
     portions: dict[int, list[Portion]] = {}
     for lot in covered.lots:
         for position, portion in snapshot.values(GivenOut(lot)):
@@ -177,19 +227,21 @@ def _certain_uses(snapshot: Snapshot, covered: Covered) -> dict[int, Use]:
         for event in snapshot.events(Naming(pack)):
             if pack in event.items and any(snapshot.values(PortionsOf(event.number))):
                 portions.setdefault(event.number, []).append(Portion(pack, 1))
-    uses = {}
     for number, found in portions.items():
         event = snapshot.event(number)
         if event.step in USES:
-            uses[event.event] = Use(event, is_certain=True, portions=tuple(found))
-    return uses
+            covered_ms = min(covered.since_ms[portion.lot] for portion in found)
+            listed_ms = max(covered_ms, event.committed_ms)
+            yield Use(event, is_certain=True, listed_ms=listed_ms, portions=tuple(found))
 
 
 class _Trail(NamedTuple):
     """Goods that may be or contain recalled ones, during all of `stays`. If they are `by_lot`, a
-    lot means only its quantities. If they are `kits`, what was packed into them is recalled too."""
+    lot means only its quantities. If they are `kits`, what was packed into them is recalled too.
+    The last fact that leads to them was committed at `since_ms`."""
 
     names: frozenset[str]
+    since_ms: int
     stays: frozenset[Stay] = frozenset()
     by_lot: bool = False
     are_kits: bool = False
@@ -207,30 +259,39 @@ class _PossibleUses:
         self._trails: list[_Trail] = []
         self._seen: dict[tuple[frozenset[Stay], bool, bool], set[str]] = {}
         self._products: set[str] = {ANY_GOODS}
-        self.found: dict[int, tuple[Event, set[str]]] = {}
+        self._searched: set[str] = set()
+        """The products whose unknown items are being followed."""
+        self.found: dict[int, Use] = {}
         self.doubtful_lots: set[str] = set()
 
     def start(self, covered: Covered) -> None:
         products = {product_of(name) for name in [*covered.named, *covered.lots]}
         self._products.update(products)
-        self._add([*covered.packs, *covered.named, *covered.lots], are_kits=True)
-        # An event can name the product without a lot, or a recalled pack only by its lot.
-        named_products = {product_of(name) for name in covered.named}
-        self._add(named_products)
-        packs = filter(None, map(self._tree.find, covered.packs))
-        self._add([item.lot for item in packs], by_lot=True)
-        for product in sorted(products | {ANY_GOODS}):
-            self._add(key.item for key in self._snapshot.row_keys(Unknown, product))
-        while self._trails:
-            self._follow(self._trails.pop())
+        by_time: dict[int, list[str]] = {}
+        for name, since_ms in covered.since_ms.items():
+            by_time.setdefault(since_ms, []).append(name)
+        for since_ms, names in sorted(by_time.items()):
+            self._start_from(names, since_ms, covered)
+            while self._trails:
+                self._follow(self._trails.pop())
 
-    def give_up(self) -> None:
+    def _start_from(self, names: list[str], since_ms: int, covered: Covered) -> None:
+        self._add(names, since_ms, are_kits=True)
+        # An event can name the product without a lot, or a recalled pack only by its lot.
+        self._add([product_of(name) for name in names if name not in covered.derived], since_ms)
+        packs = [self._tree.find(name) for name in names if name not in covered.lots]
+        self._add([item.lot for item in packs if item is not None], since_ms, by_lot=True)
+        for product in sorted({ANY_GOODS, *map(product_of, names)} - self._searched):
+            self._searched.add(product)
+            self._add((key.item for key in self._snapshot.row_keys(Unknown, product)), since_ms)
+
+    def give_up(self, since_ms: int) -> None:
         """Lists every use of the products reached, and of all that was made from those."""
         products = sorted(self._products)
         for product in products:
             for event in self._snapshot.events(UsingProduct(product)):
                 if event.step in USES:
-                    self._note_use(event, _named_goods(event))
+                    self._note_use(event, _named_goods(event), since_ms)
                 elif self._scope.follows_outputs:
                     made = {product_of(lot) for lot in self._outputs(event.job)}
                     products.extend(made.difference(products))
@@ -239,6 +300,7 @@ class _PossibleUses:
     def _add(
         self,
         names: Iterable[str],
+        since_ms: int,
         stays: frozenset[Stay] = frozenset(),
         *,
         by_lot: bool = False,
@@ -248,7 +310,7 @@ class _PossibleUses:
         new = frozenset(names) - seen
         if new:
             seen.update(new)
-            self._trails.append(_Trail(new, stays, by_lot, are_kits))
+            self._trails.append(_Trail(new, since_ms, stays, by_lot, are_kits))
 
     def _follow(self, trail: _Trail) -> None:
         if not trail.by_lot:
@@ -261,9 +323,9 @@ class _PossibleUses:
             elif not names or not all(stay.covers(event) for stay in trail.stays):
                 continue
             elif event.step in USES:
-                self._note_use(event, names)
+                self._note_use(event, names, trail.since_ms)
             elif event.step == "transform" and self._scope.follows_outputs:
-                self._follow_outputs(event)
+                self._follow_outputs(event, trail)
 
     def _add_packs(self, trail: _Trail) -> None:
         """Follows each lot to the items that any event has made in it."""
@@ -273,14 +335,16 @@ class _PossibleUses:
             making = self._snapshot.numbers(MakingLot(product_of(lot), lot))
             for event in self._walk.events(making):
                 items = [item for item in made_items(event) if lot_for(event, item) == lot]
-                self._add(items, trail.stays, are_kits=trail.are_kits)
+                since_ms = max(trail.since_ms, event.committed_ms)
+                self._add(items, since_ms, trail.stays, are_kits=trail.are_kits)
 
     def _follow_packing(self, packing: Event, names: set[str], trail: _Trail) -> None:
         container = packing.parent
+        since_ms = max(trail.since_ms, packing.committed_ms)
         if trail.are_kits and container in trail.names:
             self._products.update(map(product_of, _named_goods(packing)))
-            self._add(packing.items, are_kits=True)
-            self._add([quantity.lot for quantity in packing.quantities], by_lot=True)
+            self._add(packing.items, since_ms, are_kits=True)
+            self._add([quantity.lot for quantity in packing.quantities], since_ms, by_lot=True)
         if not names or not container:
             return
         kit_lot = ""
@@ -291,25 +355,31 @@ class _PossibleUses:
             self._products.add(product_of(container))
         for stay in self._stays.begun_by(packing, names):
             stays = trail.stays | {stay}
-            self._add([container], stays)
+            self._add([container], since_ms, stays)
             if kit_lot:
-                self._add([kit_lot], stays, by_lot=True)
+                self._add([kit_lot], since_ms, stays, by_lot=True)
 
-    def _follow_outputs(self, transformation: Event) -> None:
+    def _follow_outputs(self, transformation: Event, trail: _Trail) -> None:
         for part in self._walk.events(self._snapshot.numbers(OfJob(transformation.job))):
             lots = made_lots(part)
             self.doubtful_lots.update(lots)
             self._products.update(map(product_of, lots))
-            self._add([*part.outputs, *lots])
+            since_ms = max(trail.since_ms, transformation.committed_ms, part.committed_ms)
+            self._add([*part.outputs, *lots], since_ms)
 
     def _outputs(self, job: str) -> set[str]:
         return {lot for part in self._snapshot.events(OfJob(job)) for lot in made_lots(part)}
 
-    def _note_use(self, event: Event, names: set[str]) -> None:
-        if event.number in self.found:
-            self.found[event.number][1].update(names)
-        elif not is_retracted(self._snapshot, event):
-            self.found[event.number] = event, set(names)
+    def _note_use(self, event: Event, names: set[str], since_ms: int) -> None:
+        listed_ms = max(since_ms, event.committed_ms)
+        known = self.found.get(event.event)
+        if known is not None:
+            names = names.union(known.names)
+            listed_ms = min(listed_ms, known.listed_ms)
+        elif is_retracted(self._snapshot, event):
+            return
+        use = Use(event, is_certain=False, listed_ms=listed_ms, names=tuple(sorted(names)))
+        self.found[event.event] = use
 
 
 def _named_goods(event: Event) -> set[str]:
@@ -337,9 +407,8 @@ def violations(snapshot: Snapshot, since_ms: int) -> list[Finding]:
 def _orders(snapshot: Snapshot) -> Iterator[tuple[Sequence[str], int]]:
     """Yields the goods that each order names, and when it was committed."""
     for recall in recalls_in_force(snapshot):
-        for fact in map(snapshot.fact, snapshot.numbers(OfRecall(recall))):
-            assert isinstance(fact, Recall), "another fact is indexed as a recall"
-            yield fact.scope, fact.committed_ms
+        for part in parts_of(snapshot, recall):
+            yield part.scope, part.committed_ms
     for key in snapshot.index_keys(DecidingClass):
         for fact in map(snapshot.fact, snapshot.numbers(key)):
             if isinstance(fact, Decision) and fact.kind in {"quarantine", "suspect"}:

@@ -21,7 +21,6 @@ from client.supply.pending import Pending
 from client.wallets.cosigning import Cosigning
 from client.wire import CONTENT_TYPE, TOKEN_PATH
 from ledger.state import StateReader
-from ledger.supply.queries.alerts import Recorded
 from ledger.supply.queries.daily_use import DailyUse
 from limits.budget import FairBudget
 from limits.table import FairTable
@@ -49,6 +48,9 @@ from node.backend import Backend
 from node.clock import next_block_ms
 from p2p.network import Network as PeerNetwork
 from storage.protocols import StateSnapshot
+from supply_view.answers.progress import RecordSearch
+from supply_view.answers.progress_cache import ProgressCache
+from supply_view.snapshot import Snapshot
 
 MSGPACK: Final = CONTENT_TYPE
 JSON: Final = "application/json"
@@ -132,6 +134,7 @@ class ApiState:
     tokens: Tokens = field(default_factory=Tokens)
     assertions: ReplayGuard = field(default_factory=ReplayGuard)
     daily_use: DailyUse = field(default_factory=DailyUse)
+    recalls: ProgressCache = field(default_factory=ProgressCache)
     cosignings: Cosignings = field(default_factory=Cosignings)
     requests: Slots = field(default_factory=lambda: Slots(REQUESTS_MAX))
     body_memory: BodyMemory = field(default_factory=lambda: BodyMemory(BODY_MEMORY_BYTES_MAX))
@@ -166,7 +169,7 @@ class ApiState:
     """Returns whether the gateway may have events of a member that it has not tried to commit."""
     sales_gaps: dict[str, Callable[[], Awaitable[EventGaps]]] = field(default_factory=dict)
     """Tells whether sales may have been dropped, for the member whose gateway this node runs."""
-    recorded_goods: dict[str, Callable[[StateReader, int], Recorded | None]] = field(
+    recorded_goods: dict[str, Callable[[Snapshot, StateReader], RecordSearch | None]] = field(
         default_factory=dict
     )
     """Compares recalls with medical records, for the member whose gateway this node runs."""
