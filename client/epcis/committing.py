@@ -42,17 +42,22 @@ async def commit_all(
     steps = [events]
     if len(events) > 1:
         steps = await _transactions(ledger, events)
-    is_atomic = len(steps) == 1 and not any(event.stepwise for event in events)
+    if len(steps) == 1 and not any(event.stepwise for event in events):
+        captured += await commit(ledger, events)
+        return
     for step in steps:
-        step_events = with_file(events, step)
-        try:
-            captured += await commit(ledger, step_events)
-        except CaptureFailed as failure:
-            if not is_atomic and failure.event:
-                earlier = step_events[: step_events.index(failure.event)]
-                if earlier:
-                    await commit_all(ledger, earlier, captured)
-            raise
+        await _commit_until_rejected(ledger, with_file(events, step), captured)
+
+
+async def _commit_until_rejected(
+    ledger: Ledger, events: Sequence[PlannedEvent], captured: list[Captured]
+) -> None:
+    try:
+        captured += await commit(ledger, events)
+    except CaptureFailed as failure:
+        if failure.event and (earlier := events[: events.index(failure.event)]):
+            await _commit_until_rejected(ledger, earlier, captured)
+        raise
 
 
 async def _transactions(
@@ -181,7 +186,9 @@ async def _check_returns(ledger: Ledger, drafts: Iterable[Draft]) -> None:
                 action = await ledger.in_thread(draft.action)
                 await check_return(draft.event, action, ledger.exports)
         except MedlockError as error:
-            # A ward's return must reach the chain without the view. A customer's cannot, because
-            # only this check compares the customer with the sale.
-            if error.code != VIEW_UNAVAILABLE or draft.planned.vouched:
+            if error.code != VIEW_UNAVAILABLE:
                 raise
+            # A ward's return must reach the chain without the view. A customer's is refused,
+            # because only this check compares the customer with the sale.
+            if draft.planned.vouched:
+                raise CaptureFailed(error, draft.planned) from None

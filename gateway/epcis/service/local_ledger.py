@@ -29,7 +29,10 @@ from ledger.schema.record import CATEGORY, RECORD
 from ledger.schema.supply_fields import Amount
 from ledger.state import StateReader, decoded
 from ledger.supply.lookups import organization_at
+from node.backend import ViewUnavailable
+from storage.protocols import StateSnapshot
 from supply_view.answers.goods import container_of, exports_of
+from supply_view.snapshot import Snapshot
 
 T = TypeVar("T")
 
@@ -105,11 +108,12 @@ class LocalLedger:
         ]
 
     async def exports(self, name: str) -> AsyncIterator[tuple[Event | None, Amount | None]]:
-        member = self._chain.member
-        found = await self._chain.read_goods(
-            lambda snapshot, _: list(exports_of(snapshot, member, name))
-        )
-        for number, amount in found:
+        def read(snapshot: Snapshot, _: StateSnapshot) -> list[tuple[int, Amount | None]]:
+            if snapshot.is_behind:
+                raise ViewUnavailable("this node's supply view may lack the latest sales")
+            return list(exports_of(snapshot, self._chain.member, name))
+
+        for number, amount in await self._chain.read_goods(read):
             opened = await self._events.open([number])
             yield only_event(opened[0].document) if opened else None, amount
 

@@ -287,6 +287,6 @@ def test_command_lists_what_waits_in_the_gateway(cli: SupplyCommands) -> None:
     assert by_route(None, cli, events.receiving(US, [pack], AT_MS + 2), {"Final": "false"}) is None
     (row,) = cli.ok("supply", "waiting", "--as", US)["waiting"]
     assert (row["step"], row["goods"]) == ("receiving", pack)
-    assert "not in transit" in cli.output("supply", "waiting", "--as", US)
+    assert pack in cli.output("supply", "waiting", "--as", US)
     cli.capture("manufacturer", events.shipping("manufacturer", [pack], US, AT_MS + 1))
     assert "no event" in cli.output("supply", "waiting", "--as", US)

@@ -432,6 +432,25 @@ async def test_job_resumes_after_a_restart(hospitals: Hospitals, tmp_path: Path)
             assert (await EpcisClient(again).get(f"/capture/{job}")).document == done
 
 
+async def test_waiting_job_follows_the_view_after_a_restart(
+    hospitals: Hospitals, tmp_path: Path
+) -> None:
+    settings = EpcisSettings()
+    async with served(hospitals, tmp_path, epcis=settings) as harness:
+        solo, session = harness.a.solo, harness.a.session
+        bag = {"epcList": ["urn:example:bag"]}
+        job = await EpcisClient(harness.b).capture(event(2, bizStep="destroying") | bag)
+        assert job["waiting"]
+        assert harness.b.gateway.supply.jobs.running_since() == {}, "a backup does not lose it"
+        await harness.b.stop()
+        async with hospital(hospitals, tmp_path, solo, "hospital-b", session, settings) as again:
+            client = EpcisClient(again)
+            assert await client.finished(f"/capture/{job['captureID']}") == job
+            await client.captured(commissioned(1) | bag)
+            done = await client.finished(f"/capture/{job['captureID']}")
+            assert (done["running"], done["success"], done["eventsCaptured"]) == (False, True, 1)
+
+
 async def test_resumed_job_does_not_duplicate_committed_events(
     hospitals: Hospitals, tmp_path: Path
 ) -> None:

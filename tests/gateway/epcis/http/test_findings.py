@@ -127,6 +127,7 @@ async def test_a_waiting_job_fails_when_the_grace_period_ends(market: Market) ->
     (error,) = done["errors"]
     assert (error["code"], error["status"], error["recorded"]) == ("supply.unknown_item", 422, True)
     assert error["field"] == "/epcisBody/eventList/1/items/0/names/1"
+    assert (error["eventID"], error["goods"]) == ("urn:example:dose", UNKNOWN)
     assert (await post(market.b, dose(PACKS[0], UNKNOWN), **ANN)).status == 422
 
 
@@ -182,6 +183,47 @@ async def test_an_event_waits_while_the_view_cannot_confirm_it(
     setattr(market.harness.solo, trouble, False)
     done = await market.b.finished(reply.headers["Location"])
     assert (done["running"], done["success"], done["eventsCaptured"]) == (False, True, 1)
+
+
+async def test_a_parked_event_waits_until_the_view_has_run_it(market: Market) -> None:
+    await market.register(PRODUCT)
+    amount = {"quantityList": [{"epcClass": names.link(LOT), "quantity": 1}]}
+    await market.a.captured(
+        events.making(MAKER, LOT, "1000", "", "2031-06-30", AT_MS),
+        events.shipping_of_amount(MAKER, LOT, "1000", "", B, AT_MS + 1),
+    )
+    late, *doses = (events.dispensing(B, [], AT_MS + 2 + index) | amount for index in range(300))
+    assert (await market.b.capture(*doses, **ANN))["success"]
+    market.harness.solo.keeps_parked = True
+    reply = await post(market.b, late, **ANN, **FINAL)
+    assert [wait["code"] for wait in reply.document["waiting"]] == ["supply.behind"]
+    assert [(row["code"], row["until_ms"]) for row in await waiting(market.b)] == [
+        ("supply.behind", None)
+    ]
+    market.harness.solo.keeps_parked = False
+    done = await market.b.finished(reply.headers["Location"])
+    assert (done["running"], done["success"]) == (False, True)
+
+
+@with_grace
+async def test_a_waiting_event_holds_back_no_later_one(market: Market) -> None:
+    await deliver(market)
+    assert (await post(market.b, receipt(PACKS[0], UNKNOWN))).status == 202
+    assert (await post(market.b, dose(PACKS[0]), **ANN)).status == 201
+    assert steps_on_chain(market, 3) == [("receiving", True), ("dispensing", True)]
+
+
+async def test_only_a_customers_return_needs_the_view(market: Market) -> None:
+    await make(market)
+    await market.a.captured(outsiders.sale(MAKER, PACKS[:1]))
+    market.harness.solo.is_view_unavailable = True
+    back = outsiders.came_back(MAKER, PACKS[:1], outsiders.CUSTOMER)
+    (error,) = (await market.a.capture(back))["errors"]
+    assert (error["status"], error["code"]) == (503, "supply.view_unavailable")
+    from_ward = receipt(UNKNOWN) | {"disposition": "returned"}
+    assert (await post(market.b, from_ward)).status == 202
+    market.harness.solo.is_view_unavailable = False
+    assert (await post(market.a, back)).status == 201
 
 
 async def test_a_queued_job_is_listed_after_the_waiting_events(market: Market) -> None:

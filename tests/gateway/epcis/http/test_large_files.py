@@ -34,7 +34,9 @@ async def test_a_file_that_fails_halfway_is_completed_in_few_transactions(
     if not intake:
         await market.register(PRODUCT)
     load = truckload("00614141123452" if intake else PRODUCT, 80, 2, THIRD, AT_MS)
-    wrong = load[101] | {"childEPCs": [load[101]["parentID"]]}
+    wrong = events.commissioning(THIRD, [PACK], "L1", "2031-06-30", AT_MS)
+    wrong["eventTime"] = load[101]["eventTime"]
+    del wrong["ilmd"]["cbvmda:lotNumber"]
     job = await upload(client, as_xml([*load[:101], wrong, *load[102:]]), intake=intake)
     assert (job["eventsCaptured"], [each["eventIndex"] for each in job["errors"]]) == (101, [101])
     job = await upload(client, as_xml(load), intake=intake)
@@ -43,7 +45,7 @@ async def test_a_file_that_fails_halfway_is_completed_in_few_transactions(
     accepted, recorded = ([it for it in entries if it.binding == each] for each in (True, False))
     assert len(accepted) == len(load)
     assert len({each.transaction for each in accepted}) <= 4
-    packings = [each for each in load[101:] if each["bizStep"] == "packing"]
+    packings = [each for each in load[102:] if each["bizStep"] == "packing"]
     assert len(recorded) == len(packings)
     assert len({each.transaction for each in recorded}) <= 1
 

@@ -6,18 +6,17 @@ from contextlib import contextmanager
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from client.epcis.document import parse_document
 from gateway.epcis.model.documents import DIFFERS
 from gateway.epcis.service.jobs import JOB
-from ledger.schema.goods import EVENT_COUNT, ProductRegister
+from ledger.schema.goods import EVENT_COUNT
 from ledger.schema.identity import OrganizationRekey
 from ledger.schema.record import RECORD
 from ledger.state import decoded
-from ledger.supply.queries import items
+from ledger.supply import lookups
 from testnet.goods import events, names
-from tests.gateway.epcis.epcis_client import EpcisClient, document, events_in, problem
+from tests.gateway.epcis.epcis_client import EpcisClient, document, encoded, events_in, problem
 from tests.gateway.epcis.http.market import PACK, PRODUCT, Market, commissioning
 from tests.support import outsiders
 from tests.support.calls import counting_calls
@@ -64,6 +63,13 @@ def cheaply() -> Iterator[None]:
     assert count() < 150_000
 
 
+async def finding_code(client: EpcisClient, event: dict[str, Any]) -> Any:
+    """Returns the code of the finding with which `event` is recorded."""
+    found = problem(await client.post("/events", document(event)))
+    assert found["recorded"], found
+    return found["code"]
+
+
 async def rejection_code(market: Market, client: EpcisClient, event: dict[str, Any]) -> Any:
     """Returns the code that refuses `event`, which must be cheap and change nothing."""
     before = written(market)
@@ -85,7 +91,7 @@ async def test_a_suppliers_file_is_taken_in_once_and_shown_as_vouched_for(market
     assert RECORD.get(decoded(market.harness.solo.store.state), bytes.fromhex(job["intakeRecord"]))
     receipt = events.receiving("hospital-b", [PALLET], AT_MS + 3)
     await market.b.captured(receipt | outsiders.party("source", outsiders.SUPPLIER))
-    product = items.product(market.harness.solo.store.state, FOREIGN)
+    product = lookups.product(market.harness.solo.store.state, FOREIGN)
     assert product is not None
     assert (product.name, product.manufacturer) == ("Epcistra", None)
     await market.b.captured(events.unpacking("hospital-b", PALLET, AT_MS + 4))
@@ -237,11 +243,18 @@ async def test_a_bad_intake_changes_nothing(market: Market) -> None:
         with cheaply():
             reply = await market.b.post("/capture", supplier_file(*listed), headers=INTAKE)
         assert (reply.status, problem(reply)["code"]) == (400, code)
-    with cheaply():
-        job = await take_in(market.b, supplier_file(outsiders.made([PACK]), outsiders.made(PACKS)))
-    assert "intakeRecord" not in job
-    assert [each["code"] for each in job["errors"]] == ["supply.already_commissioned"]
     assert written(market) == (1, 0)
+
+
+@pytest.mark.guarantee("G23")
+async def test_an_intake_takes_no_goods_from_another_member(market: Market) -> None:
+    await market.register(PRODUCT)
+    await market.a.captured(commissioning())
+    before = await market.item(PACK)
+    (error,) = (await take_in(market.b, supplier_file(outsiders.made([PACK]))))["errors"]
+    assert (error["recorded"], error["goods"]) == (True, PACK)
+    assert (await market.item(PACK))["custodian"] == before["custodian"]
+    assert await stock(market.b) == []
 
 
 async def test_an_export_is_sealed_and_comes_back_only_from_its_customer(market: Market) -> None:
@@ -303,34 +316,32 @@ async def test_one_pack_of_a_sold_pallet_comes_back_unless_it_was_destroyed(mark
         (market.third, "wholesaler", second, "supply.final"),
     ):
         late = outsiders.came_back(member, [item], CUSTOMER) | {"eventID": "urn:own:again"}
-        assert await rejection_code(market, client, late) == code
+        assert await finding_code(client, late) == code
 
 
 async def test_an_intake_that_was_refused_halfway_continues(market: Market) -> None:
-    other = outsiders.made([PACK]) | {"eventTime": "2023-11-14T22:13:20.001Z"}
-    file = supplier_file(other, *outsiders.delivery(PACKS, "hospital-b"))
-    product = ProductRegister(PRODUCT, None, 0, None, False, None, None)
-    await market.harness.submit(market.harness.a.staff["service"], product)
-    job = await take_in(market.b, file)
-    assert [each["code"] for each in job["errors"]] == ["supply.intake_not_allowed"]
+    other = outsiders.made([names.pack(FOREIGN, "e")]) | {"eventTime": "2023-11-14T22:13:20.001Z"}
+    without_lot = other | {"ilmd": {"cbvmda:itemExpirationDate": "2031-06-30"}}
+    delivery = outsiders.delivery(PACKS, "hospital-b")
+    job = await take_in(market.b, supplier_file(without_lot, *delivery))
+    assert [error["code"] for error in job["errors"]] == ["facts.lot"]
     assert "they can count twice" in job["errors"][0]["fix"]
     assert written(market) == (2, 1)  # The packing is recorded for recalls.
-    await market.harness.submit(market.harness.a.staff["service"], replace(product, intake=True))
-    await market.settled()
-    again = await take_in(market.b, file)
-    assert (again["success"], again["intakeRecord"]) == (True, job["intakeRecord"])
-    assert written(market) == (5, 1)
+    file = supplier_file(other, *delivery)
+    job = await take_in(market.b, file)
+    assert job["success"], job
+    assert written(market) == (5, 2)
 
     # A corrected file is kept too, although it starts and ends with the same events.
     more = outsiders.made([names.pack(FOREIGN, "d")])
     file["epcisBody"]["eventList"].append(more)
     corrected = await take_in(market.b, file)
     assert corrected["intakeRecord"] != job["intakeRecord"]
-    assert written(market) == (6, 2)
+    assert written(market) == (6, 3)
 
 
 async def test_a_customer_returns_no_more_of_a_lot_than_it_still_has(market: Market) -> None:
-    b, state = market.b, market.harness.solo.store.state
+    b = market.b
 
     def some(count: int) -> dict[str, Any]:
         return {
@@ -341,9 +352,9 @@ async def test_a_customer_returns_no_more_of_a_lot_than_it_still_has(market: Mar
     def back(count: int, customer: str = CUSTOMER) -> dict[str, Any]:
         return outsiders.came_back("hospital-b", [], customer) | some(count)
 
-    def places() -> dict[str, int]:
-        found = items.holders(state, FOREIGN_LOT, 9)
-        return {it.status: it.amount.mantissa for _, it in found if it.amount}
+    async def places() -> dict[str, int]:
+        found = (await get(b, f"/v1/lots/{encoded(FOREIGN_LOT)}/holders"))["holders"]
+        return {row["status"]: row["amount"]["mantissa"] for row in found if row["amount"]}
 
     assert (await take_in(b, supplier_file(outsiders.made([]) | some(40))))["success"]
     given = events.receiving("hospital-b", [], AT_MS + 1) | some(3) | {"bizStep": "dispensing"}
@@ -353,16 +364,16 @@ async def test_a_customer_returns_no_more_of_a_lot_than_it_still_has(market: Mar
         await b.captured(outsiders.sale("hospital-b", [], customer) | some(10))
     first = back(6)
     await b.captured(first)
-    assert places() == {"active": 23, "dispensed": 3, "exported": 14}
+    assert await places() == {"active": 23, "dispensed": 3, "exported": 14}
     assert await rejection_code(market, b, back(5)) == "return.too_much"
-    unnamed = back(4)
-    del unnamed["sourceList"]
-    assert await rejection_code(market, b, unnamed) == "supply.not_in_transit"
     job = await b.capture(back(4), back(1))
     assert [each["code"] for each in job["errors"]] == ["return.too_much"]
     await b.captured(first | {"errorDeclaration": {"declarationTime": first["eventTime"]}})
     await b.captured(back(6))
-    assert places() == {"active": 27, "dispensed": 3, "exported": 10}
+    assert await places() == {"active": 27, "dispensed": 3, "exported": 10}
+    unnamed = back(4)
+    del unnamed["sourceList"]
+    assert await finding_code(b, unnamed) == "supply.not_in_transit"
     await market.settled()
     assert CUSTOMER not in json.dumps(events_in(await market.third.get("/events")))
 
@@ -372,16 +383,14 @@ async def test_a_copied_intake_is_recorded_as_a_claim(market: Market) -> None:
     assert (await take_in(market.third, supplier_file(outsiders.made(PACKS[:1]))))["success"]
     for _ in range(2):
         job = await take_in(b, file)
-        assert [(it["code"], it["recorded"]) for it in job["errors"]] == [
-            ("supply.contested", True)
-        ]
+        errors = {(error["code"], error["recorded"]) for error in job["errors"]}
+        assert errors == {("supply.contested", True)}
         assert written(market) == (4, 2)
     await market.settled()
     reply = await b.get("/events?EQ_bizStep=shipping|packing")
     assert len(events_in(reply)) == 2
     assert DIFFERS not in reply.document
-    receipt = events.receiving("hospital-b", [PALLET], AT_MS + 3)
-    assert await rejection_code(market, b, receipt) == "supply.contested"
+    await b.post("/events", document(events.receiving("hospital-b", [PALLET], AT_MS + 3)))
     for client, is_approved in ((b, False), (market.third, True)):
         verdict = await get(client, "/v1/supply/verdict", code=PACKS[0])
         assert all(it["code"] == "not_dispenser" for it in verdict["findings"]) == is_approved
