@@ -1,21 +1,25 @@
-"""The current code starts the network that 0.1.0rc1 saved, and loses nothing that it answered."""
+"""The current code upgrades the network that 0.1.0rc1 saved, and loses nothing that it answered."""
 
 import base64
 import json
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from client.api import Client
+from node.operator.directory import Directory
 from testnet.goods.names import gln
+from tests.compatibility.samples import request
 from tests.network.gateways import Gateways
 from tests.network.harness import NODES, ORGANIZATIONS, Testnet, medlock, run, running
 from tests.support import zygote
+from tests.support.waiting import until
 from tests.upgrade.saved_network import CHAIN_EXPORT, load_answers, unpack
 
-pytestmark = [pytest.mark.network, pytest.mark.long]
+pytestmark = [pytest.mark.network, pytest.mark.slow]
 Answers = dict[str, Any]
 
 
@@ -25,10 +29,28 @@ def answers() -> Answers:
 
 
 @pytest.fixture(scope="module")
-def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Testnet]:
+def network(tmp_path_factory: pytest.TempPathFactory, answers: Answers) -> Iterator[Testnet]:
+    """The upgraded network, once its gateways have submitted their waiting events."""
     saved = unpack(tmp_path_factory.mktemp("upgrade") / "testnet")
     with running(saved.path, "--upgrade") as started:
+        for member, event in waiting_events(answers):
+            until(partial(is_on_chain, started, member, event), f"{event} to be committed")
+        started.local.wait_for_agreement()
         yield started
+
+
+def waiting_events(answers: Answers) -> Iterator[tuple[str, str]]:
+    """Yields the member and the `eventID` of each event that waited in a gateway."""
+    for step in answers["history"]:
+        if step.get("outcome") == "waiting":
+            for event in step["events"]:
+                yield step["wallet"], event["eventID"]
+
+
+def is_on_chain(network: Testnet, member: str, event: str) -> bool:
+    url = f"{network.local.node(member).epcis_url}/events?EQ_eventID={event}"
+    results = request(url, network.local.token(member))["epcisBody"]["queryResults"]
+    return bool(results["resultsBody"]["eventList"])
 
 
 async def ask(
@@ -57,7 +79,7 @@ async def test_every_node_keeps_the_last_block_and_adds_to_it(
 def test_the_export_verifies(network: Testnet, answers: Answers) -> None:
     genesis = network.local.genesis
     verified = medlock("chain", "verify", CHAIN_EXPORT, "--genesis", genesis, "--json").document
-    assert verified["height"] == answers["height"]
+    assert (verified["height"], verified["executed"]) == (answers["height"], False)
 
 
 def test_receipts_verify(network: Testnet, answers: Answers, tmp_path: Path) -> None:
@@ -169,16 +191,28 @@ async def test_stock_lists_are_equal(network: Testnet, answers: Answers, member:
     assert lot_amounts(by_lot) == lot_amounts(answers["stock_by_lot"][member])
 
 
-async def test_old_rejections_stay_listed_as_attempts(network: Testnet, answers: Answers) -> None:
-    alerts = await ask(network, "regulator", "/v1/supply/alerts", {"from": "1"})
-    for attempt in answers["alerts"]["regulator"]["attempts"]:
-        assert attempt in alerts["attempts"]
-
-
 @pytest.mark.parametrize("node", NODES)
-async def test_gateways_keep_their_waiting_events(
+async def test_submitted_events_wait_for_their_shipping(
     network: Testnet, answers: Answers, node: str
 ) -> None:
+    """The fixture has seen them on the chain. Their findings are within the grace period."""
     waiting = await ask(network, node, "/v1/supply/waiting")
-    kept = {event["id"] for event in waiting["items"]}
-    assert kept == {event["id"] for event in answers["waiting"][node]}
+    listed = {event["id"] for event in waiting["items"]}
+    assert listed >= {event["id"] for event in answers["waiting"][node]}
+    submitted = {event for member, event in waiting_events(answers) if member == node}
+    assert listed <= submitted
+
+
+async def test_old_rejections_stay_listed_and_no_old_event_is_newly_blamed(
+    network: Testnet, answers: Answers
+) -> None:
+    """Runs last, because it ends the grace period, within which no finding would blame anyone."""
+    node = network.local.home("regulator")
+    config = Directory(network.path / node).config_path
+    config.write_text(config.read_text().replace("epcis_grace_s = 604800", "epcis_grace_s = 0"))
+    network.local.restart(node)
+    alerts = await ask(network, "regulator", "/v1/supply/alerts", {"from": "1"})
+    assert not alerts["truncated"]
+    old = [attempt for attempt in alerts["attempts"] if attempt["height"] <= answers["height"]]
+    assert old == answers["alerts"]["regulator"]["attempts"]
+    assert len(alerts["attempts"]) > len(old), "the events that waited have findings"
