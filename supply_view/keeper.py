@@ -65,6 +65,12 @@ class Copy(Struct, tag=True):
     target: str
 
 
+class Follow(Struct, tag=True):
+    """Adds to the open copy the facts that the view at `source` has got since it was copied."""
+
+    source: str
+
+
 class Rename(Struct, tag=True):
     """Gives the open view's file the name `target`."""
 
@@ -82,7 +88,7 @@ class Close(Struct, tag=True):
     pass
 
 
-Request = Open | Add | Load | CatchUp | Trial | Copy | Rename | Adopt | Close
+Request = Open | Add | Load | CatchUp | Trial | Copy | Follow | Rename | Adopt | Close
 
 
 class Reply(Struct, tag=True):
@@ -127,7 +133,7 @@ class Keeper:
         except Exception as error:  # noqa: BLE001 - the node reports it and decides what to do
             return failure_of(error)
 
-    def _carry_out(self, request: Request) -> list[Finding] | None:
+    def _carry_out(self, request: Request) -> list[Finding] | None:  # noqa: C901 - one match
         match request:
             case Open():
                 self._open(Path(request.path))
@@ -142,6 +148,9 @@ class Keeper:
             case Copy():
                 copy_file(Path(request.source), Path(request.target))
                 self._open(Path(request.target))
+            case Follow():
+                with closing(View(Path(request.source))) as original:
+                    self._opened().follow(original)
             case Rename():
                 self._close()
                 _rename(self._path, Path(request.target))

@@ -121,10 +121,13 @@ class ProcessHost:
 
     async def _run_parked_on_copy(self) -> None:
         draft = str(await self._on_files(self._folder.new_draft))
+        source = str(self._open_path)
         copier = KeeperProcess(self._folder.lock)
         try:
-            await copier.call(keeper.Copy(str(self._open_path), draft))
+            await copier.call(keeper.Copy(source, draft))
             await copier.call(keeper.CatchUp())
+            # The keeper must follow too, but new blocks wait while it does.
+            await copier.call(keeper.Follow(source))
             await copier.call(keeper.Close())
         finally:
             await self._on_files(copier.stop)
