@@ -122,7 +122,7 @@ _ARGUMENTS: Final[dict[str, dict[str, type | tuple[type, ...]]]] = {
 _OPTIONAL: Final = {
     "count", "attachment_bytes", "loss", "after_effects", "kind", "what", "abrupt", "message",
     "source", "target", "height", "view", "votes", "again", "full", "fail", "forced",
-    "by_node_clock",
+    "by_node_clock", "supply_event",
 }  # fmt: skip
 _CHOICES: Final[dict[str, tuple[str, ...]]] = {
     "loss": ("kept", "lost", "torn"),
