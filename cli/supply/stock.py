@@ -3,7 +3,7 @@
 import csv
 import datetime as dt
 import io
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Final, get_args
 
@@ -12,6 +12,7 @@ import msgspec
 
 from chain.document import to_document
 from chain.types import DAY_MS
+from cli.error_mapping import rejection_error
 from cli.output import (
     column_table,
     format_time,
@@ -30,8 +31,8 @@ from client.models.supply import LotHolders
 from ledger.schema.stock import NOTICE_DAYS_MAX, NOTICE_TEXT_MAX, NoticeKind, NoticePost
 from ledger.supply.amounts import amount_of, millionths
 from ledger.supply.naming import is_lot
-from ledger.supply.usage import PIECE
 from node.operator.errors import InvalidArgument
+from supply_view.facts import ONE
 
 _FIGURES: Final = (
     *("name", "unit", "usable", "held", "on the way"),
@@ -50,6 +51,14 @@ def _figures(row: StockRow) -> tuple[str, ...]:
     rounded = [None if each is None else round(each, 3 if row.unit else 1) for each in estimates]
     name = f"{row.name} and equivalents" if row.id == row.group else row.name
     return name, unit, *map(_number, (row.usable, row.held, row.on_the_way, *rounded))
+
+
+def _lot_lines(rows: Sequence[StockRow]) -> Iterator[tuple[str, ...]]:
+    for row in rows:
+        name, unit, *_ = _figures(row)
+        for lot in row.lots:
+            figures = map(_number, (lot.in_hand, lot.usable, round(lot.will_expire, 1)))
+            yield lot.id, name, unit, format_time(lot.expires_ms), *figures
 
 
 def _csv(rows: Sequence[Sequence[str]]) -> str:
@@ -73,24 +82,22 @@ def _csv(rows: Sequence[Sequence[str]]) -> str:
     metavar="DAYS",
     help="List the lots that expire within this many days instead.",
 )
+@click.option(
+    "--lot", metavar="TEXT", help="List the lots whose number contains this text instead."
+)
 @click.option("--csv", "as_csv", is_flag=True, help="Print CSV for a spreadsheet.")
 @member_command
-async def stock(session: Session, *, expiring: int | None, as_csv: bool) -> None:
+async def stock(session: Session, *, expiring: int | None, lot: str | None, as_csv: bool) -> None:
     """Show your stock by product and by group of interchangeable products, scarcest first.
 
     Daily use is averaged over the last 28 days, skipping days without usable stock. Days of supply
     assume that lots are used in order of expiry, and are empty if there was no use.
     """
-    found = await session.api.get(endpoints.STOCK, expiring=expiring)
-    titles = ("product or group", *_FIGURES) if expiring is None else _LOTS
+    found = await session.api.get(endpoints.STOCK, expiring=expiring, lot=lot)
+    titles: tuple[str, ...] = ("product or group", *_FIGURES)
     rows = [(row.id, *_figures(row)) for row in found.rows]
-    if expiring is not None:
-        rows = [
-            (lot.id, *_figures(row)[:2], format_time(lot.expires_ms), *map(_number, figures))
-            for row in found.rows
-            for lot in row.lots
-            for figures in [(lot.in_hand, lot.usable, round(lot.will_expire, 1))]
-        ]
+    if expiring is not None or lot:
+        titles, rows = _LOTS, list(_lot_lines(found.rows))
     text = _csv([titles, *rows]) if as_csv else table(titles, rows, empty="no such stock")
     print_document(to_document(found), text)
     if not (found.current or wants_json()):
@@ -122,8 +129,8 @@ async def count(session: Session, lot: str, quantity: tuple[int, str]) -> None:
     """Correct your stock of a lot to the QUANTITY that you counted, such as 93 or '12.5 KGM'.
 
     Count all that you have of the lot, including packed and blocked goods. If you count less than
-    the ledger shows, the difference is written off. If you count more, the surplus is recorded as
-    unverified: you can use it, but not ship it.
+    the ledger shows, the difference is written off. If you count more, the surplus first undoes
+    earlier counts' losses. The rest is unverified: you can use it, but not ship it.
     """
     (counted, unit), options = quantity, await default_options(session)
     before = await session.api.lot(lot)
@@ -133,7 +140,7 @@ async def count(session: Session, lot: str, quantity: tuple[int, str]) -> None:
         raise InvalidArgument(f"invalid QUANTITY: {lot} is counted in {before.lot.unit or 'packs'}")
     goods: dict[str, Any] = {"epcClass": f"https://id.gs1.org/{before.id}"}
     if counted:
-        goods |= {"quantity": counted / PIECE} | ({"uom": unit} if unit else {})
+        goods |= {"quantity": counted / ONE} | ({"uom": unit} if unit else {})
     event = {
         "@context": ["https://ref.gs1.org/standards/epcis/2.0.0/epcis-context.jsonld"],
         "type": "ObjectEvent",
@@ -147,7 +154,7 @@ async def count(session: Session, lot: str, quantity: tuple[int, str]) -> None:
     done = await capture_file(session, msgspec.json.encode(event), replace(options, final=True))
     if options.binding and not is_lot(before.id):  # These totals include the product's lots.
         counted = _in_hand(await session.api.lot(lot), session.wallet.organization)
-    difference = (counted - _in_hand(before, session.wallet.organization)) / PIECE
+    difference = (counted - _in_hand(before, session.wallet.organization)) / ONE
     text = "the count agrees with the ledger"
     if difference:
         change = "wrote off {}" if difference < 0 else "added {} to the stock"
@@ -162,7 +169,7 @@ def _in_hand(found: LotHolders, member: str | None) -> int:
     """Returns the member's stock of a lot, in millionths of the lot's unit."""
     own = [it for it in found.holders if it.organization == member and it.outcome == "in hand"]
     packs = 0 if found.lot and found.lot.unit else sum(each.pieces for each in own)
-    return packs * PIECE + sum(millionths(each.amount) for each in own if each.amount)
+    return packs * ONE + sum(millionths(each.amount) for each in own if each.amount)
 
 
 @click.group()
@@ -199,13 +206,27 @@ async def post(
     The notice replaces your previous one of this kind for these goods. Only the manufacturer or a
     regulator can post a shortage, which needs no QUANTITY.
     """
+    group = await session.api.get(endpoints.GROUP_STOCK, goods)
+    amount, unit = quantity
+    is_offer = kind == "offer" and days > 0 and amount > 0
+    if is_offer and group.current and not _has_usable(group, session, goods, unit):
+        raise rejection_error("notice.nothing_usable", "subject")
     # The node's clock decides whether the notice is too long.
-    now_ms = (await session.api.get(endpoints.GROUP_STOCK, goods)).at_ms
-    until_ms = now_ms + days * DAY_MS if days else None
-    action = NoticePost(kind, goods, amount_of(*quantity), until_ms, text)
+    until_ms = group.at_ms + days * DAY_MS if days else None
+    action = NoticePost(kind, goods, amount_of(amount, unit), until_ms, text)
     made = await session.submit(action, kind=kind, subject=goods, until_ms=until_ms)
     outcome = f"{'posted' if days else 'ended'} at height {made['height']}"
     await print_goods(session, made, f"{kind} of {goods} {outcome}")
+
+
+def _has_usable(group: GroupStock, session: Session, goods: str, unit: str) -> bool:
+    """Returns whether the wallet's organization can use any of a lot or product in `unit`."""
+    for row in group.rows:
+        if (row.organization, row.unit) != (session.wallet.organization, unit):
+            continue
+        if any(lot.usable and goods in {lot.id, row.id} for lot in row.lots):
+            return True
+    return False
 
 
 @notice.command("list")

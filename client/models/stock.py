@@ -14,7 +14,11 @@ LOW_DAYS: Final = 7
 
 class StockLot(Record, frozen=True):
     """A lot in an organization's stock. `holds` are the quality holds on the whole lot.
-    `will_expire` is how much of the `usable` quantity is expected to expire unused."""
+    `will_expire` is how much of the `usable` quantity is expected to expire unused. It is
+    `liftable` if the organization can end a hold on it with `quarantine.lift`.
+
+    A lot with nothing `in_hand` is listed for 28 days after a count has missed some of it.
+    """
 
     id: ItemClass
     expires_ms: Milliseconds | None
@@ -22,6 +26,7 @@ class StockLot(Record, frozen=True):
     in_hand: float
     usable: float
     will_expire: float
+    liftable: bool = False
 
 
 class StockRow(Record, frozen=True):
@@ -36,7 +41,8 @@ class StockRow(Record, frozen=True):
     `days_of_supply` is how long the stock lasts if lots are used in order of expiry, or null if
     there was no use. `will_expire` is the quantity that would expire unused. `projection` forecasts
     the stock as (days from now, usable quantity) points for a line chart. It and `lots` are empty
-    unless the request is for one product or group, or for the stock that expires soon.
+    unless the request is for one product or group, or for certain lots. A product's row always has
+    its `lot_ids`.
     """
 
     organization: MemberId
@@ -54,6 +60,7 @@ class StockRow(Record, frozen=True):
     will_expire: float
     lots: tuple[StockLot, ...]
     projection: tuple[tuple[float, float], ...]
+    lot_ids: tuple[ItemClass, ...] = ()
 
     @property
     def is_total(self) -> bool:
@@ -69,7 +76,7 @@ class StockRow(Record, frozen=True):
 class Notice(Record, frozen=True):
     """An active need, offer or shortage. `name` is the product's name, and `group` is the code that
     it shares with interchangeable products. An offer's `quantity` is never more than its
-    organization can use now."""
+    organization can use now. If that is nothing, other organizations do not see the offer."""
 
     kind: NoticeKind
     subject: ItemClass

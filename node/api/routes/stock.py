@@ -1,22 +1,28 @@
 """Routes for stock lists and notices, which the staff of all members may read."""
 
+from functools import partial
 from itertools import islice
 from typing import Final
+from urllib.parse import unquote
 
 from chain.types import DAY_MS
 from client import endpoints
 from client.models.paging import Page
-from client.models.stock import GroupStock, Notice, StockList
+from client.models.stock import GroupStock, Notice, StockList, StockLot, StockRow
 from ledger import queries
-from ledger.state import decoded
+from ledger.supply.naming import product_name
 from node.api.auth.access import COMMON_DATA
-from node.api.routes.stock_list import expiring, group_of, notices, stock_list
-from node.api.routes.supply import ORGANIZATION, recent_use, requested_organization
+from node.api.routes.notices import NoticeBoard, group_of
+from node.api.routes.stock_list import ProductStock, product_stocks, stock_rows, with_lots
+from node.api.routes.supply_parameters import ORGANIZATION, requested_organization
 from node.api.server.calls import Call
-from node.api.server.paging import or_404, read_state, to_page
+from node.api.server.paging import or_404, to_page
 from node.api.server.parameters import LIMIT, NEXT, matching, named, number
 from node.api.server.routing import Router
+from node.backend import ViewUnavailable
 from storage.protocols import StateSnapshot
+from supply_view.answers.stock import Shelves, is_current
+from supply_view.snapshot import Snapshot
 
 ROUTES: Final = Router()
 
@@ -26,21 +32,41 @@ ROUTES: Final = Router()
     COMMON_DATA,
     ORGANIZATION,
     number("expiring", 0, 36_500, "list only the lots that expire within this many days"),
+    named(
+        "lot",
+        matching("[!-~]{1,80}"),
+        "list only the lot with this ID, or the lots whose number contains this text in any case",
+    ),
+    problems=(503,),
 )
 async def list_stock(call: Call) -> StockList:
     """Lists an organization's stock by product and by group of interchangeable products, the fewest
     days of supply first."""
-    member, days = await requested_organization(call), call.arguments["expiring"]
+    member = await requested_organization(call)
+    days, text = call.arguments["expiring"], call.arguments["lot"]
 
-    def read(state: StateSnapshot) -> StockList:
+    def read(snapshot: Snapshot, state: StateSnapshot) -> StockList:
         now_ms = call.next_block_ms(state)
-        rows = stock_list(
-            state, member, now_ms, recent_use(call, state, member, now_ms), details=days is not None
-        )
-        found = rows if days is None else expiring(rows, now_ms + days * DAY_MS)
-        return StockList(member, tuple(found), now_ms, state.header.height)
+        shelves = Shelves(snapshot, member, now_ms)
+        is_about_lots = days is not None or bool(text)
+        rows = stock_rows(shelves, product_stocks(state, shelves), details=is_about_lots)
+        if days is not None:
+            rows = with_lots(rows, partial(_expires_by, now_ms + days * DAY_MS))
+        if text:
+            rows = with_lots(rows, partial(_matches, text))
+        current = is_current(snapshot, member)
+        return StockList(member, tuple(rows), now_ms, state.header.height, current=current)
 
-    return await read_state(call, read)
+    return await call.backend.read_goods(read)
+
+
+def _expires_by(at_ms: int, lot: StockLot) -> bool:
+    return lot.in_hand > 0 and lot.expires_ms is not None and lot.expires_ms <= at_ms
+
+
+def _matches(text: str, lot: StockLot) -> bool:
+    lot_number = unquote(lot.id.partition("/10/")[2])
+    return text == lot.id or text.lower() in lot_number.lower()
 
 
 @ROUTES.get(
@@ -52,35 +78,39 @@ async def list_stock(call: Call) -> StockList:
         "a group's code, or a product (01/GTIN) or lot in the group, percent-encoded",
         "path",
     ),
+    problems=(503,),
 )
 async def get_group_stock(call: Call) -> GroupStock:
     """Returns all members' stock and notices for a group of interchangeable products."""
-    name = call.arguments["group"]
+    reader = call.authenticated.member
 
-    def read(state: StateSnapshot) -> GroupStock:
-        view, now_ms = decoded(state), call.next_block_ms(state)
-        found = group_of(view, name, call.api.product_groups.gtins)
+    def read(snapshot: Snapshot, state: StateSnapshot) -> GroupStock:
+        now_ms = call.next_block_ms(state)
+        found = group_of(state, call.arguments["group"], call.api.product_groups.gtins)
         gtins = or_404(found or None, "product", "path.group")
-        rows = [
-            row
-            for member in queries.organizations(view)
-            for row in stock_list(
-                view,
-                member.id,
-                now_ms,
-                recent_use(call, view, member.id, now_ms),
-                gtins,
-                details=True,
-            )
-        ]
-        posted = [each for gtin in gtins for _, each in notices(view, now_ms, gtin) if each]
-        return GroupStock(gtins, tuple(rows), tuple(posted), now_ms, state.header.height)
+        rows: list[StockRow] = []
+        for member in queries.organizations(state):
+            shelves = Shelves(snapshot, member.id, now_ms)
+            stocks: list[ProductStock] = []
+            for gtin in gtins:
+                stocks += product_stocks(state, shelves, product_name(gtin))
+            rows += stock_rows(shelves, stocks, details=True)
+        board = NoticeBoard(snapshot, state, reader, now_ms)
+        notices: list[Notice] = []
+        for gtin in gtins:
+            notices += board.of_product(gtin)
+        height, current = state.header.height, is_current(snapshot, reader)
+        return GroupStock(gtins, tuple(rows), tuple(notices), now_ms, height, current=current)
 
-    return await read_state(call, read)
+    return await call.backend.read_goods(read)
 
 
 @ROUTES.get(
-    endpoints.NOTICES, COMMON_DATA, named("after", matching("([0-9a-f]{2}){1,192}"), NEXT), LIMIT
+    endpoints.NOTICES,
+    COMMON_DATA,
+    named("after", matching("([0-9a-f]{2}){1,192}"), NEXT),
+    LIMIT,
+    problems=(503,),
 )
 async def list_notices(call: Call) -> Page[Notice]:
     """Lists all members' needs, offers and shortages, sorted by product.
@@ -89,9 +119,12 @@ async def list_notices(call: Call) -> Page[Notice]:
     """
     limit, after = call.arguments["limit"], bytes.fromhex(call.arguments["after"])
 
-    def read(state: StateSnapshot) -> Page[Notice]:
-        found = islice(notices(decoded(state), call.next_block_ms(state), after=after), limit + 1)
-        page = to_page(list(found), limit, lambda row: row[0].hex())
-        return Page(tuple(each for _, each in page.items if each), page.next)
+    def read(snapshot: Snapshot, state: StateSnapshot) -> Page[Notice]:
+        if snapshot.is_behind:  # A page cannot say that its offers may be out of date.
+            raise ViewUnavailable("this node's supply view is behind its chain")
+        board = NoticeBoard(snapshot, state, call.authenticated.member, call.next_block_ms(state))
+        found = list(islice(board.scan(after=after), limit + 1))
+        page = to_page(found, limit, lambda row: row[0].hex())
+        return Page(tuple(notice for _, notice in page.items if notice), page.next)
 
-    return await read_state(call, read)
+    return await call.backend.read_goods(read)

@@ -5,14 +5,13 @@ of the events stay encrypted.
 """
 
 import datetime as dt
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from functools import lru_cache, partial
 from itertools import islice
 from typing import Any, Final, Literal
 
 from chain.errors import InvalidMessage
 from chain.transaction import BODY, SIGNED
-from chain.types import DAY_MS
 from client import endpoints
 from client.epcis.keys import from_elements
 from client.models.paging import EventGaps, Page, RecallPage
@@ -33,21 +32,17 @@ from client.models.supply import (
     ProductDetails,
     RecallDetails,
     RecallProgress,
-    RejectedAttempt,
     SerialKeyShare,
     Shipment,
-    SupplyAlert,
-    SupplyAlerts,
     Verdict,
 )
 from client.supply.scanned import Scanned, scan
 from ledger import queries
-from ledger.actions import decode_action, kind_of
+from ledger.actions import decode_action
 from ledger.ids import organization_owner
 from ledger.schema.goods import DISPENSING, EXPORT, ITEM, SupplyCapture
 from ledger.state import StateReader, decoded
-from ledger.supply.custody import custody_of, holds_of_class, item_of
-from ledger.supply.events.facts import facts_of
+from ledger.supply.custody import holds_of_class, item_of
 from ledger.supply.naming import (
     gtin_of,
     is_class,
@@ -60,15 +55,11 @@ from ledger.supply.naming import (
 from ledger.supply.quality.recalls import all_outcomes, known_level, other_levels
 from ledger.supply.quality.roles import classes_in, manufacturer_of_class
 from ledger.supply.queries import items, quality, recalled, summaries
-from ledger.supply.queries.alerts import alerts as open_alerts
-from ledger.supply.queries.daily_use import Recent
-from ledger.supply.queries.evidence import EVIDENCE, UNANNOUNCED, attempts_of
 from ledger.supply.queries.given import Index
 from ledger.supply.queries.inventory import lots_of
 from ledger.supply.queries.stocks import Stock, has_held_goods, stocks
 from ledger.supply.queries.trace import ActionAt, is_unmeasured, trace
 from node.api.auth.access import COMMON_DATA, Scope
-from node.api.routes.stock_alerts import stock_alerts
 from node.api.routes.verdict import STEPS, Examiner, not_compared, year_of
 from node.api.server.calls import Call
 from node.api.server.paging import or_404, read_page, read_state, to_page
@@ -87,15 +78,7 @@ from node.api.server.routing import Router
 from storage.protocols import StateSnapshot, Store
 
 ROUTES: Final = Router()
-ALERTS_LISTED_MAX: Final = 1_000
 OUTCOMES_LISTED_MAX: Final = 1_000
-BLOCKS_MAX: Final = 1_000
-"""How many blocks with rejected transactions one API response searches for attempts."""
-ATTEMPTS_MS: Final = 30 * DAY_MS
-"""For how long an attempt is listed by default."""
-ATTEMPTS_MAX: Final = 200
-"""The target page size when listing rejected supply chain transactions. A page can exceed it,
-because a block is never split across pages."""
 _BLOCKS_CACHED: Final = 64
 _FOREVER_MS: Final = (1 << 63) - 1
 
@@ -527,135 +510,12 @@ async def list_verifications(call: Call) -> Page[Any]:
     return await read_page(call, summaries.verifications, endpoints.VERIFICATIONS.item)
 
 
-@ROUTES.get(
-    endpoints.SUPPLY_ALERTS,
-    COMMON_DATA,
-    number("from", 0, 2**63 - 1, "the first height to search for attempts (default: 30 days ago)"),
-    named("after", matching("([0-9a-f]{2}){1,512}"), "the previous page's `next_alerts`"),
-    ORGANIZATION,
-)
-async def list_supply_alerts(call: Call) -> SupplyAlerts:
-    """Lists an organization's open supply chain alerts, and the rejected transactions that suggest
-    counterfeit or misused goods."""
-    member, store = await requested_organization(call), call.backend.store
-
-    def read(state: StateSnapshot) -> SupplyAlerts:
-        after, now_ms = bytes.fromhex(call.arguments["after"]), call.next_block_ms(state)
-        recent = recent_use(call, state, member, now_ms)
-        of_stock = stock_alerts(recent, call.api.product_groups.gtins)
-        is_own = member == call.authenticated.member  # Medical records are not common data.
-        records = call.api.recorded_goods.get(member) if is_own else None
-        recorded = records(state, state.header.height) if records else None
-        page = open_alerts(
-            state, member, now_ms, ALERTS_LISTED_MAX, after, of_stock, recorded=recorded
-        )
-        alerts = tuple(SupplyAlert(*each) for each in page.alerts)
-        first, is_cut = call.arguments["from"], False
-        if first is None:
-            first, is_cut = _recent_height(store, now_ms)
-        attempts, following = _attempts_from(store, state, first)
-        more = None if page.next is None else page.next.hex()
-        if more is None:
-            alerts += _unannounced(state, member, attempts)
-        attempts = [each for each in attempts if each.kind != UNANNOUNCED]
-        return SupplyAlerts(member, tuple(attempts), alerts, first, following, more, is_cut)
-
-    return await read_state(call, read)
-
-
-def _recent_height(store: Store, now_ms: int) -> tuple[int, bool]:
-    """Returns the height at which the recent attempts begin, and whether that omits some. Any
-    member can cause rejections, so their number is limited too."""
-    newest = store.rejecting_blocks(0, BLOCKS_MAX + 1, backwards=True)
-    for count, (height, at_ms) in enumerate(newest):
-        if (is_old := at_ms < now_ms - ATTEMPTS_MS) or count == BLOCKS_MAX:
-            return height + 1, not is_old
-    return 1, False
-
-
-def _attempts_from(
-    store: Store, state: StateSnapshot, first: int
-) -> tuple[list[RejectedAttempt], int | None]:
-    """Returns a page of the attempts from height `first` on, and the next page's height, if any."""
-    attempts: list[RejectedAttempt] = []
-    for count, (height, _) in enumerate(store.rejecting_blocks(first, BLOCKS_MAX + 1)):
-        if count == BLOCKS_MAX or len(attempts) >= ATTEMPTS_MAX or height > state.header.height:
-            return attempts, height
-        attempts += _attempts_at(store, state, height)
-    return attempts, None
-
-
 async def requested_organization(call: Call) -> str:
     """Returns the ID of the organization in the query string, by default the caller's. Raises a 404
     `Problem` if it is unknown."""
     member: str = call.arguments["organization"] or call.authenticated.member
     entry = await read_state(call, lambda state: queries.organization(state, member))
     return or_404(entry, "organization", "query.organization").id
-
-
-def _unannounced(
-    state: StateReader, member: str, refused: list[RejectedAttempt]
-) -> tuple[SupplyAlert, ...]:
-    """Returns alerts about items that an organization tried to receive although no one had shipped
-    them to it. `refused` describes the rejected transactions.
-
-    Only alerts in which `member` is the receiver or the item's custodian are returned. An alert
-    ends when the item is shipped, the receiver has custody, or its receipt is accepted.
-    """
-    found: dict[tuple[str, str], SupplyAlert] = {}
-    for each in refused:
-        for name in each.things if each.kind == UNANNOUNCED else ():
-            parties, item = [each.organization], custody_of(decoded(state), name)
-            if item is not None:
-                if item.shipment is not None or item.custodian == each.organization:
-                    continue
-                parties.insert(0, item.custodian)
-            if member in parties:
-                alert = SupplyAlert(UNANNOUNCED, name, each.timestamp_ms, tuple(parties))
-                found[name, each.organization] = alert
-    return tuple(found.values())
-
-
-def _attempts_at(store: Store, state: StateReader, height: int) -> Iterator[RejectedAttempt]:
-    """Yields a block's rejected transactions that suggest counterfeit or misused goods."""
-    results = store.results(height) or ()
-    if not any(each.code in EVIDENCE for each in results):
-        return
-    block, ids = store.block(height), store.transaction_ids(height)
-    assert block is not None, "a committed block is missing from the store"
-    for index, (raw, result) in enumerate(zip(block.transactions, results, strict=True)):
-        if result.code not in EVIDENCE:
-            continue
-        body = BODY.decode(SIGNED.decode(raw).body)
-        sender = queries.principal(state, body.sender)
-        assert sender is not None, "a committed transaction's sender is unknown"
-        captures = {
-            at: decode_action(encoded, f"actions[{at}]")
-            for at, encoded in enumerate(body.actions)
-            if kind_of(encoded) is SupplyCapture
-        }
-        position = (ids[index], height, index, block.header.timestamp_ms)
-        for it in attempts_of(decoded(state), sender.organization, captures, result):
-            if it.kind == UNANNOUNCED and all(
-                _is_accepted(state, sender.organization, each)
-                for each in captures.values()
-                if isinstance(each, SupplyCapture)
-            ):
-                continue
-            rejection = (it.kind, result.code, result.field, it.subjects)
-            yield RejectedAttempt(*position, sender.organization, body.sender, *rejection)
-
-
-def _is_accepted(state: StateReader, member: str, action: SupplyCapture) -> bool:
-    """Returns True if `member` has since captured `action`, and not another event with its ID."""
-    number = items.event_number(state, action.event, member, binding=True)
-    entry = None if number is None else items.event(state, number)
-    return entry is not None and entry.facts == facts_of(action)
-
-
-def recent_use(call: Call, state: StateReader, member: str, now_ms: int) -> Recent:
-    """Returns a member's recent use, after reading the events that are new. This call blocks."""
-    return call.api.daily_use.recent(state, actions_of(call.backend.store), member, now_ms)
 
 
 def actions_of(store: Store) -> ActionAt:

@@ -1,0 +1,166 @@
+"""What a member has of each lot, and how much of that it can use.
+
+Quantities are in millionths. Packs, and quantities without a unit, count together under "".
+"""
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import Final, NamedTuple
+
+from ledger.schema.supply_fields import Hold
+from supply_view.answers.orders import Order, Orders, in_force
+from supply_view.facts import ONE
+from supply_view.indexes import RecallingPack
+from supply_view.names import product_of
+from supply_view.order import time_at
+from supply_view.rules.goods import PACKS, USABLE, Grade, Pile, State, Stock, Stop
+from supply_view.rules.lots import lot_expiry, unit_of
+from supply_view.rules.tree import grade_under
+from supply_view.snapshot import Snapshot
+
+_BY_SEVERITY: Final[tuple[Hold, ...]] = ("recalled", "expired", "suspect", "quarantined")
+
+
+class LotTerms(NamedTuple):
+    """What applies to all that a member has of a lot.
+
+    `unit` is that of its quantities, and `expires_ms` is 0 if it does not expire. `orders` are
+    those in force. `holds` start with the most serious, and the earliest began at `held_ms`.
+    """
+
+    unit: str
+    expires_ms: int
+    orders: tuple[Order, ...]
+    stopped_ms: int | None
+    holds: tuple[Hold, ...]
+    held_ms: int | None
+
+    def by_unit(self, grades: Mapping[Grade, int], only: tuple[Grade, ...] = ()) -> Counter[str]:
+        """Adds up all `grades` that are stock, or `only` some of them."""
+        totals = Counter[str]()
+        for grade, amount in grades.items():
+            if grade == "case" or (only and grade not in only):
+                continue
+            if grade in PACKS:
+                totals[""] += amount
+            else:
+                totals[self.unit] += amount
+        return totals
+
+
+class LotStock(NamedTuple):
+    """A member's stock of a lot in one unit."""
+
+    lot: str
+    unit: str
+    in_hand: int
+    usable: int
+    terms: LotTerms
+
+
+def is_current(snapshot: Snapshot, member: str) -> bool:
+    """Returns whether the view has every block, and has applied all of a member's facts."""
+    return not snapshot.is_behind and member not in snapshot.parked().values()
+
+
+class Shelves:
+    """Reads a member's stock at the time `now_ms`. An empty `product` means all products."""
+
+    def __init__(self, snapshot: Snapshot, member: str, now_ms: int) -> None:
+        self.snapshot = snapshot
+        self.member = member
+        self.now_ms = now_ms
+        self._tree = snapshot.tree(member)
+        self._orders = Orders(snapshot, self._tree)
+        self._terms: dict[str, LotTerms] = {}
+        self._grades: dict[tuple[State, str], dict[str, Mapping[Grade, int]]] = {}
+        self._recalled: dict[str, Counter[str]] = {}
+
+    def grades(self, state: State, product: str = "") -> dict[str, Mapping[Grade, int]]:
+        """Returns what is in one of the member's places, by lot."""
+        if (state, product) not in self._grades:
+            fields = filter(None, (self.member, state, product))
+            keys = self.snapshot.counters(Stock, *fields)
+            self._grades[state, product] = {key.lot: self.snapshot.sums(key) for key in keys}
+        return self._grades[state, product]
+
+    def lots(self, product: str = "") -> list[LotStock]:
+        found = []
+        for lot, grades in self.grades("active", product).items():
+            terms = self.terms(lot)
+            free = Counter[str]()
+            if not terms.holds:
+                free = terms.by_unit(grades, USABLE)
+                free[""] -= self._recalled_packs(product_of(lot))[lot]
+            for unit, in_hand in terms.by_unit(grades).items():
+                if in_hand > 0:
+                    usable = min(max(free[unit], 0), in_hand)
+                    found.append(LotStock(lot, unit, in_hand, usable, terms))
+        return found
+
+    def on_the_way(self, product: str = "") -> Counter[tuple[str, str]]:
+        """Returns what is on its way to the member, by product and unit."""
+        totals = Counter[tuple[str, str]]()
+        for lot, grades in self.grades("way", product).items():
+            for unit, amount in self.terms(lot).by_unit(grades).items():
+                totals[product_of(lot), unit] += amount
+        return +totals
+
+    def terms(self, lot: str) -> LotTerms:
+        if lot not in self._terms:
+            self._terms[lot] = self._read_terms(lot)
+        return self._terms[lot]
+
+    def can_lift(self, lot: str) -> bool:
+        """Returns whether the member's `quarantine.lift` of a lot would end a hold."""
+        terms = self.terms(lot)
+        for order in terms.orders:
+            if (order.kind, order.subject, order.member) == ("quarantined", lot, self.member):
+                return True
+        if terms.stopped_ms is not None:
+            return True
+        return "held" in self.snapshot.sums(Pile(self._tree.shelf, lot))
+
+    def _read_terms(self, lot: str) -> LotTerms:
+        orders = tuple(in_force(self._orders.on_lot(lot, self.member)))
+        onsets: list[tuple[Hold, int]] = [(order.kind, order.since_ms) for order in orders]
+        expires_ms = lot_expiry(self._tree.step, lot, self.member)
+        if 0 < expires_ms <= self.now_ms:
+            onsets.append(("expired", expires_ms))
+        stopped_ms = self._stopped_ms(lot)
+        if stopped_ms is not None:
+            onsets.append(("quarantined", stopped_ms))
+        kinds = {kind for kind, _ in onsets}
+        holds = tuple(kind for kind in _BY_SEVERITY if kind in kinds)
+        held_ms = min((since_ms for _, since_ms in onsets), default=None)
+        unit = unit_of(self._tree.step, lot) or ""
+        return LotTerms(unit, expires_ms, orders, stopped_ms, holds, held_ms)
+
+    def _stopped_ms(self, lot: str) -> int | None:
+        """Returns since when the member's lot has been stopped, if it is."""
+        since_ms = None
+        for position, number in self.snapshot.versions(Stop(self.member, lot)):
+            if not number:
+                since_ms = None
+            elif since_ms is None:
+                since_ms = time_at(position)
+        return since_ms
+
+    def _recalled_packs(self, product: str) -> Counter[str]:
+        """Returns, by lot, the packs in stock that only a recall of their serial number holds."""
+        if product not in self._recalled:
+            self._recalled[product] = self._find_recalled_packs(product)
+        return self._recalled[product]
+
+    def _find_recalled_packs(self, product: str) -> Counter[str]:
+        amounts = Counter[str]()
+        for key in self.snapshot.index_keys(RecallingPack, product):
+            location = self._tree.locate(key.pack)
+            if location is None or location.place != self._tree.shelf or location.item.is_case:
+                continue
+            lot = location.item.lot
+            if grade_under(location.holds, lot, "pack") != "pack":
+                continue
+            if in_force(self._orders.on_item(key.pack, self.member)):
+                amounts[lot] += ONE
+        return amounts
