@@ -10,7 +10,7 @@ from typing import Any, Final, Generic, TypeVar
 from chain.genesis import Genesis
 from chain.history import HistoryProof
 from chain.types import PrincipalId
-from client.models import blocks, consortium, findings, node, patients, stock, supply
+from client.models import blocks, consortium, findings, node, patients, recalls, stock, supply
 from client.models.paging import GoodsPage, Page, RecallPage, listed
 from ledger.access.cases import Case
 from ledger.schema.care import CarePlanEntry, EmergencyEntry, GoalReportEntry, HoldEntry
@@ -112,13 +112,13 @@ CONTAINERS: Final = Endpoint("/v1/supply/containers", supply.ItemContainers)
 TRACE: Final = Endpoint("/v1/items/{epc}/trace", supply.ItemTrace)
 EXPORTS: Final = Listing("/v1/items/{epc}/exports", supply.Export)
 HOLDERS: Final = Endpoint("/v1/lots/{class}/holders", supply.LotHolders)
-OUTCOMES: Final = Endpoint("/v1/lots/{class}/outcomes", supply.DerivedLots)
+OUTCOMES: Final = Endpoint("/v1/lots/{class}/outcomes", recalls.DerivedLots)
 PRODUCT: Final = Endpoint("/v1/products/{gtin}", supply.ProductDetails)
 PARTY: Final = Endpoint("/v1/parties/{gln}", supply.LocationOwner)
 SHIPMENTS: Final = Listing("/v1/shipments", supply.Shipment, GoodsPage)
 RECALLS: Final = Listing("/v1/recalls", listed("recall", RecallEntry, SupplyId), RecallPage)
-RECALL: Final = Endpoint("/v1/recalls/{id}", supply.RecallDetails)
-DISPENSINGS: Final = Endpoint("/v1/recalls/{id}/dispensings", RecallPage[supply.Dispensing])
+RECALL: Final = Endpoint("/v1/recalls/{id}", recalls.RecallDetails)
+DISPENSINGS: Final = Endpoint("/v1/recalls/{id}/dispensings", RecallPage[recalls.Dispensing])
 VERIFICATIONS: Final = Listing(
     "/v1/verifications", listed("verification", VerificationEntry, SupplyId), GoodsPage
 )

@@ -14,6 +14,7 @@ from supply_view.rules.goods import (
     HERE,
     PACKS,
     Contents,
+    Grade,
     Holders,
     OpenDeliveries,
     Place,
@@ -21,6 +22,7 @@ from supply_view.rules.goods import (
 )
 from supply_view.rules.lots import Importers, manufacturer_of, unit_of
 from supply_view.rules.rows import Objection
+from supply_view.rules.tree import Tree
 from supply_view.snapshot import Snapshot
 
 Concern: TypeAlias = Literal["held", "incoming", "outgoing", "dispensed", "exported", "unclear"]
@@ -32,8 +34,8 @@ GIVEN: Final[tuple[State, ...]] = ("dispensed", "sold", "administered")
 
 
 class Holding(NamedTuple):
-    """An `amount` of the recalled lot or pack `name`, in millionths of `unit`. Goods that are
-    `is_claimed` are those of a contested intake, and so count at another member too."""
+    """An `amount` of the recalled lot or pack `name`, in millionths of `unit`. If it
+    `is_claimed`, it comes from a contested intake, and so counts at another member too."""
 
     name: str
     state: State
@@ -137,6 +139,28 @@ def progress_of(snapshot: Snapshot, recall: bytes) -> Progress | None:
     return Progress(reach, survey.members)
 
 
+def quantity_of(snapshot: Snapshot, names: Iterable[str]) -> Counter[str]:
+    """Returns how much there is or was of some lots and packs, by unit. Mere cases do not count."""
+    tree = snapshot.tree()
+    totals = Counter[str]()
+    for name in names:
+        if tree.find(name) is not None:
+            totals[""] += ONE
+        for place in snapshot.sums(Holders(product_of(name), name)):
+            grades = tree.stock(place, name)
+            del grades["unbacked"]
+            totals.update(_by_unit(tree, name, grades))
+    return +totals
+
+
+def _by_unit(tree: Tree, lot: str, grades: Counter[Grade]) -> Counter[str]:
+    unit = unit_of(tree.step, lot) or ""
+    totals = Counter[str]()
+    for grade, amount in grades.items():
+        totals["" if grade in PACKS else unit] += amount
+    return totals
+
+
 class _Survey:
     """Collects each member's part in one recall."""
 
@@ -151,12 +175,10 @@ class _Survey:
         self.members: dict[str, MemberProgress] = {}
 
     def add_lot(self, lot: str) -> None:
-        unit = unit_of(self._tree.step, lot) or ""
         for place in self._snapshot.sums(Holders(product_of(lot), lot)):
-            if not self._reaches_lot(lot, place.member):
-                continue
-            for grade, amount in self._tree.stock(place, lot).items():
-                self._add(place, lot, amount, "" if grade in PACKS else unit)
+            if self._reaches_lot(lot, place.member):
+                for unit, amount in _by_unit(self._tree, lot, self._tree.stock(place, lot)).items():
+                    self._add(place, lot, amount, unit)
 
     def add_pack(self, pack: str) -> None:
         location = self._tree.locate(pack)
