@@ -143,13 +143,7 @@ def extension_of(gateway: Gateway) -> Extension:
         app[API].apps = gateway.connections
         app[API].serial_key = gateway.supply.products.key
         app[API].recorded_goods[gateway.chain.member] = partial(
-            recall_alerts,
-            gateway.record_index,
-            gateway.index_status,
-            gateway.chain.member,
-            gateway.supply.products.key,
-            cleared=gateway.cleared_recalls,
-            rejected=gateway.rejected_messages,
+            recall_alerts, gateway.resources, gateway.supply.products.key
         )
         app[API].sales_gaps[gateway.chain.member] = partial(sales_gaps, gateway.resources)
         app[API].grace_ms = gateway.supply.grace_ms

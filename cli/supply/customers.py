@@ -12,10 +12,10 @@ from cli.supply.formatting import format_amount
 from cli.supply.patients import format_gaps, former_wallets, list_dispensings
 from client.committed_events import read_event
 from client.epcis.outsiders import glns_of
-from client.models.supply import Dispensing
+from client.models.recalls import Dispensing
 from client.reading import RecordReader
 
-_NOTES = {"refused": "rejected by the ledger (verify it)", "lot_unknown": "possibly affected"}
+_NOTES = {"refused": "does not add up (verify it)", "lot_unknown": "possibly affected"}
 
 
 @click.command()

@@ -31,7 +31,7 @@ from client.epcis.facts import hidden_name
 from client.epcis_reading import document_name, open_document
 from client.errors import ApiError, NotARecipient, Tampered
 from client.files import read_bounded
-from client.models.supply import Dispensing
+from client.models.recalls import Dispensing
 from client.reading import RecordReader
 from client.supply.dispensing import patients_of, tag_keys
 from client.supply.recall_records import (
@@ -49,7 +49,7 @@ from node.operator.errors import InvalidArgument, MalformedFile
 PATIENTS_BYTES_MAX: Final = 1 << 26
 _NO_MATCH: Final = "patients.no_match"
 _CAUTIONS: Final = {
-    "refused": "rejected by the ledger (verify it)",
+    "refused": "does not add up (verify it)",
     "lot_unknown": "possibly affected",
     "product_unknown": "possibly affected (no GTIN)",
     "serial_unknown": "possibly affected (serial number unknown)",
@@ -65,7 +65,7 @@ _STEPS: Final = {
     "removing": "removed",
 }
 GAPS: Final = {
-    "behind": "this node is cut off, catching up or still capturing events; try again later",
+    "behind": "this node is cut off, or has yet to capture or judge some events; try again later",
     "changed": "the matching records changed during the search; try again",
     "inherited": "a former member also dispensed the goods; run `medlock supply recall patients`",
     "predecessor": "a former member's records were not searched; search the systems you took over",

@@ -36,7 +36,7 @@ from client.errors import ApiError
 from client.supply.recalls import complete_recall, scope_of
 from client.supply.scanned import Scanned
 from ledger.ids import organization_owner
-from ledger.schema.goods import ClaimDecide
+from ledger.schema.goods import ClaimDecide, EventStrike
 from ledger.schema.quality import (
     ExcursionDispose,
     QuarantineLift,
@@ -58,7 +58,6 @@ from ledger.schema.supply_fields import (
     Verdict,
 )
 from ledger.supply.naming import gtin_of, is_lot
-from ledger.supply.quality.recalls import RELEASED_MAX
 from node.operator.errors import InvalidArgument, NotFound
 
 _COUNT: Final = click.IntRange(0, 10**12)
@@ -120,7 +119,7 @@ async def open_command(
     made = await session.submit(builder, recall=opened, scope=scope) | {"class": recall_class}
     if len(scope) > RECALLED_MAX:
         print_progress(f"if interrupted, run `medlock supply recall resume {opened.hex()} GOODS`")
-    await complete_recall(session.api, session.api.builder, opened, scope)
+    await complete_recall(session.api, session.api.builder, opened, scope[RECALLED_MAX:])
     await print_goods(session, made, f"recall {made['recall']}\nopened at height {made['height']}")
 
 
@@ -129,9 +128,9 @@ async def open_command(
 @click.argument("goods", nargs=-1, type=_as_goods)
 @administrator_command
 async def resume(session: Session, recall: bytes, goods: tuple[Scanned, ...]) -> None:
-    """Finish an interrupted `recall open`, so that it covers all lots made from recalled goods.
+    """Add GOODS to a recall, such as those that an interrupted `recall open` left out.
 
-    Any GOODS that the recall does not cover yet are added to it.
+    Lots that are made from recalled goods are covered without this command.
     """
     entry = (await session.api.get(endpoints.RECALL, recall)).recall
     if entry.organization != session.wallet.organization:
@@ -141,7 +140,7 @@ async def resume(session: Session, recall: bytes, goods: tuple[Scanned, ...]) ->
         )
     scope = await scope_of(session.products(), goods) if goods else ()
     await complete_recall(session.api, session.api.builder, recall, scope)
-    print_document({"recall": recall.hex()}, "the recall has no more lots to reach")
+    print_document({"recall": recall.hex()}, "the recall covers all of these goods")
 
 
 async def _confirm_reach(
@@ -265,9 +264,6 @@ async def close(session: Session, *, recall: bytes, lift: bool) -> None:
     The goods stay blocked unless you pass --lift.
     """
     made = await session.submit(RecallClose(recall, lift), recall=recall, lifted=lift)
-    left = (await session.api.get(endpoints.RECALL, recall)).recall.unreleased if lift else 0
-    for _ in range(0, left, RELEASED_MAX):
-        await session.submit(RecallClose(recall, lift))
     print_document(made, f"recall {'lifted' if lift else 'closed'} at height {made['height']}")
 
 
@@ -297,14 +293,7 @@ async def show(session: Session, recall: bytes) -> None:
             text += f"\nsold outside: {format_amount(share['amount'])}"
     text += format_gaps(GAPS[each] for each in details.gaps)
     if found["cut"]:
-        text += "\nthe recall covers too many lots to count them all, so these figures are too low"
-    if entry["lifted"] and entry["unreleased"]:
-        text += f"\nsome goods are still blocked: medlock supply recall close {found['id']} --lift"
-    if entry["ahead"] is not None and not entry["lifted"]:
-        text += (
-            "\nthe recall has not reached all lots made from these goods, so some may be usable"
-            f"\n{entry['organization']} can finish it: medlock supply recall resume {found['id']}"
-        )
+        text += "\nthe recall is too large to count exactly, so these figures may be wrong"
     await print_goods(session, found, text)
 
 
@@ -441,9 +430,9 @@ def suspect() -> None:
 async def report(session: Session, item: Scanned, reason: SuspectReason, note: str | None) -> None:
     """Report a suspect pack, whether or not it is on the ledger.
 
-    The pack is blocked at once if you are its manufacturer or a regulator, and otherwise once it is
-    yours or on its way to you. If over 16 of your reports await their packs, an alert may ask you
-    to repeat one. Identify goods without serial numbers by their lot.
+    The pack is blocked at once if you are its manufacturer or a regulator, or if you have it or
+    are to receive it. Your own scanner refuses it in any case. Identify goods without serial
+    numbers by their lot.
     """
     builder = session.api.builder()
     reported = builder.new_id()
@@ -537,11 +526,24 @@ async def verifications_command(session: Session) -> None:
 async def claim(session: Session, decision: str, member: str, claims: tuple[bytes, ...]) -> None:
     """Decide MEMBER's claims to goods that another member took in first, as a regulator.
 
-    `medlock supply alerts` lists the claims. Once they are upheld, MEMBER gets the goods by
-    capturing its supplier's file again.
+    `medlock supply alerts` lists the claims. Upholding one strikes the other member's intake, so
+    that MEMBER has the goods.
     """
     builder = session.api.builder()
     for each in dict.fromkeys(claims):
         builder.add(ClaimDecide(member, each, decision == "uphold"))
     made = await session.submit(builder, decision=decision)
     print_document(made, f"decision recorded at height {made['height']}")
+
+
+@click.command()
+@click.argument("event", type=click.IntRange(1, 2**53 - 1))
+@administrator_command
+async def strike(session: Session, event: int) -> None:
+    """Strike another member's EVENT, as a regulator, so that it counts as never sent.
+
+    EVENT is its number, which `medlock supply trace --json` shows. It stays on the chain, and
+    recalls still list its patient. A strike cannot be undone.
+    """
+    made = await session.submit(EventStrike(event), event=event)
+    print_document(made, f"event {event} struck at height {made['height']}")

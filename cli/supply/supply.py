@@ -5,7 +5,7 @@ import click
 from cli.supply.capture import capture, waiting
 from cli.supply.customers import customers
 from cli.supply.patients import dismiss, patients
-from cli.supply.quality import claim, excursion, quarantine, recall, suspect, verification
+from cli.supply.quality import claim, excursion, quarantine, recall, strike, suspect, verification
 from cli.supply.reads import alerts, locate, trace, verify
 from cli.supply.registers import lot, party, product
 from cli.supply.shipments import shipment
@@ -13,7 +13,7 @@ from cli.supply.stock import count, notice, stock
 
 supply = click.Group(
     "supply",
-    [capture, waiting, locate, trace, verify, alerts, recall, product, party, claim],
+    [capture, waiting, locate, trace, verify, alerts, recall, product, party, claim, strike],
     help="Identify an item by its GS1 element string, such as (01)…(21)…, by an EPC URN, or by a "
     "GS1 Digital Link or its path.",
 )

@@ -11,7 +11,7 @@ from client.supply.scanned import Scanned
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import RECALLED_MAX
 from ledger.supply.naming import gtin_of
-from ledger.supply.quality.recalls import NAMED_MAX
+from ledger.supply.recalls import NAMED_MAX
 
 
 async def scope_of(keys: ProductKeys, goods: Iterable[Scanned]) -> tuple[str, ...]:
@@ -32,24 +32,23 @@ async def scope_of(keys: ProductKeys, goods: Iterable[Scanned]) -> tuple[str, ..
 
 
 async def complete_recall(
-    api: Client, builder: Callable[[], TransactionBuilder], recall: bytes, scope: Sequence[str] = ()
+    api: Client, builder: Callable[[], TransactionBuilder], recall: bytes, scope: Sequence[str]
 ) -> None:
-    """Adds the missing names in `scope` to an existing recall, and then extends it to all derived
-    lots. `builder` returns an empty transaction of its author. The call is safe to repeat."""
+    """Adds the missing names in `scope` to an existing recall. `builder` returns an empty
+    transaction of its author. The call is safe to repeat."""
+    if not scope:
+        return
     details = await api.get(endpoints.RECALL, recall)
-    entry, missing = details.recall, sorted(set(scope) - set(details.scope))
-
-    async def send(names: Sequence[str], *, outcomes: bool) -> None:
-        transaction = builder()
-        transaction.add(RecallOpen(recall, tuple(names), outcomes, entry.recall_class, None))
-        await api.commit(transaction)
-
+    entry = details.recall
+    missing = sorted(set(scope) - set(details.scope))
     for start in range(0, len(missing), RECALLED_MAX):
-        part = missing[start : start + RECALLED_MAX]
+        part = tuple(missing[start : start + RECALLED_MAX])
+        transaction = builder()
+        transaction.add(RecallOpen(recall, part, entry.outcomes, entry.recall_class, None))
         try:
-            await send(part, outcomes=False)
+            await api.commit(transaction)
         except CommitRejected as error:
-            # These lots may be covered already, through their product or another packaging level.
+            # The view may be behind, and so lack names that the recall already has.
             if error.code != "recall.unchanged":
                 state = f"recall {recall.hex()} is open, but lacks the goods from {part[0]} on"
                 raise CommitRejected(
@@ -57,5 +56,3 @@ async def complete_recall(
                     f"{state}: {error.cause}",
                     f"fix the list and run `medlock supply recall resume {recall.hex()} GOODS`",
                 ) from None
-    while (entry := (await api.get(endpoints.RECALL, recall)).recall).ahead and not entry.lifted:
-        await send(entry.scope, outcomes=True)

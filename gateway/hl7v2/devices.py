@@ -12,9 +12,9 @@ from chain.transaction import ACTIONS_MAX
 from gateway.fhir.goods import goods_named, is_scanned, result_part
 from gateway.fhir.names import GOODS_USED
 from gateway.fhir.search.extract import has_long_lots, recall_tokens
+from gateway.fhir.search.parameters import MATCH_ANY
 from gateway.hl7v2.datatypes import Element, identity, words
 from gateway.hl7v2.message import SEGMENTS_MAX, Rejected, Segment
-from gateway.index.cleared_recalls import MATCH_ANY
 
 BARCODE_FIELDS: Final = {"OBX": 18, "PRT": 10, "RXA": 25, "RXG": 25}
 LOT_FIELDS: Final = {"RXA": 15, "RXD": 18, "RXG": 19}

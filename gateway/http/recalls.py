@@ -13,7 +13,7 @@ from chain.errors import InvalidMessage
 from client.crypto.note import open_note
 from client.errors import NotARecipient, Tampered
 from client.models.paging import RecallPage
-from client.models.supply import Dispensing
+from client.models.recalls import Dispensing
 from client.redacted import Redacted
 from client.supply.dispensing import patients_of, tag_keys
 from client.supply.recall_records import (
@@ -28,18 +28,19 @@ from gateway.http.fhir.context import treating_caller
 from gateway.http.records import NoteDocument
 from gateway.index.search.tables import CURSOR
 from gateway.repository.context import Context
-from gateway.repository.recalls.patients import affected_patients
+from gateway.repository.recalls.patients import Searched, affected_patients
 from ledger.ids import organization_owner
 from ledger.queries import predecessors, principal
-from ledger.supply.queries import quality
+from ledger.supply import lookups
 from node.api.auth.access import Scope, fhir, scoped
-from node.api.routes.supply import (
+from node.api.routes.recalls import (
     AFTER_DISPENSING,
     RECALL_ID,
     dispensings_of,
-    event_gaps,
-    inherited_gaps,
+    requested_progress,
+    view_gaps,
 )
+from node.api.routes.supply_parameters import event_gaps
 from node.api.server.bodies import parse_json, read_bounded
 from node.api.server.calls import JSON, Call
 from node.api.server.paging import or_404, read_state, with_product_names
@@ -47,6 +48,9 @@ from node.api.server.parameters import identifier, matching, named, number
 from node.api.server.problems import Problem, not_found
 from node.api.server.routing import Media, Router, responds_with
 from storage.errors import AttachmentErased
+from storage.protocols import StateSnapshot
+from supply_view.answers.progress import Progress
+from supply_view.snapshot import Snapshot
 
 _LOG: Final = logging.getLogger("medlock.gateway")
 CANDIDATES_MAX: Final = 100_000
@@ -116,6 +120,7 @@ async def _tags(call: Call, numbers: list[int]) -> dict[int, tuple[bytes, str]]:
         DISPENSINGS_MAX,
     ),
     body=(Media(JSON, Candidates),),
+    problems=(503,),
 )
 async def find_recall_patients(call: Call) -> web.Response:
     """Finds which of the given patients received recalled goods from this organization.
@@ -127,8 +132,7 @@ async def find_recall_patients(call: Call) -> web.Response:
     names = await call.backend.in_thread(
         lambda: from_document(Candidates, parse_json(body)).patients
     )
-    page = await dispensings_of(call, member := call.request.app[CHAIN].member)
-    gaps = await read_state(call, lambda state: inherited_gaps(state, call.arguments["id"], member))
+    page = await dispensings_of(call, call.request.app[CHAIN].member, warns_of_inherited=True)
     keys = tag_keys(call.request.app[CHAIN].wallet)
     tags = await _tags(call, [each.number for each in page.items])
     found = await call.backend.in_thread(lambda: patients_of(keys, tags, names))
@@ -142,7 +146,7 @@ async def find_recall_patients(call: Call) -> web.Response:
         MatchDocument(each, found.get(each.number), each.number in tags) for each in page.items
     )
     return call.reply(
-        await with_product_names(call, RecallPage(matches, page.next, gaps=page.gaps + gaps))
+        await with_product_names(call, RecallPage(matches, page.next, gaps=page.gaps))
     )
 
 
@@ -152,6 +156,7 @@ async def find_recall_patients(call: Call) -> web.Response:
     RECALL_ID,
     named("after", matching("[0-9a-f]{64}"), "the `next` value of the previous page"),
     number("limit", 1, PATIENTS_MAX, "maximum number of patients per page", PATIENTS_MAX),
+    problems=(503,),
 )
 async def find_recall_records(call: Call) -> AffectedPatients:
     """Lists the patients who received recalled goods according to this organization's FHIR records.
@@ -161,14 +166,19 @@ async def find_recall_records(call: Call) -> AffectedPatients:
     """
     app, known, recall = call.request.app, call.authenticated, call.arguments["id"]
     _check_treats(call)
-    or_404(await read_state(call, lambda state: quality.recall(state, recall)), "recall", "path.id")
+    member = app[CHAIN].member
+    capture_gaps = event_gaps(call, member)
+
+    def read(snapshot: Snapshot, state: StateSnapshot) -> tuple[Progress, list[RecordGap]]:
+        progress = requested_progress(call, snapshot, state)
+        return progress, [*(capture_gaps or view_gaps(snapshot, progress, member))]
+
+    progress, gaps = await call.backend.read_goods(read)
     _LOG.info("%s searched the records for recall %s", known.principal.hex(), recall.hex())
     await app[SUPPLY].load()
-    gaps: list[RecordGap] = [*event_gaps(call, app[CHAIN].member)]
     page = await affected_patients(
         Context(app[RESOURCES], treating_caller(call)),
-        recall,
-        app[SUPPLY].products.key,
+        Searched(recall, progress, app[SUPPLY].products.key),
         partial(_tags, call),
         call.arguments["limit"],
         call.arguments["after"] or "",
@@ -208,7 +218,7 @@ async def read_recall_note(call: Call) -> web.Response:
     """Decrypts the note attached to a recall."""
     chain = call.request.app[CHAIN]
 
-    recall = await read_state(call, lambda state: quality.recall(state, call.arguments["id"]))
+    recall = await read_state(call, lambda state: lookups.recall(state, call.arguments["id"]))
     if recall is None or (note := recall.note) is None:
         raise not_found("note", "path.id")
     contents = await chain.obtain([note])

@@ -43,7 +43,6 @@ from gateway.index.inventory import Inventory
 from gateway.index.record_index_view import View
 from gateway.index.search.index import Index, IndexedRecord, PastVersion
 from gateway.index.search.search import SEARCH_S_MAX
-from gateway.index.search.stamps import latest_stamp
 from gateway.index.search.tables import CURSOR
 from gateway.index.visibility import Visibility
 from gateway.keys.keyring import Keyring
@@ -215,12 +214,6 @@ class RecordIndex:
         """Returns True if any record names goods."""
         with self._database.reading() as rows:
             return self._index.has_term(rows, self._index.keys.value("", HAS_GOODS, "some"))
-
-    def goods_since(self, stamp: int, limit: int) -> tuple[int, list[Entry]]:
-        """Returns the latest stamp, and up to `limit` records with goods that follow `stamp`."""
-        key = self._index.keys.value("", HAS_GOODS, "some")
-        with self._database.reading() as rows:
-            return latest_stamp(rows), self._index.with_term_since(rows, key, stamp, limit)
 
     def with_goods(self, terms: Iterable[tuple[str, str]]) -> Iterator[tuple[bytes, Entry]]:
         """Yields the own and shared records that have one of the (search parameter, code) `terms`

@@ -16,8 +16,7 @@ from gateway.core.follower import FollowedBlock
 from gateway.core.marks import VALUE_BYTES, Marks
 from gateway.database import Primary
 from gateway.database.encrypted_map import EncryptedMap
-from gateway.fhir.search.parameters import USED_IDENTIFIER
-from gateway.index.cleared_recalls import MATCH_ANY, ClearedRecalls
+from gateway.fhir.search.parameters import MATCH_ANY, USED_IDENTIFIER
 from gateway.index.record_index import BATCH_RECORDS_MAX
 from gateway.keys.vault import Vault
 from ledger.ids import SUFFIX_BYTES
@@ -63,8 +62,8 @@ def identifier_term(value: str) -> tuple[str, str]:
 class RejectedMessages:
     """Finds rejected messages by the record index's terms for goods. Synchronous methods block."""
 
-    def __init__(self, chain: Chain, vault: Vault, cleared: ClearedRecalls) -> None:
-        self._chain, self._database, self._cleared = chain, vault.database, cleared
+    def __init__(self, chain: Chain, vault: Vault) -> None:
+        self._chain, self._database = chain, vault.database
         self._database.declare(SCHEMA)
         self._labels = EncryptedMap(self._database, "rejections")
         """Each message's block height, sender and label, separated by spaces."""
@@ -138,7 +137,6 @@ class RejectedMessages:
                         self._remove([message], block.height)
                     else:
                         rows.run(insert, (term, message, block.timestamp_ms))
-            self._cleared.forget()
         if self._may_exist is not False and (listed := self._listed(it[:_HALF] for it in accepted)):
             self._remove(listed, block.height)
 

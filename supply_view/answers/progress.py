@@ -96,9 +96,7 @@ class Progress(NamedTuple):
         return {concern: sorted(names) for concern, names in found.items() if names}
 
     def _lots_in(self, use: Use) -> Iterator[str]:
-        for portion in use.portions:
-            yield portion.lot
-        for name in use.names:
+        for name in use.goods:
             if name in self.reach.doubtful_lots or name in self.reach.covered.since_ms:
                 yield name
             else:

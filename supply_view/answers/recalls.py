@@ -55,6 +55,11 @@ class Use(NamedTuple):
     portions: tuple[Portion, ...] = ()
     names: tuple[str, ...] = ()
 
+    @property
+    def goods(self) -> tuple[str, ...]:
+        """The lots and items for which the recall lists the event."""
+        return (*(portion.lot for portion in self.portions), *self.names)
+
 
 @dataclass
 class Covered:

@@ -31,7 +31,7 @@ from gateway.epcis.model.documents import ResultEvent
 from gateway.epcis.service.events import Events
 from gateway.epcis.service.jobs import JOB_ID_BYTES, Behaviour, Job, JobError, JobStore
 from gateway.epcis.service.local_ledger import LocalLedger
-from gateway.index.cleared_recalls import MATCH_ANY
+from gateway.fhir.search.parameters import MATCH_ANY
 from gateway.index.rejected_messages import DROPPED_JOB, Note, RejectedMessages
 from ledger import queries
 from limits.budget import FairBudget

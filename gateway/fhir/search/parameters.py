@@ -37,6 +37,8 @@ WITHOUT_LOT: Final = f"{RECALLED}gtin-without-lot"
 """The name under which a GTIN is also indexed if the resource does not state the lot."""
 WITHOUT_GTIN: Final = f"{RECALLED}serial-without-gtin"
 """The name under which the code `true` is indexed for a serial number of an unknown product."""
+MATCH_ANY: Final = ((HAS_GOODS, "cut"), (WITHOUT_GTIN, "true"))
+"""The terms of goods that any recall may concern."""
 FORMER_NUMBER: Final = f"{RECALLED}former-number"
 """The name under which a Patient's old numbers are indexed, each as a system of the code `true`."""
 USED_IDENTIFIER: Final = "goods$identifier"

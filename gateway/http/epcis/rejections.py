@@ -8,9 +8,9 @@ from typing import Final
 from chain.errors import InvalidMessage
 from client.epcis.identifiers import Identifier, Kind, parse_identifier
 from gateway.fhir.search.extract import recall_tokens
+from gateway.fhir.search.parameters import MATCH_ANY
 from gateway.http.app_keys import RESOURCES
 from gateway.http.epcis.context import INTAKE_HEADER, PATIENT_HEADER, RequestContext
-from gateway.index.cleared_recalls import MATCH_ANY
 from gateway.index.rejected_messages import DROPPED_JOB, Note
 from ledger.supply.lookups import organization_at
 

@@ -148,15 +148,6 @@ class Index:
             ):
                 yield record, self.unpack(stored)
 
-    def with_term_since(self, rows: Rows, key: int, stamp: int, limit: int) -> list[Entry]:
-        """Returns up to `limit` resources with the index hash `key` that changed after `stamp`."""
-        found = rows.all(
-            "SELECT e.entry FROM resource r CROSS JOIN terms t CROSS JOIN entries e"
-            " WHERE r.stamp > ? AND t.key = ? AND t.id = r.id AND e.id = r.id LIMIT ?",
-            (stamp, key, limit),
-        )
-        return [self.unpack(stored) for (stored,) in found]
-
     def has_term(self, rows: Rows, key: int) -> bool:
         """Returns True if any resource has the index hash `key`."""
         return bool(rows.all("SELECT 1 FROM terms WHERE key = ? LIMIT 1", (key,)))

@@ -3,7 +3,6 @@
 Staff match patient tags against a list of current patients, which lacks those numbers.
 """
 
-import sys
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
@@ -14,26 +13,25 @@ from gateway.repository.context import Context
 from ledger.identity.links import replaced_ids
 from ledger.ids import owner_of
 from ledger.state import StateReader
-from ledger.supply.queries.recalled import BEGINNING, Dispensing, DispensingCursor, dispensings
+from supply_view.answers.dispensings import uses_by
+from supply_view.answers.progress import Progress
+from supply_view.answers.recalls import Use
 
 TagsOf = Callable[[list[int]], Awaitable[Mapping[int, tuple[bytes, str]]]]
 """Returns the patient tag and the ID of each readable event, by its number."""
 
 
-async def former_doses(context: Context, recall: bytes, tags_of: TagsOf) -> dict[bytes, Dispensing]:
+async def former_doses(context: Context, progress: Progress, tags_of: TagsOf) -> dict[bytes, Use]:
     """Maps Patient records to their latest such dispensing. Does not check permissions. It reads
     all of the recall's doses and all merges."""
-    chain, given = context.store.chain, dict[int, Dispensing]()
+    chain = context.store.chain
 
     def read() -> Mapping[str, set[bytes]]:
-        cursor: DispensingCursor | None = BEGINNING
         with chain.snapshot() as state:
-            while cursor:
-                rows, cursor = dispensings(state, recall, chain.member, sys.maxsize, cursor)
-                given.update((it.number, it) for it in rows if it.number not in given)
-            return _holders(context.store.record_index, state) if given else {}
+            return _holders(context.store.record_index, state)
 
-    if not (holders := await context.in_search_thread(read)):
+    given = {use.event.event: use for use in uses_by(progress, chain.member, are_exports=False)}
+    if not given or not (holders := await context.in_search_thread(read)):
         return {}
     keys, tags = tag_keys(chain.wallet), await tags_of(list(given))
     found = await context.in_thread(lambda: patients_of(keys, tags, list(holders)))

@@ -4,7 +4,6 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import cache
-from itertools import islice
 from urllib.parse import quote, unquote
 
 from chain.errors import InvalidMessage
@@ -14,11 +13,10 @@ from client.supply.recall_records import RecordCaution
 from gateway.fhir.goods import Goods, bare, bare_lot, is_placeholder, readings, serial_readings
 from gateway.fhir.search.parameters import ANY_GTIN, ANY_SERIAL, LOT_READING, WITHOUT_LOT
 from gateway.fhir.search.text import fold_code
-from ledger.schema.goods import ITEM, MADE_LABEL, PRODUCT
+from ledger.schema.goods import PRODUCT
 from ledger.state import DecodedState
-from ledger.supply.lineage import has_had
 from ledger.supply.naming import (
-    ANY_GOODS,
+    MADE,
     gtin_of,
     is_lot,
     is_product,
@@ -26,9 +24,11 @@ from ledger.supply.naming import (
     packaging_levels,
     product_name,
 )
-from ledger.supply.queries.given import Kits, RecordedPackings, divide_kits
-from ledger.supply.queries.inventory import inventory_of, lots_of
-from ledger.supply.queries.recalled import covered, doubtful_lots, unmarked_lots
+from supply_view.answers.recalls import Reach
+from supply_view.indexes import OfJob
+from supply_view.names import has_gtin
+from supply_view.rules.goods import ItemOf, Routes
+from supply_view.snapshot import Snapshot
 
 Cautions = tuple[RecordCaution, ...]
 
@@ -62,12 +62,18 @@ class Serials:
 
 
 class RecalledGoods:
-    """The goods that one recall covers, for the records of `member`. `key_of` returns the key that
+    """The goods in one recall's `reach`, for the records of `member`. `key_of` returns the key that
     hides a GTIN's serial numbers, if the member has it. All methods are blocking."""
 
     def __init__(
-        self, state: DecodedState, member: str, key_of: Callable[[str], bytes | None]
+        self,
+        snapshot: Snapshot,
+        state: DecodedState,
+        member: str,
+        key_of: Callable[[str], bytes | None],
+        reach: Reach,
     ) -> None:
+        self._snapshot = snapshot
         self._state = state
         self._member = member
         self._key_of = cache(key_of)
@@ -79,44 +85,36 @@ class RecalledGoods:
         self._made_elsewhere = set[str]()
         """The `bare_lot` numbers of such lots that the member has neither made nor been shipped.
         Any member can choose those, so they match only a record's whole lot."""
+        for name in (*reach.covered.packs, *reach.covered.lots):
+            self._add_recalled(name)
+        recalled = list(map(product_name, self._parts))
+        for name in sorted(reach.doubtful_lots):
+            is_case = any(is_same_trade_item(name, product) for product in recalled)
+            self._add_doubtful(name, is_case=is_case)
 
-    def add_recall(self, recall: bytes, packings: RecordedPackings) -> set[Kits]:
-        """Adds a recall's goods, and returns the groups of kits that recorded `packings` may have
-        put them in. Other recalls can have the same groups, so those are left to `add_kits`."""
-        state = self._state
-        marked = [each.item_class for _, each in covered(state, recall)]
-        unmarked = unmarked_lots(state, recall)
-        for name in (*marked, *sorted(unmarked)):
-            if not (gtin := gtin_of(name)):
-                self._add_made(name, is_certain=True)
-                continue
-            part = self._parts[gtin]
-            if is_product(name):
-                part.is_whole = True
-                part.lots.update(filter(None, map(_lot_number, lots_of(state, (name,)))))
-            elif is_lot(name):
-                part.lots.add(_lot_number(name))
-            else:
-                part.items.add(fold_code(name))
-                part.bare_items.add(bare(unquote(name)))
-                part.item_lots.add(bare_lot(self._lot_of(name)))
-        for part in self._parts.values():
-            part.bare_lots.update(map(bare_lot, part.lots))
-        products = list(map(product_name, self._parts))
-        unlabeled = {it for each in products for it in packaging_levels(each)}
-        for kits in divide_kits(doubtful_lots(state, recall, set(marked), unmarked), unlabeled):
-            self.add_kits(kits)
-        return {it for each in (ANY_GOODS, *products) for it in packings.kits(each) if it.lots}
+    def _add_recalled(self, name: str) -> None:
+        if not has_gtin(name):
+            self._add_made(name, is_certain=True)
+            return
+        part = self._parts[gtin_of(name)]
+        if is_product(name):
+            part.is_whole = True
+        elif is_lot(name):
+            part.lots.add(_lot_number(name))
+            part.bare_lots.add(bare_lot(_lot_number(name)))
+        else:
+            part.items.add(fold_code(name))
+            part.bare_items.add(bare(unquote(name)))
+            part.item_lots.add(bare_lot(self._lot_of(name)))
 
-    def add_kits(self, kits: Kits) -> None:
-        for name in kits.lots:
-            if gtin := gtin_of(name):
-                part = self._parts.setdefault(gtin, _Part(is_case=True))
-                part.is_case &= kits.are_cases
-                part.is_any_lot |= is_product(name)
-                part.bare_lots.add(bare_lot(_lot_number(name)))
-            else:
-                self._add_made(name, is_certain=False)
+    def _add_doubtful(self, name: str, *, is_case: bool) -> None:
+        """Adds a lot of kits or outputs that may contain recalled goods."""
+        if not has_gtin(name):
+            self._add_made(name, is_certain=False)
+            return
+        part = self._parts.setdefault(gtin_of(name), _Part(is_case=is_case))
+        part.is_any_lot |= is_product(name)
+        part.bare_lots.add(bare_lot(_lot_number(name)))
 
     def terms(self, serials: Serials) -> Iterator[tuple[str, str]]:
         """Yields the (search parameter, code) pairs that find all records that may be affected."""
@@ -151,7 +149,7 @@ class RecalledGoods:
                 yield cautions if stated else ("product_unknown", *cautions)
 
     def _possible_packs(self, gtin: str, serials: Serials) -> set[str]:
-        """Returns those `serials` that the recall or the ledger may know as packs of a product."""
+        """Returns those `serials` that the recall or the view may know as packs of a product."""
         product = PRODUCT.get(self._state, gtin)
         if product is not None and product.seals is not None:
             key = self._key_of(gtin)
@@ -159,13 +157,7 @@ class RecalledGoods:
             return serials.encoded if key else set()
         stem = f"{product_name(gtin)}/21/"
         named = serials.folded & {it.removeprefix(stem) for it in self._parts[gtin].items}
-        # Either list can be very long, so the shorter one decides how many entries are read.
-        prefix = ITEM.key(stem)
-        rows = islice(self._state.scan(prefix), len(serials.encoded))
-        known = {key[len(prefix) :].decode() for key, _ in rows}
-        if len(known) == len(serials.encoded):
-            known = {it for it in serials.encoded if self._state.get(prefix + it.encode())}
-        return named | (known & serials.encoded)
+        return named.union(serial for serial in serials.encoded if self._lot_of(stem + serial))
 
     def _match(self, gtin: str, goods: Goods) -> Cautions | None:
         stated, lot, serial = goods
@@ -199,20 +191,22 @@ class RecalledGoods:
 
     def _add_made(self, name: str, *, is_certain: bool) -> None:
         """Adds the lot number on the labels of a generated lot, if its maker has stated one."""
-        state, member = self._state, self._member
-        if (label := MADE_LABEL.get(state, name)) is None:
+        if not name.startswith(MADE):
             return
-        lot = fold_code(unquote(label.lot))
-        places = (each for it in inventory_of(state, name) for each in (it.member, it.receiver))
-        if has_had(state, member, name) or member in places:
-            self._made.lots.update([lot] if is_certain else ())
-            self._made.bare_lots.add(bare_lot(lot))
-        elif bare(lot):  # Its delivery may be unreported, or rejected because of the recall.
-            self._made_elsewhere.add(bare_lot(lot))
+        events = self._snapshot.events(OfJob(name.removeprefix(MADE)))
+        holders = {event.member for event in events}
+        holders.update(route.receiver for route in self._snapshot.sums(Routes(name)))
+        for label in {event.lot_number for event in events} - {""}:
+            lot = fold_code(unquote(label))
+            if self._member in holders:
+                self._made.lots.update([lot] if is_certain else ())
+                self._made.bare_lots.add(bare_lot(lot))
+            elif bare(lot):  # Its delivery may be unreported, or refused because of the recall.
+                self._made_elsewhere.add(bare_lot(lot))
 
-    def _lot_of(self, item: str) -> str:
-        entry = ITEM.get(self._state, item) if item else None
-        return "" if entry is None else _lot_number(entry.lot)
+    def _lot_of(self, name: str) -> str:
+        item = self._snapshot.cell(ItemOf(name))
+        return "" if item is None else _lot_number(item.lot)
 
 
 def _lot_number(name: str) -> str:

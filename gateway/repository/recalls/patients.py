@@ -20,15 +20,13 @@ from client.supply.recall_records import (
     AffectedRecord,
     RecordGap,
 )
-from gateway.core.index_status import IndexStatus
 from gateway.database import DatabaseProblem
 from gateway.fhir.goods import Goods
 from gateway.fhir.names import Resource
 from gateway.fhir.search.entry import Entry
 from gateway.fhir.search.extract import goods_tokens
-from gateway.fhir.search.parameters import CONTAINS_USE, WITHOUT_GTIN
+from gateway.fhir.search.parameters import CONTAINS_USE, MATCH_ANY, WITHOUT_GTIN
 from gateway.fhir.supported import DRUG_TYPES, NOT_GIVEN, USING_TYPES
-from gateway.index.cleared_recalls import MATCH_ANY, ClearedRecalls, Input
 from gateway.index.record_index import RecordIndex
 from gateway.index.rejected_messages import (
     DROPPED_JOB,
@@ -47,17 +45,26 @@ from gateway.repository.store import ResourceStore
 from ledger import queries
 from ledger.identity.links import person_of
 from ledger.ids import owner_of
-from ledger.schema.goods import NEVER, PRODUCT_SHARE
+from ledger.schema.goods import NEVER
 from ledger.schema.quality import ACKNOWLEDGMENT
-from ledger.state import NotingState, StateReader, decoded
+from ledger.state import StateReader, decoded
 from ledger.supply.naming import gtin_of
-from ledger.supply.queries.alerts import Recorded, SupplyAlertKind
-from ledger.supply.queries.given import Kits, RecordedPackings
-from ledger.supply.queries.recalled import Dispensing
 from node.backend import Busy
+from supply_view.answers.progress import Concern, Progress, RecordSearch
+from supply_view.answers.recalls import Reach, Use
+from supply_view.snapshot import Snapshot
 
 _PLACE_DIGITS: Final = 32
 """A page token is a place in the list, followed by a keyed hash of the list up to that place."""
+
+
+class Searched(NamedTuple):
+    """The `recall` that a search is for. `key_of` returns the key that hides a GTIN's serial
+    numbers."""
+
+    recall: bytes
+    progress: Progress
+    key_of: Callable[[str], bytes | None]
 
 
 class _Match(NamedTuple):
@@ -89,21 +96,18 @@ class _Person(NamedTuple):
 
 
 async def affected_patients(
-    context: Context,
-    recall: bytes,
-    key_of: Callable[[str], bytes | None],
-    tags_of: TagsOf,
-    limit: int,
-    after: str,
+    context: Context, searched: Searched, tags_of: TagsOf, limit: int, after: str
 ) -> AffectedPatients:
-    """Returns up to `limit` patients after the page token `after`. `key_of` returns the key that
-    hides a GTIN's serial numbers. Raises `Busy` while the index is incomplete."""
+    """Returns up to `limit` patients after the page token `after`. Raises `Busy` while the index is
+    incomplete, or the supply view is unavailable."""
     await context.store.index_status.wait_until_current()
-    search = partial(_people, context, recall, key_of, limit + 1, after)
-    people, terms, gaps = await context.in_search_thread(partial(search, {}))
+    # The caller has already waited for the view, to get the recall's progress.
+    read_goods = partial(context.store.chain.read_goods, wait_s=0)
+    search = partial(_people, context, searched, limit + 1, after)
+    people, terms, gaps = await read_goods(partial(search, {}))
     # Former numbers are costly to find, so they come last, and earlier pages do without them.
-    if len(people) <= limit and (doses := await former_doses(context, recall, tags_of)):
-        people, terms, gaps = await context.in_search_thread(partial(search, doses))
+    if len(people) <= limit and (doses := await former_doses(context, searched.progress, tags_of)):
+        people, terms, gaps = await read_goods(partial(search, doses))
     page, records = people[:limit], list[bytes]()
     for person in page:
         allowed = [each.record for each in person.matches if context.caller.may("rs", each.type)]
@@ -112,7 +116,7 @@ async def affected_patients(
 
     def build() -> AffectedPatients:
         with context.store.chain.snapshot() as state:
-            answer = ACKNOWLEDGMENT.get(state, recall, context.store.chain.owner)
+            answer = ACKNOWLEDGMENT.get(state, searched.recall, context.store.chain.owner)
         since_ms = answer.acknowledged_ms if answer else NEVER
         rows = (_row(context.store.record_index, each, opened, since_ms) for each in page)
         return AffectedPatients(
@@ -126,71 +130,45 @@ async def affected_patients(
     return await context.in_thread(build)
 
 
-def recall_alerts(  # noqa: PLR0913 - the gateway binds all but two
-    index: RecordIndex,
-    status: IndexStatus,
-    member: str,
+def recall_alerts(
+    store: ResourceStore,
     key_of: Callable[[str], bytes | None],
+    snapshot: Snapshot,
     state: StateReader,
-    height: int = 0,
-    *,
-    cleared: ClearedRecalls | None = None,
-    rejected: RejectedMessages | None = None,
-) -> Recorded | None:
-    """Returns the alerts of one query about the patients' records that may name recalled goods. It
-    identifies nobody, so no read is logged. `state` is that of the block at `height`. Returns None
-    if no record or `rejected` message can name goods."""
-    is_complete, start = status.is_complete(), None
-    with suppress(DatabaseProblem):
-        if is_complete and not index.may_have_goods() and not (rejected and rejected.exist()):
+) -> RecordSearch | None:
+    """Returns the search of one query for the patients' records that may name recalled goods. It
+    identifies nobody, so no read is logged. Returns None if no record or rejected message can name
+    goods."""
+    index, rejected = store.record_index, store.rejected
+    is_complete = store.index_status.is_complete()
+    with suppress(DatabaseProblem):  # Each search then fails too, and says so.
+        if is_complete and not index.may_have_goods() and not rejected.exist():
             return None
-        start = cleared.start(state, height) if cleared and is_complete else None
-    view = decoded(shared := NotingState(state))
-    packings, serials = RecordedPackings(view, member), cache(partial(_serials, index))
-    kit_terms, plain = set[Input](), decoded(state)
+    entries = decoded(state)
+    serials = cache(partial(_serials, index))
     unknown_goods_ms = cache(partial(_rejected_ms, rejected, MATCH_ANY))
 
-    def noted_key_of(gtin: str) -> bytes | None:
-        shared.prefixes.add(PRODUCT_SHARE.prefix)
-        return key_of(gtin)
+    def newest_ms(reach: Reach) -> int:
+        goods = RecalledGoods(snapshot, entries, store.chain.member, key_of, reach)
+        terms = set(goods.terms(serials()))
+        found, references = _matches(index, entries, goods, index.with_goods(terms))
+        times = [_rejected_ms(rejected, terms.union(*references.values()))]
+        for match in found:
+            if not queries.organization_of_owner(entries, owner_of(match.record)):
+                times.append(match.changed_ms)
+        return max(times)
 
-    def newest_ms(goods: RecalledGoods, inputs: set[Input]) -> int | None:
-        """Returns None if nothing has the terms of `goods`, which it adds to `inputs`."""
-        inputs |= (terms := set(goods.terms(serials())))
-        candidates = list(index.with_goods(terms))
-        found, references = _matches(index, plain, goods, candidates)
-        noted = _rejected_ms(rejected, terms.union(*references.values()))
-        if not candidates and not noted:
-            return -1 if goods.lacks_key else None  # A damaged key is repaired without a block.
-        own = (it for it in found if not queries.organization_of_owner(plain, owner_of(it.record)))
-        return max((*noted, *(it.changed_ms for it in own)), default=-1)
-
-    @cache  # Any member can record packings that concern every recall.
-    def newest_kit_ms(kits: Kits) -> int | None:
-        (goods := RecalledGoods(view, member, noted_key_of)).add_kits(kits)
-        return newest_ms(goods, kit_terms)
-
-    def alert(recall: bytes, since_ms: int) -> SupplyAlertKind | None:
-        goods, inputs = (
-            RecalledGoods(decoded(own := NotingState(state)), member, noted_key_of),
-            set[Input](),
-        )
+    def search(reach: Reach, since_ms: int) -> Concern | None:
         try:
-            groups = goods.add_recall(recall, packings)
-            found = newest_ms(goods, inputs), *map(newest_kit_ms, groups)
-            unknown = unknown_goods_ms()
-        except DatabaseProblem:  # The ledger's own alerts must still be listed.
-            return "recall.unclear"
-        times = [it for it in found if it is not None]
-        if cleared and start and not times and not unknown:
-            cleared.clear(start, recall, inputs | own.prefixes, kit_terms | shared.prefixes)
-            kit_terms.clear()
-            shared.prefixes.clear()
-        if max(times, default=-1) >= since_ms:
-            return "recall.dispensed"
-        return None if is_complete and max(unknown, default=-1) < since_ms else "recall.unclear"
+            if newest_ms(reach) >= since_ms:
+                return "dispensed"
+            if is_complete and unknown_goods_ms() < since_ms:
+                return None
+        except DatabaseProblem:  # The alerts about goods must still be listed.
+            return "unclear"
+        return "unclear"
 
-    return Recorded(alert, start.recalls if start else None)
+    return search
 
 
 async def sales_gaps(store: ResourceStore) -> EventGaps:
@@ -203,38 +181,37 @@ async def sales_gaps(store: ResourceStore) -> EventGaps:
     return ("rejected",) if dropped else ()
 
 
-def _rejected_ms(rejected: RejectedMessages | None, terms: Terms) -> list[int]:
-    """Returns the time of the newest rejected message that has one of `terms`, if any."""
-    return [it.time_ms for it in rejected.newest(terms, 1)] if rejected else []
+def _rejected_ms(rejected: RejectedMessages, terms: Terms) -> int:
+    """Returns the time of the newest rejected message that has one of `terms`, or -1."""
+    return max((message.time_ms for message in rejected.newest(terms, 1)), default=-1)
 
 
 def _people(
     context: Context,
-    recall: bytes,
-    key_of: Callable[[str], bytes | None],
+    searched: Searched,
     limit: int,
     after: str,
-    doses: Mapping[bytes, Dispensing],
+    doses: Mapping[bytes, Use],
+    snapshot: Snapshot,
+    state: StateReader,
 ) -> tuple[list[_Person], Terms, tuple[RecordGap, ...]]:
     """Returns a page, the terms of rejected messages, and the page's gaps. A merge or a new
     record can move a patient to an earlier page."""
-    store = context.store
+    store, recall, reach = context.store, searched.recall, searched.progress.reach
     by_ids: defaultdict[tuple[bytes, ...], list[_Match]] = defaultdict(list)
-    with store.chain.snapshot() as state:
-        recalled = RecalledGoods(state, store.chain.member, key_of)
-        for kits in recalled.add_recall(recall, RecordedPackings(state, store.chain.member)):
-            recalled.add_kits(kits)
-        terms = set(recalled.terms(_serials(store.record_index)))
-        candidates = store.record_index.with_goods(terms)
-        found, references = _matches(store.record_index, state, recalled, candidates)
-        for match in found:
-            if queries.organization_of_owner(state, owner := owner_of(match.record)) is None:
-                by_ids[person_of(state, owner).merged(owner)].append(match)
-        recorded = set(by_ids)
-        for record, it in sorted(doses.items(), key=lambda each: -each[1].number):
-            ids = person_of(state, owner := owner_of(record)).merged(owner)
-            goods, at_ms = (gtin_of(it.lot), "", ""), it.event.recorded_ms
-            by_ids.setdefault(ids, [_Match(record, "Patient", goods, ("former_number",), at_ms)])
+    entries = decoded(state)
+    recalled = RecalledGoods(snapshot, entries, store.chain.member, searched.key_of, reach)
+    terms = set(recalled.terms(_serials(store.record_index)))
+    candidates = store.record_index.with_goods(terms)
+    found, references = _matches(store.record_index, entries, recalled, candidates)
+    for match in found:
+        if queries.organization_of_owner(entries, owner := owner_of(match.record)) is None:
+            by_ids[person_of(entries, owner).merged(owner)].append(match)
+    recorded = set(by_ids)
+    for record, use in sorted(doses.items(), key=lambda dose: -dose[1].event.event):
+        ids = person_of(entries, owner := owner_of(record)).merged(owner)
+        goods, at_ms = (gtin_of(use.goods[0]), "", ""), use.event.committed_ms
+        by_ids.setdefault(ids, [_Match(record, "Patient", goods, ("former_number",), at_ms)])
     # A page token must not reveal a patient whose records the caller may not read.
     key = store.vault.derive(b"recall pages")
     hashes = {ids: hmac.digest(key, recall + ids[0], "sha256").hex() for ids in by_ids}

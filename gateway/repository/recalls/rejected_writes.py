@@ -20,8 +20,8 @@ from gateway.fhir.names import Resource
 from gateway.fhir.patches import patch_in
 from gateway.fhir.references import REFERENCE_LENGTH_MAX
 from gateway.fhir.search.extract import VALUES_MAX, recall_terms_of
+from gateway.fhir.search.parameters import MATCH_ANY
 from gateway.fhir.supported import DRUG_TYPES, GOODS_TYPES, SUPPORTED, USING_TYPES
-from gateway.index.cleared_recalls import MATCH_ANY
 from gateway.index.rejected_messages import Note, identifier_term, record_term
 from gateway.repository.context import Context
 
