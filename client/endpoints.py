@@ -10,7 +10,17 @@ from typing import Any, Final, Generic, TypeVar
 from chain.genesis import Genesis
 from chain.history import HistoryProof
 from chain.types import PrincipalId
-from client.models import blocks, consortium, findings, node, patients, recalls, stock, supply
+from client.models import (
+    blocks,
+    consortium,
+    findings,
+    node,
+    patients,
+    recalls,
+    stock,
+    supply,
+    traces,
+)
 from client.models.paging import GoodsPage, Page, RecallPage, listed
 from ledger.access.cases import Case
 from ledger.schema.care import CarePlanEntry, EmergencyEntry, GoalReportEntry, HoldEntry
@@ -109,7 +119,7 @@ PROPOSAL: Final = Endpoint("/v1/proposals/{id}", consortium.CountedProposal)
 VERDICT: Final = Endpoint("/v1/supply/verdict", supply.Verdict)
 ITEM: Final = Endpoint("/v1/items/{epc}", supply.ItemDetails)
 CONTAINERS: Final = Endpoint("/v1/supply/containers", supply.ItemContainers)
-TRACE: Final = Endpoint("/v1/items/{epc}/trace", supply.ItemTrace)
+TRACE: Final = Endpoint("/v1/items/{epc}/trace", traces.ItemTrace)
 EXPORTS: Final = Listing("/v1/items/{epc}/exports", supply.Export)
 HOLDERS: Final = Endpoint("/v1/lots/{class}/holders", supply.LotHolders)
 OUTCOMES: Final = Endpoint("/v1/lots/{class}/outcomes", recalls.DerivedLots)

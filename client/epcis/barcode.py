@@ -11,7 +11,6 @@ years, so callers must pass the current year.
 
 import calendar
 import re
-from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import date
 from functools import lru_cache
@@ -72,17 +71,6 @@ class ElementString:
         return dict(self.elements).get(ai, "")
 
 
-@dataclass(frozen=True, slots=True)
-class ValueSplit:
-    """One way to split a barcode field that ran into the following fields because the scanner
-    dropped a separator. `value` is the field's intended value, and `lot` and `expiry` are the
-    fields that followed it."""
-
-    value: str
-    lot: str
-    expiry: date | None
-
-
 def read_barcode(text: str, this_year: int) -> ElementString:
     """Parses the barcode `text`, using `this_year` to find the century of two-digit years.
 
@@ -128,19 +116,13 @@ def _check(ai: str, value: str, first: str, where: str) -> None:
         )
 
 
-def possible_splits(value: str, this_year: int) -> Iterator[ValueSplit]:
-    """Yields each way to split the scanned lot or serial number `value` into the intended value and
-    trailing lot or expiry fields. The fields run together if a scanner omits their separator.
-    `this_year` determines the century of two-digit years."""
-    for end in range(1, len(value)):
-        try:
-            found = _raw(value[end:])
-            expiry = _expiry(found, this_year)
-        except InvalidMessage:
-            continue
-        lot = next((text for ai, text, _ in found if ai == "10"), "")
-        if all(text for _, text, _ in found) and (lot or expiry):
-            yield ValueSplit(value[:end], lot, expiry)
+def is_well_formed(barcode: ElementString) -> bool:
+    """Returns whether every field has a value in the format of its application identifier."""
+    for ai, value in barcode.elements:
+        known = _known(ai)
+        if not value or known is None or re.match(known.pattern, ai + value) is None:
+            return False
+    return True
 
 
 def read_date(digits: str, this_year: int, where: str = "") -> date:

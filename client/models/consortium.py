@@ -66,7 +66,7 @@ class Consortium(Record, frozen=True):
 class RemainingGoods(Record, frozen=True):
     """The goods that a member would leave behind if it were removed: its lots in stock, and the
     event numbers of the shipments in transit from and to it. If `is_complete` is false, at least
-    one list has been shortened."""
+    one list has been shortened, or the node's supply view is behind."""
 
     lots: tuple[str, ...]
     shipments_from: tuple[Unsigned, ...]

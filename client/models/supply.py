@@ -6,16 +6,9 @@ from msgspec import Meta
 
 from chain.codec import Record
 from chain.types import Hash, Height, MemberId, Milliseconds, PrincipalId, TransactionId, Unsigned
+from client.models.lots import Amendment, Content, LotEntry, ShipmentEntry
 from client.models.paging import AboutGoods, EventGaps, GoodsReport
-from ledger.schema.goods import (
-    Amendment,
-    Content,
-    EventEntry,
-    EventNumber,
-    LotEntry,
-    ProductEntry,
-    ShipmentEntry,
-)
+from ledger.schema.goods import EventEntry, EventNumber, ProductEntry
 from ledger.schema.quality import AcknowledgmentEntry, RecallEntry
 from ledger.schema.supply_fields import (
     Amount,
@@ -30,7 +23,6 @@ from ledger.schema.supply_fields import (
 )
 from ledger.supply.queries.alerts import SupplyAlertKind
 from ledger.supply.queries.recalled import Caution, Share
-from ledger.supply.queries.trace import Trace
 
 FindingCode = Literal[
     Hold,
@@ -53,6 +45,9 @@ FindingCode = Literal[
     "held_inside",
     "not_dispenser",
     "rejected",
+    "not_received",
+    "behind",
+    "unjudged",
 ]
 ScannerFault = Literal["letter_case", "separator"]
 StepCode = Literal[
@@ -65,10 +60,12 @@ StepCode = Literal[
     "check_scanner",
     "scan_pack",
     "request_key",
+    "receive_first",
     "ask_supplier",
     "check_contents",
     "ask_administrator",
     "pass_on",
+    "scan_again",
     "compare_label",
     "dispense",
 ]
@@ -105,6 +102,8 @@ class HoldReason(Record, frozen=True):
 
     `subject` is what the hold was placed on: the item, its container, its lot or its product.
     `reason` is the cause given in the quarantine, suspect report or event that placed the hold.
+    It is `disputed` if the reports about the goods contradict each other, `input` if their
+    transformation has a finding, and `condemned` if the manufacturer has ordered their destruction.
     `source` is the recalled lot or product from which the goods were made.
     """
 
@@ -183,7 +182,7 @@ class Verdict(GoodsReport, frozen=True):
     such as a recall. `id`, `lot` and `expires_ms` are the ledger's values, or null if unknown.
     `not_compared` lists the label fields (`lot`, `expiry`) that were missing from the scan and so
     were not checked. `current` is false while the node is disconnected or catching up, and so could
-    miss a recall.
+    miss a recall. With the finding `behind`, the node has yet to work through recent events.
 
     `unmeasured` is true if the goods have a temperature range, but no reading was ever recorded.
     `partly_held` is true if a lot is dispensable, but the organization has some of it on hold.
@@ -208,20 +207,6 @@ class Verdict(GoodsReport, frozen=True):
     vouched_by: tuple[MemberId, ...]
 
 
-class ItemTrace(GoodsReport, frozen=True):
-    """The history of an item or lot. Each step in `trace` names a transaction, whose receipt is at
-    /v1/receipts/{id}.
-
-    `range_mc` is the permitted (minimum, maximum) temperature in millidegrees Celsius, or null if
-    there is none. For a container, it is the strictest range of its current contents.
-    """
-
-    id: str
-    trace: Trace
-    range_mc: tuple[int, int] | None
-    height: Height
-
-
 class Holder(Record, frozen=True):
     """One organization's goods of a lot or product that have the same expiry and the same `holds`
     (conditions that block their use, such as a recall).
@@ -230,7 +215,7 @@ class Holder(Record, frozen=True):
     up there (`outcome` is `dispensed`, `destroyed` and so on). `pieces` counts serialized packs,
     and `amount` measures the other goods. `held` is the part of `amount` that the organization has
     flagged, for example as damaged, and `packed` is the part that is in containers. `unverified` is
-    the surplus that the organization's counts have added, including any that it has used since.
+    the part that the organization's counts have found, and that no event explains.
     """
 
     organization: MemberId

@@ -4,7 +4,7 @@ import datetime as dt
 from typing import Final
 
 from chain.types import DAY_MS
-from ledger.schema.goods import Amendment
+from client.models.lots import Amendment
 
 HOLDS: Final = {
     "recalled": "the goods are recalled",

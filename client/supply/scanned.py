@@ -1,12 +1,13 @@
 """Parses typed or scanned GS1 element strings, EPC URNs, Digital Links and canonical names."""
 
 import re
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
 from chain.errors import InvalidMessage
-from client.epcis.barcode import SEPARATOR, read_barcode, read_fields
+from client.epcis.barcode import SEPARATOR, is_well_formed, read_barcode, read_fields
 from client.epcis.digital_link import SHORT_NAMES
 from client.epcis.facts import day_after_ms
 from client.epcis.identifiers import Identifier, Kind, parse_identifier
@@ -84,6 +85,45 @@ def scan(text: str, this_year: int, where: str = "") -> Scanned:
         raise InvalidMessage(error.code, place, error.cause) from None
     expires_ms = None if read.expiry is None else day_after_ms(read.expiry)
     return Scanned(read.item, read.lot or None, expires_ms)
+
+
+def lot_name_of(label: Scanned, lot: str) -> str | None:
+    """Returns the name of the lot with the number `lot` of a scanned product, if there can be
+    one."""
+    elements = ("01", label.identifier.gtin), ("10", lot)
+    try:
+        return from_elements(elements, any_lot=True).text
+    except InvalidMessage:
+        return None
+
+
+def possibly_meant(label: Scanned, this_year: int) -> Iterator[Scanned]:
+    """Yields each label that a scanner would have turned into `label` by dropping the separator
+    after the serial number, the lot, or both. Such a field runs into the following ones."""
+    repaired = list(_with_separator(label, this_year))
+    yield from repaired
+    for partly in repaired:
+        yield from _with_separator(partly, this_year)
+
+
+def _with_separator(label: Scanned, this_year: int) -> Iterator[Scanned]:
+    serial = label.identifier.serial if label.shows_serial else ""
+    fields = {ai: value for ai, value in (("21", serial), ("10", label.lot)) if value}
+    for ai, value in fields.items():
+        others = [other + fields[other] for other in fields if other != ai]
+        for end in range(1, len(value)):
+            parts = [f"01{label.identifier.gtin}", *others, ai + value[:end], value[end:]]
+            try:
+                read = read_barcode(SEPARATOR.join(parts), this_year)
+            except InvalidMessage:
+                continue
+            if read.item.kind not in _GOODS or not is_well_formed(read):
+                continue
+            item = read.item
+            if label.identifier.serial and not serial:  # A hidden serial number is no GS1 field.
+                item = label.identifier
+            expires_ms = label.expires_ms if read.expiry is None else day_after_ms(read.expiry)
+            yield Scanned(item, read.lot or None, expires_ms)
 
 
 def _is_barcode(text: str) -> bool:

@@ -3,6 +3,8 @@
 from collections.abc import Iterator
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from chain.card import card_fingerprint
 from client import endpoints
 from client.models.consortium import (
@@ -26,7 +28,6 @@ from ledger.schema.consortium import OrganizationAdmit, OrganizationRemove, Orga
 from ledger.schema.identity import PROXY_KINDS
 from ledger.state import StateReader, decoded
 from ledger.succession import acting_for
-from ledger.supply.queries import items
 from node.api.auth.access import ANY_TOKEN, COMMON_DATA, Scope, scoped
 from node.api.auth.visibility import is_or_acts_for, own_organization
 from node.api.server.calls import Call
@@ -34,7 +35,11 @@ from node.api.server.paging import or_404, read_page, read_state
 from node.api.server.parameters import MEMBER, identifier, paginated
 from node.api.server.problems import not_found
 from node.api.server.routing import Router
+from node.backend import ViewUnavailable
 from storage.protocols import StateSnapshot
+from supply_view.answers.deliveries import open_deliveries
+from supply_view.rules.goods import Stock
+from supply_view.snapshot import Snapshot
 
 ROUTES: Final = Router()
 REMAINING_GOODS_MAX: Final = 100
@@ -133,20 +138,29 @@ async def get_proposal(call: Call) -> CountedProposal:
         entry = or_404(governance_queries.proposal(state, proposal), "proposal", "path.id")
         count = governance_queries.count_on(state, proposal, entry)
         votes, subject = governance_queries.votes_on(state, proposal), entry.subject
-        card, goods = None, None
+        card = None
         if isinstance(subject, OrganizationAdmit | OrganizationRestore):
             card = card_fingerprint(subject.card)
-        if isinstance(subject, OrganizationRemove):
-            goods = _remaining_goods(state, subject.organization)
-        return CountedProposal(proposal, entry, votes, count.voters, count.needed, card, goods)
+        return CountedProposal(proposal, entry, votes, count.voters, count.needed, card, None)
 
-    return await read_state(call, read)
+    counted = await read_state(call, read)
+    removal = counted.entry.subject
+    if not isinstance(removal, OrganizationRemove):
+        return counted
+    try:
+        goods = await call.backend.read_goods(
+            lambda snapshot, _: _remaining_goods(snapshot, removal.organization)
+        )
+    except ViewUnavailable:  # Members must be able to vote during a rebuild.
+        goods = RemainingGoods((), (), (), is_complete=False)
+    return replace(counted, goods=goods)
 
 
-def _remaining_goods(state: StateReader, member: str) -> RemainingGoods:
+def _remaining_goods(snapshot: Snapshot, member: str) -> RemainingGoods:
     limit = REMAINING_GOODS_MAX
-    lots = items.lots_in_stock(state, member, limit + 1)
-    sent = tuple(number for number, _ in items.shipments_from(state, member, limit + 1))
-    due = tuple(number for number, _ in items.shipments_to(state, member, limit + 1))
-    is_complete = max(len(lots), len(sent), len(due)) <= limit
-    return RemainingGoods(lots[:limit], sent[:limit], due[:limit], is_complete)
+    lots = sorted(key.lot for key in snapshot.counters(Stock, member, "active"))
+    sent = sorted(entry.event for entry in open_deliveries(snapshot, sender=member))
+    due = sorted(entry.event for entry in open_deliveries(snapshot, receiver=member))
+    is_current = not snapshot.is_behind and not snapshot.parked()
+    is_complete = is_current and max(len(lots), len(sent), len(due)) <= limit
+    return RemainingGoods(tuple(lots[:limit]), tuple(sent[:limit]), tuple(due[:limit]), is_complete)

@@ -27,13 +27,16 @@ from node.api.routes import (
     cosigning,
     events,
     findings,
+    items,
     operations,
     patients,
     privacy,
     records,
+    registers,
     stock,
     supply,
     transactions,
+    verdict,
     web_app,
 )
 from node.api.server import openapi
@@ -46,7 +49,8 @@ from node.backend import Backend
 
 _MODULES: Final = (
     *(web_app, transactions, batch, blocks, attachments, events, records, consents, patients),
-    *(cosigning, privacy, supply, findings, stock, consortium, operations),
+    *(cosigning, privacy, verdict, items, registers),
+    *(supply, findings, stock, consortium, operations),
 )
 ROUTES: Final = tuple(route for module in _MODULES for route in module.ROUTES)
 _HANDLE_ERRORS: Final = web.AppKey[Middleware]("handle errors")

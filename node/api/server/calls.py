@@ -17,7 +17,6 @@ from chain.codec import Record
 from chain.document import to_document
 from chain.types import DAY_MS
 from client.models.paging import EventGaps
-from client.supply.pending import Pending
 from client.wallets.cosigning import Cosigning
 from client.wire import CONTENT_TYPE, TOKEN_PATH
 from ledger.state import StateReader
@@ -161,8 +160,6 @@ class ApiState:
     """Rebuilds the gateway's indexes and returns their sizes by name. None without a gateway."""
     serial_key: Callable[[str], bytes | None] = lambda _: None
     """Returns the gateway's key for a GTIN's hidden serial numbers, if any. Does blocking I/O."""
-    waiting_goods: Callable[[str], Awaitable[list[Pending]]] | None = None
-    """Returns a member's events that are queued or waiting in the gateway, if any."""
     grace_ms: int = DAY_MS
     """How long an event waits for a missing one that could explain its findings."""
     is_capturing: Callable[[str], bool] = lambda _: False

@@ -12,7 +12,7 @@ import msgspec
 
 from client.models.paging import GoodsPage, Page
 from ledger.state import StateReader
-from ledger.supply.queries.items import product
+from ledger.supply.lookups import product
 from node.api.server.calls import Call
 from node.api.server.limits import RECORDS_SCAN_MAX
 from node.api.server.problems import not_found

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from chain.errors import InvalidMessage
-from client.epcis.barcode import possible_splits, read_barcode, read_date
+from client.epcis.barcode import read_barcode, read_date
 from tests.support import campaign
 
 BUDGET = campaign.budget(80)
@@ -130,23 +130,6 @@ def test_tolerates_every_other_application_identifier() -> None:
             found = read_barcode(text, 2026)
             assert (found.item.text, found.lot) == ("01/09521141012345/21/A1", "L7"), text
             assert found.expiry == date(2026, 12, 31)
-
-
-@pytest.mark.parametrize(
-    ("value", "expected"),
-    [
-        ("L117280630", ("L1", "", date(2028, 6, 30))),
-        ("S000110L7", ("S0001", "L7", None)),
-        ("S00011728063010L7", ("S0001", "L7", date(2028, 6, 30))),
-        ("L1", None),
-        ("17280630", None),
-    ],
-)
-def test_splits_a_value_at_a_missing_separator(
-    value: str, expected: tuple[str, str, date | None] | None
-) -> None:
-    found = [(each.value, each.lot, each.expiry) for each in possible_splits(value, 2026)]
-    assert (expected in found) if expected else not found
 
 
 @BUDGET

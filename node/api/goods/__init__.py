@@ -1,0 +1,1 @@
+"""Turns the supply view's answers about items and lots into responses."""
