@@ -27,12 +27,12 @@ from supply_view.facts import BlockFacts, ClaimDecision, Event, Fact
 from supply_view.rules.judge import JUDGE, VERSION, named_by
 from supply_view.snapshot import BUSY_MS, Progress, Snapshot, check_version, read_progress, reading
 
-CREDIT: Final = 4_000
+CREDIT: Final = 3_000
 """The work that a member's facts in a block may cause, plus `CREDIT_PER_NAME` for each item and lot
 in them. A member that has parked facts gets only the latter."""
-CREDIT_PER_NAME: Final = 80
+CREDIT_PER_NAME: Final = 60
 WORK_PER_SECOND: Final = 100_000
-_CACHE_KIB: Final = 48_000
+_CACHE_KIB: Final = 96_000
 _LOG_BYTES_MAX: Final = 64 << 20
 _SCHEMA: Final = """
     CREATE TABLE progress (height, block_hash);

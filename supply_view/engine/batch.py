@@ -42,12 +42,14 @@ _EFFECTS: Final = msgpack.Decoder(_Effects)
 
 
 def prepare_writer(database: apsw.Connection) -> None:
-    """Adds the SQL function that a batch needs."""
+    """Adds what a batch needs: an SQL function, and a table for the steps that must run."""
 
     def add_text(*amounts: Any) -> str:
         return str(sum(map(int, amounts)))
 
     database.create_scalar_function("add_text", add_text, 2, deterministic=True)
+    database.pragma("temp_store", "memory")
+    database.execute("CREATE TEMP TABLE due (position PRIMARY KEY) WITHOUT ROWID")
 
 
 class Batch(Tables[F]):
@@ -72,10 +74,10 @@ class Batch(Tables[F]):
 
     def run(self, facts: Iterable[F]) -> None:
         for fact in facts:
-            self._schedule(self.rules.position(fact), fact)
-        while position := self.database.execute("SELECT min(position) FROM due").get:
+            self._schedule(self.rules.position(fact), fact.number, None)
+        while position := self._cursor.execute("SELECT min(position) FROM due").get:
             self.spend(1)
-            self.database.execute("DELETE FROM due WHERE position = ?", (position,))
+            self._cursor.execute("DELETE FROM due WHERE position = ?", (position,))
             self._run_step(position)
 
     # What steps read.
@@ -118,32 +120,32 @@ class Batch(Tables[F]):
 
     # Running a step.
 
-    def _schedule(self, position: bytes, fact: F | None) -> None:
-        """Sets the fact at a position, or removes it."""
-        stored = None
-        if fact is not None:
-            stored = compress(encode_value(fact))
-        self.database.execute(
-            "INSERT INTO step VALUES (?, ?, NULL) ON CONFLICT DO UPDATE SET fact = excluded.fact",
-            (position, stored),
+    def _schedule(self, position: bytes, number: int | None, retry: bytes | None) -> None:
+        """Sets what runs at a position. Without a `number` or a `retry`, that is nothing."""
+        self._cursor.execute(
+            "INSERT INTO step VALUES (?, ?, ?, NULL) ON CONFLICT DO UPDATE SET retry = excluded.retry",
+            (position, number, retry),
         )
-        self.database.execute("INSERT OR IGNORE INTO due VALUES (?)", (position,))
+        self._cursor.execute("INSERT OR IGNORE INTO due VALUES (?)", (position,))
 
     def _run_step(self, position: bytes) -> None:
-        query = "SELECT fact, effects FROM step WHERE position = ?"
-        stored_fact, stored_effects = self.database.execute(query, (position,)).get
+        query = "SELECT number, retry, effects FROM step WHERE position = ?"
+        number, retry, effects = self._cursor.execute(query, (position,)).get
         old = _Effects()
-        if stored_effects is not None:
-            old = read_value(_EFFECTS.decode, stored_effects, is_compressed=True)
-        if stored_fact is None:
+        if effects is not None:
+            old = read_value(_EFFECTS.decode, effects, is_compressed=True)
+        if number is not None:
+            fact = self.fact(number)
+        elif retry is not None:
+            fact = read_value(self.rules.decode, retry, is_compressed=True)
+        else:
             self._save(Step(self, position), old)
-            self.database.execute("DELETE FROM step WHERE position = ?", (position,))
+            self._cursor.execute("DELETE FROM step WHERE position = ?", (position,))
             return
-        fact = read_value(self.rules.decode, stored_fact, is_compressed=True)
         new = self._save(take_step(self.rules, self, fact, position), old)
         if new != old:
             update = "UPDATE step SET effects = ? WHERE position = ?"
-            self.database.execute(update, (compress(msgpack.encode(new)), position))
+            self._cursor.execute(update, (compress(msgpack.encode(new)), position))
 
     def _save(self, step: Step[F], old: _Effects) -> _Effects:
         """Replaces the `old` effects of a step with its new ones."""
@@ -170,7 +172,7 @@ class Batch(Tables[F]):
     def _save_reads(self, position: bytes, old: frozenset[bytes], new: frozenset[bytes]) -> None:
         self._delete("reader", old - new, position)
         added = [(key, position) for key in sorted(new - old)]
-        self.database.executemany("INSERT INTO reader VALUES (?, ?)", added)
+        self._cursor.executemany("INSERT INTO reader VALUES (?, ?)", added)
 
     def _save_cells(
         self, position: bytes, old: frozenset[bytes], cells: dict[bytes, bytes]
@@ -180,7 +182,7 @@ class Batch(Tables[F]):
                 self._wake_after_cell(key, position, cells.get(key), was_written=key in old)
         self._delete("cell", old - cells.keys(), position)
         written = [(key, position, value) for key, value in cells.items()]
-        self.database.executemany("INSERT OR REPLACE INTO cell VALUES (?, ?, ?)", written)
+        self._cursor.executemany("INSERT OR REPLACE INTO cell VALUES (?, ?, ?)", written)
 
     def _wake_after_cell(
         self, key: bytes, position: bytes, value: bytes | None, *, was_written: bool
@@ -189,23 +191,23 @@ class Batch(Tables[F]):
         if was_written and value == self.stored_cell(key, position + b"\0"):
             return
         query = "SELECT min(position) FROM cell WHERE key = ? AND position > ?"
-        writer = self.database.execute(query, (key, position)).get
+        writer = self._cursor.execute(query, (key, position)).get
         if writer is not None:
-            self.database.execute("INSERT OR IGNORE INTO due VALUES (?)", (writer,))
+            self._cursor.execute("INSERT OR IGNORE INTO due VALUES (?)", (writer,))
         self._wake_readers(key, position, writer or AFTER_ALL)
 
     def _wake_readers(self, key: bytes, after: bytes, before: bytes) -> None:
         query = (
             "SELECT position FROM reader WHERE key = ? AND position > ? AND position < ? LIMIT ?"
         )
-        readers = self.database.execute(query, (key, after, before, self._work_left + 1)).fetchall()
+        readers = self._cursor.execute(query, (key, after, before, self._work_left + 1)).fetchall()
         self.spend(len(readers))
-        self.database.executemany("INSERT OR IGNORE INTO due VALUES (?)", readers)
+        self._cursor.executemany("INSERT OR IGNORE INTO due VALUES (?)", readers)
 
     def _save_rows(self, position: bytes, old: frozenset[bytes], rows: dict[bytes, bytes]) -> None:
         self._delete("output", old - rows.keys(), position)
         written = [(key, position, value) for key, value in rows.items()]
-        self.database.executemany("INSERT OR REPLACE INTO output VALUES (?, ?, ?)", written)
+        self._cursor.executemany("INSERT OR REPLACE INTO output VALUES (?, ?, ?)", written)
         if self._work_left < UNLIMITED // 2:  # Without a budget, these sets could fill the memory.
             self.added_rows |= rows.keys() - old
             self.removed_rows |= old - rows.keys()
@@ -216,19 +218,19 @@ class Batch(Tables[F]):
         old: Amounts = {}
         if key in effects.counters:
             query = "SELECT parts FROM addition WHERE key = ? AND position = ?"
-            old = read_amounts(self.database.execute(query, (key, position)).get)
+            old = read_amounts(self._cursor.execute(query, (key, position)).get)
         if old == new:
             return
         if new:
             addition = (key, position, encode_value(new))
-            self.database.execute("INSERT OR REPLACE INTO addition VALUES (?, ?, ?)", addition)
+            self._cursor.execute("INSERT OR REPLACE INTO addition VALUES (?, ?, ?)", addition)
         else:
             self._delete("addition", [key], position)
         differences = []
         for part in old | new:
             if difference := new.get(part, 0) - old.get(part, 0):
                 differences.append((key, part, str(difference)))
-        self.database.executemany(
+        self._cursor.executemany(
             "INSERT INTO total VALUES (?, ?, ?) "
             "ON CONFLICT DO UPDATE SET amount = add_text(amount, excluded.amount)",
             differences,
@@ -240,13 +242,13 @@ class Batch(Tables[F]):
     def _save_retry(self, retry: F | None, old_position: bytes | None) -> bytes | None:
         if retry is not None:
             position = self.rules.position(retry)
-            self._schedule(position, retry)
+            self._schedule(position, None, compress(encode_value(retry)))
             return position
         if old_position is not None:
-            self._schedule(old_position, None)
+            self._schedule(old_position, None, None)
         return None
 
     def _delete(self, table: str, keys: Iterable[bytes], position: bytes) -> None:
         if entries := [(key, position) for key in keys]:
             statement = f"DELETE FROM {table} WHERE key = ? AND position = ?"  # noqa: S608
-            self.database.executemany(statement, entries)
+            self._cursor.executemany(statement, entries)

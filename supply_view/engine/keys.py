@@ -20,7 +20,7 @@ AFTER_ALL: Final = b"\xff"
 _ARRAY: Final = 0x90
 
 
-class Key(Struct, frozen=True, array_like=True, gc=False):
+class Key(Struct, frozen=True, array_like=True, gc=False, cache_hash=True):
     """The base class of all keys. Each table needs its own `tag`."""
 
 

@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final, Generic, Protocol, TypeVar, cast
+from typing import Any, Final, Generic, Protocol, TypeVar
 
 import apsw
 
@@ -60,18 +60,19 @@ class Step(Generic[F]):
         self.read_cells: dict[Cell[Any], Any] = {}
         self.read_sums: dict[Counter[Any], Mapping[Any, int]] = {}
         self._cells: dict[Cell[Any], Any] = {}
+        """The present value of each cell that has been read or written."""
         self._additions: dict[Counter[Any], dict[Any, int]] = {}
         self.rows: dict[Row[Any], Any] = {}
         self.retry: F | None = None
         """The part of the fact that must be tried again at a later position."""
 
     def get(self, key: Cell[V]) -> V | None:
-        value: V | None = self._cells.get(key)
-        if value is not None:
-            return value
-        if key not in self.read_cells:
-            self.read_cells[key] = self._source.cell(key, self.position)
-        return cast("V | None", self.read_cells[key])
+        try:
+            value: V | None = self._cells[key]
+        except KeyError:
+            value = self._source.cell(key, self.position)
+            self._cells[key] = self.read_cells[key] = value
+        return value
 
     def put(self, key: Cell[V], value: V) -> None:
         self.get(key)  # The engine needs the old value to see whether anything has changed.
@@ -102,7 +103,7 @@ class Step(Generic[F]):
 
     def discard(self) -> None:
         """Forgets all changes. What was read still counts, because it may be the cause."""
-        self._cells.clear()
+        self._cells = dict(self.read_cells)
         self._additions.clear()
         self.rows.clear()
         self.retry = None

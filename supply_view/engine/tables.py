@@ -5,6 +5,7 @@ therefore be read as of any position, and a step can be run again.
 """
 
 import zlib
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Any, Final, Generic, TypeVar
@@ -36,12 +37,10 @@ K = TypeVar("K", bound=Key)
 
 SCHEMA: Final = """
     CREATE TABLE fact (number INTEGER PRIMARY KEY, committed_ms, fact);
-    CREATE INDEX fact_by_time ON fact (committed_ms);
     CREATE TABLE parked (number INTEGER PRIMARY KEY, member);
     CREATE INDEX parked_by_member ON parked (member);
     CREATE TABLE entry (key, number, PRIMARY KEY (key, number)) WITHOUT ROWID;
-    CREATE TABLE step (position PRIMARY KEY, fact, effects);
-    CREATE TABLE due (position PRIMARY KEY) WITHOUT ROWID;
+    CREATE TABLE step (position PRIMARY KEY, number, retry, effects) WITHOUT ROWID;
     CREATE TABLE reader (key, position, PRIMARY KEY (key, position)) WITHOUT ROWID;
     CREATE TABLE cell (key, position, value, PRIMARY KEY (key, position)) WITHOUT ROWID;
     CREATE TABLE output (key, position, value, PRIMARY KEY (key, position)) WITHOUT ROWID;
@@ -51,23 +50,31 @@ SCHEMA: Final = """
         DELETE FROM total WHERE key = new.key AND part = new.part;
     END;
 """
-"""`entry` has the indexes, `due` the steps that must run, and `reader` what each step has read.
-A total's amount is text, because it can exceed 64 bits."""
+"""`entry` has the indexes, and `reader` what each step has read. A step runs the fact `number`, or
+its own `retry`. A total's amount is text, because it can exceed 64 bits."""
 
 Amounts = dict[str, int]
 """A counter's amounts, by the JSON of their parts."""
 _AMOUNTS: Final = json.Decoder(Amounts)
 _KEYS_PER_QUERY: Final = 500
+_COMPRESSED_BYTES_MIN: Final = 800
+_UNCOMPRESSED: Final = b"\0"
+"""No zlib stream starts with this."""
 
 
 def compress(encoded: bytes) -> bytes:
+    """Compresses a value, unless it is so small that starting zlib would be most of the work."""
+    if len(encoded) < _COMPRESSED_BYTES_MIN:
+        return _UNCOMPRESSED + encoded
     return zlib.compress(encoded, 1)
 
 
 def read_value(decode: Callable[[bytes], V], stored: bytes, *, is_compressed: bool = False) -> V:
     """Decodes a stored value. SQLite has no checksums, so this is where some damage shows."""
     try:
-        if is_compressed:
+        if is_compressed and stored[:1] == _UNCOMPRESSED:
+            stored = stored[1:]
+        elif is_compressed:
             stored = zlib.decompress(stored)
         return decode(stored)
     except (DecodeError, zlib.error, TypeError, UnicodeDecodeError) as error:
@@ -93,6 +100,8 @@ class Tables(Generic[F]):
     def __init__(self, database: apsw.Connection, rules: Rules[F]) -> None:
         self.database = database
         self.rules = rules
+        self._cursor = database.cursor()
+        """Runs the many statements whose results are read at once, which saves making a cursor."""
         self._cursors = WeakSet[apsw.Cursor]()
 
     def close(self) -> None:
@@ -118,9 +127,13 @@ class Tables(Generic[F]):
 
     def first_number_since(self, committed_ms: int) -> int:
         """Returns the number of the first fact that was committed at or after a time."""
-        query = "SELECT number FROM fact WHERE committed_ms >= ? ORDER BY committed_ms LIMIT 1"
-        number: int | None = self.database.execute(query, (committed_ms,)).get
-        return number or self.last_number() + 1
+
+        def time_of(number: int) -> int:
+            query = "SELECT committed_ms FROM fact WHERE number = ?"
+            at_ms: int = self.database.execute(query, (number,)).get
+            return at_ms
+
+        return 1 + bisect_left(range(1, self.last_number() + 1), committed_ms, key=time_of)
 
     def numbers(self, key: Index) -> list[int]:
         """Returns the numbers of the facts under `key`, in commit order."""
@@ -168,7 +181,7 @@ class Tables(Generic[F]):
         query = (
             "SELECT value FROM cell WHERE key = ? AND position < ? ORDER BY position DESC LIMIT 1"
         )
-        stored: bytes | None = self.database.execute(query, (key, position)).get
+        stored: bytes | None = self._cursor.execute(query, (key, position)).get
         return stored
 
     def versions(self, key: Cell[V]) -> Iterator[tuple[bytes, V]]:
@@ -188,7 +201,7 @@ class Tables(Generic[F]):
         return with_parts(key, amounts)
 
     def totals(self, key: bytes) -> Amounts:
-        found = self.database.execute("SELECT part, amount FROM total WHERE key = ?", (key,))
+        found = self._cursor.execute("SELECT part, amount FROM total WHERE key = ?", (key,))
         return {part: int(amount) for part, amount in found}
 
     def replay(self, key: bytes, amounts: Amounts, start: bytes, end: bytes, sign: int) -> None:

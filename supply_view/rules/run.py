@@ -133,6 +133,8 @@ class Run(Tree):
         pieces, amounts = Counter[str](), Counter[str]()
         for name in items:
             item = self.find(name)
+            if item is not None and item.lot and not is_given:
+                continue
             goods = {} if item is None else self.goods(name, item)
             if not goods and event.step in {*USES, "transform", "pack"}:
                 self.step.emit(Unknown(product_of(name), name), True)

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterable
+from functools import lru_cache
 from typing import Any, Final, Literal, NamedTuple, TypeVar
 
 from msgspec.structs import replace
@@ -43,11 +44,13 @@ _ALERTING: Final[tuple[HoldKind, ...]] = ("quarantine", "suspect", "disputed", "
 
 
 class Location(NamedTuple):
-    """An item and the containers around it, innermost first, and where the outermost one lies."""
+    """An item and the containers around it, innermost first. The outermost one lies in `root`,
+    which is `place` or a delivery there."""
 
     names: list[str]
     items: list[Item]
     root: Place | Delivery
+    place: Place
 
     @property
     def item(self) -> Item:
@@ -56,10 +59,6 @@ class Location(NamedTuple):
     @property
     def containers(self) -> list[str]:
         return self.names[1:]
-
-    @property
-    def place(self) -> Place:
-        return self.root.place if isinstance(self.root, Delivery) else self.root
 
     @property
     def delivery(self) -> Delivery | None:
@@ -143,6 +142,7 @@ class Tree:
         self.at_ms = at_ms
         self.number = number
         self.shelf = Place(member, "active")
+        self._locations: dict[str, Location] = {}
 
     # Reading.
 
@@ -156,19 +156,24 @@ class Tree:
 
     def locate(self, name: str) -> Location | None:
         """Returns where an item is, or None if it is unknown."""
-        if self.step.get(ItemOf(name)) is None:
+        if location := self._locations.get(name):
+            return location
+        item = self.step.get(ItemOf(name))
+        if item is None:
             return None
-        return self.location(name)
+        names, items = [name], [item]
+        while isinstance(item.parent, str):
+            names.append(item.parent)
+            item = self.item(item.parent)
+            items.append(item)
+        location = Location(names, items, item.parent, self.place_of(item.parent))
+        self._locations[name] = location
+        return location
 
     def location(self, name: str) -> Location:
-        names, items = [], []
-        node: Node = name
-        while isinstance(node, str):
-            item = self.item(node)
-            names.append(node)
-            items.append(item)
-            node = item.parent
-        return Location(names, items, node)
+        location = self.locate(name)
+        assert location is not None, "an item in the tree is unknown"
+        return location
 
     def place_of(self, node: Node) -> Place:
         if isinstance(node, str):
@@ -207,7 +212,10 @@ class Tree:
 
     def lots(self, name: str) -> list[str]:
         """Returns the lots of an item and its contents."""
-        return sorted({graded.lot for graded in self.goods(name, self.item(name))})
+        item = self.item(name)
+        if not item.levels:
+            return [item.lot] if item.lot else []
+        return sorted({graded.lot for graded in self.goods(name, item)})
 
     def stock(self, place: Place, lot: str) -> Counter[Grade]:
         stock = Counter(self.step.sums(Stock(place.member, place.state, product_of(lot), lot)))
@@ -222,6 +230,10 @@ class Tree:
     def put(self, name: str, item: Item) -> None:
         """Stores a change that affects neither an item's place nor its grade."""
         self.step.put(ItemOf(name), item)
+        if item.levels:
+            self._locations.clear()
+        else:  # Nothing lies in a pack, so no other location has changed.
+            self._locations.pop(name, None)
 
     def write(self, name: str, new: Item) -> None:
         old = self.find(name)
@@ -292,9 +304,9 @@ class Tree:
                 node = container.parent
         self._book_boxes(node, inner, goods, sign)
         for (lot, grade), amount in goods.items():
-            product = product_of(lot)
-            self.step.add(Stock(node.member, node.state, product, lot), grade, sign * amount)
-            self.step.add(Holders(product, lot), node, sign * amount)
+            stock, holders = _counters_of(node, lot)
+            self.step.add(stock, grade, sign * amount)
+            self.step.add(holders, node, sign * amount)
 
     def _book_boxes(
         self, node: Node, inner: Delivery | str, goods: dict[Graded, int], sign: int
@@ -322,6 +334,13 @@ class Tree:
         known = () if old is None else old.holds
         if any(hold.kind in _ALERTING and hold not in known for hold in new.holds):
             self.step.emit(ItemHeld(name), True)
+
+
+@lru_cache(maxsize=1_024)
+def _counters_of(place: Place, lot: str) -> tuple[Stock, Holders]:
+    """An event can book thousands of packs of one lot."""
+    product = product_of(lot)
+    return Stock(place.member, place.state, product, lot), Holders(product, lot)
 
 
 def _seen_through(container: Item, goods: dict[Graded, int]) -> dict[Graded, int]:

@@ -215,6 +215,7 @@ class Chain:
         self.view = View(path)
         self.now_ms = START_MS
         self._height = 0
+        self._events = 0
         self._numbers = {}
         self.commit(*products, *entries)
 
@@ -226,9 +227,9 @@ class Chain:
         if not isinstance(entry, Told):
             return [entry]
         action = entry.action
-        number = len(self._numbers) + 1
-        self._numbers[action.declaration or action.event, action.binding] = number
-        return capture_facts(action, entry.capture._replace(event=number))
+        self._events += 1
+        self._numbers[action.declaration or action.event, action.binding] = self._events
+        return capture_facts(action, entry.capture._replace(event=self._events))
 
     def block(self, *entries):
         self._height += 1
