@@ -1,15 +1,12 @@
-"""Responses about the supply chain: items, lots, products, shipments and recalls."""
+"""Responses about the supply chain: scans, items, lots, products and shipments."""
 
-from typing import Annotated, Literal
-
-from msgspec import Meta
+from typing import Literal
 
 from chain.codec import Record
 from chain.types import Hash, Height, MemberId, Milliseconds, PrincipalId, TransactionId, Unsigned
 from client.models.lots import Amendment, Content, LotEntry, ShipmentEntry
-from client.models.paging import AboutGoods, EventGaps, GoodsReport
+from client.models.paging import GoodsReport
 from ledger.schema.goods import EventEntry, EventNumber, ProductEntry
-from ledger.schema.quality import AcknowledgmentEntry, RecallEntry
 from ledger.schema.supply_fields import (
     Amount,
     Gln,
@@ -19,10 +16,8 @@ from ledger.schema.supply_fields import (
     ItemClass,
     Status,
     SupplyId,
-    Totals,
 )
 from ledger.supply.queries.alerts import SupplyAlertKind
-from ledger.supply.queries.recalled import Caution, Share
 
 FindingCode = Literal[
     Hold,
@@ -272,87 +267,6 @@ class LocationOwner(Record, frozen=True):
 
     id: Gln
     organization: MemberId
-
-
-class RecallProgress(Record, frozen=True):
-    """The progress of a recall at an organization that has or had some of the goods.
-
-    `held` totals the goods in its custody or in transit to it, and `dispensed` those that it gave
-    to patients. Each has one total per unit of measure, where `""` means pieces. `dispensings`
-    counts the times that a patient received any of the goods. `acknowledgment` is null until the
-    organization confirms the recall.
-    """
-
-    organization: MemberId
-    held: Totals
-    dispensed: Totals
-    dispensings: Unsigned
-    acknowledgment: AcknowledgmentEntry | None
-
-
-class DerivedLot(Record, frozen=True):
-    """A lot made from the lot or product `source`, directly or in several steps. `manufacturer` is
-    null if the lot belongs to no product. `quantity` is how much of it was commissioned."""
-
-    id: ItemClass
-    source: ItemClass
-    manufacturer: MemberId | None
-    quantity: Totals
-
-
-class DerivedLots(GoodsReport, frozen=True):
-    """The lots (`outcomes`) that were made from the lot or product `id`, or that were packed inside
-    it. `cut` is true if the list is truncated. `quantity` is how much of `id` itself was registered
-    on the ledger, not counting lots of cases that only package other products. Like a recall, both
-    include the GTINs that differ from that of `id` only in the indicator digit."""
-
-    id: ItemClass
-    quantity: tuple[Amount, ...]
-    outcomes: tuple[DerivedLot, ...]
-    cut: bool
-
-
-class RecallDetails(AboutGoods, frozen=True):
-    """A recall and its progress. `outcomes` lists lots that are recalled because they were made
-    from recalled goods, up to a limit. `cut` is true if `outcomes`, `progress` or
-    `distribution` is incomplete, because the recall has too many lots or units of measure.
-    `scope` has all recalled packs, lots and products, including other packaging levels.
-
-    `distribution` divides the recalled goods by where they are now, counting each only once. Goods
-    in stock count as `returned` if their manufacturer has them, even if they never left it.
-    Otherwise they are `held` if their custodian has acknowledged the recall, and `unanswered` if
-    not. `removed` goods were destroyed or decommissioned, and `exported` ones were sold outside the
-    consortium. `gaps` has `behind` if events of the caller's organization may be missing, and
-    `inherited` if a former member that it took over may have dispensed the goods.
-    """
-
-    id: SupplyId
-    recall: RecallEntry
-    scope: tuple[str, ...]
-    outcomes: tuple[DerivedLot, ...]
-    progress: tuple[RecallProgress, ...]
-    distribution: tuple[Share, ...]
-    cut: bool
-    gaps: EventGaps = ()
-
-
-class Dispensing(Record, frozen=True):
-    """The goods from a recalled lot that a patient received in one dispensing event.
-
-    `items` lists the dispensed packs and containers, and `pieces` counts the packs. `amount`
-    measures unserialized goods. Only the dispensing organization can identify the patient from the
-    event. `cautions` has `refused` if the ledger stored the event without applying it to the goods'
-    custody or status, `lot_unknown` if the goods may have come from another lot, and `no_patient`
-    if the goods went to a ward.
-    """
-
-    lot: ItemClass
-    items: tuple[Item, ...]
-    pieces: Unsigned
-    amount: Amount | None
-    number: EventNumber
-    event: EventEntry
-    cautions: Annotated[tuple[Caution, ...], Meta(max_length=3)]
 
 
 class RejectedAttempt(Record, frozen=True):

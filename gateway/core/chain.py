@@ -28,7 +28,6 @@ from ledger.schema.goods import EventEntry
 from ledger.schema.record import RecordEntry
 from ledger.state import DecodedState
 from node.api.routes.findings import findings_of, findings_of_check
-from node.api.routes.supply import actions_of
 from node.backend import Backend, Busy, Committed, is_current
 from node.blocks.admission import QUOTA_EXCEEDED, account_of
 from node.clock import Clock, next_block_ms
@@ -125,7 +124,6 @@ class Chain:
         self.findings_of = partial(findings_of, backend)
         self.check_events = partial(findings_of_check, backend)
         self.read_goods = backend.read_goods
-        self.supply_actions = partial(actions_of, store)
 
         self.attachment_writer = backend.attachments.writer
         self.uploaded = backend.uploaded

@@ -31,10 +31,10 @@ from node.api.routes import (
     operations,
     patients,
     privacy,
+    recalls,
     records,
     registers,
     stock,
-    supply,
     transactions,
     verdict,
     web_app,
@@ -50,7 +50,7 @@ from node.backend import Backend
 _MODULES: Final = (
     *(web_app, transactions, batch, blocks, attachments, events, records, consents, patients),
     *(cosigning, privacy, verdict, items, registers),
-    *(supply, findings, stock, consortium, operations),
+    *(recalls, findings, stock, consortium, operations),
 )
 ROUTES: Final = tuple(route for module in _MODULES for route in module.ROUTES)
 _HANDLE_ERRORS: Final = web.AppKey[Middleware]("handle errors")
