@@ -51,7 +51,8 @@ from client.models.findings import (
     EventFindings,
 )
 from client.models.patients import ListedRecord
-from client.models.supply import LotHolders, SupplyAlerts
+from client.models.supply import LotHolders
+from client.models.supply_alerts import SupplyAlerts
 from client.transport import (
     DOWNLOAD_BYTES_MAX,
     Body,
@@ -500,25 +501,31 @@ class Client:
         self, from_height: int | None = None, organization: str | None = None
     ) -> SupplyAlerts:
         """Returns an organization's open supply chain alerts (by default the caller's), and all
-        members' rejected supply chain transactions since `from_height` (default: 30 days ago)."""
+        members' attempts since `from_height` (default: each one's latest of the last 30 days)."""
         read = partial(self.get, endpoints.SUPPLY_ALERTS, organization=organization)
-        pages = [await read(from_=from_height)]
-        height, after = pages[0].from_height, ""
-        while (page := pages[-1]).next_alerts or page.next:
-            following = (height, page.next_alerts) if page.next_alerts else (page.next or 0, after)
-            if following <= (height, after):
-                raise unusable("the node returned the pages of a list out of order")
-            height, after = following
-            pages.append(await read(from_=height, after=after or None))
+        page = await read(from_=from_height)
+        pages, attempts, after = [page], list(page.attempts), ""
         # A page that continues one of the two lists repeats the other.
+        while page.next_alerts or page.next:
+            if page.next_alerts:
+                is_onward, after = page.next_alerts > after, page.next_alerts
+            else:
+                is_onward, from_height = (page.next or 0) > (from_height or 0), page.next
+            if not is_onward:
+                raise unusable("the node returned the pages of a list out of order")
+            has_new_attempts = not page.next_alerts
+            page = await read(from_=from_height, after=after or None)
+            pages.append(page)
+            if has_new_attempts:
+                attempts += page.attempts
         return replace(
             page,
-            alerts=tuple(dict.fromkeys(it for each in pages for it in each.alerts)),
-            attempts=tuple(it for each in pages if not each.next_alerts for it in each.attempts),
-            current=all(each.current for each in pages),
+            alerts=tuple(dict.fromkeys(alert for part in pages for alert in part.alerts)),
+            attempts=tuple(attempts),
+            current=all(part.current for part in pages),
             from_height=pages[0].from_height,
             truncated=pages[0].truncated,
-            product_names=dict(it for each in pages for it in each.product_names.items()),
+            product_names=dict(name for part in pages for name in part.product_names.items()),
         )
 
     async def content(

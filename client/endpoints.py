@@ -19,6 +19,7 @@ from client.models import (
     recalls,
     stock,
     supply,
+    supply_alerts,
     traces,
 )
 from client.models.paging import GoodsPage, Page, RecallPage, listed
@@ -139,7 +140,7 @@ FINDINGS: Final = Endpoint("/v1/supply/findings", findings.FindingsOfEvents)
 CHECK_PATH: Final = "/v1/supply/check"
 WAITING: Final = Listing("/v1/supply/waiting", supply.WaitingEvent, GoodsPage)
 """Only a node with a gateway serves this endpoint."""
-SUPPLY_ALERTS: Final = Endpoint("/v1/supply/alerts", supply.SupplyAlerts)
+SUPPLY_ALERTS: Final = Endpoint("/v1/supply/alerts", supply_alerts.SupplyAlerts)
 
 # The node
 NETWORK: Final = Endpoint("/v1/network", node.NetworkInfo)

@@ -3,7 +3,7 @@
 from typing import Literal
 
 from chain.codec import Record
-from chain.types import Hash, Height, MemberId, Milliseconds, PrincipalId, TransactionId, Unsigned
+from chain.types import Hash, Height, MemberId, Milliseconds, PrincipalId, Unsigned
 from client.models.lots import Amendment, Content, LotEntry, ShipmentEntry
 from client.models.paging import GoodsReport
 from ledger.schema.goods import EventEntry, EventNumber, ProductEntry
@@ -17,7 +17,6 @@ from ledger.schema.supply_fields import (
     Status,
     SupplyId,
 )
-from ledger.supply.queries.alerts import SupplyAlertKind
 
 FindingCode = Literal[
     Hold,
@@ -269,37 +268,6 @@ class LocationOwner(Record, frozen=True):
     organization: MemberId
 
 
-class RejectedAttempt(Record, frozen=True):
-    """A rejected transaction kept on the chain for investigation. `kind` is `rejected.` followed by
-    the kind of action, `code` names the broken rule, and `things` are the affected goods."""
-
-    transaction: TransactionId
-    height: Height
-    index: Unsigned
-    timestamp_ms: Milliseconds
-    organization: MemberId
-    sender: PrincipalId
-    kind: str
-    code: str
-    field: str
-    things: tuple[str, ...]
-
-
-class SupplyAlert(Record, frozen=True):
-    """A supply chain problem that needs attention, such as a recall or an overdue shipment.
-
-    `subject` identifies what the alert is about. Depending on `kind`, it is a shipment number, the
-    identifier of a lot or of blocked goods, or the hex ID of a recall, a suspect report or a
-    request to verify a pack. `details` lists some of the affected lots, items or members.
-    `since_ms` is when the problem began or, for an upcoming expiry, when the goods expire.
-    """
-
-    kind: SupplyAlertKind
-    subject: str
-    since_ms: Milliseconds
-    details: tuple[str, ...]
-
-
 class WaitingEvent(Record, frozen=True):
     """An EPCIS event that waits for a missing event until `until_ms`, or for the node's view.
 
@@ -323,24 +291,3 @@ class WaitingEvent(Record, frozen=True):
     caller: PrincipalId
     until_ms: Milliseconds | None
     number: EventNumber | None = None
-
-
-class SupplyAlerts(GoodsReport, frozen=True):
-    """An organization's open `alerts`, and all members' rejected supply chain transactions
-    (`attempts`) since block `from_height`, oldest first. `next` is the `from_height` of the next
-    page, or null on the last one. The `shipment.unannounced` alerts come from the same blocks.
-
-    By default, the blocks of the last 30 days are searched. `truncated` is true if those have too
-    many rejections, so that `from_height` is later. Pass an earlier height as `from` to see more.
-
-    The most serious alerts come first. Unless `next_alerts` is null, pass it as `after` to get more
-    of them, even if this page has none.
-    """
-
-    organization: MemberId
-    attempts: tuple[RejectedAttempt, ...]
-    alerts: tuple[SupplyAlert, ...]
-    from_height: Height
-    next: Height | None
-    next_alerts: str | None
-    truncated: bool = False

@@ -1,37 +1,33 @@
-"""Measures the stock list and alerts of a member with 10,000 lots, from LevelDB to JSON."""
+"""Measures the stock list and alerts of a member with 10,000 lots, from the view's file to JSON."""
 
 import statistics
 import tempfile
 import time
-from collections.abc import Iterator
-from itertools import chain
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import count
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
 from chain.document import to_document
 from chain.types import DAY_MS
-from client.models.stock import StockList, StockRow
-from ledger.schema.goods import (
-    HOLDING,
-    LOT,
-    PRODUCT,
-    STOCKED,
-    History,
-    HoldingEntry,
-    LotEntry,
-    ProductEntry,
-)
-from ledger.supply.queries.alerts import alerts
-from ledger.supply.queries.daily_use import USAGE_DAYS, Recent, totals
-from ledger.supply.queries.movements import Movement
-from ledger.supply.usage import PIECE
-from node.api.routes.stock_alerts import stock_alerts
-from node.api.routes.stock_list import stock_list
+from client.models.stock import StockList
+from ledger.schema.goods import PRODUCT, ProductEntry
+from ledger.state import StateReader
+from node.api.alerts.pages import alert_page
+from node.api.alerts.viewer import Viewer
+from node.api.routes.stock_list import product_stocks, stock_rows
 from storage import keyspace
 from storage.leveldb import LevelKeyValues
 from storage.store import KnownKeys, PairsState
+from supply_view.answers.stock import Shelves
+from supply_view.answers.usage import USAGE_DAYS
+from supply_view.conversion import lot_statements
+from supply_view.facts import ONE, BlockFacts, Event, Fact, Quantity, StepName
+from supply_view.snapshot import Snapshot
+from supply_view.view import View
 from testnet.goods import names
 
 STOCK_LOTS: Final = 10_000
@@ -39,37 +35,54 @@ FOREIGN_LOTS: Final = 100_000
 PRODUCTS: Final = 1_000
 ROUNDS: Final = 5
 _GROUP_SIZE: Final = 4
-_MEMBER, _DAY = "hospital-a", 20_000
+_MEMBER, _OTHER = "hospital-a", "hospital-b"
+_NOW_MS: Final = 20_000 * DAY_MS
+_START_MS: Final = _NOW_MS - 100 * DAY_MS
+_KEYS: Final = count(1)
 
 
 def stock_reports_ms(foreign_lots: int) -> tuple[float, float]:
     """Returns the median CPU times to list a member's stock and all of its alerts, in milliseconds,
     while another member has `foreign_lots` expired lots. This call blocks."""
-    times, alert_times, known = [], [], KnownKeys(bits=8)
+    known = KnownKeys(bits=8)
     known.assume_all()
-    rows: list[StockRow] = []
     with tempfile.TemporaryDirectory(prefix="medlock-bench-") as folder:
         store = LevelKeyValues.create(Path(folder) / "data")
+        view = View(Path(folder) / "view")
         try:
-            recent = _recent_use()
-            entries = chain(_entries(), _foreign_entries(foreign_lots))
-            store.write_batch(((keyspace.STATE + key, raw) for key, raw in entries), sync=False)
-            with store.snapshot() as reader:
-                for _ in range(ROUNDS):
-                    started = time.thread_time()
-                    rows = stock_list(PairsState(reader, known), _MEMBER, _DAY * DAY_MS, recent)
-                    msgspec.json.encode(to_document(StockList(_MEMBER, tuple(rows), 0, 0)))
-                    times.append((time.thread_time() - started) * 1_000)
-                    started = time.thread_time()
-                    state, more = PairsState(reader, known), stock_alerts(recent, _gtins_in)
-                    page = alerts(state, _MEMBER, _DAY * DAY_MS, STOCK_LOTS, more=more)
-                    msgspec.json.encode(page)
-                    alert_times.append((time.thread_time() - started) * 1_000)
-                    assert page.next is None, "alerts are missing"
+            store.write_batch(_products(), sync=False)
+            view.load([BlockFacts(1, b"", (*_own_facts(), *_foreign_facts(foreign_lots)))])
+            view.catch_up()
+            with store.snapshot() as reader, view.snapshot() as snapshot:
+                state = PairsState(reader, known)
+                stock_ms = _median_ms(partial(_list_stock, snapshot, state))
+                return stock_ms, _median_ms(partial(_list_alerts, snapshot, state))
         finally:
+            view.close()
             store.close()
+
+
+def _median_ms(work: Callable[[], None]) -> float:
+    times_ms = []
+    for _ in range(ROUNDS):
+        started = time.thread_time()
+        work()
+        times_ms.append((time.thread_time() - started) * 1_000)
+    return statistics.median(times_ms)
+
+
+def _list_stock(snapshot: Snapshot, state: StateReader) -> None:
+    shelves = Shelves(snapshot, _MEMBER, _NOW_MS)
+    rows = stock_rows(shelves, product_stocks(state, shelves))
+    msgspec.json.encode(to_document(StockList(_MEMBER, tuple(rows), 0, 0)))
     assert sum(row.usable for row in rows if row.id != row.group) == STOCK_LOTS, "lots are missing"
-    return statistics.median(times), statistics.median(alert_times)
+
+
+def _list_alerts(snapshot: Snapshot, state: StateReader) -> None:
+    viewer = Viewer(snapshot, state, _MEMBER, _NOW_MS, 0, _gtins_in, lambda *_: {})
+    page = alert_page(viewer, STOCK_LOTS)
+    msgspec.json.encode(page)
+    assert page.next is None, "alerts are missing"
 
 
 def _gtins_in(group: str) -> tuple[str, ...]:
@@ -77,40 +90,44 @@ def _gtins_in(group: str) -> tuple[str, ...]:
     return tuple(map(names.gtin, range(first, first + _GROUP_SIZE)))
 
 
-def _recent_use() -> Recent:
-    """Returns the totals of a running node, if the member uses one pack of each product a day."""
-    products, times = {}, [(_DAY - age) * DAY_MS for age in range(USAGE_DAYS)]
-    for gtin in map(names.gtin, range(PRODUCTS)):
-        used = [Movement(it, 1, "dispensed", names.lot(gtin, "L0"), quantity=PIECE) for it in times]
-        products[gtin] = totals(used, _DAY, is_supplier=False)
-    return Recent(_DAY, 1, is_supplier=False, products=products)
-
-
-def _foreign_entries(lots: int) -> Iterator[tuple[bytes, bytes]]:
-    """Yields the state entries of another member's expired lots of the same products."""
-    holding = HOLDING.encode(HoldingEntry(1, None, None, None))
-    for number in range(lots):
-        gtin = names.gtin(number % PRODUCTS)
-        name = names.lot(gtin, f"OLD{number}")
-        lot = LotEntry(gtin, (_DAY - 1) * DAY_MS, None, 1, None, 0, (), History((1,), 0))
-        yield LOT.key(name), LOT.encode(lot)
-        yield HOLDING.key(name, "hospital-b"), holding
-        yield STOCKED.key("hospital-b", name), holding
-
-
-def _entries() -> Iterator[tuple[bytes, bytes]]:
-    """Yields the state entries (key, value) of the stock that the benchmark lists. The member has
-    one pack of each lot, and the products form groups of interchangeable ones."""
-    lots = STOCK_LOTS // PRODUCTS
+def _products() -> Iterator[tuple[bytes, bytes]]:
+    """Yields the state entries of the products, which form groups of interchangeable ones."""
     for number in range(PRODUCTS):
-        gtin, about = (
-            names.gtin(number),
-            (f"Medicine {number}, 5 mg", "", str(number // _GROUP_SIZE)),
-        )
+        about = (f"Medicine {number}, 5 mg", "", str(number // _GROUP_SIZE))
         product = ProductEntry("manufacturer", None, 0, None, True, None, None, 0, (), *about)
-        yield PRODUCT.key(gtin), PRODUCT.encode(product)
-        for index in range(lots):
-            name, expires_ms = names.lot(gtin, f"L{index}"), (_DAY + 1 + 30 * index) * DAY_MS
-            lot = LotEntry(gtin, expires_ms, None, 1, None, 0, (), History((1, 2, 3), 0))
-            yield LOT.key(name), LOT.encode(lot)
-            yield STOCKED.key(_MEMBER, name), STOCKED.encode(HoldingEntry(1, None, None, None))
+        yield keyspace.STATE + PRODUCT.key(names.gtin(number)), PRODUCT.encode(product)
+
+
+def _own_facts() -> Iterator[Fact]:
+    """The member ends up with one pack of each lot, and has used one of each product a day."""
+    for gtin in map(names.gtin, range(PRODUCTS)):
+        for index in range(STOCK_LOTS // PRODUCTS):
+            packs = 1 if index else 1 + USAGE_DAYS
+            yield from _made(_MEMBER, gtin, f"L{index}", packs, _NOW_MS + (1 + 30 * index) * DAY_MS)
+        for age in range(USAGE_DAYS):
+            yield _event(_MEMBER, "dispense", _NOW_MS - age * DAY_MS, names.lot(gtin, "L0"), 1)
+
+
+def _foreign_facts(lots: int) -> Iterator[Fact]:
+    for number in range(lots):
+        yield from _made(_OTHER, names.gtin(number % PRODUCTS), f"OLD{number}", 1, _NOW_MS - DAY_MS)
+
+
+def _made(member: str, gtin: str, lot_number: str, packs: int, expires_ms: int) -> list[Fact]:
+    lot = names.lot(gtin, lot_number)
+    event = _event(
+        member, "commission", _START_MS, lot, packs, lot_number=lot_number, expires_ms=expires_ms
+    )
+    return [*lot_statements(event), event]
+
+
+def _event(member: str, step: StepName, at_ms: int, lot: str, packs: int, **fields: Any) -> Event:
+    return Event(
+        member=member,
+        committed_ms=_NOW_MS,
+        key=next(_KEYS).to_bytes(32),
+        at_ms=at_ms,
+        step=step,
+        quantities=(Quantity(lot, packs * ONE),),
+        **fields,
+    )

@@ -35,6 +35,7 @@ from node.api.routes import (
     records,
     registers,
     stock,
+    supply_alerts,
     transactions,
     verdict,
     web_app,
@@ -50,7 +51,7 @@ from node.backend import Backend
 _MODULES: Final = (
     *(web_app, transactions, batch, blocks, attachments, events, records, consents, patients),
     *(cosigning, privacy, verdict, items, registers),
-    *(recalls, findings, stock, consortium, operations),
+    *(recalls, findings, stock, supply_alerts, consortium, operations),
 )
 ROUTES: Final = tuple(route for module in _MODULES for route in module.ROUTES)
 _HANDLE_ERRORS: Final = web.AppKey[Middleware]("handle errors")

@@ -20,7 +20,6 @@ from client.models.paging import EventGaps
 from client.wallets.cosigning import Cosigning
 from client.wire import CONTENT_TYPE, TOKEN_PATH
 from ledger.state import StateReader
-from ledger.supply.queries.daily_use import DailyUse
 from limits.budget import FairBudget
 from limits.table import FairTable
 from limits.usage import Producer, Usage
@@ -132,7 +131,6 @@ class ApiState:
     metrics: ApiMetrics
     tokens: Tokens = field(default_factory=Tokens)
     assertions: ReplayGuard = field(default_factory=ReplayGuard)
-    daily_use: DailyUse = field(default_factory=DailyUse)
     recalls: ProgressCache = field(default_factory=ProgressCache)
     cosignings: Cosignings = field(default_factory=Cosignings)
     requests: Slots = field(default_factory=lambda: Slots(REQUESTS_MAX))
