@@ -15,6 +15,7 @@ from supply_view.facts import (
     Recall,
     RecallLift,
     Registration,
+    Strike,
     Withdrawal,
 )
 from supply_view.names import made_lots, product_of, without_level
@@ -114,14 +115,18 @@ class LiftingRecall(Index, frozen=True, tag="recall lift"):
     recall: bytes
 
 
+class Overseeing(Index, frozen=True, tag="overseer"):
+    """The facts in which a carrier, a regulator or a successor speaks about others' goods."""
+
+    member: str
+
+
 def indexes_of(fact: Fact) -> Iterator[Index]:
+    if _is_oversight(fact):
+        yield Overseeing(fact.member)
     match fact:
         case Event():
-            yield from _of_goods(fact)
-            yield OfEvent(fact.event)
-            yield WithId(fact.id)
-            if fact.is_intake:
-                yield OfClaim(fact.member, fact.content_hash)
+            yield from _of_event(fact)
         case Withdrawal():
             yield OfEvent(fact.event)
         case ClaimDecision():
@@ -138,7 +143,19 @@ def indexes_of(fact: Fact) -> Iterator[Index]:
             yield LiftingRecall(fact.recall)
 
 
-def _of_goods(event: Event) -> Iterator[Index]:
+def _is_oversight(fact: Fact) -> bool:
+    if isinstance(fact, Event):
+        return fact.is_from_observer
+    if isinstance(fact, Decision):
+        return fact.is_from_regulator or len(fact.acts_for) > 1
+    return isinstance(fact, Strike | ClaimDecision)
+
+
+def _of_event(event: Event) -> Iterator[Index]:
+    yield OfEvent(event.event)
+    yield WithId(event.id)
+    if event.is_intake:
+        yield OfClaim(event.member, event.content_hash)
     lots = [quantity.lot for quantity in event.quantities]
     yield from map(Naming, event.items)
     yield from map(Naming, lots)

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 
-from supply_view.answers.stays import Stay, Stays
+from supply_view.answers.stays import Stay, Stays, annulment_of
 from supply_view.facts import (
     ClaimDecision,
     Decision,
@@ -15,11 +15,12 @@ from supply_view.facts import (
     Strike,
     Withdrawal,
 )
-from supply_view.indexes import Deciding, Naming, OfJob, WithId
+from supply_view.indexes import Deciding, Naming, OfJob, Overseeing, WithId
 from supply_view.names import product_of
 from supply_view.rules.cold_chain import HostOf
 from supply_view.rules.goods import HERE, ITEMS, Children, Contents, Stock
 from supply_view.rules.judge import named_by
+from supply_view.rules.lots import manufacturer_of
 from supply_view.rules.rows import MadeBy, Unapplied, Unjudged
 from supply_view.snapshot import Snapshot
 
@@ -74,7 +75,9 @@ def own_report(walk: Walk, member: str, pack: str) -> Event | None:
         for event in own:
             is_report = event.reports_problem or event.number in unapplied
             is_current = is_report and event.at_ms > released_ms
-            if is_current and all(stay.covers(event) for stay in path.stays):
+            if not is_current or annulment_of(snapshot, event).struck:
+                continue
+            if all(stay.covers(event) for stay in path.stays):
                 return event
         for event in events:
             if event.step == "pack" and event.parent and event.parent not in path.names:
@@ -118,26 +121,35 @@ def unapplied_facts(walk: Walk, member: str, name: str) -> set[str]:
     """Returns `behind` if a parked fact could concern the scanned goods, and `unjudged` if a fact
     on which a rule has failed could. Only those of the member and of the goods' holders count."""
     snapshot = walk.snapshot
-    codes = dict.fromkeys(snapshot.parked(), "behind")
-    codes.update({key.number: "unjudged" for key in snapshot.row_keys(Unjudged)})
-    if not codes:
+    unjudged = [snapshot.fact(key.number) for key in snapshot.row_keys(Unjudged)]
+    authors = list(snapshot.parked_members())
+    if not authors and not unjudged:
         return set()
     related = _related(walk, name)
-    found = set()
-    for number, code in codes.items():
-        if code not in found and _concerns(snapshot, snapshot.fact(number), member, related):
-            found.add(code)
-    return found
+    codes = set()
+    for author in authors:
+        # A stranger's facts are not even read, so a flood of them slows no scan.
+        if names := _open_to(snapshot, author, member, related):
+            parked = map(snapshot.fact, snapshot.parked_by(author))
+            if any(not names.isdisjoint(_names_in(snapshot, fact)) for fact in parked):
+                codes.add("behind")
+    for fact in unjudged:
+        if _open_to(snapshot, fact.member, member, related) & _names_in(snapshot, fact):
+            codes.add("unjudged")
+    return codes
 
 
-def _concerns(snapshot: Snapshot, fact: Fact, member: str, related: dict[str, set[str]]) -> bool:
-    # These come from those who may decide about any goods, or watch over them on the way.
-    has_standing = fact.member == member or isinstance(fact, Decision | Strike | ClaimDecision)
-    has_standing = has_standing or (isinstance(fact, Event) and fact.is_from_observer)
-    for name in related.keys() & _names_in(snapshot, fact):
-        if has_standing or any(_has_had(snapshot, fact.member, goods) for goods in related[name]):
-            return True
-    return False
+def _open_to(
+    snapshot: Snapshot, author: str, member: str, related: dict[str, set[str]]
+) -> set[str]:
+    """Returns the names in `related` about which the word of `author` can count."""
+    if author == member or any(snapshot.entries(Overseeing, author)):
+        return set(related)
+    names = set()
+    for name, meant in related.items():
+        if any(_has_made_or_had(snapshot, author, goods) for goods in meant):
+            names.add(name)
+    return names
 
 
 def _names_in(snapshot: Snapshot, fact: Fact) -> set[str]:
@@ -199,8 +211,10 @@ def _sources(walk: Walk, name: str) -> list[str]:
     return sources
 
 
-def _has_had(snapshot: Snapshot, member: str, goods: str) -> bool:
+def _has_made_or_had(snapshot: Snapshot, member: str, goods: str) -> bool:
     tree = snapshot.tree(member)
+    if manufacturer_of(tree.step, goods, snapshot.next_number) == member:
+        return True
     location = tree.locate(goods)
     if location is not None:
         return tree.standing(location) != "stranger"

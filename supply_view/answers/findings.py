@@ -39,7 +39,8 @@ EXPLICABLE: Final = frozenset(
         "final",  # The goods may have been returned.
         "foreign_prefix",
         "in_use",  # The goods may have left their container before it went to a ward.
-        "lot_expiry_differs",  # The event may correct one that has yet to be withdrawn.
+        "lot_differs",  # The event may correct one that has yet to be withdrawn.
+        "lot_expiry_differs",
         "not_custodian",
         "not_enough",
         "not_in_container",
@@ -114,8 +115,8 @@ def findings_since(
 
 def parked_events(snapshot: Snapshot, member: str) -> Iterator[int]:
     """Yields the chain's numbers of a member's parked events."""
-    for number, owner in snapshot.parked().items():
-        if owner == member and isinstance(fact := snapshot.fact(number), Event | Withdrawal):
+    for fact in map(snapshot.fact, snapshot.parked_by(member)):
+        if isinstance(fact, Event | Withdrawal):
             yield fact.event
 
 

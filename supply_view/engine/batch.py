@@ -123,7 +123,8 @@ class Batch(Tables[F]):
     def _schedule(self, position: bytes, number: int | None, retry: bytes | None) -> None:
         """Sets what runs at a position. Without a `number` or a `retry`, that is nothing."""
         self._cursor.execute(
-            "INSERT INTO step VALUES (?, ?, ?, NULL) ON CONFLICT DO UPDATE SET retry = excluded.retry",
+            "INSERT INTO step VALUES (?, ?, ?, NULL) "
+            "ON CONFLICT DO UPDATE SET retry = excluded.retry",
             (position, number, retry),
         )
         self._cursor.execute("INSERT OR IGNORE INTO due VALUES (?)", (position,))

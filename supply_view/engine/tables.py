@@ -168,6 +168,16 @@ class Tables(Generic[F]):
         """Returns the member of each parked fact, by its number."""
         return dict(self.database.execute("SELECT number, member FROM parked ORDER BY number"))
 
+    def parked_by(self, member: str) -> list[int]:
+        query = "SELECT number FROM parked WHERE member = ? ORDER BY number"
+        return [number for (number,) in self.database.execute(query, (member,))]
+
+    def parked_members(self) -> Iterator[str]:
+        member = ""
+        query = "SELECT min(member) FROM parked WHERE member > ?"
+        while member := self.database.execute(query, (member,)).get:
+            yield member
+
     # Cells.
 
     def cell(self, key: Cell[V], position: bytes = AFTER_ALL) -> V | None:

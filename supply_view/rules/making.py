@@ -63,13 +63,21 @@ class Maker:
             run.finding("contested", name, blames=False)
         if is_contested and run.number < old.created:
             run.write(name, replace(self._new_item(name), levels=old.levels, devices=old.devices))
-        elif event.is_intake and is_exported:
+        elif event.is_intake:
+            self._take_in_again(name, location)
+        else:
+            self._make_again(name, location)
+
+    def _take_in_again(self, name: str, location: Location) -> None:
+        """A supplier's file repeats the commissioning of packs that a member once exported."""
+        run = self._run
+        if location.place.state == "exported":
             note_reimport(run, name, location.place.member)
             run.move(name, run.shelf)
-        elif not event.is_intake:
-            self._make_again(name, location)
-        elif not is_contested and has_gtin(name) and location.place.member != run.member:
-            run.finding("contested", name, blames=False)
+        names_lot = bool(run.event.lot_number) and has_gtin(name)
+        if names_lot and run.has(name) and location.item.lot != lot_for(run.event, name):
+            run.finding("lot_differs", name)
+            run.hold(name, Hold("disputed", run.number))
 
     def _make_again(self, name: str, location: Location) -> None:
         run = self._run

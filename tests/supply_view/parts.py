@@ -1,6 +1,5 @@
-"""Stories about decisions, recalls, devices, units and the terms of lots. Their events are committed
+"""Stories about decisions, recalls, devices, units and the terms of lots. Events are committed
 in the order of their times, and the decisions in between."""
-
 
 from chain.types import DAY_MS
 from ledger.ids import member_owned
@@ -545,6 +544,13 @@ part(
     ship(MAKER, "00:10", None, A, (LOT, 6)),
     take_in(HOSPITAL, A, (LOT, 8), time="05:00"),
     expect=[approved(HOSPITAL, A), stock(HOSPITAL, 7, held=2), stock(MAKER, 4)],
+)
+part(
+    "An exported pack that comes back under another lot is held",
+    make(A),
+    ship(MAKER, "00:10", None, A),
+    take_in(HOSPITAL, A, lot_number="L2", time="05:00"),
+    expect=[refused(HOSPITAL, A, "suspect"), findings(HOSPITAL, "lot_differs")],
 )
 part(
     "No one takes another's goods by an intake, a return or a count",

@@ -1,6 +1,8 @@
 """The view equals the fold whatever it is given, keeps each member within its budget, and survives
 restarts and defects in its rules."""
 
+from hashlib import sha256
+
 import apsw
 import pytest
 from msgspec.structs import replace
@@ -46,17 +48,20 @@ from tests.supply_view.asking import (
 from tests.supply_view.stories import STORIES
 from tests.supply_view.telling import (
     BAG,
+    CARRIER,
     CASE,
     HOSPITAL,
     LOT,
     MAKER,
     PHARMACY,
+    REGULATOR,
     START_MS,
     WHOLESALER,
     A,
     B,
     C,
     Chain,
+    decide,
     deliver,
     dispense,
     fill,
@@ -98,6 +103,7 @@ MARKS = (
     "is_from_observer",
     "has_foreign_parent",
 )
+COLD_PRODUCT = register(GTIN, limits=Limits(2, 8, 10**6, 10**7))
 KINDS = ("quarantine", "lift", "suspect", "genuine", "release", "condemn", "amend")
 
 
@@ -149,10 +155,9 @@ def any_facts(key):
 @pytest.mark.parametrize("round_number", range(campaign.rounds(40)))
 def test_any_facts_give_the_fold_and_no_rule_fails(round_number):
     facts = [fact for key in range(40) for fact in any_facts(bytes([key]))]
-    product = register(GTIN, limits=Limits(2, 8, 10**6, 10**7))
     start = make(A, B, C, (LOT, 9))
     start = start._replace(action=replace(start.action, event_time_ms=1))
-    chain = Chain(start, *facts, products=[product])
+    chain = Chain(start, *facts, products=[COLD_PRODUCT])
     chain.assert_equals_fold()
     chain.ask(listed, LOT)
     for name in (*THINGS, LOT):
@@ -161,6 +166,19 @@ def test_any_facts_give_the_fold_and_no_rule_fails(round_number):
         assert not list(snapshot.row_keys(Unjudged))
         for key in list(snapshot.counters(Stock)):
             assert all(amount > 0 or grade in PACKS for grade, amount in snapshot.sums(key).items())
+
+
+DIGESTS = {1: "4e3d14a2046e5f85"}
+
+
+def test_a_change_of_the_rules_changes_their_version():
+    """Nodes keep a view whose version they know, so other results need a new version."""
+    digest = sha256()
+    for seed in range(10):
+        rng.seed(seed)
+        facts = [fact for key in range(80) for fact in any_facts(bytes([key]))]
+        digest.update(Chain(*facts, products=[COLD_PRODUCT]).view.digest())
+    assert digest.hexdigest()[:16] == DIGESTS[VERSION]
 
 
 def test_each_table_has_its_own_tag():
@@ -195,7 +213,7 @@ def test_an_event_from_the_future_counts_when_it_is_committed():
 
 
 def busy_ward(path=None):
-    """Returns a chain with 600 doses of a lot, and a dose from before them that has yet to be sent."""
+    """Returns a chain with 600 doses of a lot, and an earlier dose that has yet to be sent."""
     chain = Chain(
         make(A, (LOT, 1_000)), *deliver(HOSPITAL, (LOT, 1_000)), *deliver(PHARMACY, A), path=path
     )
@@ -223,6 +241,22 @@ def test_a_costly_fact_is_parked_and_delays_no_other_member():
     assert chain.view.catch_up()
     chain.assert_equals_fold()
     assert not wrong_answers(chain, [stock(HOSPITAL, 399), approved(HOSPITAL, LOT)])
+
+
+@pytest.mark.parametrize(
+    ("entry", "is_behind"),
+    [
+        (decide(PHARMACY, "04:00", "quarantine", A), False),
+        (decide(MAKER, "04:00", "quarantine", A), True),
+        (decide(REGULATOR, "04:00", "quarantine", A), True),
+        (decide(REGULATOR, "04:00", "quarantine", B), False),
+        (inspect(CARRIER, "01:00", "damaged", A), True),
+    ],
+)
+def test_only_a_parked_fact_that_could_count_delays_a_scan(entry, is_behind):
+    chain = Chain(make(A, B), *deliver(HOSPITAL, A, B))
+    chain.park(entry)
+    assert ("behind" in codes_of_scan(chain, HOSPITAL, A)) == is_behind
 
 
 def test_a_recall_applies_while_it_is_parked():
