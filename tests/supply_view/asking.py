@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from supply_view.answers.findings import outcome_of
+from supply_view.answers.histories import history
 from supply_view.answers.recalls import Scope, reach_of
 from supply_view.answers.scanner import scan
 from supply_view.facts import ONE
@@ -106,3 +107,9 @@ def capture_reports(told, *codes):
 def wrong_answers(chain, expected):
     answers = [(question, question.ask(chain)) for question in expected]
     return [(question.about, got) for question, got in answers if got != question.answer]
+
+
+def journey(snapshot, pack):
+    """Returns the times of the events that moved a pack, or a container while it was inside."""
+    events = [snapshot.event(entry.number) for entry in history(snapshot, pack)]
+    return [event.at_ms for event in events if event.step not in {"commission", "pack", "unpack"}]

@@ -569,7 +569,7 @@ part(
 part(
     "A count with the action DELETE says that none is left",
     *SHARED_LOT,
-    take_stock("05:00", 1, action="DELETE"),
+    take_stock("05:00", 0),
     expect=[stock(HOSPITAL, 0)],
 )
 

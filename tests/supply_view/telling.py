@@ -163,6 +163,8 @@ def read_logger(time, container, warm_from, warm_until, **fields):
 
 def take_stock(time, amount, **fields):
     fields = {"disposition": "completeness_verified"} | fields
+    if not amount:  # EPCIS has no quantity of zero.
+        amount, fields["action"] = 1, "DELETE"
     return event(HOSPITAL, time, "stock_taking", (LOT, amount), **fields)
 
 
