@@ -183,6 +183,10 @@ class Verdict(GoodsReport, frozen=True):
     `amendment` describes the latest change of the lot's expiry date, which the label may predate.
     `vouched_by` lists the members that received the pack, or some of the lot, from suppliers
     outside the consortium. They, not the manufacturer, declared those goods genuine.
+
+    `may_hold` is true if the organization has the goods, and has not quarantined them. `liftable`
+    lists the goods themselves, or their container, lot or product, if the organization's
+    `quarantine.lift` of that would end a hold.
     """
 
     item: str
@@ -199,6 +203,8 @@ class Verdict(GoodsReport, frozen=True):
     partly_held: bool
     amendment: Amendment | None
     vouched_by: tuple[MemberId, ...]
+    may_hold: bool = False
+    liftable: tuple[str, ...] = ()
 
 
 class Holder(Record, frozen=True):

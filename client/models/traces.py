@@ -16,6 +16,7 @@ class Step(Record, frozen=True):
     item's container, 2 for the container around that, and so on.
 
     Temperature `readings` are listed only for the traced goods, not for their inputs or outputs.
+    `findings` are the codes of all that does not add up about the event, for any of its goods.
     """
 
     number: EventNumber
@@ -23,6 +24,7 @@ class Step(Record, frozen=True):
     level: int
     event: EventEntry
     readings: tuple[Reading, ...] = ()
+    findings: tuple[str, ...] = ()
 
 
 class Leg(Record, frozen=True):

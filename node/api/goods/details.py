@@ -11,6 +11,7 @@ from node.api.goods.responses import contents, event_entry, hold_reasons, shipme
 from node.api.routes.supply_parameters import ActionAt
 from storage.protocols import StateSnapshot
 from supply_view.answers import causes, deliveries, item_states, traces
+from supply_view.answers.findings import outcome_of
 from supply_view.answers.histories import Entry, latest_events
 from supply_view.answers.orders import Orders, in_force
 from supply_view.rules.goods import Unmade
@@ -102,18 +103,25 @@ def _devices(
     return tuple(devices)
 
 
-def trace_of(found: traces.Trace, state: StateReader, action_at: ActionAt) -> models.Trace:
+def trace_of(
+    found: traces.Trace, snapshot: Snapshot, state: StateReader, action_at: ActionAt
+) -> models.Trace:
     legs = []
     for leg in found.legs:
         with_readings = action_at if leg.way == "itself" else None
-        steps = tuple(_step(entry, state, with_readings) for entry in leg.entries)
+        steps = tuple(_step(entry, snapshot, state, with_readings) for entry in leg.entries)
         legs.append(models.Leg(leg.subject, leg.way, leg.of, steps, leg.cut))
     return models.Trace(tuple(legs), found.cut, found.after)
 
 
-def _step(entry: Entry, state: StateReader, action_at: ActionAt | None) -> models.Step:
+def _step(
+    entry: Entry, snapshot: Snapshot, state: StateReader, action_at: ActionAt | None
+) -> models.Step:
     event, action = event_entry(state, entry.event), None
     if action_at is not None and event.min_mc is not None and not event.declares_error:
         action = action_at(event.transaction, event.action_index)
     readings = () if action is None else action.readings
-    return models.Step(entry.event, entry.subject, entry.level, event, readings)
+    outcome = outcome_of(snapshot, entry.event)
+    findings = () if outcome is None else outcome.findings
+    codes = tuple(dict.fromkeys(finding.code for finding in findings))
+    return models.Step(entry.event, entry.subject, entry.level, event, readings, codes)

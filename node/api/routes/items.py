@@ -137,7 +137,7 @@ async def trace_item(call: Call) -> ItemTrace:
         found = or_404(found, "item", "path.epc")
         return ItemTrace(
             name,
-            trace_of(found, state, actions_of(call.backend.store)),
+            trace_of(found, snapshot, state, actions_of(call.backend.store)),
             temperature_range(snapshot.tree(), name),
             state.header.height,
             current=_is_current(snapshot, member, [name]),

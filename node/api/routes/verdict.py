@@ -7,6 +7,8 @@ import datetime as dt
 from collections.abc import Mapping
 from typing import Final
 
+from msgspec.structs import replace
+
 from client import endpoints
 from client.epcis.keys import from_elements
 from client.models.supply import Finding, FindingCode, NextStep, StepCode, Verdict
@@ -22,6 +24,7 @@ from node.api.server.parameters import matching, named, number
 from node.api.server.routing import Router
 from node.backend import ViewUnavailable
 from storage.protocols import StateSnapshot
+from supply_view.answers.own_holds import liftable, may_hold
 from supply_view.snapshot import Snapshot
 
 ROUTES: Final = Router()
@@ -101,7 +104,8 @@ async def get_verdict(call: Call) -> Verdict:
 
     def read(snapshot: Snapshot, state: StateSnapshot) -> Verdict:
         scanning = Scanning(state, member, call.next_block_ms(state), serial_key)
-        return _verdict(label, examine(snapshot, scanning, label), member, state)
+        verdict = _verdict(label, examine(snapshot, scanning, label), member, state)
+        return _with_own_holds(verdict, snapshot, scanning)
 
     def read_without_view(state: StateSnapshot) -> Verdict:
         scanning = Scanning(state, member, call.next_block_ms(state), serial_key)
@@ -142,6 +146,20 @@ def _verdict(label: Scanned, found: Examined, member: str, state: StateSnapshot)
         amendment=found.amendment,
         vouched_by=found.vouched_by,
         current=all(finding.code != "behind" for finding in found.findings),
+    )
+
+
+def _with_own_holds(verdict: Verdict, snapshot: Snapshot, scanning: Scanning) -> Verdict:
+    if verdict.id is None:
+        return verdict
+    subjects = [reason.subject for reason in verdict.reasons if reason.hold == "quarantined"]
+    codes = {finding.code for finding in verdict.findings}
+    if verdict.partly_held or not codes.isdisjoint(("quarantined", "held_inside")):
+        subjects.insert(0, verdict.id)
+    return replace(
+        verdict,
+        may_hold=may_hold(snapshot, scanning.member, verdict.id),
+        liftable=tuple(liftable(snapshot, scanning.member, subjects, scanning.now_ms)),
     )
 
 
