@@ -11,6 +11,7 @@ from gateway.http.apps import APP_ROUTES
 from gateway.http.epcis import context as epcis_context
 from gateway.http.epcis import errors as epcis_errors
 from gateway.http.epcis.routes import EPCIS_ROUTES
+from gateway.http.event_identifiers import IDENTIFIER_ROUTES
 from gateway.http.fhir import context, errors
 from gateway.http.fhir.routes import FHIR_ROUTES
 from gateway.http.keys import KEY_ROUTES
@@ -46,6 +47,7 @@ GATEWAY_ROUTES: Final = (
     *RECORD_ROUTES,
     *RECALL_ROUTES,
     *WAITING_ROUTES,
+    *IDENTIFIER_ROUTES,
     *KEY_ROUTES,
     *OIDC_ROUTES,
     *APP_ROUTES,
