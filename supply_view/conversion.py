@@ -301,6 +301,7 @@ def _event(action: SupplyCapture, content_hash: bytes, capture: Capture) -> Even
         device_change=device_change,
         devices=tuple(map(_device_name, action.devices)),
         reports_problem=_reports_problem(action),
+        names_patient=steps.names_patient(action),
         releases=verdict_of(action) == "release" and not is_from_device,
         is_returned=action.disposition == steps.RETURNED,
         is_loss=steps.spares_held(action.step, action.disposition),

@@ -118,6 +118,8 @@ class Event(Committed, frozen=True, kw_only=True):
     tries: int = 0
 
     reports_problem: bool = False
+    names_patient: bool = False
+    """Recalls list its patient whatever its step is, such as a ward's own term for an implant."""
     releases: bool = False
     is_returned: bool = False
     """The goods are marked as returned."""

@@ -53,6 +53,12 @@ class UsingProduct(Index, frozen=True, tag="using"):
     product: str
 
 
+class NamingPatient(Index, frozen=True, tag="patient"):
+    """The events that name a patient and goods of a product, but whose step gives nothing out."""
+
+    product: str
+
+
 class OfJob(Index, frozen=True, tag="job"):
     """The events of a transformation."""
 
@@ -166,7 +172,10 @@ def _of_event(event: Event) -> Iterator[Index]:
     if event.job:
         yield OfJob(event.job)
         yield from map(Making, event.outputs)
-    if event.step in {*USES, "transform", "pack"}:
+    if event.names_patient and event.step not in USES:
+        named = filter(None, [event.parent, *event.items, *lots])
+        yield from map(NamingPatient, set(map(product_of, named)))
+    if event.step in {*USES, "transform", "pack"} or event.names_patient:
         for lot in lots:
             yield NamingLot(product_of(lot), lot)
     if event.step in {*USES, "transform"}:

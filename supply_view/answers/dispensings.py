@@ -33,11 +33,12 @@ class Given:
 
 
 def uses_by(progress: Progress, member: str, *, are_exports: bool) -> list[Use]:
-    """Returns a member's exports, or else its other uses, in commit order. This includes a member
+    """Returns a member's exports, or else its dispensings, in commit order. This includes a member
     that an importer's recall does not seem to reach, because a shipping may be unreported."""
     uses = []
     for _, use in sorted(progress.reach.uses.items()):
-        if use.event.member == member and (use.event.step == "export") == are_exports:
+        is_wanted = use.is_export if are_exports else use.is_dispensing
+        if use.event.member == member and is_wanted:
             uses.append(use)
     return uses
 
@@ -99,7 +100,7 @@ def _possible_rows(snapshot: Snapshot, use: Use) -> dict[str, Given]:
     names = set(use.names)
     tree = snapshot.tree()
     rows: dict[str, Given] = {}
-    for name in event.items:
+    for name in (event.parent, *event.items, *event.outputs):
         if name not in names:
             continue
         item = tree.find(name)
@@ -107,7 +108,7 @@ def _possible_rows(snapshot: Snapshot, use: Use) -> dict[str, Given]:
         row = rows.setdefault(lot, Given(event.event, lot))
         row.items.append(name)
         row.pieces += 1
-    for quantity in event.quantities:
+    for quantity in (*event.quantities, *event.output_quantities):
         if quantity.lot in names:
             row = rows.setdefault(quantity.lot, Given(event.event, quantity.lot))
             row.amount += quantity.amount

@@ -65,7 +65,7 @@ class MemberProgress:
 
     def count_dispensings(self) -> int:
         """Counts the certain and possible ones, and the parts of a divided event once."""
-        events = [use.event for use in self.uses if use.event.step != "export"]
+        events = [use.event for use in self.uses if use.is_dispensing]
         return len({event.whole or event.event for event in events})
 
 
@@ -91,8 +91,12 @@ class Progress(NamedTuple):
                 found["unclear"].update(self.reach.covered.named)
         for name in (member, *predecessors):
             for use in self.members.get(name, MemberProgress()).uses:
-                if use.listed_ms >= acknowledged_ms:
-                    found.setdefault(_concern_of(use), set()).update(self._lots_in(use))
+                if use.listed_ms < acknowledged_ms:
+                    continue
+                if use.is_dispensing:
+                    found.setdefault("dispensed", set()).update(self._lots_in(use))
+                if use.is_export:
+                    found.setdefault("exported", set()).update(self._lots_in(use))
         return {concern: sorted(names) for concern, names in found.items() if names}
 
     def _lots_in(self, use: Use) -> Iterator[str]:
@@ -110,12 +114,6 @@ def _about_stock(own: MemberProgress) -> dict[Concern, set[str]]:
         "outgoing": set(own.outgoing),
         "unclear": set(own.unclear),
     }
-
-
-def _concern_of(use: Use) -> Concern:
-    if use.event.step == "export":
-        return "exported"
-    return "dispensed"
 
 
 def progress_of(snapshot: Snapshot, recall: bytes) -> Progress | None:

@@ -14,19 +14,20 @@ from supply_view.answers.doubts import WALK_MAX, TooLongError, Walk
 from supply_view.answers.findings import Finding, order_findings
 from supply_view.answers.orders import covered_levels, lifted_ms
 from supply_view.answers.stays import Stay, Stays, is_retracted
-from supply_view.engine.keys import Row
+from supply_view.engine.keys import Index, Row
 from supply_view.facts import USES, Decision, Event, Recall
 from supply_view.indexes import (
     DecidingClass,
     MakingLot,
     Naming,
     NamingLot,
+    NamingPatient,
     OfJob,
     OfRecall,
     UsingProduct,
 )
-from supply_view.names import has_gtin, lot_for, made_items, made_lots, product_of
-from supply_view.order import number_at, position_at
+from supply_view.names import has_gtin, lot_for, made_items, made_lots, product_of, without_level
+from supply_view.order import number_at, position_at, position_of
 from supply_view.rules.rows import GivenOut, InCase, OutputOf, Portion, PortionsOf, Unknown, UsedBy
 from supply_view.snapshot import Snapshot
 
@@ -56,6 +57,14 @@ class Use(NamedTuple):
     names: tuple[str, ...] = ()
 
     @property
+    def is_export(self) -> bool:
+        return self.event.step == "export"
+
+    @property
+    def is_dispensing(self) -> bool:
+        return self.event.names_patient or not self.is_export
+
+    @property
     def goods(self) -> tuple[str, ...]:
         """The lots and items for which the recall lists the event."""
         return (*(portion.lot for portion in self.portions), *self.names)
@@ -70,8 +79,8 @@ class Covered:
     that leads to it, and `derived` has the ones that are not named themselves. All of these
     goods have been covered since the commit at their `since_ms`.
 
-    `spellings` are among the `lots`, but differ from a named one in upper and lower case. To GS1
-    they are other lots, but far more often one of them was mistyped.
+    `spellings` are among the `lots`, but differ from a named one in upper and lower case, or come
+    from such a lot. To GS1 it is another lot, but far more often one of the two was mistyped.
     """
 
     named: list[str] = field(default_factory=list)
@@ -160,6 +169,8 @@ def covered_by(snapshot: Snapshot, scope: Scope) -> Covered:
                 covered.lots[lot] = covered.derived[lot] = covered.lots.get(source, source)
                 linked_ms = max(_first_commit(snapshot, link) for link in links)
                 covered.since_ms[lot] = max(covered.since_ms[source], linked_ms)
+                if source in covered.spellings:
+                    covered.spellings.add(lot)
                 sources.append(lot)
     return covered
 
@@ -180,7 +191,11 @@ def _is_known(snapshot: Snapshot, name: str) -> bool:
     fields = (product,) if name == product else (product, name)
     tables = (MakingLot, NamingLot)
     is_named = any(any(snapshot.entries(table, *fields)) for table in tables)
-    return is_named or bool(snapshot.numbers(UsingProduct(product)))
+    return is_named or bool(snapshot.numbers_under_any(_uses_of(product)))
+
+
+def _uses_of(product: str) -> list[Index]:
+    return [UsingProduct(product), NamingPatient(product)]
 
 
 def _leads_to(
@@ -266,6 +281,7 @@ class _PossibleUses:
         self._products: set[str] = {ANY_GOODS}
         self._searched: set[str] = set()
         """The products whose unknown items are being followed."""
+        self._opened: set[tuple[str, frozenset[str]]] = set()
         self.found: dict[int, Use] = {}
         self.doubtful_lots: set[str] = set()
 
@@ -289,15 +305,26 @@ class _PossibleUses:
         for product in sorted({ANY_GOODS, *map(product_of, names)} - self._searched):
             self._searched.add(product)
             self._add((key.item for key in self._snapshot.row_keys(Unknown, product)), since_ms)
+            for event in self._walk.events(self._snapshot.numbers(NamingPatient(product))):
+                self._add(self._unknown_items(event, product), since_ms)
+
+    def _unknown_items(self, event: Event, product: str) -> Iterator[str]:
+        """Yields an event's items of a product that have no known lot or contents. The rules note
+        those only for the steps that move goods."""
+        tree = self._snapshot.tree(position=position_of(event) + b"\0")
+        for name in (event.parent, *event.items):
+            if name and product_of(name) == product and not (tree.find(name) and tree.lots(name)):
+                yield name
 
     def give_up(self, since_ms: int) -> None:
         """Lists every use of the products reached, and of all that was made from those."""
         products = sorted(self._products)
         for product in products:
-            for event in self._snapshot.events(UsingProduct(product)):
-                if event.step in USES:
-                    self._note_use(event, _named_goods(event), since_ms)
-                elif self._scope.follows_outputs:
+            for number in sorted(self._snapshot.numbers_under_any(_uses_of(product))):
+                event = self._snapshot.event(number)
+                if _is_use(event):
+                    self._note_use(event, _given_goods(event), since_ms)
+                if event.job and self._scope.follows_outputs:
                     made = {product_of(lot) for lot in self._outputs(event.job)}
                     products.extend(made.difference(products))
         self.doubtful_lots.update(product for product in products if has_gtin(product))
@@ -322,14 +349,12 @@ class _PossibleUses:
             self._add_packs(trail)
         numbers = self._snapshot.numbers_under_any(map(Naming, trail.names))
         for event in self._walk.events(sorted(numbers)):
-            names = _named_goods(event) & trail.names
+            is_inside = all(stay.covers(event) for stay in trail.stays)
+            if is_inside and _is_use(event) and (given := _given_goods(event) & trail.names):
+                self._note_use(event, given, trail.since_ms)
             if event.step == "pack":
-                self._follow_packing(event, names, trail)
-            elif not names or not all(stay.covers(event) for stay in trail.stays):
-                continue
-            elif event.step in USES:
-                self._note_use(event, names, trail.since_ms)
-            elif event.step == "transform" and self._scope.follows_outputs:
+                self._follow_packing(event, _named_goods(event) & trail.names, trail)
+            elif is_inside and event.step == "transform" and self._scope.follows_outputs:
                 self._follow_outputs(event, trail)
 
     def _add_packs(self, trail: _Trail) -> None:
@@ -358,11 +383,28 @@ class _PossibleUses:
             kit_lot = product_of(container) if kit is None else kit.lot
             self.doubtful_lots.add(kit_lot)
             self._products.add(product_of(container))
+            self._add_companions(container, names, since_ms)
         for stay in self._stays.begun_by(packing, names):
             stays = trail.stays | {stay}
             self._add([container], since_ms, stays)
             if kit_lot:
                 self._add([kit_lot], since_ms, stays, by_lot=True)
+
+    def _add_companions(self, kit: str, names: set[str], since_ms: int) -> None:
+        """A dose that names one pack of a kit may have used its other products, such as a
+        diluent."""
+        products = frozenset(without_level(product_of(name)) for name in names)
+        if (kit, products) in self._opened:
+            return
+        self._opened.add((kit, products))
+        for packing in self._walk.naming(kit):
+            if packing.step != "pack" or packing.parent != kit:
+                continue
+            others = [
+                item for item in packing.items if products != {without_level(product_of(item))}
+            ]
+            self._products.update(map(product_of, others))
+            self._add(others, max(since_ms, packing.committed_ms), are_kits=True)
 
     def _follow_outputs(self, transformation: Event, trail: _Trail) -> None:
         for part in self._walk.events(self._snapshot.numbers(OfJob(transformation.job))):
@@ -371,6 +413,8 @@ class _PossibleUses:
             self._products.update(map(product_of, lots))
             since_ms = max(trail.since_ms, transformation.committed_ms, part.committed_ms)
             self._add([*part.outputs, *lots], since_ms)
+            if part.names_patient and (given := _given_goods(part)):
+                self._note_use(part, given, since_ms)
 
     def _outputs(self, job: str) -> set[str]:
         return {lot for part in self._snapshot.events(OfJob(job)) for lot in made_lots(part)}
@@ -389,6 +433,16 @@ class _PossibleUses:
 
 def _named_goods(event: Event) -> set[str]:
     return {*event.items, *(quantity.lot for quantity in event.quantities)}
+
+
+def _is_use(event: Event) -> bool:
+    return event.step in USES or event.names_patient
+
+
+def _given_goods(use: Event) -> set[str]:
+    """Returns all that a use names. With a patient, even a packing or transformation is one."""
+    made = (quantity.lot for quantity in use.output_quantities)
+    return {use.parent, *_named_goods(use), *use.outputs, *made} - {""}
 
 
 def violations(snapshot: Snapshot, since_ms: int) -> list[Finding]:
