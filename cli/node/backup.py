@@ -4,7 +4,6 @@ import asyncio
 import os
 import time
 from collections.abc import Iterator, Mapping
-from math import ceil
 from pathlib import Path
 from typing import Final
 
@@ -22,7 +21,7 @@ from client.wallets.wallet import Wallet, decrypt_wallet
 from gateway import backup as backups
 from gateway.backup import Backup
 from gateway.keys.vault import VAULT_KEY
-from ledger.versions import RULE_SETS
+from ledger.governance.switch import RETIRED_RELEASE
 from node.operator.directory import Directory
 from node.operator.errors import BackupOutdated, InvalidArgument, OperatorError
 from node.operator.keys import (
@@ -145,32 +144,20 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
                 "the node can run meanwhile"
             )
             raise
-    print_progress(_resend_warning(found, config.gateway_epcis_grace_s))
+    print_progress(_resend_warning(found))
     _print(
         found,
         f"The keys' passphrase is in {config.keys_passphrase_file or directory.keys_path}.\n"
-        f"Next: {_next_step(directory)}",
+        f"If the chain began with Medlock {RETIRED_RELEASE}, first run medlock chain import.\n"
+        f"Next: medlock run --dir {path}",
     )
 
 
-def _next_step(directory: Directory) -> str:
-    run = f"medlock run --dir {directory.path}"
-    if directory.data_path.exists() or not directory.genesis_path.exists():
-        return run
-    if directory.genesis().parameters.rules_version in RULE_SETS:
-        return run
-    return (
-        f"medlock chain import --dir {directory.path} --api URL, with another member's node, "
-        f"because this software cannot execute the chain's first blocks. Then: {run}"
-    )
-
-
-def _resend_warning(content: Backup, grace_s: int) -> str:
+def _resend_warning(content: Backup) -> str:
     text = (
-        "Warning: a backup has no waiting or queued supply chain events. Once the node runs, have "
-        f"your systems repeat their EPCIS requests in order, starting {ceil(grace_s / 3_600)} "
-        "hours before the node last worked normally. Until then, packs can be dispensed twice and "
-        "recalls can miss patients."
+        "Warning: a backup has no queued supply chain events. Once the node runs, have your "
+        "systems repeat each EPCIS request whose capture job they did not see finish. Until then, "
+        "packs can be dispensed twice and recalls can miss patients."
     )
     if jobs := content.unfinished_jobs:
         text += (

@@ -72,8 +72,7 @@ def test_node_directory_and_wallet(medlock: Terminal, ids: Any) -> None:
 def test_backup_and_export(medlock: Terminal, ids: Any) -> None:
     verified = ok(medlock, "chain verify chain.bin --genesis node/genesis.json")
     assert verified.startswith(f"VALID height {ids['height']},")
-    restored = ok(medlock, "backup restore backup.bin --dir restored --passphrase-file passphrase")
-    assert ("medlock chain import" in restored) == ("by their certificates" in verified)
+    ok(medlock, "backup restore backup.bin --dir restored --passphrase-file passphrase")
     ok(medlock, "chain import chain.bin --dir restored")
     # A restored node fetches the ciphertext from its peers, but this one has none.
     Path("node/attachments").replace("restored/attachments")

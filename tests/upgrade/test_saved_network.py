@@ -21,6 +21,8 @@ from tests.upgrade.saved_network import CHAIN_EXPORT, load_answers, unpack
 
 pytestmark = [pytest.mark.network, pytest.mark.slow]
 Answers = dict[str, Any]
+UNBACKED_PRODUCT = ("01/09521141200032", "")
+UNBACKED_LOT = "01/09521141200032/10/COUNT"
 
 
 @pytest.fixture(scope="module")
@@ -186,9 +188,18 @@ def lot_amounts(stock: dict[str, Any]) -> dict[str, tuple[float, ...]]:
 @pytest.mark.parametrize("member", ORGANIZATIONS)
 async def test_stock_lists_are_equal(network: Testnet, answers: Answers, member: str) -> None:
     by_product = await ask(network, member, "/v1/stock")
-    assert product_amounts(by_product) == product_amounts(answers["stock"][member])
+    expected = product_amounts(answers["stock"][member])
+    if member == "wholesaler":
+        # Its gateway submits a waiting receipt of 10 units that no one shipped, so they are held.
+        usable, held, on_the_way = expected[UNBACKED_PRODUCT]
+        expected[UNBACKED_PRODUCT] = (usable, held + 10, on_the_way)
+    assert product_amounts(by_product) == expected
     by_lot = await ask(network, member, "/v1/stock", {"expiring": "36500"})
-    assert lot_amounts(by_lot) == lot_amounts(answers["stock_by_lot"][member])
+    expected_lots = lot_amounts(answers["stock_by_lot"][member])
+    lots = lot_amounts(by_lot)
+    if member == "wholesaler":
+        assert lots.pop(UNBACKED_LOT)[:2] == (10, 0)
+    assert lots == expected_lots
 
 
 @pytest.mark.parametrize("node", NODES)

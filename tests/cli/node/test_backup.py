@@ -146,7 +146,7 @@ def test_restore_says_which_capture_jobs_are_lost(medlock: Terminal) -> None:
     assert b"urn:a:b" not in msgpack.encode(read_backup(Path("second"), b"correct horse"))
     restored = backup(medlock, "restore", "second", "--dir", NEW)
     assert restored.document["unfinished_jobs"] == {"62" * 16: DAY_MS, "63" * 16: 2 * DAY_MS}
-    assert "starting 24 hours before" in restored.err
+    assert "repeat each EPCIS request" in restored.err
     assert (
         f"2 capture job(s) were unfinished, the oldest since {format_time(DAY_MS)}" in restored.err
     )
