@@ -32,7 +32,10 @@ INTERNAL = {
     ),
     "Conditions whose meaning depends on the caller, which raises its own error": (
         "AnotherPerson AttachmentDamaged AttachmentErased AttachmentMismatch AttachmentMissing "
-        "BlockMissing LocalLogBroken LocalLogFull ProviderError QuotaExceeded"
+        "LocalLogBroken LocalLogFull ProviderError QuotaExceeded"
+    ),
+    "Conditions of the supply view, which it or its host handles": (
+        "TooCostlyError TooLongError UnusableViewError ViewError"
     ),
     "Outcomes of simulations and demos, which their commands report": (
         "InvalidInput NothingToShrink NotReached PowerCut Stuck UnexpectedOutputError Violation"

@@ -118,7 +118,7 @@ class Upkeep:
 
     def _note_fault(self, fault: ViewError) -> None:
         is_new_node = fault.kind == "unusable" and not self._waiting.height
-        is_repeated = self.fault is not None and self.fault.cause == fault.cause
+        is_repeated = self.fault is not None and self.fault.warning() == fault.warning()
         if not (is_new_node or is_repeated):
             warning = fault.warning()
             _LOG.warning("%s; %s", warning.cause, warning.fix, extra={"code": warning.code})

@@ -2,10 +2,13 @@
 
 import pytest
 
+from node.supply.host import ViewError
+from node.supply.memory_host import MemoryHost
 from simulator.faults.swarm import FaultProfile
 from simulator.run import require_convergence, run_seed
 from simulator.simulation import Simulation
 from supply_view.answers.findings import findings_since
+from supply_view.facts import BlockFacts
 
 CRASHES = FaultProfile(crashes=20, partitions=10, supply_events=1.0, disk_failures={"b": "wipe"})
 
@@ -40,3 +43,37 @@ def test_late_events_explain_the_earlier_ones_on_every_node() -> None:
 def test_views_are_equal_after_crashes(seed: int) -> None:
     outcome = run_seed(seed, profile=CRASHES)
     assert outcome.passed, outcome.violation
+
+
+class FullDiskHost(MemoryHost):
+    is_full = True
+    failures = 0
+
+    async def add(self, blocks: list[BlockFacts]) -> None:
+        if self.is_full:
+            self.failures += 1
+            raise ViewError("disk", "database or disk is full")
+        await super().add(blocks)
+
+
+def test_a_node_whose_view_cannot_write_votes_on_and_retries_slowly() -> None:
+    with Simulation(4, seed=1) as simulation:
+        host = simulation.machines["a"].view_host = FullDiskHost()
+        simulation.start("a", "b", "c")
+        simulation.advance(1)
+        report_events(simulation, 7)
+        simulation.advance(120)
+        process = simulation.machines["a"].process
+        assert process is not None
+        status = process.backend.status()
+        assert status["supply_view"] == {"state": "failing", "height": 0, "parked": 0}
+        assert [warning["code"] for warning in status["warnings"]] == ["supply.view_failing"]
+        assert not status["reasons"]
+        assert host.failures < 20
+
+        host.is_full = False
+        require_convergence(simulation)
+        simulation.advance(2)
+        assert not process.backend.status()["warnings"]
+        metric = process.backend.registry.get_sample_value("medlock_supply_view_height_blocks")
+        assert metric == simulation.height("a")

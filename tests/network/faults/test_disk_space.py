@@ -20,7 +20,7 @@ from ledger.schema.consent import ConsentRevoke
 from ledger.schema.consortium import OrganizationSuspend
 from ledger.schema.record import EPOCH
 from node.operator.directory import Directory
-from node.process.disk_space import disk_capacity
+from tests.network.faults.quota import QUOTA_BYTES, RESERVE_BYTES, fill_up
 from tests.network.gateways import Gateways
 from tests.network.harness import NODES, Testnet, in_half_an_hour_ms, medlock, running
 from tests.network.reconfigured import log, restart
@@ -28,8 +28,6 @@ from tests.support.randomness import random_bytes
 from tests.support.waiting import async_until, until
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
-QUOTA_BYTES = 1 << 30
-RESERVE_BYTES = 16 << 20
 AT, HOME = "wholesaler", "hospital-a"
 
 
@@ -41,15 +39,6 @@ def network(tmp_path: Path) -> Iterator[Testnet]:
         *("--set", f"storage.reserve_bytes={RESERVE_BYTES}"),
     ) as made:
         yield made
-
-
-def fill_up(directory: Directory, percent: float) -> None:
-    """Fills the node's quota until `percent` of it is free."""
-    ballast = directory.path / "ballast"
-    ballast.unlink(missing_ok=True)
-    _, free = disk_capacity(directory.path, QUOTA_BYTES)
-    with ballast.open("wb") as file:
-        file.truncate(free - int(QUOTA_BYTES * percent / 100))
 
 
 def wait_for_log(directories: list[Directory], text: str, count: int = 1) -> None:

@@ -2,10 +2,10 @@
 
 import asyncio
 import os
-import resource
 import shutil
 import signal
-from collections.abc import AsyncIterator, Callable
+import subprocess
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, suppress
 from itertools import count
 from pathlib import Path
@@ -350,16 +350,47 @@ async def test_a_second_node_leaves_the_folder_alone_until_the_first_is_gone(cha
         assert await second.codes() == [UNKNOWN_ITEM]
 
 
-async def test_a_failed_write_loses_nothing(chain: Chain) -> None:
+@pytest.fixture
+def small_disk(tmp_path: Path) -> Iterator[Path]:
+    path = tmp_path / "disk"
+    path.mkdir()
+    command = ["mount", "-t", "tmpfs", "-o", "size=4m", "tmpfs", path]
+    if not shutil.which("mount") or subprocess.run(command, check=False).returncode:
+        pytest.skip("mounting a file system needs root on Linux")
+    yield path
+    subprocess.run(["umount", path], check=True)
+
+
+def fill(disk: Path) -> Path:
+    ballast = disk / "ballast"
+    with ballast.open("wb", buffering=0) as file, suppress(OSError):
+        while True:
+            file.write(bytes(4_096))
+    return ballast
+
+
+@pytest.mark.slow
+async def test_a_full_disk_delays_writes_and_rebuilds_until_there_is_room(
+    small_disk: Path, chain: Chain
+) -> None:
+    chain.folder = small_disk / "supply"
     async with chain.node() as node:
         await chain.report(LOSS)
         await node.codes()
         file = view_file(chain.folder)
-        resource.prlimit(keepers()[0], resource.RLIMIT_FSIZE, (1, 1))
-        await chain.report(INTAKE)
-        await node.wait_for_warning("cannot use its disk")
-        assert await node.codes() == []
+        ballast = fill(small_disk)
+        await chain.report(INTAKE, UNKNOWN)
+        await node.wait_for_warning("disk is full")
+        assert await node.is_behind()
+        ballast.unlink()
+        assert await node.codes() == [UNKNOWN_ITEM]
         assert view_file(chain.folder) == file
+    shutil.rmtree(chain.folder)
+    ballast = fill(small_disk)
+    async with chain.node() as node:
+        await node.wait_for_warning("cannot use its disk")
+        ballast.unlink()
+        assert await node.codes() == [UNKNOWN_ITEM]
 
 
 @pytest.mark.slow
