@@ -5,8 +5,8 @@ from typing import Annotated, Final, TypeAlias
 from msgspec import Meta
 
 from chain.codec import Record
-from chain.types import Hash, MemberId, Milliseconds, PrincipalId, Unsigned
-from ledger.schema.goods import Disposition, NumberEntry, Recalled, Recalls
+from chain.types import Hash, MemberId, Milliseconds, Unsigned
+from ledger.schema.goods import Disposition, NumberEntry
 from ledger.schema.supply_fields import (
     RECALLED_MAX,
     Disposal,
@@ -14,7 +14,6 @@ from ledger.schema.supply_fields import (
     ItemClass,
     ItemOrEmpty,
     LotFacts,
-    LotName,
     QuarantineReason,
     RecallClass,
     Right,
@@ -23,17 +22,9 @@ from ledger.schema.supply_fields import (
     Totals,
     Verdict,
 )
-from ledger.schema.table import KeyFormat, Table, binary, terminated, text, uint32, uint64
+from ledger.schema.table import Table, binary, terminated, text, uint32, uint64
 
 Count = Annotated[int, Meta(ge=0, le=10**12)]
-InquiryKind = Annotated[str, Meta(max_length=24, pattern=r"^[a-z]+(/[0-9]+)?\Z")]
-"""One of `claim`, `dispute`, `excursion`, `quarantine`, `suspect` and `contradiction/PERIOD`. A
-dispute is a suspect report about an item that a late event took. A contradiction is never closed,
-so it has the number of the period in which it was found."""
-INQUIRY_MEMBERS_MAX: Final = 12
-"""Closing an inquiry must take few writes, so its goods stay filed under any further members."""
-WATCHED_MAX: Final = 16
-"""How many of a member's reported items an event looks for without naming them."""
 
 
 class RecallOpen(Record, frozen=True, tag="recall.open"):
@@ -202,21 +193,6 @@ class RecallEntry(Record, frozen=True):
     unreleased: Unsigned
 
 
-class PackRecalls(Record, frozen=True):
-    """The recalls that name a pack by its serial number."""
-
-    recalls: Recalls
-
-
-class OverflowEntry(Record, frozen=True):
-    """A mark in a ring of `ledger.supply.overflow`, with the recalls before and after it. None
-    stands for the head of the ring, which has no mark."""
-
-    mark: Recalled | None
-    previous: SupplyId | None
-    next: SupplyId | None
-
-
 class CoveredEntry(Record, frozen=True):
     """A pack, lot or product in a recall. Rules version 1 also listed derived lots, with the
     recalled `source` that they came from."""
@@ -249,36 +225,6 @@ class QuarantineEntry(Record, frozen=True):
     note: Hash | None
 
 
-LIFTS_MAX: Final = 16
-
-
-class Lift(Record, frozen=True):
-    """A person ended the hold that events before the number `next_event` had placed on an item."""
-
-    at_ms: Milliseconds
-    next_event: Unsigned
-
-
-class LiftsEntry(Record, frozen=True):
-    """An item's latest lifts, oldest first."""
-
-    lifts: Annotated[tuple[Lift, ...], Meta(max_length=LIFTS_MAX)]
-
-
-class ExcursionEntry(Record, frozen=True):
-    """A temperature excursion or a measurement gap (`unmeasured`), and the manufacturer's decision.
-    `device` is None if the item inherited the quality hold from a container."""
-
-    custodian: MemberId
-    device: PrincipalId | None
-    since_ms: Milliseconds
-    exposure_ms: Unsigned
-    unmeasured: bool
-    disposal: Disposal | None
-    disposed_ms: Milliseconds | None
-    note: Hash | None = None
-
-
 class SuspectEntry(Record, frozen=True):
     """A report that an item is suspect. It stays open until the manufacturer finds the item
     genuine.
@@ -304,20 +250,6 @@ class SuspicionEntry(Record, frozen=True):
     cleared_ms: Milliseconds
 
 
-class WatchedEntry(Record, frozen=True):
-    """The last `items` that a member reported as suspect and has yet to get."""
-
-    items: Annotated[tuple[Item, ...], Meta(max_length=WATCHED_MAX)]
-
-
-class FilingEntry(Record, frozen=True):
-    """The `kinds` of open inquiries about some goods, and the names under which they are filed."""
-
-    kinds: Annotated[tuple[InquiryKind, ...], Meta(max_length=6)]
-    subject: LotName
-    members: Annotated[tuple[Item, ...], Meta(max_length=INQUIRY_MEMBERS_MAX)]
-
-
 class VerificationEntry(Record, frozen=True):
     """A verification request and, once given, the manufacturer's response."""
 
@@ -333,40 +265,20 @@ class VerificationEntry(Record, frozen=True):
 
 RECALL: Final = Table("recall/", RecallEntry, binary("recall"))
 """Recalls, including closed ones."""
-LINEAGE: Final = Table("lineage/", NumberEntry, terminated("goods or member") + text("source"))
-"""The recalls and ingredients of goods, and what each member has had (`ledger.supply.lineage`)."""
 RECALL_COVERED: Final = Table(
     "recall-covered/", CoveredEntry, binary("recall") + uint32("position")
 )
 """The packs, lots and products that a recall names, in the order of their addition."""
 RECALL_NAMED: Final = Table("recall-named/", NumberEntry, binary("recall") + text("item or class"))
 """The position in `recall-covered/` of the goods that a recall has named since rules version 2."""
-RECALLED_PACK: Final = Table("recalled-pack/", PackRecalls, text("item"))
-"""Packs that are recalled by serial number."""
-RECALL_OVERFLOW: Final = Table("recall-overflow/", OverflowEntry, binary("hash"))
-"""The marks for which a lot that a recall reached indirectly had no room."""
 ACKNOWLEDGMENT: Final = Table(
     "recall-acknowledgment/", AcknowledgmentEntry, binary("recall") + binary("organization")
 )
 """Organizations' responses to recalls."""
-_KIND: Final[KeyFormat[InquiryKind]] = KeyFormat(
-    ("kind", "first and last three characters", lambda it: (it[0] + it[-3:]).encode())
-)
-"""The longest lot and item leave no room in a key for the whole word."""
-INQUIRY: Final = Table(
-    "inquiry/", NumberEntry, _KIND + terminated("subject") + terminated("item or class")
-)
-"""The goods with open inquiries, by lot, product or member (`ledger.supply.inquiries`)."""
-FILING: Final = Table("filing/", FilingEntry, text("item or class"))
-"""Where `inquiry/` lists each item, lot or product."""
 QUARANTINE: Final = Table(
     "quarantine/", QuarantineEntry, terminated("item or class") + binary("organization")
 )
 """Active quarantines of lots and products, and those of items from rules version 1."""
-LIFTS: Final = Table("lifts/", LiftsEntry, text("item"))
-"""When people lifted the holds of events, which an item's history does not show."""
-EXCURSION: Final = Table("excursion/", ExcursionEntry, text("item"))
-"""The latest temperature excursion of each item."""
 SUSPECT: Final = Table("suspect/", SuspectEntry, binary("report"))
 """Reports of suspect items."""
 SUSPECT_REPORT: Final = Table(
@@ -375,12 +287,6 @@ SUSPECT_REPORT: Final = Table(
     terminated("item or class") + uint64("cleared") + binary("report"),
 )
 """The reports of each item. They stay when they are closed, so that one write closes them all."""
-SUSPECT_HOLD: Final = Table("suspect-hold/", SuspectEntry, text("item or class"))
-"""The latest report that put a quality hold on an item, lot or product."""
-SUSPECT_EARLY: Final = Table("suspect-early/", SuspectEntry, terminated("member") + text("item"))
-"""The reports that place their hold once the item reaches the member."""
-SUSPECT_WATCHED: Final = Table("suspect-watched/", WatchedEntry, text("member"))
-"""The latest items of each member in `suspect-early/`."""
 SUSPICION: Final = Table("suspicion/", SuspicionEntry, text("item"))
 """The number of times each item was found to be genuine."""
 VERIFICATION: Final = Table("verification/", VerificationEntry, binary("verification"))

@@ -21,33 +21,18 @@ GROUPS_MAX: Final = 256
 QUANTITIES_MAX: Final = 64
 READINGS_MAX: Final = 64
 DEVICES_MAX: Final = 16
-ATTACHMENTS_MAX: Final = 32
 RECALLED_MAX: Final = 25
 """The most names in one recall action. It then fits the smallest permitted transaction."""
 RECALLS_MAX: Final = 64
-"""The maximum number of active recalls on one lot or product."""
-RECEIPTS_MAX: Final = 16
-"""The number of recent receiving events kept in a shipment's entry."""
-OUTSIDE_MAX: Final = 64
-"""How many out-of-range periods are kept per container, so that overlapping temperature reports
-count only once."""
-RIVALS_MAX: Final = 256
-"""The most members that a claim lists as having taken in its goods first."""
+"""The maximum number of unlifted recalls of one whole product."""
 UNITS_MAX: Final = 64
 """The maximum number of different units of measure in a total across lots."""
-LOTS_MAX: Final = 2_048
-"""The maximum number of lots in one container, shipment or heavy event."""
-EVENT_LOTS_MAX: Final = 256
-"""The maximum number of lots that an event moves, unless it is marked as heavy."""
-EVENT_CONTAINERS_MAX: Final = 256
-"""An event is rejected if changing its goods' quality holds updates more containers than this."""
 NESTED_LEVELS_MAX: Final = 8
 """The maximum number of nested containers around one item."""
 LOT_NUMBER_CHARACTERS_MAX: Final = 60
-"""The maximum length of the lot number in a lot's name: GS1's 20 characters, each percent-encoded.
-With longer names, a shipment of `LOTS_MAX` lots might not fit in one state entry."""
+"""The maximum length of a lot number in a name: GS1's 20 characters, each percent-encoded."""
 LOT_AMOUNT_MAX: Final = 10**9
-"""The maximum total amount of a lot. It fits an `Amount` even with six decimal places."""
+"""The maximum quantity of a lot in one event. It fits an `Amount` even with six decimal places."""
 MANTISSA_MAX: Final = 10**15
 EXPONENT_MIN: Final = -6
 """Amounts have a resolution of one millionth of a unit. Clients round finer values."""
@@ -77,8 +62,6 @@ ProductCode = Annotated[str, Meta(max_length=32, pattern=r"^([0-9A-Za-z][0-9A-Za
 """A code from a list of medicines, such as an NDC, a PZN or an RxNorm concept. May be empty."""
 AmendmentReason = Annotated[str, Meta(min_length=1, max_length=200)]
 """The reason that a lot's expiry date was changed. All members can read it."""
-EARLIER_DATES_MAX: Final = 8
-"""The maximum number of previous expiry dates kept for a lot. The original one is always kept."""
 Doses = Annotated[int, Meta(ge=1, le=1_000_000)]
 
 EventKey = Hash

@@ -18,7 +18,6 @@ E = TypeVar("E")
 T = TypeVar("T")
 Parts = TypeVarTuple("Parts")
 ENTRY_BYTES_MAX: Final = 65_536
-LARGE_ENTRY_BYTES_MAX: Final = 1 << 20
 
 
 def number_bytes(number: int) -> bytes:
@@ -129,31 +128,3 @@ class Table(Codec[E], Generic[E, *Parts]):
         """Returns up to `limit` (id, entry) pairs for the keys that start with the bytes `owner`,
         resuming after the id `after`."""
         return tuple(islice(self.scan(state, owner, after), limit))
-
-
-class MeteredTable(Table[E, *Parts]):
-    """A table of entries that can be large. `get` and `put` charge the `cost` of an entry to the
-    running action's meter: for its first read, and for every write."""
-
-    def __init__(
-        self, prefix: str, entry: type[E], key: KeyFormat[*Parts], cost: Callable[[E], int]
-    ) -> None:
-        super().__init__(prefix, entry, key, LARGE_ENTRY_BYTES_MAX)
-        self._cost = cost
-
-    def get(self, state: EntryReader, *parts: *Parts) -> E | None:
-        key = self.key(*parts)
-        entry = state.read(key, self)
-        if isinstance(state, Overlay) and state.meter and key not in state.meter.keys:
-            self._charge(state, key, entry)
-        return entry
-
-    def put(self, state: Overlay, *parts: *Parts, entry: E | None) -> None:
-        key = self.key(*parts)
-        self._charge(state, key, entry)
-        state.write(key, self, entry)
-
-    def _charge(self, state: Overlay, key: bytes, entry: E | None) -> None:
-        if state.meter is not None and entry is not None:
-            state.meter.keys[key] = None
-            state.meter.spend(self._cost(entry))

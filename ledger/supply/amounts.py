@@ -9,7 +9,7 @@ from typing import Final
 from ledger.schema.supply_fields import EXPONENT_MIN, LOT_AMOUNT_MAX, MANTISSA_MAX, Amount
 
 LOT_MILLIONTHS_MAX: Final[int] = LOT_AMOUNT_MAX * 10**-EXPONENT_MIN
-"""The largest amount that a lot can have, in millionths of its unit."""
+"""The largest amount of a lot in one event, in millionths of its unit."""
 
 
 def millionths(amount: Amount) -> int:

@@ -12,11 +12,8 @@ from ledger.schema.supply_fields import ClassQuantities, ItemGroup, ItemGroups
 
 ANY_GOODS: Final = "*"
 """A wildcard name for goods whose product is unknown. It sorts before all products and lots."""
-SOME_PACKS: Final = "//"
-"""The suffix that turns a lot's name into one for its packs whose serial numbers were not given."""
 MADE: Final = "made/"
 """The prefix of the names that the ledger generates for lots."""
-PACKED: Final = f"{MADE}packed/"
 _PACK: Final = re.compile(r"01/[0-9]{14}/(21|235)/[^/]+\Z")
 _TRADE_ITEM: Final = re.compile(r"01/([0-9]{14})(/|\Z)")
 _GTIN: Final = "01/"
@@ -32,11 +29,6 @@ def names_in(groups: Iterable[ItemGroup]) -> Iterator[str]:
     for group in groups:
         for name in group.names:
             yield f"{group.stem}/{name}" if group.stem else name
-
-
-def in_transit(sender: str, receiver: str) -> str:
-    """Returns the stock location that represents goods in transit from `sender` to `receiver`."""
-    return f"{sender}>{receiver}"
 
 
 def gtin_of(name: str) -> str:
@@ -88,17 +80,6 @@ def packaging_levels(name: str) -> list[str]:
 
 def product_name(gtin: str) -> str:
     return _GTIN + gtin
-
-
-def wider_class(name: str) -> str:
-    """Returns the product that a pack or lot belongs to, or the wildcard `*` if it has no GTIN. A
-    dispensing event whose lot is unknown is indexed under this name, so that recalls find it."""
-    return name[:_PRODUCT_LENGTH] if gtin_of(name) else ANY_GOODS
-
-
-def lots_stem(gtin: str) -> str:
-    """Returns the prefix that the identifiers of all lots of a product share."""
-    return f"{_GTIN}{gtin}{_LOT}"
 
 
 def is_under(name: str, prefixes: tuple[str, ...]) -> bool:

@@ -21,6 +21,7 @@ from ledger.schema.goods import (
     ProductShare,
 )
 from ledger.schema.identity import KeyRotate
+from ledger.schema.retired import RETIRED_PREFIXES
 from ledger.schema.stock import NoticePost
 from ledger.state import DecodedState, Overlay
 from tests.ledger.care_scenario import care_scenario
@@ -66,18 +67,23 @@ def test_every_key_is_listed_and_no_other() -> None:
     for path in (ROOT / "ledger" / "schema").glob("*.py"):
         for node, following in pairwise([*ast.parse(path.read_text()).body, ast.Pass()]):
             match node:
-                case ast.AnnAssign(
-                    target=ast.Name(name), value=ast.Call(ast.Name("Table" | "MeteredTable"))
-                ):
+                case ast.AnnAssign(target=ast.Name(name), value=ast.Call(ast.Name("Table"))):
                     assert name not in described
                     described[name] = isinstance(following, ast.Expr)
     assert described == dict.fromkeys(TABLES, True)
 
 
 def test_no_prefix_begins_with_another() -> None:
-    """Otherwise one table's entries could fall in another table's key range."""
-    for one, following in pairwise(sorted(each.prefix for each in TABLES.values())):
-        assert not following.startswith(one)
+    """Otherwise a table's key range could have entries of another, or of a retired one."""
+    prefixes = [table.prefix for table in TABLES.values()]
+    for prefix, following in pairwise(sorted([*prefixes, *RETIRED_PREFIXES])):
+        assert not following.startswith(prefix)
+
+
+def test_every_released_prefix_is_in_use_or_retired() -> None:
+    released = (ROOT / "tests" / "ledger" / "released_prefixes.txt").read_bytes().split()
+    prefixes = {table.prefix for table in TABLES.values()}
+    assert set(released) - prefixes == set(RETIRED_PREFIXES)
 
 
 def test_every_table_is_used_with_its_entry_type(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-"""Hashes an event's content, so that an error declaration or a stand-in can be matched with it."""
+"""Hashes an event's content, so that an error declaration or a copy can be matched with it."""
 
 from hashlib import sha256
 from typing import Final
@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from chain.codec import Codec
 from chain.transaction import ACTION_BYTES_MAX
-from ledger.schema.goods import EventContent, EventEntry, SupplyCapture
+from ledger.schema.goods import EventContent, SupplyCapture
 from ledger.supply.events.steps import rule_of
 
 _CAPTURE: Final = Codec[SupplyCapture](SupplyCapture, name="capture", bytes_max=ACTION_BYTES_MAX)
@@ -16,11 +16,11 @@ _NO_CONTENT: Final = EventContent(bytes(16), 0, bytes(32), bytes(32))
 
 
 def facts_of(action: SupplyCapture) -> bytes:
-    """Returns the hash of an event's content, which an event that reverses it must match. The hash
+    """Returns the hash of an event's content, which its error declaration must match. The hash
     omits the ids, the encrypted document, the product names, the shipment's due time, and the
     flags that say how the event was submitted."""
     # This hash is stored with the event. Changing the fields or encoding of `SupplyCapture` would
-    # make all earlier events irreversible.
+    # keep all earlier events from being withdrawn.
     bare = replace(
         action, event=_NO_KEY, declaration=None, content=_NO_CONTENT, labels=(), due_ms=None
     )
@@ -41,30 +41,3 @@ def whole_of(action: SupplyCapture, member: str) -> bytes | None:
     bare = replace(action, items=(), quantities=(), outputs=(), output_quantities=(), devices=())
     shared = facts_of(replace(bare, tag=None, shipper=None, lot=None))
     return sha256(action.part_of + shared + f"{rule_of(action).effect} {member}".encode()).digest()
-
-
-def key_of(event: bytes, facts: bytes) -> bytes:
-    """Returns what a stand-in calls its report. Two reports of different goods can have the same
-    `facts`, and a corrected report can have the same ID."""
-    return sha256(event + facts).digest()
-
-
-def replaces(report: EventEntry, stand_in: EventEntry) -> bool:
-    """Returns True if `report` says all that `stand_in` does. Otherwise, a member could hide
-    damage, readings or a release from traces by letting them stand in for another event."""
-    readings = stand_in.min_mc, stand_in.max_mc
-    return (
-        key_of(report.event, report.facts) == stand_in.stands_for
-        and report.organization == stand_in.organization
-        and report.binding
-        and stand_in.binding
-        and not stand_in.declares_error
-        and report.event_time_ms == stand_in.event_time_ms
-        and (stand_in.kind, stand_in.action) == ("object", "OBSERVE")
-        and stand_in.step in {"holding", "inspecting"}
-        and stand_in.disposition in {None, report.disposition, *report.conditions}
-        and all(it in report.conditions for it in stand_in.conditions)
-        and report.excursion >= stand_in.excursion
-        and report.reports_problem >= stand_in.reports_problem
-        and readings in {(None, None), (report.min_mc, report.max_mc)}
-    )

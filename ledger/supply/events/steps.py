@@ -1,4 +1,4 @@
-"""Maps each EPCIS business step to its effect on the ledger and to who may submit it.
+"""Classifies each EPCIS business step by its effect on goods, for consensus and the supply view.
 
 Steps and dispositions are those of CBV 2.0 (GS1 Core Business Vocabulary, 7.1 and 7.2), without URI
 prefixes. The first matching row of `TABLE` applies; an event that matches none is an observation by
@@ -7,7 +7,7 @@ the custodian. `administering` is a Medlock extension. `installing` with a patie
 
 from typing import Final, Literal, NamedTuple
 
-from ledger.schema.goods import EventEntry, ItemEntry, SupplyCapture
+from ledger.schema.goods import EventEntry, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, EventAction, EventKind, Status
 
 Effect = Literal[
@@ -25,48 +25,26 @@ Effect = Literal[
     "observe",
 ]
 Who = Literal["manufacturer", "custodian", "dispenser", "receiver", "sender", "party"]
-"""Who may capture an event. `dispenser` is a custodian that is a hospital, clinic or pharmacy.
+"""Who normally reports an event. `dispenser` is a custodian that is a hospital, clinic or pharmacy.
 `party` is the custodian, the shipment's sender or receiver, a carrier or a regulator."""
-USED: Final[tuple[Status, ...]] = ("consumed", "administered")
-"""The statuses of packs whose remainder, or empty package, can still be written off."""
 
 
 class Rule(NamedTuple):
-    """What an EPCIS event does and who may capture it. `held` is true if the event is allowed for
-    items on quality hold. Its items must have one of the statuses in `before`, and get `status`."""
+    """What an EPCIS event does, who normally reports it, and which `status` it gives its goods."""
 
     effect: Effect
     who: Who
-    held: bool
     status: Status = "active"
-    before: tuple[Status, ...] = ("active",)
-
-    @property
-    def is_write_off(self) -> bool:
-        """True for a destruction or decommissioning."""
-        return self.effect == "finish" and self.held
 
     @property
     def disposes(self) -> bool:
         """True for a write-off or transformation, which ends goods without giving them out."""
-        return self.is_write_off or self.effect == "transform"
+        return self.status in {"destroyed", "decommissioned", "consumed"}
 
     @property
     def spends_goods(self) -> bool:
         """True if the event gives out, consumes or writes off its goods, or part of each."""
         return self.effect in {"finish", "use", "transform"}
-
-    @property
-    def is_ward_dose(self) -> bool:
-        """True for a partial dose that can come from a ward's goods as well as from the stock."""
-        return self.effect == "use" and "dispensed" in self.before
-
-    def fits_after(self, status: Status | None) -> bool:
-        """Returns True if the event can concern what is left of a used pack with `status`. An
-        empty pack can be written off, and a compounding can also leave enough for partial doses.
-        Giving out the whole pack afterward suggests a clone."""
-        is_dose = self.effect == "use" and status == "consumed"
-        return is_dose or (self.is_write_off and status in USED)
 
 
 class Row(NamedTuple):
@@ -94,25 +72,19 @@ Object events normally use `DELETE`, and transaction events (for a prescription,
 ADMINISTERING: Final = "administering"
 PARTIALLY_DISPENSED: Final = "partially_dispensed"
 """The EPCIS disposition (condition of goods) for a pack that stays in use for other patients."""
-_OBSERVED: Final = Rule("observe", "custodian", held=True)
-_AT_HAND: Final[tuple[Status, ...]] = ("active", "dispensed")
-"""The statuses of goods that a member can still use up. A ward has them once they are dispensed."""
-_ON_SITE: Final[tuple[Status, ...]] = (*_AT_HAND, "decommissioned")
-"""The statuses of goods that can be administered or destroyed. A written-off pack can turn up."""
-_DECOMMISSIONED: Final = Rule(
-    "finish", "custodian", held=True, status="decommissioned", before=_AT_HAND
-)
+_OBSERVED: Final = Rule("observe", "custodian")
+_DECOMMISSIONED: Final = Rule("finish", "custodian", status="decommissioned")
 
 TABLE: Final[tuple[Row, ...]] = (
-    Row(("object",), ("ADD",), (), Rule("commission", "manufacturer", held=True)),
-    Row(NESTING, ("ADD",), (), Rule("pack", "custodian", held=True)),
-    Row(NESTING, ("DELETE",), (), Rule("detach", "custodian", held=True), only_devices=True),
-    Row(NESTING, ("DELETE",), (), Rule("unpack", "custodian", held=True)),
+    Row(("object",), ("ADD",), (), Rule("commission", "manufacturer")),
+    Row(NESTING, ("ADD",), (), Rule("pack", "custodian")),
+    Row(NESTING, ("DELETE",), (), Rule("detach", "custodian"), only_devices=True),
+    Row(NESTING, ("DELETE",), (), Rule("unpack", "custodian")),
     Row(
         ("transformation",),
         (),
         (),
-        Rule("transform", "custodian", held=False, status="consumed", before=_AT_HAND),
+        Rule("transform", "custodian", status="consumed"),
     ),
     # This only unlinks an order from items, and leaves the items unchanged.
     Row(("transaction",), ("DELETE",), (), _OBSERVED),
@@ -120,40 +92,40 @@ TABLE: Final[tuple[Row, ...]] = (
         _MOVED,
         _SEEN,
         ("dispensing", "retail_selling"),
-        Rule("use", "dispenser", held=False),
+        Rule("use", "dispenser"),
         (PARTIALLY_DISPENSED,),
     ),
     Row(
         _MOVED,
         _SEEN,
         (ADMINISTERING,),
-        Rule("use", "dispenser", held=False, before=_AT_HAND),
+        Rule("use", "dispenser"),
         (PARTIALLY_DISPENSED,),
     ),
     Row(
         _MOVED,
         _ENDED,
         ("dispensing", "retail_selling"),
-        Rule("finish", "dispenser", held=False, status="dispensed"),
+        Rule("finish", "dispenser", status="dispensed"),
     ),
     Row(
         _MOVED,
         _ENDED,
         (ADMINISTERING,),
-        Rule("finish", "dispenser", held=False, status="administered", before=_ON_SITE),
+        Rule("finish", "dispenser", status="administered"),
     ),
     Row(
         _MOVED,
         _ENDED,
         ("destroying",),
-        Rule("finish", "custodian", held=True, status="destroyed", before=_ON_SITE),
+        Rule("finish", "custodian", status="destroyed"),
     ),
     Row(_MOVED, _ENDED, ("decommissioning",), _DECOMMISSIONED),
     Row(("object",), ("DELETE",), (), _DECOMMISSIONED),
-    Row(_MOVED, _SEEN, ("shipping",), Rule("ship", "custodian", held=False)),
-    Row(_MOVED, _SEEN, ("receiving",), Rule("receive", "receiver", held=True)),
-    Row(_MOVED, _SEEN, ("accepting",), Rule("accept", "receiver", held=True)),
-    Row(_MOVED, _SEEN, ("void_shipping",), Rule("void", "sender", held=True)),
+    Row(_MOVED, _SEEN, ("shipping",), Rule("ship", "custodian")),
+    Row(_MOVED, _SEEN, ("receiving",), Rule("receive", "receiver")),
+    Row(_MOVED, _SEEN, ("accepting",), Rule("accept", "receiver")),
+    Row(_MOVED, _SEEN, ("void_shipping",), Rule("void", "sender")),
     Row(
         _MOVED,
         _SEEN,
@@ -166,7 +138,7 @@ TABLE: Final[tuple[Row, ...]] = (
             "transporting",
             "unloading",
         ),
-        Rule("observe", "party", held=True),
+        Rule("observe", "party"),
     ),
 )
 
@@ -186,7 +158,7 @@ because any standard term also occurs in events about the pharmacy's stock."""
 
 
 def rule_of(event: SupplyCapture | EventEntry) -> Rule:
-    """Returns the event's effect and who may submit it, from the first matching row of `TABLE`."""
+    """Returns the event's effect and who reports it, from the first matching row of `TABLE`."""
     terms = (event.disposition, *event.conditions)
     is_implant = event.step == "installing" and names_patient(event)
     step = ADMINISTERING if is_implant else event.step
@@ -195,29 +167,11 @@ def rule_of(event: SupplyCapture | EventEntry) -> Rule:
             event.kind in row.kinds
             and (event.action in row.actions if row.actions else event.action is None)
             and (not row.steps or step in row.steps)
-            and (not row.dispositions or any(each in row.dispositions for each in terms))
+            and (not row.dispositions or any(term in row.dispositions for term in terms))
             and (not row.only_devices or event.only_devices)
         ):
             return row.rule
     return _OBSERVED
-
-
-def applies_to(rule: Rule, entry: ItemEntry, status: Status) -> bool:
-    """Returns True if `rule` applies to the item `entry` while it has `status`. Wards do not report
-    what they take out of a dispensed container, so it cannot be shared, compounded or
-    decommissioned. A destroyed tote or carton, unlike a kit, has probably been emptied."""
-    if (status, rule.status) == ("decommissioned", "administered"):
-        return bool(entry.lot) and not entry.contains  # A decommissioned container was empty.
-    is_whole = status != "dispensed" or rule.status == "administered"
-    is_product = bool(entry.lot) and (rule.status == "destroyed" or not entry.contains)
-    return status in rule.before and (is_whole or is_product)
-
-
-def may_follow(rule: Rule, entry: ItemEntry, status: Status) -> bool:
-    """Like `applies_to`, but also True for a second decommissioning of a pack. That changes
-    nothing, but a count and a verification system can both report one."""
-    is_repeat = status == rule.status == "decommissioned" and not entry.contains
-    return is_repeat or applies_to(rule, entry, status)
 
 
 def spares_held(step: str, disposition: str | None) -> bool:

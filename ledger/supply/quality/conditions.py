@@ -10,7 +10,6 @@ from typing import Final, Literal
 
 from ledger.schema.goods import EventEntry, SupplyCapture
 from ledger.schema.supply_fields import ENDS
-from ledger.supply.events.steps import RETURNED, is_export, rule_of
 
 Verdict = Literal["hold", "release"]
 """An event's effect on goods: `hold` blocks their sale and use, and `release` allows them."""
@@ -120,8 +119,6 @@ ALERTS: Final[Mapping[str, Verdict | None]] = MappingProxyType(
 
 _DECIDING: Final = ("inspecting", "repairing")
 """The business steps that are a decision about quality. A custom one could be a mere put-away."""
-_ABSENCES: Final = ("decommissioning", "dispensed", "inactive", "retail_sold", "unknown")
-"""The terms that say only that goods have left the stock, and nothing about their condition."""
 _OPPOSITE: Final[Mapping[Verdict | None, Verdict | None]] = MappingProxyType(
     {"hold": "release", "release": "hold", None: None}
 )
@@ -140,45 +137,10 @@ def verdict_of(event: SupplyCapture | EventEntry) -> Verdict | None:
     return "release" if is_ended or "conformant" in found or event.step in _DECIDING else None
 
 
-def is_unsellable(event: SupplyCapture | EventEntry) -> bool:
-    """Returns True if an event marks its goods as returned or unusable."""
-    return event.disposition == RETURNED or verdict_of(event) == "hold"
-
-
-def is_release(event: EventEntry) -> bool:
-    """Returns True if an event marks its goods as usable, and its readings did not hold them."""
-    return verdict_of(event) == "release" and not event.reports_problem
-
-
 def adverse_term(event: SupplyCapture | EventEntry) -> str | None:
     """Returns the first EPCIS value in an event, such as `damaged`, that puts its goods on quality
     hold, or None."""
     return next((term for term, verdict in _terms(event) if verdict == "hold"), None)
-
-
-def gives_reason(event: SupplyCapture) -> bool:
-    """Returns True if a decommissioning says why its goods are gone, rather than only ending a
-    label's use."""
-    reasons = (term for term, verdict in _terms(event) if verdict == "hold")
-    return any(it not in {"decommissioning", "inactive"} for it in reasons)
-
-
-def is_defect_write_off(event: SupplyCapture | EventEntry) -> bool:
-    """Returns True if an event decommissions its goods as unusable or stolen, rather than only as
-    missing. Its items are on hold once they have come back."""
-    reasons = (term for term, verdict in _terms(event) if verdict == "hold")
-    return rule_of(event).status == "decommissioned" and any(it not in _ABSENCES for it in reasons)
-
-
-def is_sound_write_off(event: SupplyCapture | EventEntry) -> bool:
-    """Returns True if an event decommissions its goods without reporting a defect."""
-    return rule_of(event).status == "decommissioned" and not is_defect_write_off(event)
-
-
-def holds_after_return(event: SupplyCapture | EventEntry) -> bool:
-    """Returns True if an event takes its items out of stock as unusable, so that they must be on
-    hold even if their return has arrived first."""
-    return is_defect_write_off(event) or (is_export(event) and verdict_of(event) == "hold")
 
 
 def terms_of(

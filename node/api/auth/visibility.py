@@ -18,7 +18,7 @@ from ledger.identity.proxies import appointments_over, covers
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.schema.custodians import CUSTODIAN_NAMING, CUSTODIAN_PAIR, CUSTODIANS, KEY_HEIRS
 from ledger.schema.fields import Permission
-from ledger.schema.goods import EVENT, EVENT_NUMBER, IMPLIED, PARTY, REMARK
+from ledger.schema.goods import EVENT, EVENT_NUMBER, PARTY
 from ledger.schema.identity import (
     ORGANIZATION,
     ORGANIZATION_KEY,
@@ -41,7 +41,6 @@ _COMMON: Final = (
     CUSTODIANS.prefix,
     EVENT.prefix,
     EVENT_NUMBER.prefix,
-    IMPLIED.prefix,
     KEY_HEIRS.key(),
     ORGANIZATION.prefix,
     ORGANIZATION_KEY.prefix,
@@ -49,7 +48,6 @@ _COMMON: Final = (
     PARTY.prefix,
     PRINCIPAL.prefix,
     REKEYINGS.key(),
-    REMARK.prefix,
 )
 """The prefixes of the raw state keys that all staff may read, as the command line needs them."""
 _BY_PATIENT: Final = (EPOCH.prefix, SCOPE.prefix)

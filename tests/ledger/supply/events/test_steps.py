@@ -64,12 +64,5 @@ def test_partially_dispensed_pack_stays_active(chain: SupplyHarness, step: str) 
         assert rule_of(other).effect == "finish"
 
 
-def test_only_onward_effects_reject_held_goods() -> None:
-    closed = {row.rule.effect if not row.rule.held else None for row in TABLE} - {None}
-    assert closed == {"finish", "ship", "transform", "use"}
-    ends = {row.rule.status for row in TABLE if row.rule.effect == "finish" and not row.rule.held}
-    assert ends == {"dispensed", "administered"}
-
-
 def test_every_effect_has_a_row() -> None:
     assert {row.rule.effect for row in TABLE} == set(get_args(Effect))

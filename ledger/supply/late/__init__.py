@@ -1,1 +1,0 @@
-"""Corrects the state when an event arrives after later ones (ADR 0076 and 0077)."""

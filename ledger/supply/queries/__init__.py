@@ -1,1 +1,0 @@
-"""Read-only queries over the supply chain state."""
