@@ -7,10 +7,10 @@ same asset identifier, and each gets a separate principal.
 from ledger.ids import asset_digits, member_owned, organization_owner
 from ledger.schema.identity import ORGANIZATION, PRINCIPAL
 from ledger.schema.succession import FORMER_MEMBER
-from ledger.state import Overlay
+from ledger.state import EntryScanner
 
 
-def device_to_attach(state: Overlay, member: str, name: bytes) -> bytes:
+def device_to_attach(state: EntryScanner, member: str, name: bytes) -> bytes:
     """Returns the device that the holder of the asset's GS1 company prefix has enrolled, or else
     the one that `member` has enrolled, or else `name`."""
     digits = asset_digits(name)
