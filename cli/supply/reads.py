@@ -1,9 +1,11 @@
 """`medlock supply locate`, `trace`, `verify` and `alerts`: report on goods."""
 
+import datetime as dt
 from collections.abc import Awaitable, Iterator
 from typing import Any, Final
 
 import click
+from msgspec.structs import replace
 
 from chain.codec import Record
 from chain.document import to_document
@@ -14,8 +16,9 @@ from cli.supply.formatting import as_subject, format_amount, ledger_name, print_
 from cli.supply.stock import group_text
 from client import endpoints
 from client.errors import ApiError
-from client.supply.phrases import HOLDS, format_amendment, format_expiry
-from client.supply.scanned import Scanned
+from client.models.supply import Finding, NextStep, Verdict
+from client.supply.phrases import CHECK_SCANNER, HOLDS, format_amendment, format_expiry
+from client.supply.scanned import Scanned, possibly_meant
 from node.operator.errors import Exit, NotFound
 
 ALERTS: Final = {
@@ -140,9 +143,9 @@ async def verify(session: Session, item: Scanned) -> int:
     Exits with code 1 if not.
     """
     name = await ledger_name(session, item)
-    verdict = await session.api.get(
-        endpoints.VERDICT, code=name, lot=item.lot, expires_ms=item.expires_ms
-    )
+    verdict = await _verdict(session, name, item)
+    if name != item.name and [finding.code for finding in verdict.findings] == ["unknown"]:
+        verdict = await _with_scanner_hint(session, item, verdict)
     result = revealed(to_document(verdict), name, item.name)
     lines = [f"{result['item']} {'may' if result['dispensable'] else 'must NOT'} be dispensed"]
     lines += [f"  {each['message']} ({each['code']})" for each in result["findings"]]
@@ -160,6 +163,29 @@ async def verify(session: Session, item: Scanned) -> int:
         lines.append("  some of this lot is on hold here; check that these goods are not among it")
     await print_goods(session, result, "\n".join(lines))
     return Exit.OK if result["dispensable"] else Exit.CHECK_FAILED
+
+
+async def _verdict(session: Session, name: str, label: Scanned) -> Verdict:
+    return await session.api.get(
+        endpoints.VERDICT, code=name, lot=label.lot, expires_ms=label.expires_ms
+    )
+
+
+async def _with_scanner_hint(session: Session, label: Scanned, unknown: Verdict) -> Verdict:
+    """The node sees only the hash of a hidden serial number, so it cannot tell whether that has run
+    into the next field of the barcode."""
+    for meant in possibly_meant(label, dt.datetime.now(dt.UTC).year):
+        verdict = await _verdict(session, await ledger_name(session, meant), meant)
+        differs = any(finding.code.endswith("_differs") for finding in verdict.findings)
+        if verdict.id is not None and not differs:
+            message = (
+                f"the ledger does not know this pack, but {meant.name}: a separator is missing "
+                "after the serial number: check the scanner's settings"
+            )
+            hint = Finding("unknown", message, scanner="separator")
+            step = NextStep("check_scanner", CHECK_SCANNER)
+            return replace(unknown, findings=(hint,), next_step=step)
+    return unknown
 
 
 async def known(query: Awaitable[Record], name: str) -> dict[str, Any]:

@@ -16,6 +16,7 @@ HOLDS: Final = {
     "quarantined": "the goods are in quarantine",
 }
 """The explanation of each kind of quality hold, a condition that blocks the use of goods."""
+CHECK_SCANNER: Final = "correct the scanner's settings, or type the code"
 _SPANS: Final = ((DAY_MS, "day"), (3_600_000, "hour"), (60_000, "minute"))
 _LAST_S: Final = 253_402_300_799
 """The last Unix second that Python's dates support (year 9999). Ledger expiries can be later."""

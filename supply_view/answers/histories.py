@@ -80,10 +80,10 @@ def own_numbers(snapshot: Snapshot, name: str) -> list[int]:
 
 
 def latest_events(snapshot: Snapshot, name: str, limit: int) -> list[int]:
-    """Returns the chain's numbers of the last events that name goods or withdraw such an event,
+    """Returns the chain's numbers of the last events that name an item or withdraw such an event,
     newest first."""
     numbers = []
-    for number in own_numbers(snapshot, name)[-limit:]:
+    for number in own_numbers(snapshot, name):
         event = snapshot.event(number)
         numbers.append(event.event)
         if withdrawal := withdrawal_of(event, annulment_of(snapshot, event)):

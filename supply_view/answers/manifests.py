@@ -3,13 +3,17 @@
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from ledger.supply.naming import is_class
+from supply_view.answers.doubts import TooLongError, Walk, unapplied_facts
+from supply_view.answers.findings import outcome_of
 from supply_view.answers.histories import is_effective
+from supply_view.answers.labels import importers_of
 from supply_view.facts import Event, Quantity
 from supply_view.indexes import MakingLot, Naming
 from supply_view.names import product_of
 from supply_view.order import number_at, position_of
 from supply_view.rules.goods import Children, Contents, ItemOf, Pile
-from supply_view.rules.lots import unit_of
+from supply_view.rules.lots import item_expiry, lot_expiry, unit_of
 from supply_view.rules.tree import Tree
 from supply_view.snapshot import Snapshot
 
@@ -23,8 +27,49 @@ class Load(NamedTuple):
     quantities: tuple[Quantity, ...]
     events: tuple[int, ...]
 
+    @property
+    def names(self) -> list[str]:
+        return [*self.items, *(quantity.lot for quantity in self.quantities)]
 
-def loads_of(snapshot: Snapshot, parts: Sequence[Event]) -> list[Load]:
+
+class Origin(NamedTuple):
+    """Where shipped goods come from: the chain's number of the `event` that made them, their `lot`
+    and expiry date if they have any, and whether they came from outside the consortium."""
+
+    event: int
+    lot: str = ""
+    expires_ms: int = 0
+    is_vouched: bool = False
+
+
+class Manifest(NamedTuple):
+    """The `loads` of a shipping, and the origin of each item and lot in them. It `is_uncertain` if
+    a container is empty, its events have findings or are parked, or a late event has changed it."""
+
+    loads: list[Load]
+    origins: dict[str, Origin]
+    is_uncertain: bool
+
+
+def manifest_of(snapshot: Snapshot, events: Sequence[int]) -> Manifest | None:
+    """Reads the shipping whose parts have the chain's numbers `events`. Returns None if the view
+    lacks one of them."""
+    parts = list(filter(None, map(snapshot.chain_event, events)))
+    if len(parts) < len(events):
+        return None
+    loads = _loads_of(snapshot, parts)
+    origins = {name: _origin_of(snapshot, name, parts[0]) for load in loads for name in load.names}
+    filled = {load.container for load in loads}
+    is_uncertain = (
+        any(not origin.lot and name not in filled for name, origin in origins.items())
+        or _has_findings(snapshot, loads)
+        or _is_changed(snapshot, loads, parts[-1])
+        or _has_unapplied(snapshot, loads[0], parts[0])
+    )
+    return Manifest(loads, origins, is_uncertain)
+
+
+def _loads_of(snapshot: Snapshot, parts: Sequence[Event]) -> list[Load]:
     """Returns the top level of a shipping, and then each container's contents, outermost first.
     `parts` has more than one event if the shipping was divided."""
     named: dict[str, None] = {}
@@ -48,16 +93,46 @@ def loads_of(snapshot: Snapshot, parts: Sequence[Event]) -> list[Load]:
     return loads
 
 
-def origin_of(snapshot: Snapshot, name: str) -> int | None:
-    """Returns the chain's number of the event that made an item, or the first of a lot."""
-    item = snapshot.cell(ItemOf(name))
+def _origin_of(snapshot: Snapshot, name: str, shipping: Event) -> Origin:
+    """Goods that no event has made have only the shipping."""
+    tree = snapshot.tree()
+    item = tree.find(name)
     if item is not None:
-        return snapshot.fact(item.created).event
-    for number in snapshot.numbers(MakingLot(product_of(name), name)):
-        event = snapshot.event(number)
-        if is_effective(snapshot, event):
-            return event.event
-    return None
+        expires_ms = item_expiry(tree.step, item, shipping.member)
+        return Origin(snapshot.fact(item.created).event, item.lot, expires_ms, item.is_vouched)
+    if not is_class(name):
+        return Origin(shipping.event)
+    makings = map(snapshot.event, snapshot.numbers(MakingLot(product_of(name), name)))
+    first = next((event for event in makings if is_effective(snapshot, event)), shipping)
+    # A quantity has no serial numbers, so any of it may be what was vouched for.
+    is_vouched = bool(importers_of(snapshot, name))
+    return Origin(first.event, name, lot_expiry(tree.step, name, shipping.member), is_vouched)
+
+
+def _has_findings(snapshot: Snapshot, loads: list[Load]) -> bool:
+    for event in {event for load in loads for event in load.events}:
+        outcome = outcome_of(snapshot, event)
+        if outcome is None or outcome.is_parked or outcome.findings:
+            return True
+    return False
+
+
+def _is_changed(snapshot: Snapshot, loads: list[Load], shipping: Event) -> bool:
+    """Returns whether an event that was committed after a shipping has changed its containers."""
+    end = position_of(shipping)
+    for name in {*loads[0].items, *(load.container for load in loads[1:])}:
+        for position, _ in snapshot.additions(Contents(name)):
+            if position < end and number_at(position) > shipping.number:
+                return True
+    return False
+
+
+def _has_unapplied(snapshot: Snapshot, top: Load, shipping: Event) -> bool:
+    walk = Walk(snapshot)
+    try:
+        return any(unapplied_facts(walk, shipping.member, name) for name in top.names)
+    except TooLongError:
+        return True
 
 
 def _just_after(snapshot: Snapshot, shipping: Event, name: str) -> bytes:

@@ -35,7 +35,7 @@ _STEPS: Final = {
     "shipping": ("ObjectEvent", "OBSERVE", "in_transit"),
 }
 _UNCERTAIN: Final = (
-    "Events about this shipment's containers arrived out of order, or are still waiting. This "
+    "Events about this shipment do not add up, arrived out of order, or are still waiting. This "
     "file replaces any earlier one, but can be inexact. Check it against the goods."
 )
 _NOTICE: Final = "Seller has complied with each applicable subsection of FDCA Sec. 581(27)(A)-(G)."
@@ -73,7 +73,7 @@ class ShipmentFile:
     prefixes: Collection[str]
     affirms: bool
     is_uncertain: bool = False
-    """Whether events about the shipment's containers arrived out of order or are waiting."""
+    """Whether the shipping or its packings have findings, are parked, or were changed later."""
 
     def xml(self, now_ms: int) -> bytes:
         root = ET.Element("epcis:EPCISDocument", _ROOT, creationDate=instant(now_ms))

@@ -1,11 +1,11 @@
 """Collects the contents of a shipment file, the EPCIS XML that tells a customer what was shipped.
 
-The ledger says which goods were shipped. The decrypted events add only what it lacks: locations,
-the lengths of GS1 company prefixes, and the serial numbers that the ledger has only as hashes.
+The supply view says which goods were shipped. The decrypted events add only what it lacks:
+locations, the lengths of GS1 company prefixes, and the serial numbers that it has only as hashes.
 """
 
 import uuid
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from decimal import Decimal
@@ -28,15 +28,16 @@ from gateway.epcis.service.event_documents import Opened
 from gateway.epcis.service.events import Events
 from gateway.epcis.service.product_keys import ProductKeys
 from ledger.queries import members
-from ledger.schema.goods import ITEM, PRODUCT, VOUCHED
-from ledger.schema.supply_fields import ClassQuantity
+from ledger.schema.goods import PRODUCT
 from ledger.state import decoded
-from ledger.supply.custody import lot_for
 from ledger.supply.events.steps import rule_of
-from ledger.supply.naming import product_name
-from ledger.supply.queries.manifests import BlockMissing, Load, Manifest
-from ledger.supply.timeline import is_effective
-from node.backend import Busy
+from ledger.supply.naming import gtin_of, product_name
+from node.api.goods.responses import event_entry
+from node.backend import ViewUnavailable
+from supply_view.answers.manifests import Load, Manifest, Origin, manifest_of
+from supply_view.facts import ONE
+from supply_view.facts import Quantity as LotQuantity
+from supply_view.snapshot import Snapshot
 
 _Attribute = Literal[
     "name", "streetAddressOne", "streetAddressTwo", "city", "state", "postalCode", "countryCode"
@@ -61,29 +62,24 @@ class Shipments:
 
         Raises `EpcisProblem`: 404 if there is no such event or it was declared an error, and 409 if
         `parties_file` cannot be read or a serial number is known only as a hash. Raises `Busy`
-        until this node has downloaded the events that the file is built from.
+        until this node has downloaded the events that the file is built from, and judged them.
         """
         chain = self.chain
-        manifests = [
-            Manifest(chain.state, chain.supply_actions(), number)
-            for number in await self._shippings(event_id)
-        ]
-        if not manifests:
+        parts = await self._shippings(event_id)
+        if not parts:
             raise not_found("shipment", "path.eventID")
-        manifest = manifests[-1]
-        try:
-            loads = await chain.in_thread(lambda: _loads(manifests))
-        except BlockMissing:
-            raise Busy(
-                "epcis.not_readable_yet", "this node is still downloading events; try again"
-            ) from None
-        origins = await chain.in_thread(
-            lambda: {name: manifest.origin(name) for load in loads for name in _names(load)}
-        )
-        numbers = {*origins.values(), *(number for each in loads for number in each.events)}
+
+        def read(snapshot: Snapshot, _: object) -> Manifest | None:
+            return None if snapshot.is_behind else manifest_of(snapshot, parts)
+
+        manifest = await chain.read_goods(read)
+        if manifest is None:
+            raise ViewUnavailable("this node's supply view has yet to work through recent events")
+        numbers = {origin.event for origin in manifest.origins.values()}
+        for load in manifest.loads:
+            numbers.update(load.events)
         opened = await self.events.open(sorted(numbers), complete=True)
-        file = await chain.in_thread(lambda: self._file(event_id, manifest, loads, origins, opened))
-        file = replace(file, is_uncertain=any(it.is_uncertain for it in manifests))
+        file = await chain.in_thread(lambda: self._file(event_id, manifest, opened))
         return await chain.in_thread(lambda: file.xml(chain.clock.wall_ms()))
 
     async def _shippings(self, event_id: str) -> list[int]:
@@ -99,56 +95,34 @@ class Shipments:
 
     def _is_ours(self, opened: Opened) -> bool:
         entry = opened.entry
-        is_shipping = is_effective(entry) and rule_of(entry).effect == "ship"
+        stands = entry.binding and entry.error is None and not entry.declares_error
+        is_shipping = stands and rule_of(entry).effect == "ship"
         # A shipping event in an intake describes the supplier's shipment, not ours.
         return is_shipping and not entry.vouched and entry.organization == self.chain.member
 
-    def _file(
-        self,
-        event_id: str,
-        manifest: Manifest,
-        loads: Sequence[Load],
-        origins: Mapping[str, int],
-        opened: Sequence[Opened],
-    ) -> ShipmentFile:
-        state = decoded(self.chain.state)
+    def _file(self, event_id: str, manifest: Manifest, opened: Sequence[Opened]) -> ShipmentFile:
+        state, loads = decoded(self.chain.state), manifest.loads
         documents = _Documents(opened, self.products)
         shipping = replace(documents.events[loads[0].events[0]], event_id=event_id)
 
         # Receivers apply events in the order of their times, so none may be later than the next.
         due_ms, moves = {"": shipping.event_time_ms}, list[FileEvent]()
         for load in loads:
-            time_ms = min(manifest.event(load.events[0]).event_time_ms, due_ms[load.container])
-            due_ms |= {name: min(time_ms, due_ms.get(name, time_ms)) for name in _names(load)}
+            time_ms = min(event_entry(state, load.events[0]).event_time_ms, due_ms[load.container])
+            due_ms |= {name: min(time_ms, due_ms.get(name, time_ms)) for name in load.names}
             moves.append(documents.event(load, time_ms))
 
-        groups = dict[tuple[int, str, bool], list[str]]()
-        for name in (item for load in loads for item in load.items):
-            item = ITEM.get(state, name)
-            vouched = item is not None and item.vouch is not None
-            groups.setdefault((origins[name], item.lot if item else "", vouched), []).append(name)
-        amounts = dict[str, list[ClassQuantity]]()
-        for amount in (each for load in loads for each in load.amounts):
-            amounts.setdefault(amount.item_class, []).append(amount)
-        for lot in amounts:
-            # Amounts have no serial numbers, so any of them may be the ones that were vouched for.
-            vouched = any(self.chain.state.scan(VOUCHED.prefix_for(lot)))
-            groups.setdefault((origins[lot], lot, vouched), [])
         made = list[FileEvent]()
-        for (number, lot, vouched), items in sorted(groups.items()):
-            load = Load("", tuple(items), () if items else tuple(amounts[lot]), (number,))
-            time_ms = min(
-                manifest.event(number).event_time_ms, *map(due_ms.__getitem__, _names(load))
-            )
-            source = manifest.event(number if items else loads[0].events[0])
-            entry = lot_for(state, lot, source.organization)
+        for origin, load in _commissionings(manifest):
+            entry = event_entry(state, origin.event)
+            time_ms = min(entry.event_time_ms, *(due_ms[name] for name in load.names))
             made.append(
                 replace(
                     documents.event(load, time_ms),
                     step="commissioning",
-                    vouched=vouched or manifest.event(number).vouched,
-                    lot=parse_identifier(lot).lot if entry and entry.gtin else "",
-                    expiry=instant(entry.expires_ms - 1)[:10] if entry and entry.expires_ms else "",
+                    vouched=origin.is_vouched or entry.vouched,
+                    lot=parse_identifier(origin.lot).lot if gtin_of(origin.lot) else "",
+                    expiry=instant(origin.expires_ms - 1)[:10] if origin.expires_ms else "",
                 )
             )
 
@@ -160,11 +134,19 @@ class Shipments:
         events.append(replace(moves[0], id=shipping.event_id, step="shipping"))
         products = {
             parse_identifier(product_name(gtin)): product
-            for gtin in sorted({documents.identifier(each).gtin for each in origins})
+            for gtin in sorted({documents.identifier(name).gtin for name in manifest.origins})
             if (product := PRODUCT.get(state, gtin)) is not None
         }
         prefixes = documents.prefixes.union(*(each.gs1_prefixes for each in members(state)))
-        return ShipmentFile(shipping, events, products, self._addresses(), prefixes, self.affirms)
+        return ShipmentFile(
+            shipping,
+            events,
+            products,
+            self._addresses(),
+            prefixes,
+            self.affirms,
+            manifest.is_uncertain,
+        )
 
     def _addresses(self) -> Mapping[str, Mapping[str, str]]:
         try:
@@ -178,23 +160,21 @@ class Shipments:
             ) from None
 
 
-def _loads(manifests: Sequence[Manifest]) -> list[Load]:
-    """Returns the top-level goods of all `manifests` as one load, and then their contents."""
-    top, inside = Load("", (), (), ()), []
-    # One part can list the contents of a container that another part ships.
-    packed = {it for each in manifests for load in each.loads()[1:] for it in load.items}
-    for manifest in manifests:
-        named = manifest.top()
-        outermost = tuple(it for it in named.items if it not in packed)
-        part, *rest = manifest.loads(replace(named, items=outermost))
-        top = Load("", top.items + part.items, top.amounts + part.amounts, top.events + part.events)
-        inside += rest
-    return [top, *inside]
-
-
-def _names(load: Load) -> Iterator[str]:
-    yield from load.items
-    yield from (each.item_class for each in load.amounts)
+def _commissionings(manifest: Manifest) -> list[tuple[Origin, Load]]:
+    """Groups the shipped goods by their origin. Items and quantities are listed separately."""
+    items: dict[Origin, list[str]] = {}
+    quantities: dict[Origin, list[LotQuantity]] = {}
+    for load in manifest.loads:
+        for name in load.items:
+            items.setdefault(manifest.origins[name], []).append(name)
+        for quantity in load.quantities:
+            quantities.setdefault(manifest.origins[quantity.lot], []).append(quantity)
+    groups = []
+    for origin, names in items.items():
+        groups.append((origin, Load("", tuple(names), (), (origin.event,))))
+    for origin, amounts in quantities.items():
+        groups.append((origin, Load("", (), tuple(amounts), (origin.event,))))
+    return sorted(groups, key=lambda group: group[0])
 
 
 class _Documents:
@@ -234,12 +214,8 @@ class _Documents:
         items and quantities in it. The event has the time `time_ms`, and no ID yet."""
         items = [self.identifier(each) for each in load.items]
         quantities = [
-            Quantity(
-                self.identifier(each.item_class),
-                Decimal(each.amount.mantissa).scaleb(each.amount.exponent),
-                each.amount.unit,
-            )
-            for each in load.amounts
+            Quantity(self.identifier(quantity.lot), Decimal(quantity.amount) / ONE, quantity.unit)
+            for quantity in load.quantities
         ]
         parent = self.identifier(load.container) if load.container else None
         original = self.events.get(load.events[0])

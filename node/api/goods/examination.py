@@ -41,8 +41,10 @@ _UNSURE_IF_BEHIND: Final[tuple[FindingCode, ...]] = (
     "in_transit",
     "not_custodian",
     "not_received",
+    "behind",
 )
-"""The findings that genuine goods have until the view has their latest events."""
+"""The findings that genuine goods have until the view has their latest events. One final `behind`
+stands for them all."""
 
 
 @dataclass(frozen=True, slots=True)

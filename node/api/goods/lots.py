@@ -11,7 +11,7 @@ from ledger.supply.amounts import total_of
 from ledger.supply.naming import gtin_of
 from node.api.goods.responses import amendment_of
 from supply_view.answers import causes, holders, labels
-from supply_view.answers.histories import latest_events, own_numbers
+from supply_view.answers.histories import own_numbers
 from supply_view.answers.item_states import STATUSES
 from supply_view.answers.orders import Orders, in_force
 from supply_view.rules.lots import LotOf, OwnDate, lot_expiry, unit_of
@@ -65,8 +65,9 @@ def lot_entry(snapshot: Snapshot, name: str, found: Sequence[causes.Cause]) -> L
         return None
     pieces, amount = holders.made_of(snapshot, name)
     recalls = [Recalled(cause.recall, cause.source) for cause in found if cause.recall]
-    events = tuple(reversed(latest_events(snapshot, name, _EVENTS_SHOWN)))
-    pages = max(0, len(own_numbers(snapshot, name)) - 1) // _EVENTS_SHOWN
+    numbers = own_numbers(snapshot, name)
+    events = tuple(snapshot.fact(number).event for number in numbers[-_EVENTS_SHOWN:])
+    pages = max(0, len(numbers) - 1) // _EVENTS_SHOWN
     importers = labels.importers_of(snapshot, name)
     own_dates = {snapshot.cell(OwnDate(name, importer)) for importer in importers}
     return LotEntry(

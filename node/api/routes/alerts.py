@@ -3,7 +3,7 @@ suspect reports and rejected attempts involving goods.
 
 Alerts are computed from committed transactions and permanent state, so nothing is stored per
 listener. They contain only IDs; readers fetch the details through the API, with their own
-permissions.
+permissions. `node.api.goods.judged_alerts` has those that need the supply view.
 """
 
 import logging
@@ -53,10 +53,9 @@ from ledger.schema.quality import (
     VerificationRespond,
 )
 from ledger.state import StateReader, decoded
+from ledger.supply.lookups import covered, verification
 from ledger.supply.naming import is_class, is_pack
-from ledger.supply.queries.evidence import attempts_of
-from ledger.supply.queries.quality import excursions_of_event, verification
-from ledger.supply.queries.recalled import covered
+from node.api.alerts.rejections import rejection_in
 from node.containment import in_short, is_local
 
 _LOG: Final = logging.getLogger("medlock.api")
@@ -118,9 +117,9 @@ class GoodsAlert:
     """An alert about goods, caused by a transaction that `sender` signed for `organization`.
 
     `kind` is the kind of the action that caused the alert, or `excursion`. If the action was
-    rejected, `kind` is `shipment.unannounced` or starts with `rejected.`, and `code` is the error
-    code. `subject` is the ID of the recall, suspect report or request to verify a pack, if any.
-    `things` are the affected items, lots or products.
+    rejected or has a finding, `kind` is `shipment.unannounced` or starts with `rejected.`, and
+    `code` says why. `subject` is the ID of the recall, suspect report or request to verify a pack,
+    if any. `things` are the affected items, lots or products.
     """
 
     kind: str
@@ -194,10 +193,11 @@ def _goods_alerts(
     actions = {index: decode_action(body.actions[index], f"actions[{index}]") for index in indexes}
     member = sender.organization
     if result.ok:
-        details = _effects_of(actions, member, state)
+        details = list(_effects_of(actions, state))
+    elif rejection := rejection_in(actions, result):
+        details = [_Details(rejection.kind, None, rejection.subjects)]
     else:
-        attempts = attempts_of(decoded(state), member, actions, result)
-        details = (_Details(each.kind, None, each.subjects) for each in attempts)
+        details = []
     for each in details:
         yield GoodsAlert(each.kind, result.code, each.subject, each.things, body.sender, member)
 
@@ -258,27 +258,20 @@ def _subject_of(action: Action, timestamp_ms: int) -> bytes:  # noqa: PLR0911 - 
             raise AssertionError("unexpected kind of action")
 
 
-def _effects_of(
-    actions: Mapping[int, Action], organization: str, state: StateReader
-) -> Iterator[_Details]:
-    """Yields the kind, subject and goods of each alert that `organization`'s `actions` caused."""
+def _effects_of(actions: Mapping[int, Action], state: StateReader) -> Iterator[_Details]:
+    """Yields the kind, subject and goods of each alert that `actions` caused."""
     for action in actions.values():
         details = _subject_and_goods(action, state)
         if details is not None:
             yield _Details(str(action.__struct_config__.tag), *details)
-        elif isinstance(action, SupplyCapture) and action.binding and not action.declares_error:
-            # A recording or an error declaration can have the same key as a binding event.
-            things = excursions_of_event(state, action, organization)
-            if things:
-                yield _Details("excursion", None, things)
 
 
 def _subject_and_goods(action: Action, state: StateReader) -> _Subject | None:
     match action:
         case RecallOpen() | RecallClose():
             found = islice(covered(state, action.recall), RECALLED_NAMED_MAX)
-            named = (each.item_class for _, each in found)
-            return action.recall, tuple(each for each in named if is_class(each) or is_pack(each))
+            named = dict.fromkeys(entry.item_class for entry in found)
+            return action.recall, tuple(name for name in named if is_class(name) or is_pack(name))
         case QuarantinePlace() | QuarantineLift():
             return None, (action.subject,)
         case SuspectReport():

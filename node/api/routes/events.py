@@ -11,7 +11,7 @@ receive alerts about goods; callers with `ledger.read` also receive those about 
 
 import asyncio
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -26,6 +26,7 @@ from ledger.schema.identity import PROXY_KINDS
 from ledger.state import StateReader
 from node.api.auth.access import PATIENT_DATA, Scope
 from node.api.auth.visibility import acts_for
+from node.api.goods.judged_alerts import judged_alerts
 from node.api.routes.alerts import Alert, GoodsAlert, PatientAlert, alerts_of
 from node.api.routes.blocks import tip_header
 from node.api.server.calls import Call
@@ -185,16 +186,24 @@ async def _pump(call: Call, stream: _Stream, position: Position) -> None:
     async for height in call.backend.heights(position.before):
         await call.recheck_access()
         first = position.first_index(height)
+        judged = await judged_alerts(call, height) if subscription.goods else {}
         lines = await call.backend.in_thread(
-            partial(_events_of, store, height, first, subscription)
+            partial(_events_of, store, height, first, subscription, judged)
         )
         for start in range(0, len(lines), _TRANSACTIONS_PER_WRITE):
             await stream.write(b"".join(lines[start : start + _TRANSACTIONS_PER_WRITE]))
 
 
-def _events_of(store: Store, height: int, first: int, subscription: _Subscription) -> list[bytes]:
+def _events_of(
+    store: Store,
+    height: int,
+    first: int,
+    subscription: _Subscription,
+    judged: Mapping[int, list[GoodsAlert]],
+) -> list[bytes]:
     """Returns the server-sent events for the block at `height`, starting with its transaction at
-    index `first`. `subscription` selects the alerts that the client receives."""
+    index `first`. `subscription` selects the alerts that the client receives. `judged` has the
+    supply view's alerts, by the index of their transaction."""
     block, results = store.block(height), store.results(height)
     assert block is not None, "a committed block is missing from the store"
     header, lines = block.header, []
@@ -204,10 +213,11 @@ def _events_of(store: Store, height: int, first: int, subscription: _Subscriptio
             if index < first:
                 continue
             location = TransactionPosition(ids[index], height, index)
+            alerts = [*alerts_of(raw, result, header.timestamp_ms, state), *judged.get(index, ())]
             lines += [
-                _event("alert", None, to_document(_alert(each, location, state)))
-                for each in alerts_of(raw, result, header.timestamp_ms, state)
-                if subscription.is_for(each, state)
+                _event("alert", None, to_document(_alert(alert, location, state)))
+                for alert in alerts
+                if subscription.is_for(alert, state)
             ]
             if subscription.goods:
                 data = {

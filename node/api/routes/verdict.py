@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from client import endpoints
 from client.epcis.keys import from_elements
 from client.models.supply import Finding, FindingCode, NextStep, StepCode, Verdict
+from client.supply.phrases import CHECK_SCANNER
 from client.supply.scanned import Scanned, scan
 from ledger.supply.naming import is_product
 from node.api.auth.access import COMMON_DATA, Scope
@@ -37,7 +38,7 @@ STEPS: Final[Mapping[StepCode, str]] = {
     ),
     "await_lift": "store the pack apart until the quarantine is lifted, and use another",
     "check_records": "set the pack aside, and check whether your site recorded that by mistake",
-    "check_scanner": "correct the scanner's settings, or type the code",
+    "check_scanner": CHECK_SCANNER,
     "scan_pack": "scan the square code on a single pack",
     "request_key": "ask the manufacturer to share the product's key with your organization",
     "receive_first": "check that the goods came from your supplier, and record their receipt",

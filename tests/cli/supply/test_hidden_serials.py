@@ -255,3 +255,12 @@ def test_python_api_recalls_serial_numbers_that_are_not_commissioned_yet(
     assert "recalled" in [each["code"] for each in verdict["findings"]]
     for command in ("locate", "trace"):
         cli.ok("supply", command, packs[0], "--as", "wholesaler")
+
+
+def test_a_hidden_serial_number_that_ran_into_the_lot_gets_a_hint(cli: SupplyCommands) -> None:
+    (pack,) = hidden_packs(cli, 1)
+    scanning = ("supply", "verify", "--as", "manufacturer", "--json")
+    lot = cli.run(*scanning, pack).document["lot"]
+    run_on = cli.run(*scanning, f"{pack}10{lot}").document
+    assert (run_on["dispensable"], run_on["next_step"]["code"]) == (False, "check_scanner")
+    assert cli.run(*scanning, f"{pack}10X").document["next_step"]["code"] == "report"

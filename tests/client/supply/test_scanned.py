@@ -3,7 +3,7 @@
 import pytest
 
 from chain.errors import InvalidMessage
-from client.supply.scanned import scan
+from client.supply.scanned import possibly_meant, scan
 
 PACK = "01/09521141012345/21/2017"
 JUNE_30_2027_ENDS_MS = 1_814_400_000_000
@@ -150,3 +150,26 @@ def test_rejects_malformed_hidden_serial_number(text: str) -> None:
 )
 def test_shows_serial_only_for_plaintext_trade_items(text: str, shows: bool) -> None:
     assert scan(text, 2026).shows_serial == shows
+
+
+@pytest.mark.parametrize(
+    ("fields", "meant"),
+    [
+        ("21S000110L7", "(21)S0001(10)L7"),
+        ("21S11728063010L7", "(21)S1(17)280630(10)L7"),
+        ("21S110L717280630", "(21)S1(10)L7(17)280630"),
+        ("21S111260101", "(21)S1"),
+        ("10L717280630", "(10)L7(17)280630"),
+        ("10L721S1", "(10)L7(21)S1"),
+        ("10L721S117280630", "(10)L7(21)S1(17)280630"),
+        ("21S117281330", None),
+        ("21S1112601", None),
+        ("10L7", None),
+    ],
+)
+def test_puts_back_the_separators_that_a_scanner_dropped(fields: str, meant: str | None) -> None:
+    found = list(possibly_meant(scan(f"0109521141012345{fields}", 2026), 2026))
+    if meant is None:
+        assert all(label.identifier.serial != "S1" for label in found)
+    else:
+        assert scan(f"(01)09521141012345{meant}", 2026) in found

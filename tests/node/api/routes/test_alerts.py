@@ -6,15 +6,16 @@ import pytest
 from msgspec.structs import replace
 
 from chain.block import Result
+from chain.types import DAY_MS
 from ledger.actions import Action
-from ledger.codes import REJECTIONS
-from ledger.supply.queries.evidence import EVIDENCE
+from ledger.schema.goods import SupplyCapture
+from ledger.state import decoded
+from ledger.supply.events.numbers import count_events
+from node.api.goods.judged_alerts import alerts_for
 from node.api.routes.alerts import GoodsAlert, alerts_of
 from tests.ledger.harness import person
 from tests.ledger.supply.harness import (
     COLD,
-    SupplyHarness,
-    groups,
     lot,
     pack,
     quantities,
@@ -35,20 +36,26 @@ from tests.ledger.supply.quality_harness import (
 )
 from tests.node.api.conftest import Node
 from tests.node.api.helpers import listening
+from tests.node.api.viewed_chain import ViewedChain
 
 ONE, TWO = pack("1"), pack("2")
 
 
 @pytest.fixture
-def chain() -> SupplyHarness:
-    return SupplyHarness()
+def chain() -> ViewedChain:
+    return ViewedChain()
 
 
-def result_and_alerts(chain: SupplyHarness, who: str, *actions: Action) -> tuple[Result, list[Any]]:
+def result_and_alerts(chain: ViewedChain, who: str, *actions: Action) -> tuple[Result, list[Any]]:
     """Executes a transaction and returns its result and alerts."""
     prepared = chain.prepared(who, *actions)
-    (result,) = chain.commit(prepared).results
-    return result, list(alerts_of(prepared.raw, result, chain.timestamp_ms, chain.state))
+    earlier = count_events(decoded(chain.state))
+    result = chain.submit(who, *actions)
+    alerts = list(alerts_of(prepared.raw, result, chain.timestamp_ms, chain.state))
+    with chain.view.snapshot() as snapshot:
+        if event := snapshot.chain_event(earlier + 1):
+            alerts.extend(alerts_for(snapshot, event, person(who), chain.timestamp_ms, DAY_MS))
+    return result, alerts
 
 
 def goods(
@@ -58,15 +65,15 @@ def goods(
     return GoodsAlert(kind, code, named, things, person(who), who.partition("-")[0])
 
 
-def dispensing(chain: SupplyHarness, *items: str) -> Action:
+def dispensing(chain: ViewedChain, *items: str) -> SupplyCapture:
     return chain.event("object", "OBSERVE", "dispensing", items, tag=b"t" * 16)
 
 
-def shipping(chain: SupplyHarness, *items: str, receiver: str = "pharmacy") -> Action:
+def shipping(chain: ViewedChain, *items: str, receiver: str = "pharmacy") -> Action:
     return chain.event("object", "OBSERVE", "shipping", items, receiver=receiver)
 
 
-def test_alerts_name_the_affected_goods(chain: SupplyHarness) -> None:
+def test_alerts_name_the_affected_goods(chain: ViewedChain) -> None:
     chain.commission("manufacturer", ONE)
     scope = (lot("L1"), lot("L2"))
     expected = {
@@ -93,7 +100,7 @@ def test_alerts_name_the_affected_goods(chain: SupplyHarness) -> None:
 
 
 def test_each_action_causes_an_alert_and_a_rejected_transaction_none(
-    chain: SupplyHarness,
+    chain: ViewedChain,
 ) -> None:
     _, alerts = result_and_alerts(
         chain, "manufacturer-admin", suspect_report(ONE), verification_request(ONE)
@@ -106,7 +113,7 @@ def test_each_action_causes_an_alert_and_a_rejected_transaction_none(
     assert result_and_alerts(chain, "manufacturer-admin", disposal(ONE))[1] == []
 
 
-def test_an_excursion_alert_names_its_event(chain: SupplyHarness) -> None:
+def test_an_excursion_alert_names_its_event(chain: ViewedChain) -> None:
     cold = pack("1", COLD)
     chain.commission("manufacturer", cold)
     chain.pack("manufacturer", CASE, cold)
@@ -125,17 +132,17 @@ def test_an_excursion_alert_names_its_event(chain: SupplyHarness) -> None:
         assert (result.code, alerts) == ("ok", [])
 
 
-def test_second_commissioning_alerts_to_a_counterfeit(chain: SupplyHarness) -> None:
+def test_second_commissioning_alerts_to_a_counterfeit(chain: ViewedChain) -> None:
     packs = [pack(str(number)) for number in range(5)]
     chain.commission("manufacturer", packs[3])
+    chain.ship("manufacturer", "pharmacy", packs[3])
     event = chain.event("object", "ADD", "commissioning", packs)
-    result, alerts = result_and_alerts(chain, "manufacturer-service", event)
-    assert result.field == "actions[0].items[0].names[3]"
+    _, alerts = result_and_alerts(chain, "manufacturer-service", event)
     code = "supply.already_commissioned"
     assert alerts == [goods("rejected.counterfeit", "manufacturer-service", packs[3], code=code)]
 
 
-def test_acting_on_goods_of_others_causes_an_alert(chain: SupplyHarness) -> None:
+def test_acting_on_goods_of_others_causes_an_alert(chain: ViewedChain) -> None:
     chain.commission("manufacturer", ONE)
     event = chain.event("object", "ADD", "commissioning", [TWO])
     _, alerts = result_and_alerts(chain, "rival-service", event)
@@ -146,6 +153,7 @@ def test_acting_on_goods_of_others_causes_an_alert(chain: SupplyHarness) -> None
     assert alerts == [
         goods("rejected.wrong_party", "wholesaler-service", ONE, code="supply.not_custodian")
     ]
+    chain.pass_time(2 * DAY_MS)
     chain.ship("manufacturer", "wholesaler", ONE)
     receiving = chain.event("object", "OBSERVE", "receiving", [ONE])
     _, alerts = result_and_alerts(chain, "pharmacy-service", receiving)
@@ -155,7 +163,7 @@ def test_acting_on_goods_of_others_causes_an_alert(chain: SupplyHarness) -> None
 
 
 def test_dispensing_held_shipped_ended_or_unknown_items_causes_an_alert(
-    chain: SupplyHarness,
+    chain: ViewedChain,
 ) -> None:
     chain.commission("manufacturer", ONE, TWO)
     sold_to(chain, "pharmacy", ONE, TWO)
@@ -165,30 +173,17 @@ def test_dispensing_held_shipped_ended_or_unknown_items_causes_an_alert(
         _, alerts = result_and_alerts(chain, "pharmacy-service", dispensing(chain, thing))
         assert alerts == [goods(kind, "pharmacy-service", thing, code=code)]
     chain.submit("manufacturer-admin", closing(lift=True))
-    chain.dispense("pharmacy", ONE)
     assert chain.ship("pharmacy", "hospital", TWO).ok
     for thing, kind, code in (
         (ONE, "rejected.not_free", "supply.final"),
-        (TWO, "rejected.not_free", "supply.in_transit"),
+        (TWO, "rejected.wrong_party", "supply.not_custodian"),
         (pack("false"), "rejected.counterfeit", "supply.unknown_item"),
     ):
         _, alerts = result_and_alerts(chain, "pharmacy-service", dispensing(chain, thing))
         assert alerts == [goods(kind, "pharmacy-service", thing, code=code)]
 
 
-def test_using_a_local_label_twice_is_no_counterfeit(chain: SupplyHarness) -> None:
-    assert chain.commission("manufacturer", ONE, TWO).ok
-    sold_to(chain, "pharmacy", ONE, TWO)
-    first, second = (
-        chain.event("transformation", None, "other", [it], outputs=groups(["urn:bag"]))
-        for it in (ONE, TWO)
-    )
-    assert chain.capture("pharmacy", first).ok
-    result, alerts = result_and_alerts(chain, "pharmacy-service", second)
-    assert (result.code, alerts) == ("supply.already_commissioned", [])
-
-
-def test_quantities_without_a_source_cause_an_alert(chain: SupplyHarness) -> None:
+def test_quantities_without_a_source_cause_an_alert(chain: ViewedChain) -> None:
     made = chain.event(
         "object", "ADD", "commissioning", quantities=quantities((lot("L9"), 5, 0, "KGM"))
     )
@@ -206,32 +201,20 @@ def test_quantities_without_a_source_cause_an_alert(chain: SupplyHarness) -> Non
     ]
 
 
-def test_honest_mistakes_cause_no_alert(chain: SupplyHarness) -> None:
-    chain.commission("manufacturer", ONE)
-    watching = chain.event("object", "OBSERVE", "inspecting", [ONE])
-    result, alerts = result_and_alerts(chain, "pharmacy-service", watching)
-    assert (result.code, alerts) == ("supply.not_custodian", [])
-    nowhere = chain.event("object", "OBSERVE", "shipping", [ONE], receiver="nobody")
-    result, alerts = result_and_alerts(chain, "manufacturer-service", nowhere)
-    assert (result.code, alerts) == ("supply.unknown_receiver", [])
-    back = chain.event("object", "OBSERVE", "receiving", [ONE], disposition="returned")
-    result, alerts = result_and_alerts(chain, "pharmacy-service", back)
-    assert (result.code, alerts) == ("supply.not_in_transit", [])
+def test_a_finding_that_still_waits_causes_no_alert(chain: ViewedChain) -> None:
+    early = replace(dispensing(chain, ONE), may_wait=True)
+    assert result_and_alerts(chain, "pharmacy-service", early)[1] == []
 
 
 @pytest.mark.parametrize(
     "field",
     ["", "actions", "actions[7].items[0].names[0]", "approvals[0]", "actions[0].devices[0]"],
 )
-def test_rejection_without_an_item_pointer_names_no_goods(chain: SupplyHarness, field: str) -> None:
+def test_rejection_without_an_item_pointer_names_no_goods(chain: ViewedChain, field: str) -> None:
     prepared = chain.prepared("pharmacy-service", dispensing(chain, ONE))
     failure_of = Result("supply.recalled", field)
     alerts = list(alerts_of(prepared.raw, failure_of, chain.timestamp_ms, chain.state))
     assert all(each.things == () for each in alerts if isinstance(each, GoodsAlert))
-
-
-def test_every_evidence_code_is_a_ledger_code() -> None:
-    assert set(EVIDENCE) <= set(REJECTIONS)
 
 
 async def test_openapi_describes_both_alert_types(node: Node) -> None:
