@@ -215,9 +215,12 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
 RESERVED_CODES: Final = (
     "recall.packaging",
     "supply.count_too_old",
+    "supply.foreign_device",
     "supply.future_event",
     "supply.heavy_event",
+    "supply.in_transit",
     "supply.no_receiver",
+    "supply.no_serial",
     "supply.not_empty",
     "supply.not_held",
     "supply.not_sold",

@@ -102,19 +102,11 @@ VIEW_CODES: Final[Mapping[str, Explanation]] = MappingProxyType(
             "`returned`. If this event or the earlier one is wrong, declare it an error, and "
             "capture the correct facts with a new eventID.",
         ),
-        "supply.foreign_device": Explanation(
-            "Readings must be signed by the device or by a service of its organization.",
-            "Ask that organization to capture the readings with a new eventID.",
-        ),
         "supply.held_inside": Explanation(
             "Something in the container is on quality hold, or the goods were made by a "
             "transformation that has a finding.",
             "Set the goods aside, and resolve that hold or finding. If the held items had been "
             f"unpacked, capture the missing unpacking. {_CORRECT}",
-        ),
-        "supply.in_transit": Explanation(
-            "The item is in transit between two members.",
-            f"Capture the missing receipt or `void_shipping`. {_CORRECT}",
         ),
         "supply.in_use": Explanation(
             "The pack has been dispensed or sold, wholly or in part, so it cannot be shipped for "
@@ -142,10 +134,6 @@ VIEW_CODES: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Every pack of this product needs a lot and an expiry date.",
             "Declare the event an error, and capture it again with a new eventID. Set "
             "`cbvmda:lotNumber` and `cbvmda:itemExpirationDate` in its `ilmd` field.",
-        ),
-        "supply.no_serial": Explanation(
-            "These packs are serialized, so they cannot be identified by lot or product.",
-            "Identify each pack by its serial number.",
         ),
         "supply.not_custodian": Explanation(
             "Another member had the item at the time of the event.",
