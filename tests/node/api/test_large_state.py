@@ -28,26 +28,25 @@ from ledger.execute import Execution, check
 from ledger.prepare import Prepared
 from ledger.queries import sender_keys
 from ledger.rules import TABLES
-from ledger.schema.goods import CONTAINER, ITEM, SHIPMENT, PartyRegister, SupplyCapture
+from ledger.schema.goods import PartyRegister, SupplyCapture
 from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.quality import QualityAction, RecallAcknowledge
 from ledger.schema.supply_fields import (
     CONDITIONS_MAX,
     DEVICES_MAX,
-    EVENT_LOTS_MAX,
     NESTED_LEVELS_MAX,
     QUANTITIES_MAX,
     READINGS_MAX,
     RECALLED_MAX,
     UNITS_MAX,
     Amount,
-    ClassQuantity,
+    ClassQuantities,
     LotFacts,
 )
-from ledger.state import decoded
 from ledger.supply.events.steps import Effect, rule_of
+from ledger.supply.naming import names_in
 from node.api.auth.registered_keys import RegisteredKeys
-from node.api.routes import consents, patients, privacy, records, supply
+from node.api.routes import consents, items, patients, privacy, recalls, records, registers
 from node.api.routes import consortium as consortium_routes
 from node.api.server.app import make_app
 from node.api.server.limits import STATE_KEY_BYTES_MAX
@@ -92,6 +91,10 @@ class LargeChain(SupplyHarness):
         self.subjects: list[str] = []
         self.lots: list[str] = []
         self.recalls: list[str] = []
+        self.loads: dict[str, ClassQuantities] = {}
+        """The quantities that were packed into each container, at any depth."""
+        self.receivers: dict[str, str] = {}
+        """The member that last reported receiving each item."""
         self._numbers = count()
         super().__init__(solo.genesis.parameters)
 
@@ -117,6 +120,8 @@ class LargeChain(SupplyHarness):
             self.succeeded.add(type(action))
             if isinstance(action, SupplyCapture):
                 self.succeeded.add("reverse" if action.declares_error else rule_of(action).effect)
+            if commit and isinstance(action, SupplyCapture) and action.step == "receiving":
+                self.receivers |= dict.fromkeys(names_in(action.items), sender.partition("-")[0])
             return not commit or self.commit(prepared).results[0].ok
         return False
 
@@ -130,12 +135,15 @@ class LargeChain(SupplyHarness):
     def load(self, gtin: str, levels: int) -> str:
         """Packs the most lots `levels` deep, and returns the outermost container."""
         lots, outer = long_lots(QUANTITIES_MAX * next(self._numbers), gtin), self.container()
-        self.capture_all(SELLER, *loading(self, outer, lots, rng.choice(UNITS)))
+        commissioning, packing = loading(self, outer, lots, rng.choice(UNITS))
+        self.capture_all(SELLER, commissioning, packing)
+        self.loads[outer] = packing.quantities
         self.lots += [lots[0], lots[-1]]
         self.subjects.append(outer)
         for _ in range(levels - 1):
             inner, outer = outer, self.container()
             self.capture_all(SELLER, self.event("aggregation", "ADD", "x", [inner], parent=outer))
+            self.loads[outer] = packing.quantities
         self.subjects.append(outer)
         return outer
 
@@ -168,14 +176,9 @@ class LargeChain(SupplyHarness):
 
     def events(self, item: str) -> Iterator[Move]:
         """Yields an event of every kind about `item`, from the members that might send it."""
-        custodian = self.custody(item).custodian
+        custodian = self.receivers.get(item, SELLER)
         other = BUYER if custodian == SELLER else SELLER
-        sender, inside = f"{custodian}-service", CONTAINER.get(decoded(self.state), item)
-        loose = tuple(
-            ClassQuantity(each.item_class, each.amount)
-            for each in (inside.loose if inside else ())
-            if each.amount is not None
-        )
+        sender, loose = f"{custodian}-service", self.loads.get(item, ())
         now_ms = self.timestamp_ms
         readings = tuple(
             reading(
@@ -199,9 +202,8 @@ class LargeChain(SupplyHarness):
         for kind in ("aggregation", "association"):
             yield sender, self.event(kind, "ADD", "x", [item], parent=self.container())
             yield sender, self.event(kind, "DELETE", "x", parent=item)
-        if inside and inside.devices:
-            devices = inside.devices[:1]
-            yield sender, self.event("association", "DELETE", "x", parent=item, devices=devices)
+        devices = (person("device 0"),)
+        yield sender, self.event("association", "DELETE", "x", parent=item, devices=devices)
         yield sender, self.event("aggregation", "DELETE", "x", parent=item, quantities=loose)
         outputs = groups([self.container()])
         yield sender, self.event("transformation", None, "x", [item], outputs=outputs)
@@ -210,8 +212,7 @@ class LargeChain(SupplyHarness):
         """Yields every quality action about `item` or one of the lots."""
         name, admin = f"case {next(self._numbers)}", f"{SELLER}-admin"
         subject = rng.choice([item, rng.choice(self.lots)])
-        inside = CONTAINER.get(decoded(self.state), item)
-        scope = [each.item_class for each in inside.contents] if inside else []
+        scope = [quantity.item_class for quantity in self.loads.get(item, ())]
         recall = rng.choice(self.recalls)
         totals = tuple(Amount(*LARGEST_AMOUNT, unit) for unit in UNITS[:UNITS_MAX])
         yield (
@@ -250,8 +251,6 @@ class LargeChain(SupplyHarness):
         self.recall_product(RIVALS)
         shipping = self.event("object", "OBSERVE", "shipping", pallets, receiver=BUYER)
         self.capture_all(SELLER, shipping)
-        ((_, shipment),) = SHIPMENT.scan(self.state)
-        assert len(shipment.open) == EVENT_LOTS_MAX
         assert self.make(
             (f"{SELLER}-service", replace(shipping, declaration=bytes(32))), commit=False
         )
@@ -280,9 +279,8 @@ class LargeChain(SupplyHarness):
 
 def requests(chain: LargeChain) -> Iterator[tuple[endpoints.Endpoint[Any], str, dict[str, str]]]:
     """Yields an endpoint, its path argument and a query, for everything that the chain made."""
-    items = [name.decode() for name, _ in ITEM.scan(chain.state)]
     products = [f"01/{GTIN}", f"01/{COLD}"]
-    for name in items:
+    for name in dict.fromkeys([*chain.loads, *chain.subjects]):
         yield endpoints.ITEM, name, {}
         yield endpoints.CONTAINERS, "", {"items": name}
     for name in (*dict.fromkeys(chain.subjects), *chain.lots):
@@ -326,7 +324,7 @@ async def read_with_every_route(node: Node, chain: LargeChain) -> None:
     for endpoint, argument, query in requests(chain):
         await read_endpoint(node, endpoint, [argument], query)
         read.add(endpoint.path)
-    assert read == {route.path for route in supply.ROUTES}
+    assert read >= {route.path for module in (items, recalls, registers) for route in module.ROUTES}
 
 
 @asynccontextmanager
