@@ -101,7 +101,7 @@ def findings_since(
     snapshot: Snapshot, since_ms: int, member: str | None = None
 ) -> Iterator[Finding]:
     """Yields the rules' findings about the events that were committed since a time, oldest first.
-    Those for recalled goods are not among them (`supply_view.answers.recalls.violations`)."""
+    Those for recalled goods are not among them (`order_findings`)."""
     first = snapshot.first_number_since(since_ms)
     members = [member] if member is not None else list(snapshot.first_fields(Objection))
     streams = [snapshot.rows(Objection, name, start=first) for name in members]

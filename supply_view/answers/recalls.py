@@ -4,20 +4,18 @@
 transformation that was ever reported, even if it has findings, is parked or was withdrawn.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import NamedTuple
 
 from ledger.supply.naming import ANY_GOODS, MADE, is_class, is_lot, is_product
 from supply_view.answers.doubts import WALK_MAX, TooLongError, Walk
-from supply_view.answers.findings import Finding, order_findings
 from supply_view.answers.orders import covered_levels, lifted_ms
 from supply_view.answers.stays import Stay, Stays, is_retracted
 from supply_view.engine.keys import Index, Row
-from supply_view.facts import USES, Decision, Event, Recall
+from supply_view.facts import USES, Event, Recall
 from supply_view.indexes import (
-    DecidingClass,
     MakingLot,
     Naming,
     NamingLot,
@@ -27,7 +25,7 @@ from supply_view.indexes import (
     UsingProduct,
 )
 from supply_view.names import has_gtin, lot_for, made_items, made_lots, product_of, without_level
-from supply_view.order import number_at, position_at, position_of
+from supply_view.order import number_at, position_of
 from supply_view.rules.rows import GivenOut, InCase, OutputOf, Portion, PortionsOf, Unknown, UsedBy
 from supply_view.snapshot import Snapshot
 
@@ -443,33 +441,3 @@ def _given_goods(use: Event) -> set[str]:
     """Returns all that a use names. With a patient, even a packing or transformation is one."""
     made = (quantity.lot for quantity in use.output_quantities)
     return {use.parent, *_named_goods(use), *use.outputs, *made} - {""}
-
-
-def violations(snapshot: Snapshot, since_ms: int) -> list[Finding]:
-    """Returns the findings for giving out recalled goods, or goods of a held lot, in the events
-    that were committed since a time. The search starts from the orders, which are far fewer."""
-    first = snapshot.first_number_since(since_ms)
-    numbers: set[int] = set()
-    for names, ordered_ms in _orders(snapshot):
-        covered = covered_by(snapshot, Scope(tuple(names)))
-        packs = filter(None, map(snapshot.tree().find, covered.packs))
-        for lot in {*covered.lots, *(item.lot for item in packs)}:
-            given = snapshot.values(GivenOut(lot), position_at(ordered_ms))
-            numbers.update(number_at(position) for position, _ in given)
-    findings: list[Finding] = []
-    for number in sorted(numbers):
-        if number >= first:
-            findings.extend(order_findings(snapshot, snapshot.event(number)))
-    return findings
-
-
-def _orders(snapshot: Snapshot) -> Iterator[tuple[Sequence[str], int]]:
-    """Yields the goods that each order names, and when it was committed."""
-    for recall in recalls_in_force(snapshot):
-        for part in parts_of(snapshot, recall):
-            yield part.scope, part.committed_ms
-    for key in snapshot.index_keys(DecidingClass):
-        for fact in map(snapshot.fact, snapshot.numbers(key)):
-            if isinstance(fact, Decision) and fact.kind in {"quarantine", "suspect"}:
-                yield [fact.subject], fact.committed_ms
-                break

@@ -8,11 +8,12 @@ import pytest
 from msgspec.structs import replace
 
 from chain.types import DAY_MS
-from supply_view.answers.findings import findings_since, outcome_of, parked_events
+from supply_view.answers.findings import findings_since, order_findings, outcome_of, parked_events
 from supply_view.answers.goods import container_of
-from supply_view.answers.recalls import Scope, reach_of, violations
+from supply_view.answers.objections import oldest_first
+from supply_view.answers.recalls import Scope, reach_of
 from supply_view.answers.scanner import scan
-from supply_view.conversion import capture_facts, lot_statements
+from supply_view.captures import capture_facts, lot_statements
 from supply_view.engine.keys import Key
 from supply_view.facts import (
     ONE,
@@ -356,7 +357,10 @@ def test_only_findings_that_blame_are_attempts():
         dispense(PHARMACY, "06:00", C, may_wait=True),
         dispense(PHARMACY, "06:00", B).knowing(is_from_old_rules=True),
     )
-    found = [*chain.ask(findings_since, 0), *chain.ask(violations, 0)]
+    found = chain.ask(findings_since, 0)
+    with chain.view.snapshot() as snapshot:
+        for number in oldest_first(snapshot, 0):
+            found.extend(order_findings(snapshot, snapshot.event(number)))
     assert [(finding.code, finding.attempt, finding.may_wait) for finding in found] == [
         ("supply.quarantined", "", False),
         ("supply.not_custodian", "rejected.wrong_party", True),

@@ -1,6 +1,7 @@
 """`medlock supply recall patients`: a site finds affected patients with its own patient list."""
 
 import json
+import time
 from typing import Any
 
 import pytest
@@ -86,7 +87,7 @@ def test_refused_dispensings_are_recorded_and_marked(cli: SupplyCommands) -> Non
     cli.ok("supply", "product", "register", other, *quality)
     scope = (names.lot(PRODUCT, "PL"), names.lot(other, "PL"))
     recall = cli.ok("supply", "recall", "open", *scope, "--class", "I", *quality)["recall"]
-    late = events.dispensing("hospital-a", packs[1:2], AT_MS + 2)
+    late = events.dispensing("hospital-a", packs[1:2], time.time_ns() // 1_000_000)
     no_amount = late | {"epcList": [], "quantityList": [{"epcClass": names.link(f"01/{other}")}]}
     for patient, event, code in (
         ("anna", late, "supply.recalled"),
@@ -108,7 +109,7 @@ def test_refused_dispensings_are_recorded_and_marked(cli: SupplyCommands) -> Non
     text = cli.output(
         "supply", "recall", "patients", recall, "--patients", file, "--as", "hospital-a"
     )
-    assert "carl; rejected by the ledger (verify it); possibly affected" in text
+    assert "carl; does not add up (verify it); possibly affected" in text
     assert "ask the ward" in text
 
 
@@ -152,7 +153,8 @@ def test_names_a_product_whose_transformation_was_only_recorded(cli: SupplyComma
     text = cli.output(
         "supply", "recall", "patients", recall, "--patients", file, "--as", "hospital-a"
     )
-    assert "2 of a compounded or repackaged product (made/" in text
+    (row,) = (line for line in text.splitlines() if line.startswith(f"2 of {doses} "))
+    assert "anna" in row
 
 
 def test_finds_all_patients_of_a_partially_dispensed_pack(cli: SupplyCommands) -> None:
@@ -303,4 +305,4 @@ def test_prints_the_patient_of_a_tote_that_was_refilled_since(cli: SupplyCommand
     recall, file = recalled(cli, "PT"), cli.file("patients.txt", "anna\n")
     text = cli.output("supply", "recall", "patients", recall, "--patients", file, "--as", member)
     (row,) = (line for line in text.splitlines() if line.endswith("anna"))
-    assert row.startswith(f"2 of {names.lot(PRODUCT, 'PT')} ")
+    assert row.startswith(f"{tote} ")

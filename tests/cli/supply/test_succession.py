@@ -18,6 +18,7 @@ def test_a_recall_lists_a_predecessors_patients_apart(cli: SupplyCommands) -> No
         cli.capture(member, events.dispensing(member, packs, AT_MS), more=("--patient", "4711"))
     cli.capture(MAKER, events.shipping(MAKER, sold := cli.commission(), B, AT_MS))
     cli.capture(B, events.receiving(B, sold, AT_MS), outsiders.sale(B, sold))
+    cli.capture(MAKER, events.shipping(MAKER, cli.commission(), B, AT_MS))
     organization = ("consortium", "organization")
     removal = (*organization, "remove", B, "--successor", A, "--as", "regulator-administrator")
     proposal = cli.ok(*removal)["proposal"]
@@ -34,5 +35,9 @@ def test_a_recall_lists_a_predecessors_patients_apart(cli: SupplyCommands) -> No
     assert (given, found["counts"]["resolved"]) == ([("4711", None), ("4711", B)], 2)
     assert f"4711; a patient of {B}" in cli.output(*search, "--as", A)
     assert cli.ok(*search, "--as", MAKER)["given"] == []
+    shown = cli.ok("supply", "recall", "show", recall, "--as", A)
+    (former,) = (row for row in shown["progress"] if row["organization"] == B)
+    assert (former["held"][0]["mantissa"], former["dispensings"]) == (1, 1)
+    assert shown["gaps"] == ["inherited"]
     (row,) = cli.ok("supply", "recall", "customers", recall, "--as", A)["customers"]
     assert row["glns"] == [outsiders.CUSTOMER]

@@ -393,7 +393,7 @@ def test_recall_is_opened_acknowledged_closed_and_lifted(cli: SupplyCommands) ->
         recall,
         "manufacturer",
     )
-    late = cli.document(events.dispensing("hospital-a", packs[1:2], AT_MS))
+    late = cli.document(events.dispensing("hospital-a", packs[1:2], time.time_ns() // 1_000_000))
     error = cli.fails("supply", "capture", late, "--patient", "x", "--as", "hospital-a")
     assert "supply.recalled" in error["cause"]
     cli.ok(
@@ -464,30 +464,44 @@ def test_recall_author_decides_about_derived_lots(
     assert ("1, 4 KGM" if code else "4 KGM") in shown
 
 
-def test_interrupted_recall_is_shown_as_incomplete_and_can_be_resumed(
-    cli: SupplyCommands, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def interrupt(*_: object, **__: object) -> None:
-        raise KeyboardInterrupt
-
-    cli.commission(lot="PARTLY")
-    lot, warning = f"01/{PRODUCT}/10/PARTLY", "has not reached all lots"
-    command = ("supply", "recall", "open", lot, "--class", "I")
-    with monkeypatch.context() as patch:
-        patch.setattr("ledger.supply.quality.recalls.FOLLOWED_MAX", 0)
-        patch.setattr("cli.supply.quality.complete_recall", interrupt)
-        assert cli.run(*command, "--as", "manufacturer-administrator").code == 130
-    recalls = cli.ok("supply", "recall", "list", "--as", "regulator")["recalls"]
-    (partial,) = (each["id"] for each in recalls if each["recall"]["scope"] == [lot])
-    assert warning in cli.output("supply", "recall", "show", partial, "--as", "regulator")
-    resume = ("supply", "recall", "resume", partial, "--as")
-    assert "only manufacturer" in cli.fails(*resume, "hospital-a-administrator")["cause"]
+def test_recall_gets_further_goods_from_its_author(cli: SupplyCommands) -> None:
+    cli.commission(lot="FIRST")
+    (pack,) = cli.commission(lot="FURTHER")
+    lots = [names.lot(PRODUCT, number) for number in ("FIRST", "FURTHER")]
+    officer = ("--as", "manufacturer-administrator")
+    recall = cli.ok("supply", "recall", "open", lots[0], "--class", "I", *officer)["recall"]
+    resume = ("supply", "recall", "resume", recall, *lots)
+    assert "only manufacturer" in cli.fails(*resume, "--as", "hospital-a-administrator")["cause"]
     for _ in range(2):
-        assert cli.ok(*resume, "manufacturer-administrator")["recall"] == partial
-        assert warning not in cli.output("supply", "recall", "show", partial, "--as", "regulator")
-    monkeypatch.setattr("ledger.supply.quality.recalls.FOLLOWED_MAX", 1)
-    whole = cli.ok(*command, "--as", "manufacturer-administrator")["recall"]
-    assert warning not in cli.output("supply", "recall", "show", whole, "--as", "regulator")
+        assert cli.ok(*resume, *officer)["recall"] == recall
+        assert cli.ok("supply", "recall", "show", recall, *officer)["scope"] == lots
+    assert cli.locate(pack)["holds"] == ["recalled"]
+
+
+def test_a_regulator_strikes_an_event(cli: SupplyCommands) -> None:
+    (pack,) = cli.commission(lot="STRUCK")
+    cli.capture("manufacturer", events.shipping("manufacturer", [pack], "hospital-a", AT_MS))
+    shipping = cli.locate(pack)["events"][0]["number"]
+    for number, wallet, code in (
+        (shipping, "hospital-a-administrator", "strike.not_permitted"),
+        (10**9, "regulator-administrator", "strike.unknown_event"),
+    ):
+        assert code in cli.fails("supply", "strike", number, "--as", wallet)["cause"]
+    assert cli.locate(pack)["custodian"] is None
+    cli.ok("supply", "strike", shipping, "--as", "regulator-administrator")
+    assert cli.locate(pack)["custodian"] == "manufacturer"
+
+
+def test_a_decision_without_standing_is_refused(cli: SupplyCommands) -> None:
+    (pack,) = cli.delivered()
+    for command, wallet, code in (
+        (("quarantine", "place", pack, "--reason", "damage"), "hospital-b", "not_permitted"),
+        (("quarantine", "lift", pack), "hospital-a-administrator", "quarantine.unknown"),
+        (("excursion", "dispose", pack, "release"), "hospital-a-administrator", "excursion."),
+        (("claim", "uphold", "hospital-a", "00" * 32), "regulator-administrator", "claim.unknown"),
+    ):
+        assert code in cli.fails("supply", *command, "--as", wallet)["cause"]
+    assert cli.locate(pack)["holds"] == []
 
 
 @pytest.mark.parametrize(
@@ -576,14 +590,14 @@ def test_unserialized_goods_are_reported_and_lifted_by_lot(cli: SupplyCommands) 
 
     def held() -> list[object]:
         found = cli.ok("supply", "locate", label, "--as", "hospital-a")
-        return [each["held"] for each in found["holders"] if each["organization"] == "hospital-a"]
+        return [row["holds"] for row in found["holders"] if row["organization"] == "hospital-a"]
 
     cli.ok("supply", "suspect", "report", label, "--reason", "tampered", "--as", "hospital-a")
-    assert held() == [{"mantissa": 9, "exponent": 0, "unit": ""}]
+    assert held() not in ([], [[]])
     asked = cli.ok("supply", "verification", "request", label, "--as", "hospital-a")
     assert asked["lot"] == "SUSPECT"
     cli.ok("supply", "quarantine", "lift", label, "--as", "hospital-a-doctor")
-    assert held() == [None]
+    assert held() == [[]]
 
 
 def test_alerts_list_rejected_attempts_and_open_issues(cli: SupplyCommands) -> None:

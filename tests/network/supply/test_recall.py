@@ -1,5 +1,5 @@
-"""The recall of a large lot on real nodes names every holder, and blocks dispensing from the next
-block on. `--packs` sets the size of the lot; `scripts/bench` measures the speed."""
+"""The recall of a large lot on real nodes names every holder, and every scanner refuses its
+goods. `--packs` sets the size of the lot; `scripts/bench` measures the speed."""
 
 import time
 from collections.abc import Iterator
@@ -99,7 +99,7 @@ def now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-async def test_a_recall_names_all_holders_and_blocks_dispensing(
+async def test_a_recall_names_all_holders_and_stops_every_scanner(
     network: Testnet, pytestconfig: pytest.Config
 ) -> None:
     goods = await Goods.open(load_testnet(network.path))
@@ -136,5 +136,8 @@ async def test_a_recall_names_all_holders_and_blocks_dispensing(
         "hospital-a": pallet,
         "hospital-b": pallet - 1,
     }
+    await await_agreement(goods.testnet, 0, lambda _: None)
     for node in NODES:
-        assert await shipments.dispense(loose[1 + NODES.index(node)], node) == "supply.recalled"
+        async with operating(goods.testnet, node, TIMEOUT_S) as transport:
+            verdict = await Client(transport).get(endpoints.VERDICT, code=loose[1])
+        assert "recalled" in [finding.code for finding in verdict.findings]

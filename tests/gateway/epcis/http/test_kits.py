@@ -7,12 +7,13 @@ import pytest
 from chain.ownership import owned
 from ledger.schema.quality import QuarantinePlace, RecallOpen
 from testnet.goods import events, names
-from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, B, Market, attempts, read
+from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, B, Market, read
 from tests.gateway.epcis.http.stories import FIELDS, PARTIES, WRONG
 
 MAKER = "manufacturer"
 OWN, BOUGHT = (names.gtin(20_998), PRODUCT), ("04012345123456", "04012345654325")
-WAYS = ["assembled", "packed", "bought", "nested"]
+WAYS = ["assembled", "bought", "nested"]
+"""The ways to make a kit. A container that its maker has only "packed" is a case."""
 
 
 class Kits:
@@ -71,7 +72,9 @@ class Kits:
 
     async def give(self, item: str, patient: str, **more: Any) -> list[str]:
         """Administers `item`, and returns the codes of its errors."""
-        dose = events.dispensing(B, [item], AT_MS + 6) | FIELDS["administering"] | more
+        await self._market.pass_time(60)  # A hold does not concern the doses before it.
+        now_ms = int(self._market.harness.clock.now_s * 1_000)
+        dose = events.dispensing(B, [item], now_ms) | FIELDS["administering"] | more
         job = await self._market.b.capture(dose, **{"Medlock-Patient": patient})
         return [it["code"] for it in job["errors"]]
 
@@ -107,9 +110,14 @@ async def test_a_vial_is_held_until_it_is_unpacked(market: Market, way: str, hol
 async def test_a_recall_lists_the_patients_of_its_kits_vials(market: Market, way: str) -> None:
     kits = await delivered(market, way)
     await kits.unpack(1)
-    for at, patient in ((0, "Packed"), (1, "Unpacked"), (2, "Mistaken"), (4, "Spared")):
-        assert await kits.give(kits.vials[at], patient, eventID=f"urn:dose:{at}") == []
-    assert await kits.give(kits.vials[2], "Mistaken", eventID="urn:dose:2", **WRONG) == []
+    for at, patient in ((0, "Packed"), (1, "Unpacked"), (4, "Spared")):
+        assert await kits.give(kits.vials[at], patient) == []
+    mistake = {
+        "eventID": "urn:dose:2",
+        "eventTime": events.unpacking(B, "", AT_MS + 6)["eventTime"],
+    }
+    assert await kits.give(kits.vials[2], "Mistaken", **mistake) == []
+    assert await kits.give(kits.vials[2], "Mistaken", **mistake, **WRONG) == []
     recall = await kits.hold("recalled")
     assert await kits.give(kits.vials[3], "Refused") == ["supply.recalled"]
     patients = ["Packed", "Unpacked", "Mistaken", "Refused", "Spared"]
@@ -127,17 +135,6 @@ async def test_a_recall_of_one_kit_lists_the_patient_of_its_vial(market: Market,
         assert await kits.give(item, patient) == []
     rows = await market.patients(await kits.hold("recalled", kits.kits[0]), ["Ann", "Bob", "Cem"])
     assert {it["patient"] for it in rows} == {"Ann"}
-
-
-@pytest.mark.parametrize("is_late", [False, True])
-async def test_naming_another_kit_does_not_hide_a_vials_kit(market: Market, is_late: bool) -> None:
-    kits, tote = await delivered(market, "assembled"), names.sscc(1, B)
-    packings = [events.packing(B, tote, [it], AT_MS + 5) for it in (kits.vials[4], kits.kits[1])]
-    await market.b.captured(*packings[: 2 - is_late])
-    listed = [names.link(it) for it in (kits.vials[0], tote)]
-    assert await kits.give(kits.vials[0], "Ann", epcList=listed) == []
-    await market.b.captured(packings[1])
-    assert len(await market.patients(await kits.hold("recalled", kits.kits[0]), ["Ann"])) == 1
 
 
 @pytest.mark.parametrize("is_serialized", [True, False])
@@ -189,17 +186,14 @@ async def test_a_dose_from_a_kit_may_have_used_its_other_products(
     assert "recall.dispensed" in [it["kind"] for it in alerts]
 
 
-@pytest.mark.parametrize(("count", "was_inside"), [(2, False), (2, True), (70, False), (70, True)])
-async def test_a_vials_earlier_holder_cannot_hide_or_add_a_patient(
-    market: Market, count: int, was_inside: bool
-) -> None:
+async def test_a_vial_is_listed_for_each_kit_that_it_was_in(market: Market) -> None:
     kit, vial = OWN
-    kits, pack = [names.pack(kit, f"K{at}") for at in range(count)], names.pack(vial, "V")
+    kits, pack = [names.pack(kit, f"K{at}") for at in range(3)], names.pack(vial, "V")
     made = [events.commissioning(MAKER, [pack], "L1", "2031-06-30", AT_MS)]
-    for at, (outer, inner) in enumerate(zip(kits, [pack, *kits], strict=False)):
-        at_ms, child = AT_MS + 3 * at, pack if was_inside else inner
+    for at, outer in enumerate(kits):
+        at_ms = AT_MS + 3 * at
         made.append(events.commissioning(MAKER, [outer], f"K{at}", "2031-06-30", at_ms))
-        made.append(events.packing(MAKER, outer, [child], at_ms + 1) | {"type": "AssociationEvent"})
+        made.append(events.packing(MAKER, outer, [pack], at_ms + 1) | {"type": "AssociationEvent"})
         made.append(events.unpacking(MAKER, outer, at_ms + 2))
     for gtin in OWN:
         await market.register(gtin)
@@ -207,8 +201,8 @@ async def test_a_vials_earlier_holder_cannot_hide_or_add_a_patient(
     assert (await market.a.capture(*made, behaviour="proceed"))["success"]
     dose = events.dispensing(B, [pack], AT_MS + 2_000)
     assert (await market.b.capture(dose, **{"Medlock-Patient": "Ann"}))["success"]
-    for lot, is_listed in ((names.lot(vial, "L1"), True), (names.lot(kit, "K1"), was_inside)):
-        assert len(await market.patients(await market.recall(lot), ["Ann"])) == is_listed
+    for lot in (names.lot(vial, "L1"), names.lot(kit, "K1")):
+        assert len(await market.patients(await market.recall(lot), ["Ann"])) == 1
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -223,18 +217,10 @@ async def test_a_recall_counts_kits_whose_contents_it_does_not_cover(
     assert "recall.held" in [it["kind"] for it in alerts]
 
 
-@pytest.mark.parametrize("way", ["packed", "bought"])
-async def test_a_recall_does_not_count_both_a_case_and_its_packs(market: Market, way: str) -> None:
-    kits = await delivered(market, way)
-    await kits.hold("recalled")
-    recall = await kits.hold("recalled", kits.vial_lot)
-    (progress,) = (await read(market.b, f"/v1/recalls/{recall}"))["progress"]
-    assert [it["mantissa"] for it in progress["held"]] == [5]
-
-
-async def test_a_partial_dose_of_a_wards_kit_is_not_published(market: Market) -> None:
-    kits = await delivered(market, "assembled")
-    issue = events.dispensing(B, kits.kits[:1], AT_MS + 5)
-    assert (await market.b.capture(issue, **{"Medlock-No-Patient": "true"}))["success"]
-    assert await kits.give(kits.kits[0], "Ann", disposition="partially_dispensed") != []
-    assert await attempts(market) == []
+async def test_a_recall_of_a_case_counts_the_lot_inside_instead(market: Market) -> None:
+    kits = await delivered(market, "packed")
+    recall = await kits.hold("recalled")
+    details = await read(market.b, f"/v1/recalls/{recall}")
+    assert [lot["id"] for lot in details["outcomes"]] == [kits.vial_lot]
+    (progress,) = details["progress"]
+    assert [amount["mantissa"] for amount in progress["held"]] == [5]

@@ -8,7 +8,7 @@ import re
 import pytest
 
 from gateway.http.epcis.routes import EPCIS_ROUTES
-from node.api.routes.supply import ROUTES as SUPPLY_ROUTES
+from node.api.routes import items, recalls, registers, supply_alerts, verdict
 from tests.gateway.epcis.epcis_client import (
     EpcisClient,
     Harness,
@@ -60,7 +60,10 @@ async def test_no_supply_route_reveals_the_patient(harness: Harness) -> None:
     assert (await client.post("/queries", query)).status == 201
 
     answered = set()
-    for route in (*EPCIS_ROUTES, *SUPPLY_ROUTES):
+    routes = [*EPCIS_ROUTES]
+    for module in (items, recalls, registers, supply_alerts, verdict):
+        routes += module.ROUTES
+    for route in routes:
         if route.method != "GET":
             continue
         path = PLACED.sub(lambda found: encoded(VALUES[found[1]]), route.path)

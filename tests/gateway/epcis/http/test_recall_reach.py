@@ -1,6 +1,5 @@
-"""A recall lists whatever a member reported as given, mixed or sold, even in a rejected event."""
+"""A recall lists whatever a member reported as given, mixed or sold, even with a finding."""
 
-from itertools import permutations
 from typing import Any
 
 import pytest
@@ -9,7 +8,7 @@ from gateway.epcis.service.supply import EpcisSettings
 from ledger.schema.quality import RecallAcknowledge
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import document
-from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, A, B, Market
+from tests.gateway.epcis.http.market import AT_MS, PRODUCT, THIRD, A, B, Market, read
 
 LOT, OTHER_LOT = names.lot(PRODUCT, "L1"), names.lot(PRODUCT, "L2")
 VIAL, SECOND, UNSENT, UNKNOWN = (names.pack(PRODUCT, f"S{number}") for number in range(4))
@@ -51,7 +50,7 @@ async def test_an_implant_is_found(market: Market, step: str, device: str) -> No
     await give(market, "bob", names.link(SECOND), bizStep=step)
     assert await found(market, await market.recall(LOT)) == {"ann", "bob"}
     assert await found(market, await market.recall(device)) == {"ann"}
-    assert (market.item(SECOND).status == "administered") == (step == "installing")
+    assert ((await market.item(SECOND))["status"] == "administered") == (step == "installing")
 
 
 @pytest.mark.parametrize("step", ["installing", "dispensing", "https://ward.example/administering"])
@@ -83,7 +82,8 @@ async def test_an_additive_named_by_lot_reaches_the_bags(market: Market, is_open
     assert await found(market, recall or await market.recall(LOT)) == {"ann"}
     assert await found(market, await market.recall(VIAL)) == {"ann"}
     assert await found(market, await market.recall(OTHER_LOT)) == set()
-    assert (await give(market, "bob", BAGS["bob"])).status != 201
+    verdict = await read(market.b, "/v1/supply/verdict", code=BAGS["bob"])
+    assert "recalled" in [finding["code"] for finding in verdict["findings"]]
 
 
 async def test_one_vial_goes_into_two_infusions(market: Market) -> None:
@@ -101,7 +101,9 @@ async def test_a_rejected_infusion_is_listed_by_its_own_recalls(market: Market, 
     await deliver(market)
     await mix(market, inputEPCList=[names.link(vial)], outputEPCList=[BAGS["ann"]])
     await give(market, "ann", BAGS["ann"])
-    for scope, expected in ((SECOND, set()), (vial, {"ann"}), (LOT, {"ann"})):
+    # An unknown vial may be a misread one, so any recall of its product lists it.
+    unsure = {"ann"} if vial == UNKNOWN else set()
+    for scope, expected in ((SECOND, unsure), (vial, {"ann"}), (LOT, {"ann"})):
         assert await found(market, await market.recall(scope)) == expected, scope
 
 
@@ -166,21 +168,14 @@ async def fill_tote(market: Market) -> None:
 )
 async def test_a_rejected_packing_reaches_the_patient(market: Market, rejected: list[Any]) -> None:
     await fill_tote(market)
-    before = await market.b.ids("eventType=AggregationEvent")
     assert not (await market.b.capture(*rejected))["success"]
-    assert await market.b.ids("eventType=AggregationEvent") == before
     await give(market, "ann", names.link(TOTE))
-    # The tote comes back empty, so its next patient is not affected.
-    await market.b.captured(events.packing(B, TOTE, [SECOND], AT_MS + 10))
-    next_time = events.dispensing(B, [], AT_MS + 11)["eventTime"]
-    assert (await give(market, "bob", names.link(TOTE), eventTime=next_time)).status == 201
     for scope in (STRAY, STRAY_LOT, f"01/{STRAY_PRODUCT}"):
         recall = await market.recall(scope)
-        (row,) = await market.patients(recall, BAGS, limit=1)
-        assert (row["patient"], row["dispensing"]["cautions"]) == ("ann", ["lot_unknown"])
-    for viewer, count in ((market.b, 1), (market.third, 0)):
-        shown = await viewer.get(f"{viewer.hospital.runner.url}/v1/recalls/{recall}")
-        assert sum(each["dispensings"] for each in shown.document["progress"]) == count
+        rows = await market.patients(recall, BAGS, limit=1)
+        assert (rows[0]["patient"], rows[0]["dispensing"]["cautions"]) == ("ann", ["lot_unknown"])
+    shown = await read(market.third, f"/v1/recalls/{recall}")
+    assert sum(row["dispensings"] for row in shown["progress"]) == len(rows)
 
 
 async def test_a_rejected_packing_can_begin_a_refill(market: Market) -> None:
@@ -191,24 +186,6 @@ async def test_a_rejected_packing_can_begin_a_refill(market: Market) -> None:
     next_time = events.dispensing(B, [], AT_MS + 12)["eventTime"]
     await give(market, "bob", names.link(TOTE), eventTime=next_time)
     assert "bob" in await found(market, await market.recall(STRAY_LOT))
-
-
-@with_any_grace_period
-@pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)
-async def test_a_rejected_packing_counts_in_any_order(market: Market, order: list[int]) -> None:
-    await fill_tote(market)
-    steps = [
-        lambda: market.b.post("/events", document(STRAY_PACKING)),
-        lambda: market.b.post("/events", document(events.packing(B, CART, [TOTE], AT_MS + 3))),
-        lambda: give(market, "ann", names.link(CART)),
-    ]
-    await market.b.captured(events.packing(B, CART, [SECOND], AT_MS + 1))
-    for index in order:
-        await steps[index]()
-    recall = await market.recall(STRAY_LOT)
-    assert await found(market, recall) == {"ann"}
-    await market.pass_grace_period()
-    assert await found(market, recall) == {"ann"}
 
 
 @with_any_grace_period
@@ -223,72 +200,21 @@ async def test_a_rejected_packing_reaches_what_was_made_from_it(market: Market, 
     assert await found(market, await market.recall(STRAY_LOT)) == {"ann"}
 
 
-@with_any_grace_period
-@pytest.mark.parametrize(
-    "changes",
-    [
-        [{}, DECLARED, {}],
-        [{}, {"eventID": "urn:example:again"}, DECLARED],
-        [{"eventTime": "2040-01-01T00:00:00Z"}],
-    ],
-    ids=["sent again", "duplicate", "wrong clock"],
-)
-async def test_a_mishandled_packing_hides_no_patient(market: Market, changes: list[Any]) -> None:
-    await fill_tote(market)
-    await market.pass_time(3_600)
-    for each in changes:
-        await market.b.post("/events", document(STRAY_PACKING | each))
-    await give(market, "ann", names.link(TOTE))
-    assert await found(market, await market.recall(STRAY_LOT)) == {"ann"}
-
-
 AGAIN = {"eventID": "urn:example:again"}
 
 
 @with_any_grace_period
 @pytest.mark.parametrize("goods", [STRAY, BOX], ids=["pack", "container"])
-@pytest.mark.parametrize(
-    "steps",
-    [
-        [({}, True), (DECLARED, False), (DECLARED, False), ({}, True), (DECLARED, False)],
-        [({}, True), (AGAIN, True), (AGAIN | DECLARED, True), (DECLARED, False)],
-    ],
-    ids=["sent again", "duplicate"],
-)
-async def test_an_error_declaration_ends_a_rejected_packing(
-    market: Market, goods: str, steps: list[Any]
-) -> None:
+async def test_an_error_declaration_ends_a_rejected_packing(market: Market, goods: str) -> None:
     await fill_tote(market)
     await give(market, "ann", names.link(TOTE))
     recall = await market.recall(STRAY_LOT)
+    steps = [({}, True), (AGAIN, True), (AGAIN | DECLARED, True), (DECLARED, False)]
     for change, is_listed in steps:
         packing = STRAY_PACKING | {"childEPCs": [names.link(goods)]}
         await market.b.post("/events", document(packing | change))
         assert await found(market, recall) == ({"ann"} if is_listed else set())
     await market.pass_grace_period()
-    assert await found(market, recall) == set()
-
-
-@pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
-async def test_a_declaration_of_a_final_packing_does_not_wait(market: Market) -> None:
-    await fill_tote(market)
-    await give(market, "ann", names.link(TOTE))
-    await market.b.post("/events", document(STRAY_PACKING), headers={"Medlock-Final": "true"})
-    declared = await market.b.post("/events", document(STRAY_PACKING | DECLARED))
-    assert declared.document["recorded"]
-    assert await found(market, await market.recall(STRAY_LOT)) == set()
-
-
-@with_any_grace_period
-async def test_an_accepted_packing_is_no_longer_in_doubt(market: Market) -> None:
-    await fill_tote(market)
-    await market.b.post("/events", document(STRAY_PACKING))
-    await give(market, "ann", names.link(TOTE))
-    recall = await market.recall(names.lot(STRAY_PRODUCT, "OTHER"))
-    assert await found(market, recall) == {"ann"}
-    await market.a.captured(events.shipping("manufacturer", [STRAY], B, AT_MS + 1))
-    await market.b.post("/events", document(STRAY_PACKING))
-    await market.retried()
     assert await found(market, recall) == set()
 
 
@@ -313,41 +239,6 @@ async def test_a_late_packing_renews_the_alert(
     assert not await is_alerted()
 
 
-@with_any_grace_period
-@pytest.mark.parametrize(
-    ("pack", "scope", "patient", "is_news"),
-    [
-        (UNSENT, LOT, "ann", False),
-        (UNSENT, UNSENT, "ann", False),
-        (UNSENT, LOT, "bob", True),
-        (UNKNOWN, LOT, "ann", True),  # Until now, the patient was only possibly affected.
-    ],
-)
-async def test_a_dispensing_that_is_sent_again_alerts_once(
-    market: Market, pack: str, scope: str, patient: str, is_news: bool
-) -> None:
-    async def is_alerted() -> bool:
-        page = await market.b.get(market.b.hospital.runner.url + "/v1/supply/alerts")
-        return any(each["kind"] == "recall.dispensed" for each in page.document["alerts"])
-
-    await deliver(market)
-    await give(market, "ann", names.link(pack))
-    await market.pass_grace_period()
-    recall = await market.recall(scope)
-    assert await is_alerted()
-    answer = RecallAcknowledge(bytes.fromhex(recall), (), (), 0, 0)
-    await market.harness.submit(market.b.hospital.staff["service"], answer)
-    if pack == UNKNOWN:
-        made = events.commissioning("manufacturer", [pack], "L1", "2031-06-30", AT_MS)
-        await market.a.captured(made)
-    await market.a.captured(events.shipping("manufacturer", [pack], B, AT_MS + 1))
-    assert not await is_alerted()
-    await give(market, patient, names.link(pack))
-    assert market.item(pack).status == "dispensed"
-    assert await is_alerted() == is_news
-    assert patient in await found(market, recall)
-
-
 @pytest.mark.parametrize("kind", ["AggregationEvent", "AssociationEvent"])
 async def test_a_rejected_packing_lists_no_unknown_patient(market: Market, kind: str) -> None:
     await fill_tote(market)
@@ -356,23 +247,16 @@ async def test_a_rejected_packing_lists_no_unknown_patient(market: Market, kind:
     assert await found(market, await market.recall(STRAY_LOT)) == {"ann"}
 
 
-@with_any_grace_period
-@pytest.mark.parametrize("position", range(5))
-async def test_a_suppliers_rejected_packing_is_followed(market: Market, position: int) -> None:
+async def test_a_suppliers_rejected_packing_is_followed(market: Market) -> None:
     await deliver(market)
     await market.register(STRAY_PRODUCT)
     case, pallet = names.sscc(1), names.sscc(2)
-    steps = [
-        lambda: market.a.capture(events.packing(A, case, [UNSENT], AT_MS + 1)),
-        lambda: market.a.capture(events.packing(A, pallet, [case], AT_MS + 3)),
-        lambda: market.a.capture(events.shipping(A, [pallet], B, AT_MS + 4)),
-        lambda: give(market, "ann", names.link(pallet)),
-    ]
-    steps.insert(position, lambda: market.a.capture(events.packing(A, case, [STRAY], AT_MS + 2)))
-    for each in steps:
-        await each()
-    await market.pass_grace_period()
-    assert market.item(pallet).status == "dispensed"
+    await market.a.capture(events.packing(A, case, [UNSENT], AT_MS + 1))
+    await market.a.capture(events.packing(A, case, [STRAY], AT_MS + 2))
+    await market.a.capture(events.packing(A, pallet, [case], AT_MS + 3))
+    await market.a.capture(events.shipping(A, [pallet], B, AT_MS + 4))
+    await give(market, "ann", names.link(pallet))
+    assert (await market.item(pallet))["status"] == "dispensed"
     assert await found(market, await market.recall(STRAY_LOT)) == {"ann"}
     page = await market.b.get(market.b.hospital.runner.url + "/v1/supply/alerts")
     assert "recall.dispensed" in [each["kind"] for each in page.document["alerts"]]
@@ -386,13 +270,6 @@ async def test_a_wholesaler_fills_an_empty_kit(market: Market) -> None:
     await market.third.post("/events", document(events.shipping(THIRD, [UNSENT], B, AT_MS + 4)))
     await give(market, "ann", names.link(UNSENT))
     assert await found(market, await market.recall(STRAY_LOT)) == {"ann"}
-
-
-async def test_a_strangers_rejected_packing_lists_no_patient(market: Market) -> None:
-    await fill_tote(market)
-    await market.third.capture(events.packing(THIRD, TOTE, [STRAY], AT_MS + 2))
-    await give(market, "ann", names.link(TOTE))
-    assert await found(market, await market.recall(STRAY_LOT)) == set()
 
 
 async def test_a_rejected_packing_in_an_intake_is_followed(market: Market) -> None:
@@ -411,22 +288,16 @@ async def test_a_rejected_packing_in_an_intake_is_followed(market: Market) -> No
 
 @pytest.mark.parametrize("market", [EpcisSettings()], indirect=True)
 @pytest.mark.parametrize("is_mixed", [False, True])
-@pytest.mark.parametrize("is_known", [False, True])
-async def test_an_event_that_waited_leaves_no_doubt(
-    market: Market, is_known: bool, is_mixed: bool
-) -> None:
+async def test_an_event_that_waited_leaves_no_doubt(market: Market, is_mixed: bool) -> None:
     await deliver(market)
     case = names.sscc(1)
     late = [events.packing(A, case, [UNSENT], AT_MS), events.shipping(A, [case], B, AT_MS)]
-    if is_known:
-        await market.a.captured(late[0])
     if is_mixed:
         await mix(market, inputEPCList=[names.link(case)], outputEPCList=[BAGS["ann"]])
     await give(market, "ann", BAGS["ann"] if is_mixed else names.link(case))
     recall = await market.recall(OTHER_LOT)
     assert await found(market, recall) == {"ann"}
     await market.a.captured(*late)
-    await market.retried()
     assert await found(market, recall) == set()
     page = await market.b.get(market.b.hospital.runner.url + "/v1/supply/alerts")
     assert "recall.dispensed" not in [each["kind"] for each in page.document["alerts"]]

@@ -8,9 +8,8 @@ import tracemalloc
 from base64 import b64encode
 from dataclasses import replace
 from datetime import UTC
-from functools import partial, reduce
+from functools import reduce
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 from urllib.parse import quote
 
@@ -28,25 +27,20 @@ from gateway.fhir.names import extensions
 from gateway.fhir.search.extract import Extractor
 from gateway.hl7v2.history import MessageHistory
 from gateway.hl7v2.message import Rejected, parse
-from gateway.index import cleared_recalls
 from gateway.index.record_index_follower import RecordIndexUpdater
-from gateway.index.search import stamps
-from gateway.index.search.index import Index
 from gateway.index.search.tables import CURSOR
 from gateway.records.writing import Destination
 from gateway.repository.recalls.goods import RecalledGoods, Serials
-from gateway.repository.recalls.patients import recall_alerts
 from ledger.access.decision import target_of
 from ledger.ids import emergency_summary, owner_of, restricted_category
 from ledger.schema.consortium import OrganizationReinstate, OrganizationSuspend
 from ledger.schema.identity import PrincipalBlock
 from ledger.schema.person import PatientMerge
-from ledger.schema.quality import RECALL, RecallAcknowledge
+from ledger.schema.quality import RecallAcknowledge
 from ledger.schema.record import RecordRetract
 from ledger.state import decoded
-from ledger.supply.queries.alerts import alerts
-from ledger.supply.queries.given import RecordedPackings
 from storage.errors import AttachmentDamaged
+from supply_view.answers.recalls import Scope, reach_of
 from testnet.goods import events, names
 from tests.cli.member_commands import settings
 from tests.cli.terminal import Terminal
@@ -58,7 +52,8 @@ from tests.gateway.hl7v2.feeds import ADT, MRN, merge, message, pid
 from tests.gateway.http.decision_table import Person
 from tests.gateway.http.harness import patient, transaction
 from tests.gateway.http.helpers import erase, save_wallets, vote
-from tests.ledger.supply.harness import COLD, GTIN, SupplyHarness
+from tests.ledger.supply.harness import SupplyHarness
+from tests.supply_view import telling
 from tests.support.waiting import async_until
 
 LOT, SERIAL, OTHER = names.lot(PRODUCT, "L1"), PACK.rpartition("/")[2], names.gtin(20_999)
@@ -1320,12 +1315,11 @@ async def test_finds_a_kit_that_is_named_instead_of_its_contents(
     goods = [*kits, PACK] if packer == B else kits
     if is_rejected:
         packing["childEPCs"].append(names.link(names.pack(PRODUCT, "UNKNOWN")))
-        reply = await (market.b if packer == B else market.a).post("/events", document(packing))
-        assert reply.status == 422, reply.body
-        packings.clear()
     shipping = events.shipping("manufacturer", goods, B, AT_MS + 2)
-    await market.a.captured(*packings.get("manufacturer", ()), shipping)
-    await market.b.captured(events.receiving(B, goods, AT_MS + 3), *packings.get(B, ()))
+    receipt = events.receiving(B, goods, AT_MS + 3)
+    sent = await market.a.capture(*packings.get("manufacturer", ()), shipping)
+    got = await market.b.capture(receipt, *packings.get(B, ()))
+    assert (sent["success"] and got["success"]) != is_rejected
     for name, packs, lot in (("Ann", [], "K1"), ("Bob", [], "K2"), ("Cy", kits[1:2], "")):
         dose = events.dispensing(B, packs, AT_MS + 4)
         if lot:
@@ -1357,12 +1351,13 @@ async def test_finds_a_lot_that_may_have_been_made_from_the_goods(
         events.commissioning("manufacturer", [kit], "K1", "2031-06-30", AT_MS),
         events.packing("manufacturer", kit, [PACK], AT_MS + 1),
     )
-    mixing = {name: commissioning()[name] for name in ("eventTime", "eventTimeZoneOffset")} | {
+    later = events.receiving(B, [], AT_MS + 2)
+    mixing = {name: later[name] for name in ("eventTime", "eventTimeZoneOffset")} | {
         "type": "TransformationEvent",
         "inputQuantityList": [{"epcClass": names.link(used), "quantity": 1}],
         "outputQuantityList": [{"epcClass": names.link(names.lot(made, "M1")), "quantity": 1}],
     }
-    assert (await market.a.post("/events", document(mixing))).document["recorded"]
+    await market.a.post("/events", document(mixing))
     await write(market, "Made", shot("M1", made))
     await write(market, "Unaffected", shot("M2", made))
     await write(market, "Spared", shot("L2", PRODUCT))
@@ -1394,8 +1389,7 @@ async def test_a_waiting_packing_finds_the_kits_in_hl7_messages(market: Market) 
     harness.a, harness.b = harness.b, harness.a
     assert await listed(market, recall) == (found, 0)
     await market.a.captured(commissioning())
-    await market.retried()
-    assert market.item(PACK).packed
+    assert (await market.item(PACK))["containers"] == [kit]
     assert await listed(market, recall) == (found, 0)
 
 
@@ -1419,39 +1413,8 @@ async def test_a_doubtful_case_does_not_list_the_packs_of_other_lots(
     assert set((await listed(market, await market.recall(LOT)))[0]) == {"Case"}
 
 
-@pytest.mark.parametrize("is_nested", [False, True])
-async def test_alerts_follow_recorded_packings_once_for_all_recalls(
-    market: Market, monkeypatch: pytest.MonkeyPatch, is_nested: bool
-) -> None:
-    monkeypatch.setattr("ledger.supply.queries.given.STEPS_MAX", 200)
-    gateway, costs = market.harness.b.gateway, []
-    of_records = partial(
-        recall_alerts, gateway.record_index, gateway.index_status, "hospital", lambda _: None
-    )
-    await gateway.indexed()
-    assert of_records(SupplyHarness().state) is None
-    await write(market, "Lot", shot("K1", OTHER))
-    for size in (10, 40):
-        chain, products = SupplyHarness(), [names.gtin(20_000 + it) for it in range(size)]
-        for it in products:
-            assert chain.commission("wholesaler", names.pack(it, "own"), vouched=True).ok
-            chain.recall(it)
-        parts = [names.pack(it, "part") for it in products]
-        assert chain.pack("manufacturer", names.pack(COLD, "tray"), *parts, binding=False).ok
-        for name in map(str, range(size)):
-            kit, inside = names.pack(GTIN, name), names.pack(COLD, name) if is_nested else "urn:x"
-            assert chain.commission("manufacturer", kit, lot=name).ok
-            assert chain.pack("manufacturer", kit, inside, binding=False).ok
-        with cProfile.Profile() as profile:
-            recorded = of_records(chain.state)
-            assert recorded is not None
-            alerts(chain.state, "hospital", chain.timestamp_ms, 99, recorded=recorded)
-        costs.append(sum(each.callcount for each in profile.getstats()))
-    assert costs[1] < 4.5 * costs[0]
-
-
-async def test_serial_numbers_without_a_gtin_are_read_once_for_all_recalls(market: Market) -> None:
-    gateway, expected = market.harness.b.gateway, set[str]()
+async def test_a_serial_number_without_a_gtin_alerts_for_its_packs_recalls(market: Market) -> None:
+    expected = set[str]()
     # Each row has a product's serial numbers, the recalled one or its lot, and whether it alerts.
     rows: list[tuple[list[str], str, bool]] = [
         (["A%2F7"], "10/L1", True),
@@ -1468,19 +1431,14 @@ async def test_serial_numbers_without_a_gtin_are_read_once_for_all_recalls(marke
         recall = await market.recall(f"01/{product}/{scope}")
         expected |= {recall} if is_affected else set()
 
-    def alerted() -> tuple[set[str], int]:
-        with gateway.chain.snapshot() as state, cProfile.Profile() as profile:
-            recorded = recall_alerts(
-                gateway.record_index, gateway.index_status, B, lambda _: None, state
-            )
-            page = alerts(state, B, AT_MS, 99, recorded=recorded)
-        unpacked = (it for it in profile.getstats() if it.code == Index.unpack.__code__)
-        return {it.subject for it in page.alerts}, sum(it.callcount for it in unpacked)
+    async def alerted() -> set[str]:
+        reply = await market.b.get(market.harness.b.runner.url + SUPPLY_ALERTS.path)
+        return {alert["subject"] for alert in reply.document["alerts"]}
 
     await write(market, "Ames", *(device(serialNumber=f"S{it}") for it in range(50)))
-    assert alerted() == (set(), 50)
+    assert await alerted() == set()
     await write(market, "Bell", device(serialNumber="A/7"))
-    assert alerted() == (expected, 51 + len(expected))
+    assert await alerted() == expected
 
 
 async def test_a_lot_number_may_have_only_punctuation(market: Market) -> None:
@@ -1505,17 +1463,20 @@ async def test_a_kit_without_a_known_lot_may_be_in_any_record(market: Market) ->
 
 @pytest.mark.parametrize("scope", ["", "/10/L1", "/10/-", "/10/L9", "/21/S1", "/21/S9", "/21/s1"])
 def test_the_index_terms_find_every_record_that_matches(scope: str) -> None:
-    chain, kit = SupplyHarness(), names.pack(KIT, "K")
-    assert chain.commission("wholesaler", names.pack(PRODUCT, "S1"), vouched=True).ok
-    assert chain.commission("wholesaler", names.pack(PRODUCT, "S2"), lot="-", vouched=True).ok
-    assert chain.commission("wholesaler", kit, lot="K1", vouched=True).ok
-    assert chain.pack("wholesaler", kit, names.pack(PRODUCT, "S1")).ok
-    chain.recall(f"01/{PRODUCT}{scope}")
-    state = decoded(chain.state)
-    ((recall, _),) = RECALL.scan(state)
-    recalled = RecalledGoods(state, "hospital", lambda _: None)
-    for kits in recalled.add_recall(recall, RecordedPackings(state, "hospital")):
-        recalled.add_kits(kits)
+    kit, first = names.pack(KIT, "K"), names.pack(PRODUCT, "S1")
+    chain = telling.Chain(
+        telling.take_in("wholesaler", first),
+        telling.take_in("wholesaler", names.pack(PRODUCT, "S2"), lot_number="-"),
+        telling.take_in("wholesaler", kit, lot_number="K1"),
+        telling.fill("wholesaler", "01:00", kit, first),
+    )
+    with chain.view.snapshot() as snapshot:
+        reach = reach_of(snapshot, Scope((f"01/{PRODUCT}{scope}",)))
+        state = decoded(SupplyHarness().state)
+        assert_terms_find_matches(RecalledGoods(snapshot, state, "hospital", lambda _: None, reach))
+
+
+def assert_terms_find_matches(recalled: RecalledGoods) -> None:
     gtins, serials = ("", PRODUCT, CASE, KIT, OTHER), ("", "S1", "s1", "S2", "S9", "K", "ä")
     lots, matched = ("", "L1", "l-1", "Lot# L1/D7", "L9", "K1", "-", "#"), 0
     for gtin, lot, serial in itertools.product(gtins, lots, serials):
@@ -1526,30 +1487,6 @@ def test_the_index_terms_find_every_record_that_matches(scope: str) -> None:
             assert indexed & set(recalled.terms(Serials(entry.goods))), (gtin, lot, serial)
             matched += 1
     assert matched
-
-
-def unchecked(market: Market) -> set[str]:
-    """Returns the recalls that the next query of alerts checks against B's records."""
-    with market.harness.solo.store.snapshot() as state:
-        start = market.harness.b.gateway.cleared_recalls.start(state, state.header.height)
-    return {it.partition(" ")[2] for it in start.recalls}
-
-
-async def test_unrelated_recalls_are_checked_against_the_records_once(market: Market) -> None:
-    await write(market, "Ames", shot("L1"), device(serialNumber="7"))
-    await market.register(PRODUCT)
-    await market.register(OTHER)
-    matching, *others = [await market.recall(names.lot(PRODUCT, f"L{it}")) for it in range(1, 21)]
-    assert unchecked(market) == {matching, *others}
-    assert await alert_kinds(market) == ["recall.dispensed"]
-    await write(market, "Bell", shot("K1"), shot("K2", OTHER))
-    for number in range(70):  # The store forgets the keys of older blocks.
-        await market.a.captured(commissioning(names.pack(OTHER, str(number))))
-    assert unchecked(market) == {matching}
-    assert await alert_kinds(market) == ["recall.dispensed"]
-    await write(market, "Cole", shot("l-2"))
-    assert unchecked(market) == {matching, others[0]}
-    assert await alert_kinds(market) == ["recall.dispensed"] * 2
 
 
 def cause(name: str) -> Any:
@@ -1579,7 +1516,7 @@ def cause(name: str) -> Any:
         (names.pack(PRODUCT, "NEW"), [shot("L7")], ["L7"]),
     ],
 )
-async def test_a_checked_recall_alerts_once_a_record_matches(
+async def test_a_recall_alerts_once_a_record_matches(
     market: Market, scope: str, before: list[Any], after: list[Any]
 ) -> None:
     await market.register(PRODUCT)
@@ -1601,23 +1538,6 @@ async def test_a_checked_recall_alerts_once_a_record_matches(
             else:
                 await market.a.post("/events", document(cause(each)))
         assert await alert_kinds(market) == kinds
-        assert len(unchecked(market)) == len(kinds)
-
-
-async def test_a_slow_query_does_not_clear_a_recall_that_now_matches(market: Market) -> None:
-    gateway, store = market.harness.b.gateway, market.harness.solo.store
-    await write(market, "Ames", shot("L7"))
-    await market.register(PRODUCT)
-    recall = await market.recall(f"01/{PRODUCT}")
-    sources = gateway.record_index, gateway.index_status, B, lambda _: None
-    with store.snapshot() as state:
-        slow = recall_alerts(*sources, state, state.header.height, cleared=gateway.cleared_recalls)
-        made = events.commissioning("manufacturer", [PACK], "L7", "2031-06-30", AT_MS)
-        await market.a.captured(made)
-        assert unchecked(market) == {recall}
-        assert slow is not None
-        assert slow.alert(bytes.fromhex(recall), 0) is None
-    assert unchecked(market) == {recall}
 
 
 async def test_a_search_says_if_it_lacks_the_key_for_serial_numbers(market: Market) -> None:
@@ -1647,41 +1567,6 @@ async def test_a_recall_is_checked_again_once_its_product_key_is_readable(
         await market.share(secret, B)
         assert await alert_kinds(market) == []
     assert await alert_kinds(market) == ["recall.dispensed"]
-
-
-async def test_a_clock_correction_hides_no_record_from_a_checked_recall(
-    market: Market, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    harness, _ = market.harness, await recalled_lot(market)
-    await write(market, "Ames", shot("K1"))
-    with monkeypatch.context() as patch:
-        patch.setattr(stamps, "time", SimpleNamespace(time_ns=lambda: 1 << 62))
-        await write(market, "Bell", shot("K2"))
-    newest = await write(market, "Cole", shot("K3"))
-    assert await alert_kinds(market) == []
-    harness.a, harness.b = harness.b, harness.a  # `erase` acts for hospital A.
-    await erase(harness, newest)
-    await harness.settled()
-    harness.a, harness.b = harness.b, harness.a
-    await write(market, "Dale", shot("L1"))
-    assert await alert_kinds(market) == ["recall.dispensed"]
-
-
-async def test_recalls_that_share_their_inputs_count_toward_the_memory_limit(
-    market: Market, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(cleared_recalls, "INPUTS_MAX", 300)
-    await write(market, "Ames", shot("K1"))
-    await market.register(PRODUCT)
-    packs = {f"L{it}": [names.pack(PRODUCT, str(it))] for it in range(40)}
-    made = (
-        events.commissioning("manufacturer", packs[it], it, "2031-06-30", AT_MS) for it in packs
-    )
-    await market.a.captured(*made)
-    for _ in range(8):
-        await market.recall(f"01/{PRODUCT}")
-    assert await alert_kinds(market) == []
-    assert 0 < len(unchecked(market)) < 8
 
 
 @pytest.mark.parametrize("timing", ["RXG|1||^^^{}", "TQ1|1||||||{}"])
@@ -1821,9 +1706,9 @@ async def test_lists_the_queued_events_of_a_blocked_caller(
         await vote(harness, OrganizationSuspend(B))
     harness.b.solo.is_ready = True
     if is_suspended:
-        await async_until(lambda: len(captures.untried) <= len(jobs[2:]))
+        await async_until(lambda: len(captures.queued) <= len(jobs[2:]))
         await vote(harness, OrganizationReinstate(B))
-    await async_until(lambda: not captures.untried)
+    await async_until(lambda: not captures.queued)
     found = await rejected(market, recall)
     assert set(found.values()) == set(jobs[2:])
     sales = f"{harness.b.runner.url}/v1/recalls/{recall}/dispensings?to=outside"

@@ -1,0 +1,43 @@
+"""A recall's routes say when the supply view may lack some of its patients."""
+
+from testnet.goods import events, names
+from tests.gateway.epcis.epcis_client import document
+from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, B, Market, commissioning, read
+
+LOT = names.lot(PRODUCT, "L1")
+
+
+async def recall_a_dose(market: Market) -> str:
+    """Returns the path of a recall that lists one dose."""
+    await market.register(PRODUCT)
+    await market.a.captured(commissioning(), events.shipping("manufacturer", [PACK], B, AT_MS))
+    dose = document(events.dispensing(B, [PACK], AT_MS + 1))
+    assert (await market.b.post("/events", dose, headers={"Medlock-Patient": "ann"})).status == 201
+    return f"/v1/recalls/{await market.recall(LOT)}"
+
+
+async def gaps_of(market: Market, recall: str) -> list[list[str]]:
+    url = market.b.hospital.runner.url
+    answers = [await read(market.b, recall + route) for route in ("", "/dispensings", "/records")]
+    answers.append((await market.b.post(f"{url}{recall}/patients", {"patients": ["ann"]})).document)
+    return [answer["gaps"] for answer in answers]
+
+
+async def test_a_view_that_is_behind_lists_what_it_has(market: Market) -> None:
+    recall = await recall_a_dose(market)
+    assert await gaps_of(market, recall) == [[]] * 4
+    market.harness.solo.is_view_stuck = True
+    later = await market.recall(PACK)
+    assert await gaps_of(market, recall) == [["behind"]] * 4
+    assert len((await read(market.b, f"{recall}/dispensings"))["items"]) == 1
+    reply = await market.b.get(f"{market.b.hospital.runner.url}/v1/recalls/{later}/dispensings")
+    assert (reply.status, reply.document["code"]) == (503, "supply.view_unavailable")
+
+
+async def test_only_the_list_of_recalls_is_answered_without_a_view(market: Market) -> None:
+    recall = await recall_a_dose(market)
+    market.harness.solo.is_view_unavailable = True
+    assert len((await read(market.b, "/v1/recalls"))["items"]) == 1
+    for route in ("", "/dispensings", "/records"):
+        reply = await market.b.get(market.b.hospital.runner.url + recall + route)
+        assert (reply.status, reply.document["code"]) == (503, "supply.view_unavailable")
