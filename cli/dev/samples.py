@@ -232,7 +232,7 @@ async def _load_goods(users: Users, enrolled: Awaitable[object]) -> bytes:
         events.packing(MANUFACTURER, _CASE, warm, made + HOUR_MS),
         events.shipping(MANUFACTURER, [_CASE, *rest], WHOLESALER, sent),
         events.shipping(MANUFACTURER, direct, HOSPITAL, sent),
-        # The ledger allows shipping an expired pack only for return or disposal.
+        # Shipping an expired pack gets a finding, unless it is for return or disposal.
         events.shipping(MANUFACTURER, expired, HOSPITAL, sent) | {"disposition": "returned"},
         *stock_events(MANUFACTURER, now_ms()),
     )

@@ -10,31 +10,29 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from playwright.sync_api import Browser, Locator, Page, Playwright, Route, expect
+from playwright.sync_api import Browser, Page, Playwright, Route, expect
 
 from chain.types import DAY_MS
 from cli.dev.sample_stock import CASES, SCARCE
 from cli.dev.samples import PACKS, PATIENT, PRODUCT
 from gateway.http.recalls import CANDIDATES_MAX
 from ledger.schema.supply_fields import PRODUCT_NAME_MAX
-from ledger.supply.quality.recalls import RELEASED_MAX
 from testnet.goods import events
 from testnet.goods import names as goods
 from tests.support.waiting import until
 from tests.web.charts import plotted, tabulated
 from tests.web.checks import check, loaded
+from tests.web.goods import MANUFACTURER, NO, YES, capture, click, enter, figure
 from tests.web.harness import ROOT, Consortium, Devices, launch, wait
 from tests.web.labels import photograph
 from tests.web.patients import go, shows
 
-YES, NO = "Yes, you may dispense it.", "No, do not dispense it."
 VERDICTS = {
     "recalled": (NO, "It has been recalled. Recorded by Manufacturer", "follow the recall"),
     "good": (YES, "no recall or other hold is known", "Dispense the pack, and record"),
     "expired": (NO, "It has expired.", "out of stock for disposal"),
     "stolen": (NO, "Reason: stolen. Recorded by Manufacturer", "Lock the goods away"),
 }
-MANUFACTURER = "manufacturer-administrator"
 NEVER_MADE = "09521141109090"
 
 
@@ -60,15 +58,6 @@ def pictures(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> dict
 
 def show(page: Page, picture: Path) -> None:
     page.locator("[type=file]").set_input_files(picture)
-
-
-def enter(page: Page, code: str) -> None:
-    page.locator("[name=code]").fill(code)
-    page.keyboard.press("Enter")
-
-
-def click(page: Page, button: str) -> None:
-    page.get_by_role("button", name=button).click()
 
 
 def expect_verdict(page: Page, state: str) -> None:
@@ -260,13 +249,6 @@ def test_scan_shows_an_extension_and_treats_names_as_text(
     )
 
 
-def capture(consortium: Consortium, who: str, *happened: dict[str, Any]) -> None:
-    file = consortium.path.parent / "events.json"
-    file.write_text(json.dumps(events.document(happened, 0)), "utf-8")
-    consortium.do(who, "supply", "capture", file)
-    wait(consortium.wait_for_agreement())
-
-
 def measured(pack: str, at_ms: int, **report: object) -> dict[str, Any]:
     """Returns a reading that hospital A took by hand."""
     event = events.measuring("hospital-a", pack, pack, ("0", "0"), (at_ms, at_ms))
@@ -344,7 +326,7 @@ def test_pictures_follow_cooled_goods_through_an_excursion_and_a_recall(
     expect(page.locator(".shares")).to_have_count(0)
 
 
-def test_alerts_and_blocks_show_a_rejected_attempt(
+def test_alerts_show_an_event_that_does_not_add_up(
     devices: Devices, consortium: Consortium
 ) -> None:
     file = ROOT / "configs" / "samples" / "supply" / "dispensing.json"
@@ -356,12 +338,10 @@ def test_alerts_and_blocks_show_a_rejected_attempt(
         "You have expired goods",
         "You have recalled goods",
         "Pack 1004",
-        "Hospital B tried to",
+        "Hospital B reported goods that may be counterfeit",
+        "No manufacturer had registered these goods.",
     ):
         expect(page.get_by_role("main")).to_contain_text(text)
-    check(page)
-    page.get_by_role("link", name="Blocks").click()
-    expect(page.get_by_role("main")).to_contain_text("1 rejected supply.unknown_item")
     check(page)
 
 
@@ -372,7 +352,7 @@ def test_alerts_continue_after_an_empty_page(devices: Devices) -> None:
     page.route(re.compile(r"/supply/alerts$"), lambda route: route.fulfill(json=empty))
     page.get_by_role("link", name="Alerts").click()
     expect(page.get_by_role("main")).to_contain_text("You have expired goods")
-    expect(page.get_by_role("main")).to_contain_text("There are too many rejections")
+    expect(page.get_by_role("main")).to_contain_text("There are too many reports")
 
 
 def test_searches_long_patient_lists_only_at_the_own_node(
@@ -577,10 +557,6 @@ def expect_to_fit(page: Page) -> None:
     until(lambda: page.evaluate("document.documentElement.scrollWidth <= innerWidth"), "a fit")
 
 
-def figure(page: Page, title: str) -> Locator:
-    return page.locator(".tile", has=page.get_by_text(title, exact=True)).locator("dd")
-
-
 def test_plays_the_day_in_the_pharmacy_of_the_supply_guide(
     devices: Devices, consortium: Consortium, tmp_path: Path
 ) -> None:
@@ -653,7 +629,6 @@ def test_counts_asks_and_receives_damaged_and_unannounced_goods(
     surplus = page.locator("tr", has_text="Hospital B").locator("[data-title='Will expire unused']")
     expect(surplus).to_contain_text("doses")
     for counted, outcome in (
-        ("241000", "more than this lot can contain"),
         ("113", "Written off: 7 pieces."),
         ("115", "Added to the stock: 2 pieces."),
         ("115", "agrees with the ledger"),
@@ -696,14 +671,14 @@ def test_counts_asks_and_receives_damaged_and_unannounced_goods(
     expect(page.locator(".ticks .badge")).to_have_text(states)
     check(page)
     click(page, "Record the receipt")
-    shows(page, "The receipt is recorded.", "These goods were not announced", "Pack 1107")
+    shows(page, "The receipt is recorded.", "being with another member", "Pack 1107")
     expect(page.get_by_label("as damaged")).not_to_be_checked()
     page.goto(devices.url(None, f"goods/stock?id=01/{SCARCE}"))
     expect(figure(page, "Usable")).to_have_text(f"{115 + 19 + 10} doses")
     expect(figure(page, "On hold")).to_have_text(f"{1 + 10} doses")
     expect(figure(page, "On the way")).to_have_text("20 doses")
     go(page, "Goods in")
-    shows(page, "Waiting for an earlier step", "Pack 1107")
+    shows(page, "Steps that do not add up yet", "Pack 1107")
     check(page)
 
 
@@ -747,12 +722,10 @@ def test_receives_the_cases_of_a_late_delivery_with_their_last_packs(
     expect_to_fit(page)
 
 
-def test_lifts_a_recall_of_many_packs_without_reading_it_after_each_step(
-    consortium: Consortium, devices: Devices
-) -> None:
+def test_lifts_a_recall_of_many_packs_in_one_step(consortium: Consortium, devices: Devices) -> None:
     gtin = goods.gtin(10_910)
     consortium.do(MANUFACTURER, "supply", "product", "register", gtin)
-    packs = [f"(01){gtin}(21){number}" for number in range(3 * RELEASED_MAX + 1)]
+    packs = [f"(01){gtin}(21){number}" for number in range(97)]
     command = MANUFACTURER, "supply", "recall"
     recall = consortium.do(*command, "open", *packs, "--class", "I", "--yes")["recall"]
     page, urls = devices.open(MANUFACTURER, f"goods/recalls?id={recall}"), []
@@ -761,5 +734,5 @@ def test_lifts_a_recall_of_many_packs_without_reading_it_after_each_step(
     page.on("request", lambda request: urls.append(request.url))
     click(page, "Close the recall")
     expect(page.get_by_text("End this recall")).to_have_count(0)
-    assert consortium.do(*command, "show", recall)["recall"]["unreleased"] == 0
-    assert sum(each.endswith(f"/v1/recalls/{recall}") for each in urls) == 2
+    assert consortium.do(*command, "show", recall)["recall"]["lifted"]
+    assert sum("/v1/transactions" in url for url in urls) == 1

@@ -9,16 +9,18 @@ from typing import Any, get_args
 import pytest
 
 from chain.types import Role
+from client.models.recalls import Place
 from client.models.supply import FindingCode, ScannerFault, StepCode
+from client.models.supply_alerts import SupplyAlertKind
 from ledger.schema.consortium import Subject
 from ledger.schema.supply_fields import QuarantineReason, RecallClass, SuspectReason
-from ledger.supply.queries.alerts import SupplyAlertKind
-from ledger.supply.queries.evidence import DISPUTED, EVIDENCE, UNANNOUNCED
-from ledger.supply.queries.recalled import Place
+from ledger.supply.view_codes import VIEW_CODES
+from node.api.alerts.rejections import EVIDENCE, UNANNOUNCED
 from node.api.routes.verdict import STEPS
 from node.blocks.stall import SENTENCES
 from node.health.condition import CODES, Facts, Refused, StuckConsumer, Unaccepted, reasons
 from node.health.warnings import WARNING_CODES
+from supply_view.answers.findings import ATTEMPTS
 from web.libraries import STATIC, VENDOR, npm
 
 SOURCE = "\n".join(
@@ -78,6 +80,12 @@ SUBJECTS = [each.__struct_config__.tag for each in get_args(Subject)]
 GROUPS: dict[str, Iterable[str]] = {
     "goods.scan.findings": get_args(FindingCode),
     "goods.scan.faults": get_args(ScannerFault),
+    "goods.findings": [
+        f"{code}.{part}"
+        for code in VIEW_CODES
+        for part in ("what", "next")
+        if code.startswith("supply.")
+    ],
     "goods.conditions": get_args(QuarantineReason) + get_args(SuspectReason),
     "goods.recall.places": get_args(Place),
     "goods.recall.classes": get_args(RecallClass),
@@ -86,7 +94,8 @@ GROUPS: dict[str, Iterable[str]] = {
     "network.effects": SUBJECTS,
     "network.reasons": [f"{code}.{part}" for code in CODES for part in ("cause", "fix")],
     "network.warnings": WARNING_CODES,
-    "network.alerts": [DISPUTED, *(kind for kind, _ in EVIDENCE.values() if kind != UNANNOUNCED)],
+    "network.alerts": {*ATTEMPTS.values(), *(evidence.kind for evidence in EVIDENCE.values())}
+    - {UNANNOUNCED},
     "network.alerts.goods": [each.replace(".", "_") for each in get_args(SupplyAlertKind)],
 }
 

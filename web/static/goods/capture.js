@@ -28,11 +28,11 @@ export const objectEvent = (atMs, goods, fields) => ({
 });
 
 /**
- * Captures each of `events` that the ledger accepts, and returns the problems with the others.
- * With `mayWait`, the gateway keeps an event that lacks an earlier one, and tries it again.
+ * Captures `events`, and returns their findings and refusals. With `mayWait`, a finding that a
+ * missing event could explain blames nobody at first. With `isChecked`, any finding refuses them all.
  * @param {Session} session @param {object[]} events
  */
-export async function captureEvents(session, events, mayWait = false) {
+export async function captureEvents(session, events, { mayWait = false, isChecked = false } = {}) {
   if (!events.length) return [];
   const document = {
     "@context": [CONTEXT],
@@ -45,12 +45,13 @@ export async function captureEvents(session, events, mayWait = false) {
     "Content-Type": "application/json",
     "GS1-Capture-Error-Behaviour": "proceed",
     "Medlock-Final": String(!mayWait),
+    "Medlock-Check": String(isChecked),
   });
 }
 
 /**
- * Runs a capture job until it ends or waits, and returns a problem for each event that was not
- * captured. Throws if the job is not accepted.
+ * Runs a capture job until it ends or waits, and returns a problem for each event that was
+ * refused or has a finding. Throws if the job is not accepted.
  * @param {Session} session @param {BodyInit} body @param {Record<string, string>} headers
  * @returns {Promise<Problem[]>}
  */

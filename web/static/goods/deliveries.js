@@ -3,11 +3,24 @@
 import { useRef, useState } from "preact/hooks";
 import { Problem } from "../lib/problems.js";
 import { Scanner } from "../lib/scanner.js";
-import { Button, Choice, Failure, Field, Form, Page, Table, html, useLoad } from "../lib/ui.js";
+import {
+  Button,
+  Choice,
+  Failure,
+  Field,
+  Form,
+  Page,
+  Table,
+  href,
+  html,
+  useLoad,
+} from "../lib/ui.js";
 import { date, hasText, listed, t } from "../lib/i18n.js";
 import { capture, captureEvents } from "./capture.js";
+import { Findings, isFinding, isRecorded } from "./findings.js";
 import { compare, eventsOf, tickOf } from "./receipt.js";
 import { sentencesOf } from "./scan.js";
+import { senderText } from "./suppliers.js";
 import { Waiting, waitingEvents } from "./waiting.js";
 import { amountOf, goodsName, quantityText, stockText, unitName } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
@@ -16,7 +29,7 @@ import { amountOf, goodsName, quantityText, stockText, unitName } from "./wordin
 
 const WAITING_EVERY_MS = 15_000;
 /** The findings that are normal for goods that have not been received. */
-const EXPECTED = ["in_transit", "not_dispenser", "not_custodian", "no_serial"];
+const EXPECTED = ["in_transit", "not_dispenser", "not_custodian", "no_serial", "not_received"];
 
 /** Ticks with the same key are about the same goods. @param {Tick} tick */
 const keyOf = (tick) => (tick.unit === undefined ? tick.name : `${tick.name} ${tick.damaged}`);
@@ -24,24 +37,35 @@ const keyOf = (tick) => (tick.unit === undefined ? tick.name : `${tick.name} ${t
 const leftText = ({ pieces, quantity, unit }) =>
   stockText({ pieces, amount: quantity ? amountOf(quantity, unit) : null });
 
-/** @param {PageProps} props */
-export default function Deliveries({ session }) {
-  const { organization } = session.wallet;
-  const load = useLoad(() => session.list(`/v1/shipments?limit=200&to=${organization}`));
+/** Returns the open deliveries, each with the text `from`. @param {Session} session */
+async function deliveriesTo(session) {
+  const found = await session.list(`/v1/shipments?limit=200&to=${session.wallet.organization}`);
+  for (const { number, shipment } of found)
+    shipment.from = await senderText(session, number, shipment);
+  return found;
+}
+
+/** With `query.number`, lists only that delivery. @param {PageProps} props */
+export default function Deliveries({ session, query }) {
+  const load = useLoad(() => deliveriesTo(session));
   const waiting = useLoad(() => waitingEvents(session), [], WAITING_EVERY_MS);
   const [ticks, setTicks] = useState(/** @type {Tick[]} */ ([]));
   const [isDamaged, setDamaged] = useState(false);
   const [failed, setFailed] = useState(/** @type {{code: string, error: unknown}[]} */ ([]));
   const [report, setReport] = useState(/** @type {string[]} */ ([]));
+  const [problems, setProblems] = useState(/** @type {Problem[]} */ ([]));
   const [pending, setPending] = useState(0);
   const queue = useRef(Promise.resolve());
   const compared = compare(load.data ?? [], ticks);
-  const { deliveries, unannounced } = compared;
+  const { deliveries } = compared;
+  const shown = deliveries.filter(({ number }) => !query.number || query.number === String(number));
+  const reload = () => Promise.all([load.reload(), waiting.reload()]);
   const late = deliveries.filter((each) => each.due_ms < session.nowMs());
 
   /** Returns at once, so that a fast scanner loses no code. @param {string} code */
   function scan(code, damaged = isDamaged, quantity = 1) {
     setReport([]);
+    setProblems([]);
     setPending((count) => count + 1);
     /** @param {Tick} tick @param {Tick[]} all */
     function merged(tick, all) {
@@ -64,36 +88,31 @@ export default function Deliveries({ session }) {
 
   async function receive() {
     if (pending) throw new Problem("delivery.checking");
-    const events = eventsOf(Math.max(...ticks.map((each) => each.atMs)), compared);
-    const announced = events.length - unannounced.length;
-    // A receipt that a colleague has already recorded must not wait for the next delivery.
-    const [changed] = await captureEvents(session, events.slice(0, announced));
-    const problems = changed ? [] : await captureEvents(session, events.slice(announced), true);
-    const rejection = changed ?? problems.find((each) => each.document.eventIndex === undefined);
-    await Promise.all([load.reload(), waiting.reload()]);
-    if (rejection)
-      throw rejection.code === "supply.not_in_transit"
-        ? new Problem("delivery.changed", rejection)
-        : rejection;
+    const { announced, others } = eventsOf(Math.max(...ticks.map((tick) => tick.atMs)), compared);
+    // Without the check, a receipt that a colleague has already recorded would count twice.
+    const found = await captureEvents(session, announced, { isChecked: true });
+    const refusal = found.find((problem) => !isRecorded(problem));
+    if (!refusal) found.push(...(await captureEvents(session, others, { mayWait: true })));
+    await reload();
+    if (refusal) throw isFinding(refusal.code) ? new Problem("delivery.changed", refusal) : refusal;
     const missing = deliveries
       .flatMap((each) => (each.isTouched ? each.left : []))
       .filter((line) => line.pieces || line.quantity)
       .map((line) => `${goodsName(line.lot)}: ${leftText(line)}`);
-    const refused = problems.map((each) => unannounced[each.document.eventIndex].name);
+    const damaged = compared.damaged.map(({ name }) => goodsName(name));
     setTicks((all) => all.filter((each) => !ticks.includes(each)));
     setFailed([]);
     setDamaged(false);
-    setReport([
-      ...(problems.length < events.length ? [t("goods.deliveries.done")] : []),
-      ...(missing.length ? [t("goods.deliveries.missing", { goods: listed(missing) })] : []),
-      ...(refused.length
-        ? [t("goods.deliveries.refused", { goods: listed(refused.map(goodsName)) })]
-        : []),
-    ]);
+    const sentences = [];
+    if (compared.received.length) sentences.push(t("goods.deliveries.done"));
+    if (missing.length) sentences.push(t("goods.deliveries.missing", { goods: listed(missing) }));
+    if (damaged.length) sentences.push(t("goods.deliveries.held", { goods: listed(damaged) }));
+    setReport(sentences);
+    setProblems(found);
   }
 
   async function reexamine() {
-    await load.reload();
+    await reload();
     for (const each of ticks)
       if (!each.item && each.unit === undefined) scan(each.name, each.damaged);
   }
@@ -102,7 +121,7 @@ export default function Deliveries({ session }) {
   const card = (delivery) =>
     html`<article class="card" key=${delivery.number}>
       <h3>
-        ${delivery.sender === delivery.receiver ? t("goods.deliveries.outside") : t("goods.deliveries.from", { who: session.nameOf(delivery.sender) })}
+        ${delivery.from}
         ${late.includes(delivery) && html` <span class="badge bad">${t("goods.deliveries.late")}</span>`}
         ${delivery.received.length > 0 && html` <span class="badge warning">${t("goods.deliveries.incomplete")}</span>`}
       </h3>
@@ -121,51 +140,55 @@ export default function Deliveries({ session }) {
     </article>`;
 
   return html`<${Page}
-    title=${t("goods.deliveries.title")}
-    load=${load}
-    answer=${[t("goods.deliveries.answer", { count: deliveries.length }), late.length > 0 && ` ${t("goods.deliveries.overdue", { count: late.length })}`]}
-  >
-    <div class="grid top">
-      <section class="card">
-        <h2>${t("goods.deliveries.receive")}</h2>
-        <p>${t("goods.deliveries.hint")}</p>
-        <${Choice}
-          label=${t("goods.deliveries.damaged")}
-          checked=${isDamaged}
-          onChange=${() => setDamaged(!isDamaged)}
-        />
-        <${Scanner}
-          samples="cases"
-          label=${t("goods.deliveries.code")}
-          submit=${t("goods.deliveries.add")}
-          onCode=${scan}
-        />
-        ${failed.map(
-          ({ code, error }) =>
-            html`<p><code>${code}</code></p>
-              <${Failure} error=${error} />`,
-        )}
-        <div aria-busy=${pending > 0}>
-          ${
-            ticks.length > 0 &&
-            html`<${Form} submit=${t("goods.deliveries.submit")} action=${receive}>
-              <ul class="list ticks">
-                ${ticks.map((tick) => html`<${Ticked} key=${keyOf(tick)} extra=${compared.surplus.get(tick)} ...${{ session, tick, replace }} />`)}
-              </ul>
-            <//>`
-          }
+      title=${t("goods.deliveries.title")}
+      load=${load}
+      answer=${[t("goods.deliveries.answer", { count: deliveries.length }), late.length > 0 && ` ${t("goods.deliveries.overdue", { count: late.length })}`]}
+    >
+      <div class="grid top">
+        <section class="card">
+          <h2>${t("goods.deliveries.receive")}</h2>
+          <p>${t("goods.deliveries.hint")}</p>
+          <${Choice}
+            label=${t("goods.deliveries.damaged")}
+            checked=${isDamaged}
+            onChange=${() => setDamaged(!isDamaged)}
+          />
+          <${Scanner}
+            samples="cases"
+            label=${t("goods.deliveries.code")}
+            submit=${t("goods.deliveries.add")}
+            onCode=${scan}
+          />
+          ${failed.map(
+            ({ code, error }) =>
+              html`<p><code>${code}</code></p>
+                <${Failure} error=${error} />`,
+          )}
+          <div aria-busy=${pending > 0}>
+            ${
+              ticks.length > 0 &&
+              html`<${Form} submit=${t("goods.deliveries.submit")} action=${receive}>
+                <ul class="list ticks">
+                  ${ticks.map((tick) => html`<${Ticked} key=${keyOf(tick)} extra=${compared.surplus.get(tick)} ...${{ session, tick, replace }} />`)}
+                </ul>
+              <//>`
+            }
+          </div>
+          <div role="status">
+            ${report.length > 0 && html`<div class="notice">${report.map((each) => html`<p>${each}</p>`)}</div>`}
+            <${Findings} problems=${problems} />
+          </div>
+        </section>
+        <div class="deliveries">
+          ${shown.map(card)}
+          ${query.number && !shown.length && html`<p class="notice">${t("goods.deliveries.closed")}</p>`}
+          ${query.number && html`<p><a href=${href("goods/deliveries")}>${t("goods.deliveries.all")}</a></p>`}
+          <${Waiting} session=${session} load=${waiting} reload=${reload} />
+          <${Upload} session=${session} reload=${reexamine} />
         </div>
-        <div role="status">
-          ${report.length > 0 && html`<div class="notice">${report.map((each) => html`<p>${each}</p>`)}</div>`}
-        </div>
-      </section>
-      <div class="deliveries">
-        ${deliveries.map(card)}
-        <${Waiting} load=${waiting} />
-        <${Upload} session=${session} reload=${reexamine} />
       </div>
-    </div>
-  <//>`;
+    <//>
+    ${load.error && html`<${Waiting} session=${session} load=${waiting} reload=${reload} />`}`;
 }
 
 /**
@@ -175,7 +198,7 @@ export default function Deliveries({ session }) {
  */
 function Ticked({ session, tick, extra, replace }) {
   const { name, verdict, unit, damaged } = tick;
-  const isUnannounced = unit === undefined ? !tick.item : extra;
+  const isUnannounced = unit === undefined ? !tick.item && !tick.isInStock : extra;
   const [state, tone] = isUnannounced
     ? ["unannounced", "warning"]
     : damaged
@@ -200,23 +223,25 @@ function Ticked({ session, tick, extra, replace }) {
 /** Takes in the file of a supplier outside the consortium. @param {{session: Session, reload: () => unknown}} props */
 function Upload({ session, reload }) {
   const [taken, setTaken] = useState("");
+  const [problems, setProblems] = useState(/** @type {Problem[]} */ ([]));
   /** @param {{file: File}} values */
   async function upload({ file }) {
     setTaken("");
+    setProblems([]);
     const isJson = (await file.slice(0, 1024).text()).trimStart().startsWith("{");
     const headers = {
       "Content-Type": `application/${isJson ? "json" : "xml"}`,
       "Medlock-Intake": "true",
     };
-    const [problem] = await capture(session, file, headers).catch((error) => {
+    const found = await capture(session, file, headers).catch((error) => {
       const isUnreadable = error.status === 400 && !hasText(`problems.${error.code}`);
       throw isUnreadable ? new Problem("intake.unreadable", error) : error;
     });
     await reload();
-    if (problem?.code === "supply.contested") throw new Problem("intake.contested", problem);
-    if (problem?.code === "supply.not_sold") throw new Problem("intake.waiting", problem);
-    if (problem) throw new Problem("intake.stopped", problem);
-    setTaken(file.name);
+    const refusal = found.find((problem) => !isRecorded(problem));
+    if (refusal) throw new Problem("intake.stopped", refusal);
+    setProblems(found);
+    if (!found.length) setTaken(file.name);
   }
   return html`<section class="card">
     <h2>${t("goods.deliveries.upload.title")}</h2>
@@ -232,6 +257,7 @@ function Upload({ session, reload }) {
     <//>
     <div role="status">
       ${taken && html`<p class="notice good">${t("goods.deliveries.upload.done", { name: taken })}</p>`}
+      <${Findings} problems=${problems} />
     </div>
   </section>`;
 }

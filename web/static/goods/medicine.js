@@ -4,6 +4,8 @@ import { useState } from "preact/hooks";
 import { Chart } from "../lib/chart.js";
 import { Button, Page, Table, href, html, useLoad } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
+import { OutOfDate } from "./findings.js";
+import { LiftHold, PlaceHold } from "./holds.js";
 import { Count, PostNotice, endNotice } from "./stock-forms.js";
 import { expiryText, goodsName, lotText, quantityText, unitName } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
@@ -11,6 +13,14 @@ import { expiryText, goodsName, lotText, quantityText, unitName } from "./wordin
 const DAY_MS = 86_400_000;
 /** As in `client/models/stock.py`. */
 const LOW_DAYS = 7;
+/** @type {Record<string, any>} */
+const FORMS = {
+  count: Count,
+  offer: PostNotice,
+  need: PostNotice,
+  place: PlaceHold,
+  lift: LiftHold,
+};
 export const FIGURES = ["days", "usable", "held", "on_the_way", "use", "will_expire"];
 
 /** @param {any} row */
@@ -77,9 +87,11 @@ export function Medicine({ session, id }) {
   const [form, setForm] = useState(/** @type {any} */ (null));
   const [done, setDone] = useState("");
   /** @param {string} kind @param {any} row @param {any} [lot] */
-  const opener = (kind, row, lot) =>
-    html`<${Button} kind="secondary" action=${() => (setDone(""), setForm({ kind, row, lot }))}
-      >${t(`goods.stock.${kind}.open`)}<//
+  const opener = (kind, row, lot, texts = "goods.stock") =>
+    html`<${Button}
+      kind="secondary"
+      action=${() => (setDone(""), setForm({ kind, row, lot, subject: lot?.id }))}
+      >${t(`${texts}.${kind}.open`)}<//
     >`;
   /** @param {string} text */
   async function finish(text) {
@@ -98,6 +110,8 @@ export function Medicine({ session, id }) {
     html`<div class="filter">
       ${session.wallet.kind !== "auditor" && opener("count", row, lot)}
       ${lot.usable > 0 && opener("offer", row, lot)}
+      ${lot.usable > 0 && opener("place", row, lot, "goods.holds")}
+      ${lot.liftable && opener("lift", row, lot, "goods.holds")}
     </div>`,
   ];
   const lots = own
@@ -111,11 +125,12 @@ export function Medicine({ session, id }) {
     load=${load}
     answer=${t(`goods.stock.${state}`, { name, days: state === "lasts" && daysText(first) })}
   >
+    <${OutOfDate} answer=${load.data} />
     ${own.map((each) => html`<${Outlook} ...${each} atMs=${at_ms} />`)}
     <h2>${t("goods.stock.lots")}</h2>
     ${lots.length > 0 && html`<${Table} titles=${titles("lot", "expiry", "in_hand", "usable", "will_expire", "actions")} rows=${lots} />`}
     <div class="actions">${opener("need", wanted)}</div>
-    ${form && html`<${form.kind === "count" ? Count : PostNotice} key=${form.kind + form.lot?.id} session=${session} ...${form} finish=${finish} cancel=${() => setForm(null)} />`}
+    ${form && html`<${FORMS[form.kind]} key=${form.kind + form.lot?.id} session=${session} ...${form} finish=${finish} cancel=${() => setForm(null)} />`}
     <div role="status">${done && html`<p class="notice good">${done}</p>`}</div>
     <${Notices} session=${session} notices=${notices} reload=${load.reload} />
     <h2>${t("goods.stock.others")}</h2>
@@ -174,9 +189,11 @@ export const Notices = ({ session, notices, reload }) =>
       ${notices.map((each) => {
         const { kind, organization, quantity, unit, subject, until_ms, text } = each;
         const who = session.nameOf(organization);
+        // The node lists an offer of nothing only to its author, who can then end it.
+        const state = kind === "offer" && quantity === 0 ? "empty" : kind;
         return html`<li key=${[kind, organization, subject].join()}>
           <a href=${href("goods/stock", { id: subject })}
-            >${t(`goods.stock.posted.${kind}`, { who, quantity: quantityText(quantity ?? 0, unit), name: each.name || goodsName(subject) })}</a
+            >${t(`goods.stock.posted.${state}`, { who, quantity: quantityText(quantity ?? 0, unit), name: each.name || goodsName(subject) })}</a
           >
           <div class="muted">
             ${subject.includes("/10/") && `${lotText(subject)} · `}${t("goods.stock.until", { date: date(until_ms) })}

@@ -3,7 +3,7 @@
 import { useState } from "preact/hooks";
 import { sealNote } from "../lib/notes.js";
 import { Problem } from "../lib/problems.js";
-import { Button, Choice, Choices, Details, Field, Form, href, html } from "../lib/ui.js";
+import { Choice, Choices, Details, Field, Form, href, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { ownerId } from "../lib/wallet.js";
 import { amountOf, amountsText, goodsName, unitName, valueOf, verdictOn } from "./wording.js";
@@ -15,8 +15,6 @@ import { amountOf, amountsText, goodsName, unitName, valueOf, verdictOn } from "
 
 /** The most names in one `recall.open` action. */
 const RECALLED_MAX = 25;
-/** The most packs and lots that one `recall.close` action releases. */
-const RELEASED_MAX = 32;
 
 /**
  * Returns whether the user may open a recall or, if `recall` is given, close it.
@@ -114,7 +112,6 @@ function Confirm({ session, draft: { recall, scope, outcomes, cut, quantities } 
         if (error.code !== "recall.unchanged") throw error;
       });
     }
-    await coverTheRest(session, recall);
     location.assign(href("goods/recalls", { id: recall }));
   }
 
@@ -148,20 +145,6 @@ async function noteToAll(session, noteText) {
     await ownerId(String(session.wallet.organization)),
     recipients,
   );
-}
-
-/**
- * Repeats the action until all derived lots are covered, since one transaction has a limit.
- * @param {Session} session @param {string} recall
- */
-async function coverTheRest(session, recall) {
-  for (;;) {
-    const { ahead, scope, recall_class } = (await session.get(`/v1/recalls/${recall}`)).recall;
-    if (!ahead) return;
-    await session.submit([
-      { type: "recall.open", recall, scope, outcomes: true, recall_class, note: null },
-    ]);
-  }
 }
 
 /**
@@ -230,22 +213,16 @@ export function Acknowledge({ session, id, own, identified, reload }) {
 
 /**
  * The controls for a recall's author and for regulators.
- * @param {{session: Session, id: string, recall: any, reload: () => unknown}} props
+ * @param {{session: Session, id: string, reload: () => unknown}} props
  */
-export function Manage({ session, id, recall, reload }) {
+export function Manage({ session, id, reload }) {
   /** @param {{why: string}} values */
   async function close({ why }) {
     const lift = why === "mistake";
-    const submit = () => session.submit([{ type: "recall.close", recall: id, lift }]);
-    await submit();
-    // Reading a recall reads all of its packs, so it is read only once.
-    const left = lift ? (await session.get(`/v1/recalls/${id}`)).recall.unreleased : 0;
-    for (let released = 0; released < left; released += RELEASED_MAX) await submit();
+    await session.submit([{ type: "recall.close", recall: id, lift }]);
     await reload();
   }
-  const mayContinue = recall.ahead && recall.organization === session.wallet.organization;
   return html`
-    ${mayContinue && html`<div class="actions"><${Button} action=${() => coverTheRest(session, id).then(reload)}>${t("goods.new.continue")}<//></div>`}
     <${Details} summary=${t("goods.close.title")}>
       <${Form} submit=${t("goods.close.submit")} kind="danger" action=${close}>
         <${Choices}

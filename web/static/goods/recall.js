@@ -61,7 +61,7 @@ function Parts({ session, found, reload }) {
       ${recall.note && html`<${Note} session=${session} id=${id} />`}
       <${Details}><code>${id}</code><//>
     </section>
-    ${(cut || recall.ahead) && html`<p class="notice warning">${t("goods.recall.cut")}</p>`}
+    ${cut && html`<p class="notice warning">${t("goods.recall.cut")}</p>`}
     <${Distribution} shares=${found.distribution} />
     ${
       progress.length > 0 &&
@@ -80,7 +80,7 @@ function Parts({ session, found, reload }) {
       onFound=${setIdentified}
     />
     ${isOpen && html`<${Acknowledge} ...${{ session, id, own, identified, reload }} />`}
-    ${(isOpen || (recall.lifted && recall.unreleased > 0)) && mayRecall(session, recall) && html`<${Manage} ...${{ session, id, recall, reload }} />`}
+    ${isOpen && mayRecall(session, recall) && html`<${Manage} ...${{ session, id, reload }} />`}
   `;
 }
 

@@ -2,7 +2,7 @@
 
 import { Problem } from "../lib/problems.js";
 import { objectEvent } from "./capture.js";
-import { exact, valueOf, verdictOn } from "./wording.js";
+import { exact, identify, isClass, valueOf } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {Goods} from "./capture.js" */
 
@@ -13,12 +13,11 @@ import { exact, valueOf, verdictOn } from "./wording.js";
  * @property {number} atMs
  * @property {any} verdict
  * @property {any} [item] The item's details, if it is on its way to this organization.
+ * @property {boolean} [isInStock] Whether the item has been received, so that only damage is news.
  * @property {any[]} [cases] The details of the containers around it that have a lot of their own.
  * @property {number} [quantity]
  * @property {string} [unit]
  */
-
-const CLASS = /^01\/\d{14}(\/10\/[^/]+)?$/;
 
 /** @param {any[]} contents */
 const linesOf = (contents) =>
@@ -33,10 +32,9 @@ const sizeOf = (item) => linesOf(item.contents).reduce((n, it) => n + it.pieces 
  * @param {Session} session @param {string} code @param {boolean} damaged @returns {Promise<Tick>}
  */
 export async function tickOf(session, code, damaged) {
-  const verdict = await verdictOn(session, code);
+  const verdict = await identify(session, code);
   const tick = { name: verdict.item, damaged, atMs: session.clockMs(), verdict };
-  if (verdict.findings[0]?.code === "serial_hidden") throw new Problem("product.key_not_shared");
-  if (CLASS.test(tick.name)) {
+  if (isClass(tick.name)) {
     const id = encodeURIComponent(verdict.id);
     const lot = verdict.id && (await session.get(`/v1/lots/${id}/holders?limit=1`)).lot;
     if (!lot?.amount) throw new Problem(lot ? "barcode.no_key" : "lot.unknown");
@@ -45,8 +43,10 @@ export async function tickOf(session, code, damaged) {
   const details = (/** @type {string} */ id) => session.get(`/v1/items/${encodeURIComponent(id)}`);
   const item = verdict.id && (await details(verdict.id));
   const { organization } = session.wallet;
-  if (item?.custodian === organization && item.status === "active")
-    throw new Problem("delivery.received");
+  if (item?.custodian === organization && item.status === "active") {
+    if (!damaged) throw new Problem("delivery.received");
+    return { ...tick, isInStock: true };
+  }
   if (item?.shipment?.shipment.receiver !== organization) return tick;
   const cases = item.containers.filter((/** @type {string} */ each) => each.startsWith("01/"));
   return { ...tick, item, cases: await Promise.all(cases.map(details)) };
@@ -78,7 +78,7 @@ export function compare(shipments, ticks) {
   const inside = new Map();
   for (const { name, item, cases = [], ...tick } of ticks) {
     if (tick.unit !== undefined) continue;
-    if (!item) unannounced.push({ name });
+    if (!item && !tick.isInStock) unannounced.push({ name });
     else if (tick.damaged) damaged.push({ name });
     if (!item || item.containers.some((/** @type {string} */ each) => scanned.has(each))) continue;
     received.push({ name });
@@ -99,9 +99,17 @@ export function compare(shipments, ticks) {
   const oldest = deliveries.toSorted((a, b) => a.number - b.number);
   /** @type {Map<Tick, number>} */
   const surplus = new Map();
+  const expected = new Set(
+    shipments.flatMap(({ shipment }) => linesOf(shipment.open)).map((line) => line.lot),
+  );
   for (const tick of ticks) {
     const { name, quantity, unit } = tick;
     if (!quantity) continue;
+    if (tick.damaged && !expected.has(name)) {
+      // The goods have been received earlier. If not, the report still holds their lot.
+      add(damaged, { name, quantity, unit });
+      continue;
+    }
     const rest = oldest.reduce((open, each) => exact(open - deduct(each, name, 0, open)), quantity);
     const taken = exact(quantity - rest);
     surplus.set(tick, rest);
@@ -120,17 +128,16 @@ function add(list, goods) {
 }
 
 /**
- * Returns the events of a receipt. Each unannounced item has its own, after all others, because the
- * ledger refuses it and alerts its holder.
+ * Returns the events of a receipt. Unannounced goods have one each, so that each can be withdrawn.
  * @param {number} atMs @param {ReturnType<typeof compare>} compared
  */
 export function eventsOf(atMs, { received, damaged, unannounced }) {
   const receiving = { bizStep: "receiving", disposition: "in_progress" };
   const inspecting = { bizStep: "inspecting", disposition: "damaged" };
-  return [
-    ...(received.length ? [objectEvent(atMs, received, receiving)] : []),
-    ...(damaged.length ? [objectEvent(atMs, damaged, inspecting)] : []),
-    // A later time keeps a surplus from having the hash of an equal quantity that was announced.
-    ...unannounced.map((each) => objectEvent(atMs + 1, [each], receiving)),
-  ];
+  const announced = [];
+  if (received.length) announced.push(objectEvent(atMs, received, receiving));
+  if (damaged.length) announced.push(objectEvent(atMs, damaged, inspecting));
+  // A later time keeps a surplus from having the hash of an equal quantity that was announced.
+  const others = unannounced.map((goods) => objectEvent(atMs + 1, [goods], receiving));
+  return { announced, others };
 }

@@ -1,11 +1,12 @@
 /** Forms that count a lot, offer it, or ask for a product. */
 
-import { useLayoutEffect, useRef } from "preact/hooks";
-import { Problem } from "../lib/problems.js";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { Field, Form, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { captureEvents, objectEvent } from "./capture.js";
-import { amountOf, exact, lotText, quantityText, unitName, valueOf } from "./wording.js";
+import { Findings } from "./findings.js";
+import { amountOf, exact, lotText, quantityText, unitName } from "./wording.js";
+/** @import {Problem} from "../lib/problems.js" */
 /** @import {Session} from "../lib/session.js" */
 
 /**
@@ -14,20 +15,22 @@ import { amountOf, exact, lotText, quantityText, unitName, valueOf } from "./wor
  */
 
 const DAY_MS = 86_400_000;
+/** A count has to be confirmed if it differs by more than this share of the recorded stock. */
+const LARGE_SHARE = 0.1;
 const COUNT = { bizStep: "stock_taking", disposition: "completeness_verified" };
 
 /**
  * A form that starts with a quantity. `limits` are further attributes of that field.
- * @param {Props & {action: (values: any) => unknown, limits: object, children: any}} props
+ * @param {Props & {action: (values: any) => unknown, limits: object, submit?: string, children: any}} props
  */
-function QuantityForm({ kind, row, lot, cancel, action, limits, children }) {
+function QuantityForm({ kind, row, lot, cancel, action, limits, submit, children }) {
   const { id, name, unit = "" } = row;
   const card = useRef(/** @type {HTMLElement | null} */ (null));
   useLayoutEffect(() => card.current?.querySelector("input")?.focus(), []);
   const step = unit ? "0.000001" : "1";
   return html`<section class="card" ref=${card}>
     <h3>${t(`goods.stock.${kind}.title`, { goods: lot ? lotText(lot.id) : name || id })}</h3>
-    <${Form} submit=${t(`goods.stock.${kind}.submit`)} action=${action} cancel=${cancel}>
+    <${Form} submit=${submit ?? t(`goods.stock.${kind}.submit`)} action=${action} cancel=${cancel}>
       <${Field}
         label=${t("goods.stock.quantity", { unit: unitName(unit) })}
         hint=${t(`goods.stock.${kind}.hint`)}
@@ -38,34 +41,66 @@ function QuantityForm({ kind, row, lot, cancel, action, limits, children }) {
   </section>`;
 }
 
+/** Returns how much of a lot the node has in the organization's stock. @param {Props} props */
+async function inHand({ session, row, lot }) {
+  /** @type {{rows: any[]}} */
+  const { rows } = await session.get(`/v1/stock/${encodeURIComponent(row.id)}`);
+  const own = rows.filter(
+    ({ organization, id, unit }) =>
+      organization === row.organization && id === row.id && unit === row.unit,
+  );
+  const entries = own.flatMap(({ lots }) => lots).filter(({ id }) => id === lot.id);
+  return exact(entries.reduce((sum, entry) => sum + entry.in_hand, 0));
+}
+
+/** @param {number} atMs @param {string} name @param {number} quantity @param {string} unit */
+function countEvent(atMs, name, quantity, unit) {
+  if (quantity) return objectEvent(atMs, [{ name, quantity, unit }], COUNT);
+  // An EPCIS quantity cannot be zero.
+  const none = { action: "DELETE", quantityList: [{ epcClass: `https://id.gs1.org/${name}` }] };
+  return objectEvent(atMs, [], { ...COUNT, ...none });
+}
+
 /** Captures a count, like `supply count`. @param {Props} props */
 export function Count(props) {
   const { session, row, lot, finish } = props;
+  const [doubt, setDoubt] = useState(
+    /** @type {{counted: number, recorded: number} | null} */ (null),
+  );
+  const [problems, setProblems] = useState(/** @type {Problem[]} */ ([]));
+  /** @param {number} quantity */
+  const text = (quantity) => quantityText(quantity, row.unit);
+
   /** @param {{quantity: string}} values */
   async function count({ quantity }) {
-    // Goods may have moved since the page was loaded.
-    const path = `/v1/lots/${encodeURIComponent(lot.id)}/holders`;
-    const known = (await session.get(`${path}?limit=1`)).lot;
-    if (!known.amount || known.unit !== row.unit) throw new Problem("count.serialized");
-    const own = (await session.list(path, {}, "holders")).find(
-      (each) => each.organization === session.wallet.organization && each.outcome === "in hand",
-    );
-    const packs = own && !row.unit ? own.pieces : 0;
+    setProblems([]);
     const counted = Number(quantity);
-    if (counted < packs) throw new Problem("count.serialized");
-    const goods = { name: lot.id, quantity: counted, unit: row.unit };
-    // An EPCIS quantity cannot be zero.
-    const none = { action: "DELETE", quantityList: [{ epcClass: `https://id.gs1.org/${lot.id}` }] };
-    const event = objectEvent(session.clockMs(), counted ? [goods] : [], COUNT);
-    const [problem] = await captureEvents(session, [counted ? event : { ...event, ...none }]);
-    if (problem?.code === "supply.unverified") throw new Problem("count.too_many");
-    if (problem) throw problem;
-    const change = exact(counted - packs - (own?.amount ? valueOf(own.amount) : 0));
+    // Goods may have moved since the page was loaded.
+    const recorded = await inHand(props);
+    const isConfirmed = doubt?.counted === counted && doubt.recorded === recorded;
+    if (Math.abs(counted - recorded) > LARGE_SHARE * recorded && !isConfirmed)
+      return setDoubt({ counted, recorded });
+    const event = countEvent(session.clockMs(), lot.id, counted, row.unit);
+    const found = await captureEvents(session, [event]);
+    setDoubt(null);
+    if (found.length) return setProblems(found);
+    const change = exact(counted - recorded);
     if (!change) return finish(t("goods.stock.count.same"));
-    const values = { quantity: quantityText(Math.abs(change), row.unit) };
-    return finish(t(`goods.stock.count.${change < 0 ? "less" : "more"}`, values));
+    const key = change < 0 ? "goods.stock.count.less" : "goods.stock.count.more";
+    return finish(t(key, { quantity: text(Math.abs(change)) }));
   }
-  return html`<${QuantityForm} ...${props} action=${count} limits=${{ min: 0 }} />`;
+
+  return html`<${QuantityForm}
+    ...${props}
+    action=${count}
+    limits=${{ min: 0, onInput: () => setDoubt(null) }}
+    submit=${doubt && t("goods.stock.count.confirm")}
+  >
+    <div role="status">
+      ${doubt && html`<p class="notice warning">${t("goods.stock.count.large", { counted: text(doubt.counted), recorded: text(doubt.recorded) })}</p>`}
+      <${Findings} problems=${problems} />
+    </div>
+  <//>`;
 }
 
 /** Posts an offer of a lot, or a need for a product. @param {Props} props */

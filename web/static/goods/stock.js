@@ -3,7 +3,9 @@
 import { useState } from "preact/hooks";
 import { Button, Field, Page, Table, href, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
+import { OutOfDate } from "./findings.js";
 import { FIGURES, Medicine, Notices, figuresOf, isLow, medicinesIn } from "./medicine.js";
+import { lotText } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
@@ -16,16 +18,22 @@ export default function Stock({ session, query: { id } }) {
 
 /** @param {{session: Session}} props */
 function AllStock({ session }) {
-  const load = useLoad(async () => ({
-    all: medicinesIn((await session.get("/v1/stock")).rows),
-    notices: await session.list("/v1/notices?limit=200"),
-  }));
+  const load = useLoad(async () => {
+    const { rows, current } = await session.get("/v1/stock");
+    return {
+      all: medicinesIn(rows),
+      current,
+      notices: await session.list("/v1/notices?limit=200"),
+    };
+  });
   const [search, setSearch] = useState("");
   const [limit, setLimit] = useState(ROWS);
   const { all = [], notices = [] } = load.data ?? {};
   /** @param {any} goods */
-  function matches({ name, code = "", group, id, subject }) {
-    const text = [name, code, group, id ?? subject].join(" ").toLowerCase();
+  function matches({ name, code = "", group, id, subject, lot_ids = [] }) {
+    const text = [name, code, group, id ?? subject, ...lot_ids.map(lotText)]
+      .join(" ")
+      .toLowerCase();
     return search.split(/\s+/).every((word) => text.includes(word));
   }
   const found = all.filter((each) => each.products.some(matches));
@@ -36,6 +44,7 @@ function AllStock({ session }) {
     load=${load}
     answer=${all.length ? t("goods.stock.answer", { count }) : t("goods.stock.empty")}
   >
+    <${OutOfDate} answer=${load.data} />
     <${Field}
       type="search"
       label=${t("goods.stock.search")}

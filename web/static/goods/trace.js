@@ -4,8 +4,10 @@ import { Problem } from "../lib/problems.js";
 import { Scanner } from "../lib/scanner.js";
 import { Details, Loaded, Page, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, hasText, listed, t } from "../lib/i18n.js";
+import { Withdraw, mayWithdraw } from "./corrections.js";
+import { Finding, OutOfDate } from "./findings.js";
 import { Temperature, excursionOf, isCharted, rangeText } from "./temperature.js";
-import { conditionText, goodsName, stepName, stockText, verdictOn } from "./wording.js";
+import { conditionText, goodsName, identify, isClass, stepName, stockText } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
@@ -17,7 +19,7 @@ export default function Trace({ session, query: { code, after = "0" } }) {
     : (!code || load.error) && t("goods.trace.ready");
   return html`<${Page} title=${t("goods.trace.title")} answer=${answer}>
     <${Loaded} load=${load}
-      >${load.data && html`<${Legs} session=${session} trace=${load.data} code=${code} />`}<//
+      >${load.data && html`<${Legs} session=${session} trace=${load.data} code=${code} reload=${load.reload} />`}<//
     >
     <${Scanner}
       samples="packs"
@@ -30,17 +32,15 @@ export default function Trace({ session, query: { code, after = "0" } }) {
 
 /** @param {Session} session @param {string} code @param {string} after */
 async function traceOf(session, code, after) {
-  const { id, item, findings } = await verdictOn(session, code);
-  if (findings[0]?.code === "serial_hidden") throw new Problem("product.key_not_shared");
+  const { id, item } = await identify(session, code);
   if (!id) throw new Problem("item.unknown");
   const name = encodeURIComponent(id);
-  const { trace, range_mc } = await session.get(
+  const { trace, range_mc, current } = await session.get(
     `/v1/items/${name}/trace?${new URLSearchParams({ after })}`,
   );
   trace.legs[0].subject = item; // show the serial number instead of its tag
-  const isLot = /^01\/\d{14}(\/10\/[^/]+)?$/.test(id);
-  const now = await (isLot ? placesOfLot : placesOfItem)(session, name);
-  return { ...trace, range_mc, now, isWhole: !trace.legs[0].cut && after === "0" };
+  const now = await (isClass(id) ? placesOfLot : placesOfItem)(session, name);
+  return { ...trace, range_mc, current, now, isWhole: !trace.legs[0].cut && after === "0" };
 }
 
 /** @param {Session} session @param {{receiver?: string, organization: string}} place */
@@ -72,13 +72,20 @@ function answerOf(session, { legs: [{ steps }] }) {
     : t("goods.trace.no_steps");
 }
 
-/** @param {{session: Session, trace: any, code: string}} props */
-const Legs = ({ session, trace, code }) => html`
+/** @param {{session: Session, trace: any, code: string, reload: () => unknown}} props */
+const Legs = ({ session, trace, code, reload }) => html`
+  <${OutOfDate} answer=${trace} />
   <div class="grid top">
-    <${Leg} session=${session} leg=${trace.legs[0]} now=${trace.now} range=${trace.range_mc} />
+    <${Leg}
+      session=${session}
+      leg=${trace.legs[0]}
+      now=${trace.now}
+      range=${trace.range_mc}
+      reload=${reload}
+    />
     <${Temperature} session=${session} trace=${trace} />
   </div>
-  ${trace.legs.slice(1).map((/** @type {any} */ leg) => html`<${Leg} session=${session} leg=${leg} />`)}
+  ${trace.legs.slice(1).map((/** @type {any} */ leg) => html`<${Leg} session=${session} leg=${leg} reload=${reload} />`)}
   ${trace.cut && html`<p class="notice warning">${t("goods.trace.cut")}</p>`}
   ${trace.after && html`<a class="button secondary" href=${href("goods/trace", { code, after: String(trace.after) })}>${t("goods.trace.later")}</a>`}
 `;
@@ -86,16 +93,17 @@ const Legs = ({ session, trace, code }) => html`
 /**
  * `now` lists the places where the goods are at present.
  * @param {{session: Session, leg: {subject: string, way: string, steps: any[]}, now?: string[],
- *   range?: number[]}} props
+ *   range?: number[], reload: () => unknown}} props
  */
-function Leg({ session, leg: { subject, way, steps }, now, range }) {
+function Leg({ session, leg: { subject, way, steps }, now, range, reload }) {
   /** @param {any} step */
   const excursion = ({ event }) => isCharted(event) && excursionOf(event, range);
   // Routine sensor reports would hide the handovers, and the chart already shows them.
   const shown = steps.filter(
     (step) =>
       !(step.readings.length && isCharted(step.event) && step.event.step === "sensor_reporting") ||
-      excursion(step),
+      excursion(step) ||
+      step.findings.length > 0,
   );
   return html`<section class="card">
     <h2>${t(`goods.trace.ways.${way}`, { goods: goodsName(subject) })}</h2>
@@ -104,7 +112,7 @@ function Leg({ session, leg: { subject, way, steps }, now, range }) {
         (stay) =>
           html`<li>
             <h3>${session.nameOf(stay[0].event.organization)}</h3>
-            ${stay.map((step) => html`<p>${stepText(session, step)} ${excursion(step) && html`<span class="badge bad">${excursion(step)}</span>`}<br /><span class="muted">${dateTime(step.event.event_time_ms)}${step.level > 0 && ` · ${goodsName(step.subject)}`}</span></p>`)}
+            ${stay.map((step) => html`<${Step} key=${step.number} excursion=${excursion(step)} ...${{ session, step, reload }} />`)}
           </li>`,
       )}
       ${
@@ -121,6 +129,25 @@ function Leg({ session, leg: { subject, way, steps }, now, range }) {
       </ol>
     <//>
   </section>`;
+}
+
+/** @param {{session: Session, step: any, excursion: string | false, reload: () => unknown}} props */
+function Step({ session, step, excursion, reload }) {
+  const { event, number, findings, level, subject } = step;
+  const isOwn = event.organization === session.wallet.organization;
+  // A supplier's file and a divided event are corrected as a whole, by sending them again.
+  const standsAlone = event.binding && event.error === null && !event.vouched && !event.whole;
+  return html`<div class="step">
+    <p>
+      ${stepText(session, step)}
+      ${excursion && html`<span class="badge bad">${excursion}</span>`}<br />
+      <span class="muted"
+        >${dateTime(event.event_time_ms)}${level > 0 && ` · ${goodsName(subject)}`}</span
+      >
+    </p>
+    ${findings.length > 0 && html`<div class="notice warning">${findings.map((/** @type {string} */ code) => html`<${Finding} code=${code} isOwn=${isOwn} />`)}</div>`}
+    ${isOwn && standsAlone && mayWithdraw(session, event.step) && html`<${Withdraw} ...${{ session, number, reload }} />`}
+  </div>`;
 }
 
 /** Groups consecutive steps at the same organization. @param {any[]} steps */

@@ -1,8 +1,10 @@
-/** Lists the organization's events that its gateway has accepted, but not captured yet. */
+/** Lists the organization's events that do not add up yet, and those that its gateway has queued. */
 
 import { Failure, html } from "../lib/ui.js";
-import { dateTime, hasText, t } from "../lib/i18n.js";
-import { goodsName } from "./wording.js";
+import { dateTime, t } from "../lib/i18n.js";
+import { Withdraw, mayWithdraw } from "./corrections.js";
+import { Finding } from "./findings.js";
+import { goodsName, stepName } from "./wording.js";
 /** @import {Session} from "../lib/session.js" */
 
 /** Returns nothing at a node that lacks the organization's gateway. @param {Session} session */
@@ -12,33 +14,30 @@ export const waitingEvents = (session) =>
     return [];
   });
 
-/** @param {string} step */
-const stepText = (step) =>
-  hasText(`goods.trace.steps.${step}`)
-    ? t(`goods.trace.steps.${step}`)
-    : t("goods.trace.other_step", { step });
-
-/** @param {any} event */
-const timesText = ({ event_time_ms, until_ms, events }) =>
-  until_ms === null
-    ? t("goods.waiting.queued", { at: dateTime(event_time_ms), steps: events })
-    : t("goods.waiting.times", { at: dateTime(event_time_ms), until: dateTime(until_ms) });
-
-/** @param {{load: {data?: any[], error?: unknown}}} props */
-export function Waiting({ load: { data, error } }) {
+/** @param {{session: Session, load: {data?: any[], error?: unknown}, reload: () => unknown}} props */
+export function Waiting({ session, load: { data, error }, reload }) {
   if (!error && !data?.length) return null;
-  return html`<section class="card">
+  return html`<section class="card waiting">
     <h2>${t("goods.waiting.title")}</h2>
     <p>${t("goods.waiting.hint")}</p>
     ${error && html`<${Failure} error=${error} />`}
     <ul class="list">
-      ${data?.map(
-        ({ step, goods, code, ...event }) =>
-          html`<li>
-            ${stepText(step)}${goods && `: ${goodsName(goods)}`}
-            <div class="muted">${timesText(event)}${" "}<code>${code}</code></div>
-          </li>`,
-      )}
+      ${data?.map((event) => html`<${Entry} key=${event.job + event.id} ...${{ session, event, reload }} />`)}
     </ul>
   </section>`;
+}
+
+/** @param {{session: Session, event: any, reload: () => unknown}} props */
+function Entry({ session, event, reload }) {
+  const { step, goods, code, number, event_time_ms, until_ms, events } = event;
+  const isQueued = code === "capture.queued";
+  return html`<li>
+    <h3>${stepName(event)}${goods && `: ${goodsName(goods)}`}</h3>
+    ${isQueued ? html`<p>${t("goods.waiting.queued", { steps: events })}</p>` : html`<${Finding} code=${code} />`}
+    <p class="muted">
+      ${t("goods.waiting.happened", { at: dateTime(event_time_ms) })}
+      ${until_ms !== null && ` ${t("goods.waiting.until", { until: dateTime(until_ms) })}`}
+    </p>
+    ${!isQueued && mayWithdraw(session, step) && html`<${Withdraw} ...${{ session, number, reload }} />`}
+  </li>`;
 }

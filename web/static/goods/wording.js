@@ -24,6 +24,21 @@ export async function verdictOn(session, code) {
 }
 
 /**
+ * Like `verdictOn`, but throws if the node cannot tell which goods `code` means.
+ * @param {Session} session @param {string} code
+ */
+export async function identify(session, code) {
+  const verdict = await verdictOn(session, code);
+  for (const finding of verdict.findings) {
+    if (finding.code === "serial_hidden") throw new Problem("product.key_not_shared");
+    if (finding.scanner === "separator") throw new Problem("barcode.no_separator");
+    // Goods that the node has yet to learn of must not pass for counterfeits.
+    if (finding.code === "behind" && !verdict.id) throw new Problem("supply.view_unavailable");
+  }
+  return verdict;
+}
+
+/**
  * Formats a ledger name, for example as "Lot K17 of Amoxicillin 500 mg (…)".
  * @param {string} name
  */
@@ -41,6 +56,9 @@ export function goodsName(name) {
   const number = unescaped(escaped);
   return t(element === "10" ? "goods.names.lot" : "goods.names.pack", { product, number });
 }
+
+/** Returns whether `name` is that of a lot or a product, and not of an item. @param {string} name */
+export const isClass = (name) => /^01\/\d{14}(\/10\/[^/]+)?$/.test(name);
 
 /** decodeURIComponent throws for some names that the ledger accepts. @param {string} text */
 const unescaped = (text) =>

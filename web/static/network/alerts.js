@@ -1,18 +1,20 @@
 /** Lists alerts about this organization's node, votes and goods, and rejected attempts. */
 
+import { Finding, OutOfDate, isFinding } from "../goods/findings.js";
+import { senderText } from "../goods/suppliers.js";
 import { goodsName } from "../goods/wording.js";
-import { Page, href, html, useLoad } from "../lib/ui.js";
+import { Failure, Page, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
 import { proposalsFor, subjectText } from "./proposals.js";
 import { Reasons } from "./reasons.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
-/** @typedef {{text: string, about?: string, link?: string}} Alert */
+/** @typedef {{text: string, about?: string, link?: string, finding?: {code: string, isOwn: boolean}}} Alert */
 
 const EVERY_MS = 15_000;
 const ATTEMPTS_SHOWN = 50;
-const UNANNOUNCED = "shipment.unannounced";
+const ABOUT_A_DELIVERY = new Set(["shipment.incomplete", "shipment.overdue"]);
 const ABOUT_A_LOT = new Set(["export.reported", "shipment.corrected", "shipment.unbacked"]);
 const GOODS_SHOWN = 3;
 
@@ -20,11 +22,14 @@ const GOODS_SHOWN = 3;
 export default function Alerts({ session }) {
   const load = useLoad(() => alertsFor(session), [], EVERY_MS);
   const { reasons = [], node = [], votes = [], goods = [], attempts = [] } = load.data ?? {};
+  const failure = load.data?.failure;
   return html`<${Page}
     title=${t("network.alerts.title")}
     load=${load}
-    answer=${t("network.alerts.answer", { count: [reasons, node, votes, goods].flat().length })}
+    answer=${t("network.alerts.answer", { count: [reasons, node, votes, goods, failure ?? []].flat().length })}
   >
+    ${failure && html`<${Failure} error=${failure} />`}
+    <${OutOfDate} answer=${load.data} />
     <${Reasons} reasons=${reasons} />
     ${Object.entries({ node, votes, goods, attempts }).map(
       ([group, alerts]) =>
@@ -32,9 +37,10 @@ export default function Alerts({ session }) {
         html` <h2>${t(`network.alerts.groups.${group}`)}</h2>
           <ul class="list card">
             ${alerts.map(
-              (/** @type {Alert} */ { text, about, link }) =>
+              (/** @type {Alert} */ { text, about, link, finding }) =>
                 html`<li>
                   ${link ? html`<a href=${link}>${text}</a>` : text}${about && html`<div class="muted">${about}</div>`}
+                  ${finding && html`<${Finding} ...${finding} />`}
                 </li>`,
             )}
           </ul>`,
@@ -48,10 +54,16 @@ async function alertsFor(session) {
   const [status, { proposals }, found] = await Promise.all([
     session.get("/v1/status"),
     proposalsFor(session),
-    supplyAlerts(session),
+    supplyAlerts(session).catch((failure) => {
+      // The alerts about the node matter most while it cannot answer for goods.
+      if (failure.code !== "supply.view_unavailable") throw failure;
+      return { alerts: [], attempts: [], isCut: false, current: true, failure };
+    }),
   ]);
   return {
     isCut: found.isCut,
+    current: found.current,
+    failure: found.failure,
     reasons: status.reasons,
     node: nodeAlerts(session, status),
     votes: proposals
@@ -60,11 +72,19 @@ async function alertsFor(session) {
         text: subjectText(session, each.proposal.subject),
         link: href("network/votes"),
       })),
-    goods: found.alerts.map((each) => goodsAlert(session, each)),
-    attempts: found.attempts.reverse().map(({ kind, organization, timestamp_ms, things }) => ({
-      text: t(`network.alerts.${kind}`, { who: session.nameOf(organization) }),
-      about: `${dateTime(timestamp_ms)} · ${someOf(things)}`,
-    })),
+    goods: await Promise.all(found.alerts.map((alert) => goodsAlert(session, alert))),
+    attempts: found.attempts.reverse().map((attempt) => attemptAlert(session, attempt)),
+  };
+}
+
+/** @param {Session} session @param {any} attempt @returns {Alert} */
+function attemptAlert(session, { kind, code, organization, timestamp_ms, things }) {
+  const isOwn = organization === session.wallet.organization;
+  return {
+    text: t(`network.alerts.${kind}`, { who: session.nameOf(organization) }),
+    about: `${dateTime(timestamp_ms)} · ${someOf(things)}`,
+    link: things.length ? href("goods/trace", { code: things[0] }) : undefined,
+    finding: isFinding(code) ? { code, isOwn } : undefined,
   };
 }
 
@@ -74,22 +94,16 @@ async function alertsFor(session) {
  * @param {Session} session
  */
 async function supplyAlerts(session) {
-  const alerts = new Map();
-  /** @type {any[]} */
-  let attempts = [];
   let page = await session.get("/v1/supply/alerts");
-  let [after, isCut] = ["", page.truncated];
-  for (;;) {
-    // A page that continues one of the two lists repeats the other.
-    for (const each of page.alerts) alerts.set(JSON.stringify(each), each);
-    if (page.next_alerts) after = `&after=${page.next_alerts}`;
-    else attempts = attempts.concat(page.attempts);
-    isCut ||= attempts.length > ATTEMPTS_SHOWN;
-    attempts = attempts.slice(-ATTEMPTS_SHOWN);
-    const from = page.next_alerts ? page.from_height : page.next;
-    if (from === null) return { alerts: [...alerts.values()], attempts, isCut };
-    page = await session.get(`/v1/supply/alerts?from=${from}${after}`);
+  /** @type {{attempts: any[], truncated: boolean, current: boolean}} */
+  const { attempts, truncated, current } = page;
+  const alerts = [...page.alerts];
+  while (page.next_alerts) {
+    page = await session.get(`/v1/supply/alerts?after=${page.next_alerts}`);
+    alerts.push(...page.alerts);
   }
+  const isCut = truncated || attempts.length > ATTEMPTS_SHOWN;
+  return { alerts, attempts: attempts.slice(-ATTEMPTS_SHOWN), isCut, current, failure: undefined };
 }
 
 /** @param {string[]} names */
@@ -112,13 +126,36 @@ function nodeAlerts(session, { equivocators, validator_removal, gateway, warning
   return texts.map((text) => ({ text }));
 }
 
-/** @param {Session} session @param {{kind: string, subject: string, details: string[]}} alert @returns {Alert} */
-function goodsAlert(session, { kind, subject, details }) {
+/**
+ * @param {Session} session @param {{subject: string, details: string[], goods: string[]}} alert
+ * @returns {Promise<{about: string, link: string}>}
+ */
+async function aboutDelivery(session, { subject, details: [sender, receiver], goods }) {
+  if (receiver !== session.wallet.organization) {
+    const route = `${session.nameOf(sender)} → ${session.nameOf(receiver)}`;
+    return {
+      about: `${someOf(goods)} · ${route}`,
+      link: href("goods/trace", { code: goods[0] ?? "" }),
+    };
+  }
+  const from = await senderText(session, Number(subject), { sender, receiver });
+  return {
+    about: `${someOf(goods)} · ${from}`,
+    link: href("goods/deliveries", { number: subject }),
+  };
+}
+
+/**
+ * @param {Session} session
+ * @param {{kind: string, subject: string, details: string[], goods: string[]}} alert
+ * @returns {Promise<Alert>}
+ */
+async function goodsAlert(session, alert) {
+  const { kind, subject, details } = alert;
   const text = t(`network.alerts.goods.${kind.replace(".", "_")}`);
   if (kind.startsWith("recall."))
     return { text, about: someOf(details), link: href("goods/recalls", { id: subject }) };
-  if (kind.startsWith("shipment.") && kind !== UNANNOUNCED && !ABOUT_A_LOT.has(kind))
-    return { text, about: details.map((each) => session.nameOf(each)).join(" → ") };
+  if (ABOUT_A_DELIVERY.has(kind)) return { text, ...(await aboutDelivery(session, alert)) };
   // Unlike a member's ID, an item's has a slash or a colon.
   const namesItem = kind === "shipment.unbacked" && details.some((each) => /[/:]/.test(each));
   if (kind.startsWith("intake.") || namesItem) {

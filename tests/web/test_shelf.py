@@ -1,0 +1,477 @@
+"""The shelf on the pharmacist's pages is the real shelf, and mistakes can be corrected."""
+
+import json
+import re
+import time
+from collections.abc import Iterator
+from itertools import count
+from typing import Any
+
+import pytest
+from playwright.sync_api import Page, Route, expect
+
+from chain.types import HOUR_MS
+from cli.dev.samples import PACKS
+from testnet.goods import events, names
+from tests.web.checks import check, loaded
+from tests.web.goods import MANUFACTURER, NO, YES, capture, click, enter, figure
+from tests.web.harness import ROOT, Consortium, Devices, wait
+from tests.web.patients import go, shows
+
+PHARMACIST, ADMINISTRATOR = "demo-pharmacist", "hospital-a-administrator"
+MAKER, HOSPITAL = "manufacturer", "hospital-a"
+EXPIRY = "2039-12-31"
+NUMBERS = count(11_000)
+
+
+@pytest.fixture(scope="module")
+def consortium(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Consortium]:
+    """A separate network with the sample data."""
+    network = Consortium(tmp_path_factory.mktemp("shelf") / "testnet")
+    network.testnet("up", "--detach")
+    yield network
+    network.down()
+
+
+class Medicine:
+    """A new product with one lot, whose events are an hour apart and start two days ago."""
+
+    def __init__(self, consortium: Consortium) -> None:
+        number = next(NUMBERS)
+        self.consortium = consortium
+        self.gtin = names.gtin(number)
+        self.name = f"<i>Drug</i> {number}"
+        self.lot_number = f"Q{number}X"
+        self.lot = names.lot(self.gtin, self.lot_number)
+        self.lot_code = f"(01){self.gtin}(10){self.lot_number}"
+        self.stock_page = f"goods/stock?id=01/{self.gtin}"
+        self.times = count(time.time_ns() // 1_000_000 - 48 * HOUR_MS, HOUR_MS)
+        consortium.do(MANUFACTURER, "supply", "product", "register", self.gtin, "--name", self.name)
+
+    def quantity(self, pieces: int) -> list[dict[str, Any]]:
+        return [{"epcClass": names.link(self.lot), "quantity": pieces}]
+
+    def pack_code(self, serial: int) -> str:
+        return f"(01){self.gtin}(17)391231(10){self.lot_number}(21){serial}"
+
+    def making(self, pieces: int) -> events.Event:
+        return events.making(MAKER, self.lot, str(pieces), "", EXPIRY, next(self.times))
+
+    def shipping(self, pieces: int) -> events.Event:
+        at_ms = next(self.times)
+        return events.shipping_of_amount(MAKER, self.lot, str(pieces), "", HOSPITAL, at_ms)
+
+    def receiving(self, pieces: int) -> events.Event:
+        receipt = events.receiving(HOSPITAL, [], next(self.times))
+        return receipt | {"quantityList": self.quantity(pieces)}
+
+    def deliver(self, pieces: int) -> None:
+        capture(self.consortium, MAKER, self.making(pieces), self.shipping(pieces))
+        capture(self.consortium, HOSPITAL, self.receiving(pieces))
+
+    def ship_cases(self, cases: int, size: int, *, has_serials: bool) -> list[str]:
+        """Returns the names of the cases. The serial numbers of the packs start at 0."""
+        packs = [names.pack(self.gtin, str(serial)) for serial in range(cases * size)]
+        made = self.making(len(packs))
+        if has_serials:
+            made = events.commissioning(MAKER, packs, self.lot_number, EXPIRY, next(self.times))
+        shipped, packings = [], []
+        for start in range(0, len(packs), size):
+            case = names.sscc(next(NUMBERS))
+            packing = events.packing(MAKER, case, packs[start : start + size], next(self.times))
+            if not has_serials:
+                packing |= {"childEPCs": [], "childQuantityList": self.quantity(size)}
+            shipped.append(case)
+            packings.append(packing)
+        shipping = events.shipping(MAKER, shipped, HOSPITAL, next(self.times))
+        capture(self.consortium, MAKER, made, *packings, shipping)
+        return shipped
+
+    def receive(self, cases: list[str]) -> None:
+        capture(self.consortium, HOSPITAL, events.receiving(HOSPITAL, cases, next(self.times)))
+
+
+@pytest.fixture
+def medicine(consortium: Consortium) -> Medicine:
+    return Medicine(consortium)
+
+
+def check_in_both_languages(page: Page, german: str) -> None:
+    check(page)
+    click(page, "Deutsch")
+    shows(page, german)
+    check(page)
+    click(page, "English")
+    loaded(page)
+
+
+def scan_in(page: Page, *codes: str) -> None:
+    for code in codes:
+        enter(page, code)
+        expect(page.locator("[name=code]")).to_be_empty()
+        loaded(page)
+
+
+def submit_count(page: Page, pieces: int) -> None:
+    page.get_by_role("button", name="Count", exact=True).click()
+    page.get_by_label("Quantity").fill(str(pieces))
+    click(page, "Correct the stock")
+    loaded(page)
+
+
+def count_lot(page: Page, pieces: int) -> None:
+    """Counts the page's only lot, and confirms the count if the page asks."""
+    submit_count(page, pieces)
+    if page.get_by_role("button", name="Yes, record this count").is_visible():
+        click(page, "Yes, record this count")
+        loaded(page)
+
+
+def test_a_count_never_receives_missing_goods(devices: Devices, medicine: Medicine) -> None:
+    cases = medicine.ship_cases(3, 50, has_serials=False)
+    page = devices.open(PHARMACIST, "goods/deliveries")
+    scan_in(page, *cases[:2])
+    click(page, "Record the receipt")
+    shows(page, "The receipt is recorded.")
+    page.goto(devices.url(None, medicine.stock_page))
+    count_lot(page, 10)
+    expect(figure(page, "Usable")).to_have_text("10 pieces")
+    count_lot(page, 100)
+    expect(figure(page, "Usable")).to_have_text("100 pieces")
+    expect(figure(page, "On the way")).to_have_text("50 pieces")
+
+    go(page, "Goods in")
+    scan_in(page, cases[2])
+    click(page, "Record the receipt")
+    shows(page, "The receipt is recorded.")
+    page.goto(devices.url(None, medicine.stock_page))
+    expect(figure(page, "Usable")).to_have_text("150 pieces")
+
+
+def test_a_pack_of_a_missing_case_has_not_been_received(
+    devices: Devices, medicine: Medicine
+) -> None:
+    cases = medicine.ship_cases(3, 2, has_serials=True)
+    medicine.receive(cases[:2])
+    page = devices.open(PHARMACIST, f"goods/scan?code={medicine.pack_code(5)}")
+    expect(page.locator(".answer")).to_have_text(NO)
+    expect(page.locator(".findings")).to_contain_text("It has not been received")
+    check_in_both_languages(page, "Ihr Eingang ist nicht gebucht")
+
+    go(page, "Goods in")
+    scan_in(page, medicine.pack_code(5))
+    expect(page.locator(".ticks .badge")).to_have_text("Arrived")
+    expect(page.locator(".ticks .notice")).to_have_count(0)
+    click(page, "Record the receipt")
+    shows(page, "The receipt is recorded.")
+    go(page, "Scan")
+    enter(page, medicine.pack_code(5))
+    expect(page.locator(".answer")).to_have_text(YES)
+
+
+def test_a_large_difference_is_confirmed_and_a_count_can_be_corrected(
+    devices: Devices, medicine: Medicine
+) -> None:
+    medicine.deliver(151)
+    page = devices.open(PHARMACIST, medicine.stock_page)
+    submit_count(page, 0)
+    shows(page, "You counted 0 pieces, but 151 pieces are recorded.")
+    expect(figure(page, "Usable")).to_have_text("151 pieces")
+    check(page)
+    page.get_by_label("Quantity").fill("1")
+    expect(page.get_by_role("button", name="Yes, record this count")).to_have_count(0)
+    click(page, "Cancel")
+
+    count_lot(page, 0)
+    shows(page, "Written off: 151 pieces.")
+    go(page, "Stock")
+    page.get_by_role("link", name=medicine.name).click()
+    expect(figure(page, "Usable")).to_have_text("0 pieces")
+    count_lot(page, 151)
+    shows(page, "Added to the stock: 151 pieces.")
+    expect(figure(page, "Usable")).to_have_text("151 pieces")
+    check_in_both_languages(page, "151 Stück")
+
+
+def test_a_pack_of_a_received_case_is_held_as_damaged_until_that_is_lifted(
+    devices: Devices, medicine: Medicine
+) -> None:
+    medicine.receive(medicine.ship_cases(1, 2, has_serials=True))
+    page = devices.open(PHARMACIST, "goods/deliveries")
+    page.get_by_label("as damaged").check()
+    scan_in(page, medicine.pack_code(0))
+    expect(page.locator(".ticks .badge")).to_have_text("Damaged")
+    click(page, "Record the receipt")
+    shows(page, "These goods are damaged, and are on hold", "Pack 0")
+
+    go(page, "Scan")
+    enter(page, medicine.pack_code(1))
+    expect(page.locator(".answer")).to_have_text(YES)
+    expect(page.get_by_role("button", name="Lift the hold")).to_have_count(0)
+    page.goto(devices.url(None, f"goods/scan?code={medicine.pack_code(0)}"))
+    expect(page.locator(".answer")).to_have_text(NO)
+    check_in_both_languages(page, "Sperre aufheben")
+    click(page, "Lift the hold")
+    check(page)
+    click(page, "Yes, lift the hold")
+    expect(page.locator(".answer")).to_have_text(YES)
+
+
+def test_a_pharmacist_places_and_lifts_holds_on_a_pack_and_a_lot(
+    devices: Devices, medicine: Medicine
+) -> None:
+    medicine.receive(medicine.ship_cases(1, 2, has_serials=True))
+    page = devices.open(PHARMACIST, "goods/scan")
+    enter(page, medicine.pack_code(0))
+    click(page, "Put on hold")
+    page.get_by_label("quality concerns").check()
+    check(page)
+    click(page, "Place the hold")
+    expect(page.locator(".answer")).to_have_text(NO)
+    shows(page, "Reason: quality concerns.")
+    expect(page.get_by_role("button", name="Put on hold")).to_have_count(0)
+    click(page, "Lift the hold")
+    click(page, "Yes, lift the hold")
+    expect(page.locator(".answer")).to_have_text(YES)
+
+    page.goto(devices.url(None, medicine.stock_page))
+    click(page, "Put on hold")
+    page.get_by_label("wrong temperature").check()
+    click(page, "Place the hold")
+    expect(figure(page, "On hold")).to_have_text("2 pieces")
+    click(page, "Lift the hold")
+    check(page)
+    click(page, "Yes, lift the hold")
+    expect(figure(page, "Usable")).to_have_text("2 pieces")
+
+
+def test_a_pharmacist_cannot_lift_the_manufacturers_hold(
+    devices: Devices, consortium: Consortium, medicine: Medicine
+) -> None:
+    medicine.deliver(5)
+    placing = ("quarantine", "place", medicine.lot, "--reason", "quality")
+    consortium.do(MANUFACTURER, "supply", *placing)
+    wait(consortium.wait_for_agreement())
+    page = devices.open(PHARMACIST, "goods/scan")
+    enter(page, medicine.lot_code)
+    expect(page.locator(".answer")).to_have_text(NO)
+    expect(page.get_by_role("button", name="Lift the hold")).to_have_count(0)
+    page.goto(devices.url(None, medicine.stock_page))
+    expect(figure(page, "On hold")).to_have_text("5 pieces")
+    expect(page.get_by_role("button", name="Lift the hold")).to_have_count(0)
+
+
+def test_a_count_of_serialized_packs_agrees_or_says_what_to_do(
+    devices: Devices, medicine: Medicine
+) -> None:
+    medicine.receive(medicine.ship_cases(1, 8, has_serials=True))
+    page = devices.open(PHARMACIST, medicine.stock_page)
+    count_lot(page, 8)
+    shows(page, "Your count agrees with the ledger.")
+    count_lot(page, 7)
+    shows(page, "The count changed nothing", "Write off each missing pack")
+    expect(figure(page, "Usable")).to_have_text("8 pieces")
+    check(page)
+
+
+def supplier_file(number: int) -> dict[str, Any]:
+    """Returns the sample file of an outside supplier, with its own packs, lot, cases and sender."""
+    text = (ROOT / "configs" / "samples" / "supply" / "supplier-file.xml").read_text("utf-8")
+    text = re.sub(r"(sgtin:9529876\.000042\.)(\d+)", rf"\g<1>{number}\2", text)
+    text = text.replace("sscc:9529876.000", f"sscc:9529876.00{number}")
+    text = text.replace("sgln:9529876.00001", f"sgln:9529876.0000{number}")
+    text = re.sub("(<cbvmda:lotNumber>)[^<]+", rf"\1OUT{number}", text)
+    return {"name": f"{number}.xml", "mimeType": "text/xml", "buffer": text.encode()}
+
+
+def test_each_incomplete_outside_delivery_has_its_own_alert(devices: Devices) -> None:
+    page = devices.open(PHARMACIST, "goods/deliveries")
+    for number in range(1, 7):
+        page.get_by_label("Supplier's file").set_input_files(supplier_file(number))
+        click(page, "Upload")
+        shows(page, f"{number}.xml was taken in")
+        scan_in(page, f"(01)09529876000422(21){number}101")
+    click(page, "Record the receipt")
+    shows(page, "The receipt is recorded.")
+
+    alerts = devices.open(ADMINISTRATOR, "network/alerts")
+    incomplete = alerts.get_by_role("listitem").filter(has_text="arrived only in part")
+    for number in range(1, 7):
+        alert = incomplete.filter(has_text=f"Lot OUT{number} of")
+        expect(alert).to_contain_text("Heparin")
+        expect(alert).to_contain_text(f"supplier with the GLN 95298760000{number}")
+    expect(alerts.get_by_text("Hospital A → Hospital A")).to_have_count(0)
+    check_in_both_languages(alerts, "Lieferant")
+    incomplete.filter(has_text="Lot OUT4 of").get_by_role("link").click()
+    expect(alerts.locator("article")).to_have_count(1)
+    expect(alerts.locator("article")).to_contain_text("Lot OUT4 of")
+    expect(alerts.locator("article")).to_contain_text("GLN 952987600004")
+    check(alerts)
+
+
+def test_counting_again_ends_the_alert_that_asks_for_it(
+    devices: Devices, medicine: Medicine
+) -> None:
+    medicine.receive(medicine.ship_cases(3, 50, has_serials=False)[:2])
+    page = devices.open(ADMINISTRATOR, medicine.stock_page)
+    count_lot(page, 103)
+    page.goto(devices.url(None, "network/alerts"))
+    alert = page.get_by_role("listitem").filter(has_text=medicine.lot_number)
+    alert.get_by_role("link", name="count it again").click()
+    count_lot(page, 103)
+    shows(page, "Your count agrees with the ledger.")
+    page.goto(devices.url(None, "network/alerts"))
+    shows(page, "You have expired goods")
+    expect(alert.filter(has_text="count it again")).to_have_count(0)
+
+
+def test_a_dropped_separator_gets_a_hint_about_the_scanner(devices: Devices) -> None:
+    page = devices.open(PHARMACIST, "goods/scan")
+    pack = PACKS["good"]
+    expiry, lot, serial = f"17{pack.expiry:%y%m%d}", f"10{pack.lot}", f"21{pack.serial}"
+    for fields in (expiry + lot + serial, lot + expiry + serial, serial + expiry + lot):
+        enter(page, f"01{pack.product}{fields}")
+        findings = page.locator(".findings")
+        expect(findings).to_contain_text("probably left out a separator")
+        expect(findings).to_contain_text("Correct the scanner's settings")
+        expect(findings).not_to_contain_text("No manufacturer has registered")
+
+
+def test_stock_is_searched_by_lot(devices: Devices, medicine: Medicine) -> None:
+    medicine.deliver(5)
+    page = devices.open(PHARMACIST, "goods/stock")
+    page.get_by_label("Search").fill(medicine.lot_number.lower())
+    expect(page.locator("tbody a")).to_have_text([medicine.name])
+    check(page)
+
+
+def test_nobody_sees_an_offer_of_recalled_goods(
+    devices: Devices, consortium: Consortium, medicine: Medicine
+) -> None:
+    medicine.deliver(5)
+    page = devices.open(PHARMACIST, medicine.stock_page)
+    click(page, "Offer")
+    page.get_by_label("Quantity").fill("5")
+    click(page, "Post the offer")
+    shows(page, "All members can now see your notice.")
+    wait(consortium.wait_for_agreement())
+    other = devices.open("hospital-b-administrator", "goods/stock")
+    shows(other, f"Hospital A offers 5 pieces of {medicine.name}")
+    consortium.do(MANUFACTURER, "supply", "recall", "open", medicine.lot, "--class", "II", "--yes")
+    wait(consortium.wait_for_agreement())
+    for address in (medicine.stock_page, "goods/stock"):
+        go(other, "Scan")
+        other.goto(devices.url(None, address, "hospital-b"))
+        shows(other, "Ceftriaxone" if address == "goods/stock" else "Who else has it")
+        expect(other.get_by_text(re.compile("Hospital A offers"))).to_have_count(0)
+
+
+def test_an_unannounced_receipt_waits_until_the_sender_reports_the_shipping(
+    devices: Devices, consortium: Consortium, medicine: Medicine
+) -> None:
+    capture(consortium, MAKER, medicine.making(9))
+    page = devices.open(PHARMACIST, "goods/deliveries")
+    scan_in(page, medicine.lot_code)
+    page.get_by_label("Quantity").fill("9")
+    click(page, "Record the receipt")
+    for place in (page.get_by_role("status").first, page.locator(".waiting")):
+        expect(place).to_contain_text(f"Lot {medicine.lot_number} of")
+        expect(place).to_contain_text("No shipping of these goods was open")
+        expect(place).to_contain_text("ask the sender to report the shipping")
+    check_in_both_languages(page, "Absender")
+    go(page, "Scan")
+    enter(page, medicine.lot_code)
+    expect(page.locator(".answer")).to_have_text(NO)
+
+    capture(consortium, MAKER, medicine.shipping(9))
+    enter(page, medicine.lot_code)
+    expect(page.locator(".answer")).to_have_text(YES)
+    go(page, "Goods in")
+    loaded(page)
+    expect(page.get_by_text(medicine.lot_number)).to_have_count(0)
+
+
+def test_a_mistaken_receipt_is_withdrawn_from_the_waiting_list(
+    devices: Devices, consortium: Consortium, medicine: Medicine
+) -> None:
+    capture(consortium, MAKER, medicine.making(9))
+    page = devices.open(PHARMACIST, "goods/deliveries")
+    scan_in(page, medicine.lot_code)
+    click(page, "Record the receipt")
+    waiting = page.locator(".waiting li", has_text=medicine.lot_number)
+    waiting.get_by_role("button", name="This was a mistake").click()
+    check(page)
+    click(page, "Yes, withdraw it")
+    expect(waiting).to_have_count(0)
+    page.goto(devices.url(None, medicine.stock_page))
+    shows(page, "You have no stock of")
+
+
+def test_a_trace_shows_a_finding_and_withdraws_its_step(
+    devices: Devices, consortium: Consortium, medicine: Medicine
+) -> None:
+    medicine.deliver(5)
+    file = consortium.path.parent / "too-many.json"
+    file.write_text(json.dumps(events.document([medicine.receiving(4)], 0)), "utf-8")
+    consortium.run("supply", "capture", file, "--final", "--as", HOSPITAL, exit_code=1)
+    wait(consortium.wait_for_agreement())
+    trace = f"goods/trace?code={medicine.lot}"
+    other = devices.open("hospital-b-administrator", trace)
+    shows(other, "No shipping of these goods was open")
+    expect(other.get_by_text("ask the sender")).to_have_count(0)
+    expect(other.get_by_role("button", name="This was a mistake")).to_have_count(0)
+
+    page = devices.open(PHARMACIST, trace)
+    step = page.locator(".step", has_text="No shipping of these goods was open")
+    expect(step).to_contain_text("ask the sender to report the shipping")
+    check_in_both_languages(page, "Absender")
+    step.get_by_role("button", name="This was a mistake").click()
+    click(page, "Yes, withdraw it")
+    shows(page, "later withdrawn as a mistake")
+    expect(step).to_have_count(0)
+    expect(page.locator(".route .now")).to_contain_text("At Hospital A: 5 pieces")
+
+
+def test_a_receipt_that_a_colleague_has_recorded_is_not_recorded_twice(
+    devices: Devices, consortium: Consortium, medicine: Medicine
+) -> None:
+    capture(consortium, MAKER, medicine.making(9), medicine.shipping(9))
+    page = devices.open(PHARMACIST, "goods/deliveries")
+    page.locator("article", has_text=medicine.lot_number).get_by_role("button").click()
+    expect(page.locator(".ticks .badge")).to_have_text("Arrived")
+    capture(consortium, HOSPITAL, medicine.receiving(9))
+    click(page, "Record the receipt")
+    expect(page.get_by_role("alert")).to_contain_text("Nothing was recorded")
+    page.goto(devices.url(None, medicine.stock_page))
+    expect(figure(page, "Usable")).to_have_text("9 pieces")
+    expect(figure(page, "On hold")).to_have_text("–")
+
+
+def test_a_view_that_is_being_rebuilt_approves_nothing_and_accuses_nobody(devices: Devices) -> None:
+    def behind(route: Route) -> None:
+        findings = [{"code": "behind", "message": ""}]
+        changes = {"dispensable": False, "findings": findings, "current": False, "id": None}
+        step = {"next_step": {"code": "scan_again", "message": ""}, "may_hold": False}
+        route.fulfill(json=route.fetch().json() | changes | step)
+
+    def unavailable(route: Route) -> None:
+        route.fulfill(status=503, json={"code": "supply.view_unavailable"})
+
+    page = devices.new()
+    page.route(re.compile("/v1/supply/verdict"), behind)
+    page.route(re.compile("/v1/(supply/alerts|stock|shipments)"), unavailable)
+    code = PACKS["good"].name
+    page.goto(devices.url(ADMINISTRATOR, f"goods/scan?code={code}"))
+    expect(page.locator(".answer")).to_contain_text("Do not dispense it yet")
+    check_in_both_languages(page, "Geben Sie sie noch nicht ab")
+    for address in (
+        f"goods/trace?code={code}",
+        "goods/stock",
+        "goods/deliveries",
+        "network/alerts",
+    ):
+        go(page, "Scan")
+        page.goto(devices.url(None, address))
+        shows(page, "is updating its list of goods", "Try again in a few minutes")
+    shows(page, "Waiting for your vote")
+    check(page)
