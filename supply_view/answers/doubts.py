@@ -21,7 +21,7 @@ from supply_view.rules.cold_chain import HostOf
 from supply_view.rules.goods import HERE, ITEMS, Children, Contents, Stock
 from supply_view.rules.judge import named_by
 from supply_view.rules.lots import manufacturer_of
-from supply_view.rules.rows import MadeBy, Unapplied, Unjudged
+from supply_view.rules.rows import MadeBy, Objection, Unapplied, Unjudged
 from supply_view.snapshot import Snapshot
 
 WALK_MAX: Final = 100_000
@@ -80,12 +80,23 @@ def own_report(walk: Walk, member: str, pack: str) -> Event | None:
             if all(stay.covers(event) for stay in path.stays):
                 return event
         for event in events:
-            if event.step == "pack" and event.parent and event.parent not in path.names:
+            if event.step != "pack" or not event.parent or event.parent in path.names:
+                continue
+            if not _is_by_stranger(snapshot, event, name):
                 for stay in stays.begun_by(event, {name}):
                     paths.append(
                         _Path((*path.names, event.parent), (*path.stays, stay), released_ms)
                     )
     return None
+
+
+def _is_by_stranger(snapshot: Snapshot, packing: Event, name: str) -> bool:
+    """Returns whether a packing has failed because its member never had the item."""
+    if not any(snapshot.rows(Objection, packing.member, packing.number)):
+        return False
+    tree = snapshot.tree(packing.member)
+    location = tree.locate(name)
+    return location is not None and tree.standing(location) == "stranger"
 
 
 def _releases(snapshot: Snapshot, member: str, name: str, own: list[Event]) -> Iterator[int]:

@@ -5,7 +5,7 @@ from chain.types import DAY_MS
 from ledger.ids import member_owned
 from ledger.supply.events.facts import facts_of
 from supply_view.answers.checks import refusal_of
-from supply_view.conversion import capture_facts
+from supply_view.captures import capture_facts
 from supply_view.facts import ClaimDecision, EventId, Limits, RecallLift, Strike
 from tests.ledger.supply.harness import COLD, GTIN, lot, pack
 from tests.supply_view.asking import (
@@ -292,6 +292,15 @@ part(
         node_answers(decide(PHARMACY, "05:00", "suspect", A)),
         node_answers(decide(REGULATOR, "05:00", "quarantine", A)),
     ],
+)
+part(
+    "A stranger cannot talk a pack into a case that its holder has found damaged",
+    make(A, B),
+    fill(MAKER, "00:01", CASE, A),
+    *deliver(HOSPITAL, CASE, B),
+    fill(PHARMACY, "03:40", CASE, B),
+    inspect(HOSPITAL, "04:00", "damaged", CASE),
+    expect=[refused(HOSPITAL, A, "quarantined"), approved(HOSPITAL, B)],
 )
 part(
     "A holder cannot decide on an excursion",

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from chain.types import DAY_MS
 from ledger.schema.goods import EventContent, SupplyCapture
 from ledger.schema.supply_fields import NO_PATIENT, LotFacts, Reading
-from supply_view.conversion import Capture, capture_facts
+from supply_view.captures import Capture, capture_facts
 from supply_view.engine.fold import Fold
 from supply_view.engine.keys import encode_key, encode_value
 from supply_view.facts import BlockFacts, Decision, Limits, Recall, Registration

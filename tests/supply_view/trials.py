@@ -17,7 +17,7 @@ from client.epcis.document import parse_document
 from client.epcis.facts import capture_of
 from ledger.schema.supply_fields import LotFacts
 from supply_view.answers.scanner import scan
-from supply_view.conversion import Capture
+from supply_view.captures import Capture
 from testnet.goods import events, names
 from tests.gateway.epcis.http import physical, stories
 from tests.gateway.epcis.http.market import AT_MS, PRODUCT

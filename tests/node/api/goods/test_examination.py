@@ -20,7 +20,7 @@ from node.api.goods.labels import Scanning
 from node.api.goods.refusals import code_finding
 from node.api.routes.verdict import next_step
 from supply_view.answers.findings import outcome_of
-from supply_view.conversion import Capture, capture_facts
+from supply_view.captures import Capture, capture_facts
 from supply_view.facts import BlockFacts
 from tests.ledger.harness import person
 from tests.ledger.supply.harness import TAG, lot, pack, quantities
