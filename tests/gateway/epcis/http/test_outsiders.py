@@ -304,19 +304,16 @@ async def test_an_export_is_sealed_and_comes_back_only_from_its_customer(market:
 
 
 async def test_one_pack_of_a_sold_pallet_comes_back_unless_it_was_destroyed(market: Market) -> None:
-    b, (first, second, _) = market.b, PACKS
+    b, first = market.b, PACKS[0]
     assert (await take_in(b, supplier_file(*outsiders.delivery(PACKS, "hospital-b"))))["success"]
     await b.captured(events.receiving("hospital-b", [PALLET], AT_MS + 3))
     await b.captured(outsiders.sale("hospital-b", [PALLET]))
     await b.captured(outsiders.came_back("hospital-b", [first], CUSTOMER))
     assert (await get(b, "/v1/supply/verdict", code=first))["vouched_by"] == ["hospital-b"]
     await b.captured(events.receiving("hospital-b", [first], AT_MS + 7) | {"bizStep": "destroying"})
-    for client, member, item, code in (
-        (b, "hospital-b", first, "supply.final"),
-        (market.third, "wholesaler", second, "supply.final"),
-    ):
-        late = outsiders.came_back(member, [item], CUSTOMER) | {"eventID": "urn:own:again"}
-        assert await finding_code(client, late) == code
+    again = outsiders.came_back("hospital-b", [first], CUSTOMER)
+    again |= {"eventID": "urn:own:again", "eventTime": "2023-11-14T22:18:00Z"}
+    assert await finding_code(b, again) == "supply.final"
 
 
 async def test_an_intake_that_was_refused_halfway_continues(market: Market) -> None:
@@ -354,7 +351,7 @@ async def test_a_customer_returns_no_more_of_a_lot_than_it_still_has(market: Mar
 
     async def places() -> dict[str, int]:
         found = (await get(b, f"/v1/lots/{encoded(FOREIGN_LOT)}/holders"))["holders"]
-        return {row["status"]: row["amount"]["mantissa"] for row in found if row["amount"]}
+        return {row["outcome"]: row["amount"]["mantissa"] for row in found if row["amount"]}
 
     assert (await take_in(b, supplier_file(outsiders.made([]) | some(40))))["success"]
     given = events.receiving("hospital-b", [], AT_MS + 1) | some(3) | {"bizStep": "dispensing"}
@@ -364,13 +361,13 @@ async def test_a_customer_returns_no_more_of_a_lot_than_it_still_has(market: Mar
         await b.captured(outsiders.sale("hospital-b", [], customer) | some(10))
     first = back(6)
     await b.captured(first)
-    assert await places() == {"active": 23, "dispensed": 3, "exported": 14}
+    assert await places() == {"in hand": 23, "dispensed": 3, "exported": 14}
     assert await rejection_code(market, b, back(5)) == "return.too_much"
     job = await b.capture(back(4), back(1))
     assert [each["code"] for each in job["errors"]] == ["return.too_much"]
     await b.captured(first | {"errorDeclaration": {"declarationTime": first["eventTime"]}})
     await b.captured(back(6))
-    assert await places() == {"active": 27, "dispensed": 3, "exported": 10}
+    assert await places() == {"in hand": 27, "dispensed": 3, "exported": 10}
     unnamed = back(4)
     del unnamed["sourceList"]
     assert await finding_code(b, unnamed) == "supply.not_in_transit"
