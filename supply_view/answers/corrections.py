@@ -4,12 +4,14 @@ from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 from chain.types import DAY_MS
+from ledger.supply.naming import is_class
 from supply_view.facts import Event, EventId, Withdrawal
 from supply_view.indexes import Naming, WithId
 from supply_view.names import product_of
 from supply_view.order import number_at, position_at, position_of
-from supply_view.rules.goods import Children, Delivery, OpenDeliveries, Stock
+from supply_view.rules.goods import Children, OpenDeliveries, Stock
 from supply_view.rules.rows import PortionsOf
+from supply_view.rules.tree import Tree
 from supply_view.snapshot import Snapshot
 
 SHIPPINGS_MS: Final = 60 * DAY_MS
@@ -129,12 +131,29 @@ def _correction(
     shipped = {*shipping.items, *_shipped_lots(snapshot, shipping, by_amount=True)}
     goods = []
     for name in _named_goods(event):
-        location = tree.locate(name)
-        root = None if location is None else location.root
-        if name in shipped or (isinstance(root, Delivery) and root.number == shipping.number):
+        if name in shipped or _is_inside(snapshot, tree, name, shipping):
             goods.append(name)
+    if event.parent in goods:  # All that went into or out of it may have been shipped.
+        goods = _named_goods(event)
     if goods:
         yield Correction(event, committed_ms, tuple(goods))
+
+
+def _is_inside(snapshot: Snapshot, tree: Tree, name: str, shipping: Event) -> bool:
+    """Returns whether a shipping has taken an item with it. If a withdrawal has left the item
+    unknown, the sender's packings say so."""
+    if is_class(name):
+        return False
+    location = tree.locate(name)
+    if location is not None:
+        return location.delivery is not None and location.delivery.number == shipping.number
+    containers = [name]
+    for inner in containers:
+        for event in snapshot.events(Naming(inner)):
+            is_packing = (event.member, event.step) == (shipping.member, "pack")
+            if is_packing and event.parent not in containers:
+                containers.append(event.parent)
+    return not set(containers).isdisjoint(shipping.items)
 
 
 def _named_goods(event: Event) -> list[str]:

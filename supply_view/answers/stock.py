@@ -35,17 +35,19 @@ class LotTerms(NamedTuple):
     holds: tuple[Hold, ...]
     held_ms: int | None
 
-    def by_unit(self, grades: Mapping[Grade, int], only: tuple[Grade, ...] = ()) -> Counter[str]:
+    def by_unit(self, grades: Mapping[Grade, int], only: tuple[Grade, ...] = ()) -> dict[str, int]:
         """Adds up all `grades` that are stock, or `only` some of them."""
-        totals = Counter[str]()
+        totals: dict[str, int] = {}
         for grade, amount in grades.items():
-            if grade == "case" or (only and grade not in only):
-                continue
-            if grade in PACKS:
-                totals[""] += amount
-            else:
-                totals[self.unit] += amount
+            if grade != "case" and (not only or grade in only):
+                unit = self.unit_for(grade)
+                totals[unit] = totals.get(unit, 0) + amount
         return totals
+
+    def unit_for(self, grade: Grade) -> str:
+        if grade in PACKS:
+            return ""
+        return self.unit
 
 
 class LotStock(NamedTuple):
@@ -88,13 +90,13 @@ class Shelves:
         found = []
         for lot, grades in self.grades("active", product).items():
             terms = self.terms(lot)
-            free = Counter[str]()
+            free: dict[str, int] = {}
             if not terms.holds:
                 free = terms.by_unit(grades, USABLE)
-                free[""] -= self._recalled_packs(product_of(lot))[lot]
+                free[""] = free.get("", 0) - self._recalled_packs(product_of(lot))[lot]
             for unit, in_hand in terms.by_unit(grades).items():
                 if in_hand > 0:
-                    usable = min(max(free[unit], 0), in_hand)
+                    usable = min(max(free.get(unit, 0), 0), in_hand)
                     found.append(LotStock(lot, unit, in_hand, usable, terms))
         return found
 

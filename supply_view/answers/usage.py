@@ -4,13 +4,15 @@
 has shipped. Days are UTC days of event time, counted from 1970.
 """
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Final
+from itertools import groupby
+from operator import itemgetter
+from typing import Final, TypeAlias
 
 from chain.types import DAY_MS
-from supply_view.answers.stock import LotTerms, Shelves
+from supply_view.answers.stock import Shelves
 from supply_view.engine.keys import AFTER_ALL, key_decoder, prefix_of
 from supply_view.engine.tables import read_amounts, read_value, with_parts
 from supply_view.facts import Event
@@ -21,7 +23,6 @@ from supply_view.snapshot import Snapshot
 
 USAGE_DAYS: Final = 28
 _USED: Final[tuple[State, ...]] = ("dispensed", "sold", "administered", "consumed")
-_NO_CHANGE: Final[Mapping[Grade, int]] = {}
 
 # Steps from key to key, so that a member's older additions are never read.
 _RECENT_ADDITIONS: Final = """
@@ -35,8 +36,19 @@ _RECENT_ADDITIONS: Final = """
     WHERE position >= :start
 """
 
-_Change = dict[State, Mapping[Grade, int]]
-"""What one step has added to a lot in each of a member's places."""
+
+@dataclass(slots=True)
+class _Step:
+    """What one step has added to a member's goods of a lot: to those that are `here`, to those that
+    it has `given` out, and to its `usable` stock."""
+
+    here: int = 0
+    given: int = 0
+    usable: int = 0
+
+
+_Steps: TypeAlias = dict[bytes, _Step]
+"""The steps that have changed a lot in one unit, by position."""
 
 
 @dataclass
@@ -56,83 +68,82 @@ def period_start_ms(now_ms: int) -> int:
 
 def changes_since(
     snapshot: Snapshot, member: str, state: State, since_ms: int, product: str = ""
-) -> Iterator[tuple[str, bytes, dict[Grade, int]]]:
+) -> Iterator[tuple[str, bytes, Mapping[Grade, int]]]:
     """Yields the lot, the position and the amounts of each change to one of a member's places."""
     prefix = prefix_of(Stock, *filter(None, (member, state, product)))
     bounds = {"first": prefix, "last": prefix + AFTER_ALL, "start": position_at(since_ms)}
-    for encoded, position, parts in list(snapshot.database.execute(_RECENT_ADDITIONS, bounds)):
+    rows = list(snapshot.database.execute(_RECENT_ADDITIONS, bounds))
+    decoded: dict[bytes, Mapping[Grade, int]] = {}  # Most doses add the same amount.
+    for encoded, additions in groupby(rows, itemgetter(0)):
         key: Stock = read_value(key_decoder(Stock).decode, encoded)
-        yield key.lot, position, with_parts(key, read_amounts(parts))
+        for _, position, parts in additions:
+            if parts not in decoded:
+                decoded[parts] = with_parts(key, read_amounts(parts))
+            yield key.lot, position, decoded[parts]
 
 
 def usage_of(
     shelves: Shelves, product: str = "", *, is_supplier: bool
 ) -> dict[tuple[str, str], Usage]:
     """Returns the use in the last `USAGE_DAYS` by product and unit, for the products in use."""
-    changes = _changes_by_lot(shelves, product)
+    changes = _recent_steps(shelves, product)
     usages = defaultdict[tuple[str, str], Usage](Usage)
-    for lot, steps in changes.items():
-        _add_use(shelves, lot, steps, usages, is_supplier=is_supplier)
+    for (lot, unit), steps in changes.items():
+        _add_use(shelves, steps, usages[product_of(lot), unit], is_supplier=is_supplier)
     in_use = {key: usage for key, usage in usages.items() if usage.used}
-    stock = shelves.grades("active", product)
-    for lot in stock.keys() | changes.keys():
-        terms = shelves.terms(lot)
-        usable = terms.by_unit(stock.get(lot, _NO_CHANGE), USABLE)
-        for unit in {"", terms.unit}:
-            if usage := in_use.get((product_of(lot), unit)):
-                periods = _usable_periods(shelves, terms, unit, usable[unit], changes.get(lot, {}))
-                for from_ms, until_ms in periods:
-                    usage.days.update(range(from_ms // DAY_MS, until_ms // DAY_MS + 1))
+    usable = dict.fromkeys(changes, 0)
+    for lot, grades in shelves.grades("active", product).items():
+        for unit, amount in shelves.terms(lot).by_unit(grades, USABLE).items():
+            usable[lot, unit] = amount
+    for (lot, unit), amount in usable.items():
+        usage = in_use.get((product_of(lot), unit))
+        if usage is not None and len(usage.days) < USAGE_DAYS:
+            steps = changes.get((lot, unit), {})
+            for from_ms, until_ms in _usable_periods(shelves, lot, amount, steps):
+                usage.days.update(range(from_ms // DAY_MS, until_ms // DAY_MS + 1))
     return in_use
 
 
-def _changes_by_lot(shelves: Shelves, product: str) -> dict[str, dict[bytes, _Change]]:
+def _recent_steps(shelves: Shelves, product: str) -> dict[tuple[str, str], _Steps]:
+    """Returns the steps by lot and unit."""
     since_ms = period_start_ms(shelves.now_ms)
-    changes: dict[str, dict[bytes, _Change]] = {}
+    changes = defaultdict[tuple[str, str], _Steps](lambda: defaultdict(_Step))
     for state in (*HERE, *_USED):
         found = changes_since(shelves.snapshot, shelves.member, state, since_ms, product)
         for lot, position, amounts in found:
-            steps = changes.setdefault(lot, {})
-            steps.setdefault(position, {})[state] = amounts
+            terms = shelves.terms(lot)
+            for grade, amount in amounts.items():
+                if grade == "case":
+                    continue
+                step = changes[lot, terms.unit_for(grade)][position]
+                if state in HERE:
+                    step.here += amount
+                else:
+                    step.given += amount
+                if state == "active" and grade in USABLE:
+                    step.usable += amount
     return changes
 
 
-def _add_use(
-    shelves: Shelves,
-    lot: str,
-    steps: dict[bytes, _Change],
-    usages: defaultdict[tuple[str, str], Usage],
-    *,
-    is_supplier: bool,
-) -> None:
-    terms = shelves.terms(lot)
-    used = Counter[str]()
-    for position, change in sorted(steps.items()):
-        at_ms = min(time_at(position), shelves.now_ms)
-        here = _total(terms, change, HERE)
-        given = _total(terms, change, _USED)
-        for unit in here.keys() | given.keys():
-            amount = given[unit]
-            if amount < 0 and here[unit] <= 0:
-                amount = 0  # Used goods have been thrown away, and not returned.
-            if is_supplier and not amount and here[unit] and _is_trade(shelves, position):
-                amount = -here[unit]
-            usage = usages[product_of(lot), unit]
-            usage.moved_ms = max(usage.moved_ms, at_ms)
-            if amount > 0:
-                usage.days.add(at_ms // DAY_MS)
-            # A return must not cancel use that is too old to be counted.
-            used[unit] = max(used[unit] + amount, 0)
-    for unit, amount in used.items():
-        usages[product_of(lot), unit].used += amount
+def _add_use(shelves: Shelves, steps: _Steps, usage: Usage, *, is_supplier: bool) -> None:
+    used = 0
+    for position in sorted(steps):
+        step = steps[position]
+        amount = step.given
+        if amount < 0 and step.here <= 0:
+            amount = 0  # Used goods have been thrown away, and not returned.
+        if is_supplier and not amount and step.here and _is_trade(shelves, position):
+            amount = -step.here
+        if amount > 0:
+            usage.days.add(_time_of(shelves, position) // DAY_MS)
+        used = max(used + amount, 0)  # A return must not cancel use that is too old to be counted.
+    usage.used += used
+    usage.moved_ms = max(usage.moved_ms, _time_of(shelves, max(steps)))
 
 
-def _total(terms: LotTerms, change: _Change, states: tuple[State, ...]) -> Counter[str]:
-    total = Counter[str]()
-    for state in states:
-        if state in change:
-            total.update(terms.by_unit(change[state]))
-    return total
+def _time_of(shelves: Shelves, position: bytes) -> int:
+    """A step that waits for its next try lies in the future, and counts as of today."""
+    return min(time_at(position), shelves.now_ms)
 
 
 def _is_trade(shelves: Shelves, position: bytes) -> bool:
@@ -146,19 +157,20 @@ def _is_trade(shelves: Shelves, position: bytes) -> bool:
 
 
 def _usable_periods(
-    shelves: Shelves, terms: LotTerms, unit: str, usable: int, steps: dict[bytes, _Change]
+    shelves: Shelves, lot: str, usable: int, steps: _Steps
 ) -> Iterator[tuple[int, int]]:
     """Yields the first and last millisecond of each period in which some of a lot was usable. It
     works backward from the amount that is `usable` by its grade today."""
     start_ms = period_start_ms(shelves.now_ms)
     until_ms = shelves.now_ms
-    if terms.held_ms is not None:
-        until_ms = min(until_ms, terms.held_ms - 1)
+    held_ms = shelves.terms(lot).held_ms
+    if held_ms is not None:
+        until_ms = min(until_ms, held_ms - 1)
     for position in sorted(steps, reverse=True):
-        at_ms = min(time_at(position), shelves.now_ms)
+        at_ms = _time_of(shelves, position)
         if usable > 0 and at_ms <= until_ms:
             yield at_ms, until_ms
-        usable -= terms.by_unit(steps[position].get("active", _NO_CHANGE), USABLE)[unit]
+        usable -= steps[position].usable
         until_ms = min(until_ms, at_ms)
     if usable > 0 and start_ms <= until_ms:
         yield start_ms, until_ms

@@ -24,7 +24,7 @@ from storage.leveldb import LevelKeyValues
 from storage.store import KnownKeys, PairsState
 from supply_view.answers.stock import Shelves
 from supply_view.answers.usage import USAGE_DAYS
-from supply_view.conversion import lot_statements
+from supply_view.captures import lot_statements
 from supply_view.facts import ONE, BlockFacts, Event, Fact, Quantity, StepName
 from supply_view.snapshot import Snapshot
 from supply_view.view import View

@@ -62,7 +62,8 @@ async def _capture_s(transport: Transport, raw: bytes) -> float:
     started = time.perf_counter()
     request = Request("POST", "/epcis/capture", {}, raw, {"Content-Type": "application/xml"})
     while (job := json.loads((await transport.call(request)).body))["running"]:
-        if job.get("waiting"):
+        # A job also waits while the view works through its events.
+        if any(event["code"] != "supply.behind" for event in job.get("waiting", ())):
             raise RequestRejected("a benchmark event lacks its predecessor")
         request = Request("GET", f"/epcis/capture/{job['captureID']}")
         await asyncio.sleep(_POLL_S)

@@ -1,16 +1,18 @@
 """`medlock supply alerts` against one validator."""
 
+import re
 from pathlib import Path
 
 import pytest
 
-from node.api.routes.supply import ALERTS_LISTED_MAX
+from node.api.routes.supply_alerts import ALERTS_LISTED_MAX
 from testnet.goods import events, names
 from tests.cli.member_commands import settings
 from tests.cli.supply_commands import PRODUCT, SupplyCommands, serve_supply_node
 from tests.cli.terminal import Terminal
 
 AT_MS = 1_700_000_000_000
+WARNING = re.compile("catching up|this node is cut off")
 
 
 def test_every_alert_is_listed_once(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -41,6 +43,6 @@ def test_reports_warn_while_the_node_is_cut_off(
             found = {
                 it: terminal.run("supply", *it.split(), "--as", "manufacturer") for it in lines
             }
-            warned = [line for line, it in found.items() if "catching up" in it.out + it.err]
+            warned = [line for line, it in found.items() if WARNING.search(it.out + it.err)]
             assert warned == ([] if command_node.is_ready else lines)
             assert "catching up" not in found["stock --csv"].out

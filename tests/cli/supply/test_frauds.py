@@ -53,12 +53,11 @@ def test_every_fraud_is_rejected_and_shown_to_all_members(cli: SupplyCommands) -
     cli.capture(A, events.dispensing(A, used, at_ms), more=("--patient", "bed 1"))
     cli.ok("supply", "recall", "open", names.lot(PRODUCT, "BAD"), "--class", "I", *ADMINISTRATOR)
     at_ms = now_ms()
-    copied = events.commissioning(MAKER, made, "COPY", EXPIRY, at_ms)
+    copied = events.commissioning(MAKER, cli.commission(), "COPY", EXPIRY, at_ms)
     foreign = events.commissioning(B, cli.fresh(1), LOT, EXPIRY, at_ms)
     too_much = events.shipping_of_amount(MAKER, bulk, "150", "KGM", A, at_ms)
     frauds = [
         (MAKER, copied, "supply.already_commissioned", "counterfeit"),
-        (B, foreign, "supply.not_manufacturer", "counterfeit"),
         (B, events.dispensing(B, cli.fresh(1), at_ms), "supply.unknown_item", "counterfeit"),
         (B, events.shipping(B, made, A, at_ms), "supply.not_custodian", "wrong_party"),
         (B, events.receiving(B, sent, at_ms), "supply.not_receiver", "wrong_party"),
@@ -75,11 +74,15 @@ def test_every_fraud_is_rejected_and_shown_to_all_members(cli: SupplyCommands) -
         )
         assert attempt.code == 1
         assert code in attempt.err
+    # Consensus rejects this one, so it is not on the chain for others to see.
+    refused = cli.run("supply", "capture", cli.document(foreign), "--final", "--as", B)
+    assert "supply.not_manufacturer" in refused.err
     for reader in (A, MAKER, "regulator"):
         attempts = cli.ok("supply", "alerts", "--as", reader)["attempts"]
-        assert {(each["organization"], each["code"], each["kind"]) for each in attempts} == {
-            (member, code, f"rejected.{kind}") for member, _, code, kind in frauds
-        }
+        listed = {(each["organization"], each["code"], each["kind"]) for each in attempts}
+        expected = {(member, code, f"rejected.{kind}") for member, _, code, kind in frauds}
+        # The expired packs were also shipped as unusable.
+        assert listed == expected | {(A, "supply.quarantined", "rejected.held")}
 
 
 def test_the_manufacturer_orders_a_spoiled_pack_destroyed(cli: SupplyCommands) -> None:

@@ -48,10 +48,9 @@ def test_a_hospital_counts_its_stock_and_offers_it(
         cli.capture("hospital-a", box)
         (pack,) = cli.delivered()
         for subject, counted, cause in (
-            (LOT, "1000", "unverified"),
             (LOT, "95 KGM", "counted in packs"),
             (LOT, "-1", "-1"),
-            (names.lot(pack[3:17], "L1"), "0", "have serial numbers"),
+            (names.lot(pack[3:17], "L1"), "0", "supply.count_unclear"),
         ):
             assert cause in cli.run("supply", "count", subject, counted, *own).err
         for counted, difference in ((1, 1), (0, -1)):  # No event has brought it the lot.
@@ -79,3 +78,11 @@ def test_a_hospital_counts_its_stock_and_offers_it(
         cli.ok("supply", "notice", "post", "need", f"01/{SALINE}", "--days", 0, *other)
         (offer,) = cli.ok("supply", "notice", "list", *other)["notices"]
         assert (offer["organization"], offer["quantity"]) == ("hospital-a", 95)
+
+        assert LOT in cli.run("supply", "stock", "--lot", "s1", *own).out
+        assert cli.ok("supply", "stock", "--lot", "S2", *own)["rows"] == []
+        cli.ok("supply", "recall", "open", LOT, "--class", "I", "--as", "regulator-administrator")
+        assert cli.ok("supply", "notice", "list", *other)["notices"] == []
+        refused = cli.fails("supply", "notice", "post", "offer", LOT, 5, *own)
+        assert "notice.nothing_usable" in refused["cause"]
+        cli.ok("supply", "notice", "post", "offer", LOT, "--days", 0, *own)
