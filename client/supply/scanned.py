@@ -122,7 +122,9 @@ def _with_separator(label: Scanned, this_year: int) -> Iterator[Scanned]:
             item = read.item
             if label.identifier.serial and not serial:  # A hidden serial number is no GS1 field.
                 item = label.identifier
-            expires_ms = label.expires_ms if read.expiry is None else day_after_ms(read.expiry)
+            expires_ms = label.expires_ms
+            if expires_ms is None and read.expiry is not None:
+                expires_ms = day_after_ms(read.expiry)
             yield Scanned(item, read.lot or None, expires_ms)
 
 

@@ -4,7 +4,7 @@ from typing import Final
 
 from client.models import traces as models
 from client.models.supply import ItemDetails, NumberedEvent
-from ledger.state import Overlay, StateReader
+from ledger.state import ScannedState, StateReader
 from ledger.supply.devices import device_to_attach
 from ledger.supply.naming import gtin_of
 from node.api.goods.responses import contents, event_entry, hold_reasons, shipment_of
@@ -99,7 +99,7 @@ def _devices(
         entry = event_entry(state, event.event)
         action = action_at(entry.transaction, entry.action_index)
         assert action is not None, "the action that captured an event is missing"
-        devices.append(device_to_attach(Overlay(state), event.member, action.devices[index]))
+        devices.append(device_to_attach(ScannedState(state), event.member, action.devices[index]))
     return tuple(devices)
 
 

@@ -179,7 +179,8 @@ class _Examiner:
             *expiry_findings(self._label, dates, expires_ms),
             *refusals.hold_findings(reasons, {}),
         ]
-        if has_only_packs(snapshot, self._member, name):
+        lacks_serial = has_only_packs(snapshot, self._member, name)
+        if lacks_serial:
             # The label lacks the serial number, by which a held or copied pack is recognized.
             message = "packs of this lot have serial numbers: scan the full barcode"
             findings.append(Finding("no_serial", message))
@@ -193,7 +194,8 @@ class _Examiner:
             reasons=reasons,
             amendment=amendment_of(dates),
             vouched_by=tuple(labels.importers_of(snapshot, name)),
-            unmeasured=self._is_unmeasured(),
+            # The readings of packs are in their own histories, not in that of their lot.
+            unmeasured=not lacks_serial and self._is_unmeasured(),
             partly_held=not refused and has_held_goods(snapshot, self._member, name),
         )
 

@@ -14,7 +14,9 @@ from supply_view.answers import causes, holders, labels
 from supply_view.answers.histories import own_numbers
 from supply_view.answers.item_states import STATUSES
 from supply_view.answers.orders import Orders, in_force
+from supply_view.rules.goods import HERE
 from supply_view.rules.lots import LotOf, OwnDate, lot_expiry, unit_of
+from supply_view.rules.tree import Tree
 from supply_view.snapshot import Snapshot
 
 _EVENTS_SHOWN: Final = 16
@@ -92,17 +94,21 @@ def holder_rows(snapshot: Snapshot, name: str, now_ms: int) -> list[tuple[str, H
     orders = Orders(snapshot, snapshot.tree())
     groups: dict[_Group, list[holders.Holding]] = {}
     for holding in holders.holdings(snapshot, name):
-        groups.setdefault(_group_of(snapshot, orders, holding, now_ms), []).append(holding)
+        lot, member = holding.lot, holding.place.member
+        tree = snapshot.tree(member)
+        found = causes.lot_causes(snapshot, tree, lot, in_force(orders.on_lot(lot, member)), now_ms)
+        group = _group_of(tree, holding, causes.holds_in(found))
+        is_flagged = any((cause.hold, cause.member) == ("quarantined", member) for cause in found)
+        held = holding.amount if is_flagged and holding.place.state in HERE else holding.held
+        groups.setdefault(group, []).append(holding._replace(held=held))
     rows = [(group.cursor, _holder(group, holdings)) for group, holdings in groups.items()]
     return sorted(rows, key=lambda row: row[0])
 
 
-def _group_of(snapshot: Snapshot, orders: Orders, holding: holders.Holding, now_ms: int) -> _Group:
+def _group_of(tree: Tree, holding: holders.Holding, holds: tuple[Hold, ...]) -> _Group:
     lot, member, state = holding.lot, holding.place.member, holding.place.state
-    tree = snapshot.tree(member)
-    found = causes.lot_causes(snapshot, tree, lot, in_force(orders.on_lot(lot, member)), now_ms)
     unit = (unit_of(tree.step, lot) or "") if holding.amount else ""
-    terms = (lot_expiry(tree.step, lot, member) or None, causes.holds_in(found), unit)
+    terms = (lot_expiry(tree.step, lot, member) or None, holds, unit)
     if state == "way":
         return _Group(holding.sender, member, "in transit", *terms)
     if state == "active":

@@ -81,7 +81,7 @@ def _hold_finding(hold: Hold, reasons: list[HoldReason], others: Mapping[str, st
         parts.append(f"they were made from {', '.join(sources)}")
     given = []
     for reason in reasons:
-        if reason.reason in _OWN_REASONS:
+        if reason.reason and reason.reason in _OWN_REASONS:
             given.append(_OWN_REASONS[reason.reason])
         elif reason.reason:
             given.append(f"{reason.reason}, according to {reason.organization}")

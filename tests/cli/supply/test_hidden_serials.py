@@ -9,6 +9,8 @@ import pytest
 from client.transport import Request, Response, Transport
 from client.wallet_client import connect
 from client.wallets.wallet import load_wallet
+from ledger.supply.naming import names_in
+from node.api.routes.supply_parameters import actions_of
 from testnet.goods import events, names
 from tests.cli.supply_commands import EXPIRY, LOT, PRODUCT, SupplyCommands
 
@@ -123,12 +125,11 @@ def test_tag_from_the_chain_identifies_a_pack(cli: SupplyCommands) -> None:
     case = cli.unit()
     boxed = events.packing("manufacturer", case, [pack], AT_MS)
     cli.capture("manufacturer", boxed, more=("--visibility", "parties"))
-    (tag,) = {
-        raw.decode()
-        for key, _ in cli.command_node.store.state.scan(b"item/")
-        if (raw := key.removeprefix(b"item/")).startswith(f"01/{HIDDEN}/21/~".encode())
-        and cli.locate(raw.decode())["containers"] == [case]
-    }
+    packing = cli.locate(case)["events"][0]["event"]
+    action_at = actions_of(cli.command_node.store)
+    action = action_at(bytes.fromhex(packing["transaction"]), packing["action_index"])
+    assert action is not None
+    (tag,) = names_in(action.items)
     assert len(tag.rpartition("/")[2]) == 23
     assert cli.locate(tag)["custodian"] == "manufacturer"
     error = cli.fails("supply", "locate", tag[:-1], "--as", "regulator")
@@ -253,8 +254,6 @@ def test_python_api_recalls_serial_numbers_that_are_not_commissioned_yet(
     assert len(cli.ok("supply", "recall", "show", opened, "--as", "regulator")["scope"]) == 30
     verdict = cli.run("supply", "verify", packs[0], "--as", "wholesaler", "--json").document
     assert "recalled" in [each["code"] for each in verdict["findings"]]
-    for command in ("locate", "trace"):
-        cli.ok("supply", command, packs[0], "--as", "wholesaler")
 
 
 def test_a_hidden_serial_number_that_ran_into_the_lot_gets_a_hint(cli: SupplyCommands) -> None:

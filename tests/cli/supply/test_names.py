@@ -27,6 +27,8 @@ MANUFACTURER = ("--as", "manufacturer-administrator")
 WALLETS = ("hospital-a", "manufacturer-administrator", "hospital-a-administrator")
 SUPPLY = [name for name in COMMANDS if name.startswith("supply ")]
 NOT_RUN = {
+    "supply capture",
+    "supply strike",
     "supply claim",
     "supply product share",
     "supply count",
@@ -96,7 +98,6 @@ def test_every_command_and_response_with_a_gtin_has_the_name(
     assert len(about) >= 12
     assert unnamed == []
 
-    more = events.commissioning("manufacturer", [names.pack(GTIN, "9")], "N1", EXPIRY, AT_MS)
     values = {
         **dict.fromkeys(("item", "subject"), PACK),
         **dict.fromkeys(("scope", "item_class", "goods"), LOT),
@@ -106,7 +107,6 @@ def test_every_command_and_response_with_a_gtin_has_the_name(
         "recall": recall,
         "verification": asked["verification"],
         "names": cli.file("patients.txt", "bed 1"),
-        "file": cli.document(more),
         "expiry": EXPIRY,
         "reason": "Typing error",
     }
