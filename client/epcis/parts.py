@@ -18,7 +18,7 @@ from client.event_capture import NO_CONTENT, standalone
 from client.fhir_json import Value, canonical
 from ledger.schema.goods import SupplyCapture
 from ledger.schema.supply_fields import GROUPS_MAX, NAMES_MAX, QUANTITIES_MAX, READINGS_MAX
-from ledger.supply.events.steps import is_count, rule_of
+from ledger.supply.events.steps import is_count
 
 PART_SIZE: Final = 1_000
 """The size of a part, in which a pack counts as 1. It fits the lowest `transaction_weight_max`."""
@@ -153,7 +153,7 @@ def _units(
     event: Event, lines: Mapping[Identifier, _Line], division: Division
 ) -> Iterator[list[_Line]]:
     """Yields the groups of `lines` that have to share a part, in the order of capture."""
-    rule, families = rule_of(outline_of(event)), dict[Identifier, list[_Line]]()
+    families: dict[Identifier, list[_Line]] = {}
     for item, line in lines.items():
         families.setdefault(next(iter(division.around.get(item, ())), item), []).append(line)
     for outermost, family in families.items():
@@ -161,8 +161,6 @@ def _units(
         size, groups = sum(it.size for it in family), {it.group for it in family}
         if outermost in lines and _fits(event, size, groups):
             yield family
-        elif rule.status == "decommissioned":  # A container has to be empty first.
-            yield from ([it] for it in reversed(family))
         else:
             yield from ([it] for it in family)
 
