@@ -238,6 +238,7 @@ class Decision(Committed, frozen=True, kw_only=True):
     has_regulator: bool = False
     """The consortium had a regulator, who could decide in place of an interested manufacturer."""
     tries: int = 0
+    has_taken_effect: bool = False
 
 
 class Recall(Committed, frozen=True, kw_only=True):

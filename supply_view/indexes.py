@@ -59,6 +59,10 @@ class NamingPatient(Index, frozen=True, tag="patient"):
     product: str
 
 
+class ShippingTo(Index, frozen=True, tag="shipping to"):
+    receiver: str
+
+
 class OfJob(Index, frozen=True, tag="job"):
     """The events of a transformation."""
 
@@ -160,6 +164,8 @@ def _is_oversight(fact: Fact) -> bool:
 def _of_event(event: Event) -> Iterator[Index]:
     yield OfEvent(event.event)
     yield WithId(event.id)
+    if event.step == "ship":
+        yield ShippingTo(event.other)
     if event.is_intake:
         yield OfClaim(event.member, event.content_hash)
     lots = [quantity.lot for quantity in event.quantities]

@@ -7,8 +7,7 @@ from typing import Final, NamedTuple
 from supply_view.answers.orders import Order, Orders
 from supply_view.engine.keys import key_decoder
 from supply_view.facts import Event, Fact, Withdrawal
-from supply_view.indexes import OfEvent, RecallingPack
-from supply_view.names import product_of
+from supply_view.indexes import OfEvent
 from supply_view.order import position_of
 from supply_view.rules.rows import Objection, PortionsOf
 from supply_view.snapshot import Snapshot
@@ -125,9 +124,9 @@ def order_findings(snapshot: Snapshot, event: Event) -> Iterator[Finding]:
     the event gave it out."""
     if event.is_recording or (event.step in {"ship", "export"} and event.is_unsellable):
         return
+    if not any(snapshot.values(PortionsOf(event.number))):
+        return  # It gives out no goods that the view knows.
     orders = Orders(snapshot, snapshot.tree(event.member, position_of(event)))
-    if not _may_break_orders(snapshot, orders, event):
-        return
     found: dict[tuple[str, str], Order] = {}
     for name in event.items:
         for order in orders.on_item(name, event.member):
@@ -139,17 +138,6 @@ def order_findings(snapshot: Snapshot, event: Event) -> Iterator[Finding]:
                 found[order.kind, quantity.lot] = order
     for (kind, name), order in found.items():
         yield _finding(event, kind, name, blames=order.number < event.number)
-
-
-def _may_break_orders(snapshot: Snapshot, orders: Orders, event: Event) -> bool:
-    """Looks only at the event's lots, so that most events need no look at each of their items."""
-    for _, portions in snapshot.values(PortionsOf(event.number)):
-        for portion in portions:
-            if orders.on_lot(portion.lot, event.member):
-                return True
-            if any(snapshot.index_keys(RecallingPack, product_of(portion.lot))):
-                return True
-    return False
 
 
 def _caused(snapshot: Snapshot, cause: int) -> Iterator[Finding]:

@@ -30,6 +30,19 @@ _OF_THE_TOTE: Final[tuple[HoldKind, ...]] = ("reported", "quarantine", "suspect"
 """The holds that concern a container itself, and so outlast its contents."""
 
 
+def repeats_history(run: Run) -> bool:
+    """Returns whether a supplier's file only repeats how a member packed goods that it exported."""
+    event = run.event
+    location = run.locate(event.parent)
+    if not event.is_intake or location is None or location.place.member == run.member:
+        return False
+    if location.item.is_vouched or location.place.state == "exported":
+        return False
+    inside = {graded.lot for graded in run.step.sums(Contents(event.parent))}
+    has_lots = all(quantity.lot in inside for quantity in event.quantities)
+    return has_lots and run.step.sums(Children(event.parent)).keys() >= set(event.items)
+
+
 def prepare(run: Run, name: str) -> bool:
     """Gets a container ready to be filled, and returns whether the member has it."""
     location = run.locate(name)

@@ -22,19 +22,25 @@ from supply_view.rules.rows import Refused
 from supply_view.rules.tree import Location, Tree, union
 
 NOTHING_TO_LIFT: Final = "quarantine.unknown"
+_ENDING_HOLDS: Final = ("lift", "genuine", "release")
 _AT_HAND: Final[tuple[State, ...]] = (*HERE, "dispensed", "consumed", "decommissioned")
 """The states from which a member can still give goods to a patient."""
 
 
 def apply_decision(step: Step[Fact], decision: Decision) -> None:
+    """A decision is tried as often as an event (convention 2). The event that gives it standing may
+    be dated a little later, and a hold that it ends may come from an event's last try."""
+    refusal = ""
     try:
         _Decider(step, decision).decide()
     except Rejected as rejection:
-        # The event that gives the standing may be dated a little later (convention 2).
-        if decision.tries < LAST_TRY:
-            step.retry = replace(decision, tries=decision.tries + 1)
-        else:
-            step.emit(Refused(decision.number), rejection.code)
+        refusal = rejection.code
+    has_taken_effect = decision.has_taken_effect or not refusal
+    if decision.tries == LAST_TRY:
+        if not has_taken_effect:
+            step.emit(Refused(decision.number), refusal)
+    elif not has_taken_effect or decision.kind in _ENDING_HOLDS:
+        step.retry = replace(decision, tries=decision.tries + 1, has_taken_effect=has_taken_effect)
 
 
 class _Decider(Tree):
@@ -155,7 +161,9 @@ class _Decider(Tree):
         item = self.item(self.name)
         warm = tuple(period for period in item.warm if period.number > self.number)
         # The decision also covers the time in which the item's devices were silent.
-        devices = tuple(device._replace(since_ms=self.at_ms) for device in item.devices)
+        devices = tuple(
+            device._replace(since_ms=max(device.since_ms, self.at_ms)) for device in item.devices
+        )
         self.put(self.name, replace(item, warm=warm, devices=devices))
 
     def _end_holds(self, location: Location, is_ended: Callable[[Hold], bool]) -> bool:

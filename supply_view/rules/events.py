@@ -58,6 +58,8 @@ def _perform(run: Run) -> None:
 
 def _carry(run: Run, move: Move) -> None:
     event = run.event
+    if event.step == "pack" and containers.repeats_history(run):
+        return
     if event.step == "pack" and not containers.prepare(run, event.parent):
         if run.is_last_try:
             run.note_goods(event.items)

@@ -137,6 +137,7 @@ class Item(Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
     created: int
     lot: str = ""
     expires_ms: int = 0
+    made_ms: int = 0
     moved: int = 0
     levels: int = 0
     had: tuple[tuple[str, int], ...] = ()
@@ -275,7 +276,7 @@ class Products(Counter[str], frozen=True, tag="products"):
 
 
 class OpenDeliveries(Counter[Delivery], frozen=True, tag="deliveries"):
-    """The deliveries to a member that still have goods."""
+    """The deliveries to a member that still have goods. An emptied pallet keeps none open."""
 
     receiver: str
 

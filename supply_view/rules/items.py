@@ -118,7 +118,7 @@ def _follow_up(run: Run, name: str, before: Location, target: Node) -> None:
             containers.note_packed(run, run.lots(name), before.item.levels)
         case "dose" | "dispense" | "sell":
             run.hold_as("in_use", name)
-        case "void" if target != run.shelf:  # The receiver has refused it.
+        case "void" if run.event.is_refusal or target != run.shelf:  # The receiver has refused it.
             run.hold_as("reported", name)
         case "ship":
             lots = run.lots(name)

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from supply_view.facts import Quantity, Registration
 from supply_view.names import has_gtin, lot_for, made_lots, product_of
+from supply_view.order import SKEW_MS
 from supply_view.rules import piles
 from supply_view.rules.goods import (
     HELD_QUANTITIES,
@@ -69,11 +70,15 @@ class Maker:
             self._make_again(name, location)
 
     def _take_in_again(self, name: str, location: Location) -> None:
-        """A supplier's file repeats the commissioning of packs that a member once exported."""
+        """A supplier's file repeats the commissioning of packs that a member once exported, either
+        with its original time or with a later one."""
         run = self._run
+        is_original_time = run.at_ms <= location.item.made_ms + SKEW_MS
         if location.place.state == "exported":
             note_reimport(run, name, location.place.member)
             run.move(name, run.shelf)
+        elif has_gtin(name) and not is_original_time and run.standing(location) == "stranger":
+            run.finding("contested", name, blames=False)
         names_lot = bool(run.event.lot_number) and has_gtin(name)
         if names_lot and run.has(name) and location.item.lot != lot_for(run.event, name):
             run.finding("lot_differs", name)
@@ -97,6 +102,7 @@ class Maker:
             run.number,
             lot,
             event.expires_ms,
+            run.at_ms,
             holds=self._holds_of(lot, is_pack=True),
             is_vouched=event.is_intake,
         )

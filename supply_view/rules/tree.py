@@ -321,8 +321,6 @@ class Tree:
         self.book(item.parent, self.goods(name, item), sign, name)
         if not isinstance(item.parent, Place):
             self.step.add(Children(item.parent), name, sign)
-        if isinstance(item.parent, Delivery):  # Even an empty container keeps a delivery open.
-            self.step.add(OpenDeliveries(item.parent.receiver), item.parent, sign)
 
     def _taken_out(self, item: Item, location: Location) -> Item:
         earlier = [around.former for around in location.items]

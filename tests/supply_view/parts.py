@@ -391,6 +391,13 @@ part(
     expect=[approved(HOSPITAL, A)],
 )
 part(
+    "A lift also ends the dispute that a later try of an earlier receipt makes",
+    *SOLD_TWICE,
+    receive(PHARMACY, "04:30", A),
+    decide(REGULATOR, "05:00", "lift", A),
+    expect=[approved(HOSPITAL, A)],
+)
+part(
     "A holder's lift does not end a dispute",
     *SOLD_TWICE,
     lift("05:00", A),
@@ -555,6 +562,24 @@ part(
     expect=[approved(HOSPITAL, A), stock(HOSPITAL, 7, held=2), stock(MAKER, 4)],
 )
 part(
+    "A supplier's file repeats how a member made and packed the goods that it exported",
+    make(A, B),
+    fill(MAKER, "00:01", CASE, A, B),
+    ship(MAKER, "5d 00:00", None, CASE),
+    take_in(HOSPITAL, A, B, sent="9d 00:00"),
+    fill(HOSPITAL, "00:01", CASE, A, B, vouched=True, sent="9d 00:00"),
+    ship(HOSPITAL, "9d 00:00", HOSPITAL, CASE, vouched=True),
+    receive(HOSPITAL, "9d 08:00", CASE),
+    expect=[findings(HOSPITAL), findings(MAKER), stock(HOSPITAL, 2), lies_in(A, CASE)],
+)
+part(
+    "A refused delivery from outside is held",
+    take_in(HOSPITAL, IMPORTED),
+    ship(HOSPITAL, "01:00", HOSPITAL, IMPORTED, vouched=True),
+    event(HOSPITAL, "02:00", "void_shipping", IMPORTED, receiver=HOSPITAL),
+    expect=[refused(HOSPITAL, IMPORTED, "quarantined")],
+)
+part(
     "An exported pack that comes back under another lot is held",
     make(A),
     ship(MAKER, "00:10", None, A),
@@ -573,6 +598,7 @@ part(
         stock(HOSPITAL, 2),
         refused(PHARMACY, A),
         refused(PHARMACY, B),
+        findings(PHARMACY, "contested"),
     ],
 )
 part(
@@ -806,6 +832,13 @@ ASSEMBLED_KIT = (
     make(KIT, lot_number="K1"),
     fill(MAKER, "00:01", KIT, A, B, kind="association"),
     *deliver(HOSPITAL, KIT, C),
+)
+part(
+    "A dose from a recalled kit gets a finding",
+    *ASSEMBLED_KIT,
+    recall("04:00", KIT_LOT),
+    given := dispense(HOSPITAL, "05:00", A),
+    expect=[capture_reports(given, "recalled")],
 )
 part(
     "Each use of a pack that was ever in a recalled kit is possible",
