@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 from ledger.schema.supply_fields import Hold as HoldCode
 from supply_view.answers.orders import Order
 from supply_view.facts import Decision
-from supply_view.rules.goods import Hold, HoldKind, Stop
+from supply_view.rules.goods import Hold, HoldKind, Item, Stop
 from supply_view.rules.lots import item_expiry, lot_expiry
 from supply_view.rules.tree import Location, Tree
 from supply_view.snapshot import Snapshot
@@ -58,7 +58,7 @@ def item_causes(
     for around, container in zip(location.names, location.items, strict=True):
         for hold in container.holds:
             if hold.kind != "in_use" and any(map(hold.covers, [item.lot, *lots])):
-                causes.append(_hold_cause(snapshot, around, hold))
+                causes.append(_hold_cause(snapshot, around, container, hold))
     for lot in lots:
         if lot == item.lot:
             expires_ms = item_expiry(tree.step, item, tree.member)
@@ -98,7 +98,7 @@ def holds_in(causes: Iterable[Cause]) -> tuple[HoldCode, ...]:
     return tuple(kind for kind in SERIOUSNESS if kind in kinds)
 
 
-def _hold_cause(snapshot: Snapshot, subject: str, hold: Hold) -> Cause:
+def _hold_cause(snapshot: Snapshot, subject: str, item: Item, hold: Hold) -> Cause:
     fact = snapshot.fact(hold.number)
     cause = Cause(_SHOWN_AS[hold.kind], subject, fact.member, fact.committed_ms)
     match hold.kind:
@@ -106,14 +106,16 @@ def _hold_cause(snapshot: Snapshot, subject: str, hold: Hold) -> Cause:
             return cause._replace(member=None, reason="disputed")
         case "bad_input":
             return cause._replace(reason="input")
+        case "excursion":
+            starts_ms = [period.from_ms for period in item.warm if hold.covers(period.product)]
+            return cause._replace(since_ms=min(starts_ms, default=fact.committed_ms))
         case "condemned":
             return cause._replace(reason="condemned")
         case "reported":
             return cause._replace(report=fact.event)
-        case _ if isinstance(fact, Decision):
-            return cause._replace(reason=fact.reason or None)
         case _:
-            return cause
+            assert isinstance(fact, Decision), "only a person places a quarantine or a suspicion"
+            return cause._replace(reason=fact.reason or None)
 
 
 def _lot_causes(

@@ -26,6 +26,14 @@ def lot_number_of(snapshot: Snapshot, item: Item) -> str:
     return unquote(item.lot.partition("/10/")[2])
 
 
+def voucher_of(snapshot: Snapshot, item: Item) -> str | None:
+    """Returns the member that has taken in an item from outside the consortium, if any. A container
+    without a lot comes in by the packing that first fills it."""
+    if item.is_vouched or (not item.lot and snapshot.event(item.created).is_intake):
+        return item.maker
+    return None
+
+
 def importers_of(snapshot: Snapshot, lot: str) -> list[str]:
     """Returns the members that have taken in some of a lot from outside the consortium."""
     return sorted(snapshot.sums(Importers(product_of(lot), lot)))

@@ -191,6 +191,18 @@ def test_a_pack_has_its_own_date_and_a_quantity_those_of_all_importers():
     assert chain.ask(labels.importers_of, imported) == [HOSPITAL, WHOLESALER]
 
 
+def test_a_case_from_outside_is_vouched_for_and_an_own_one_is_not():
+    first, second = pack("1", "09520000000011"), pack("2", "09520000000011")
+    chain = Chain(
+        take_in(HOSPITAL, first, second),
+        fill(HOSPITAL, "00:01", CASE, first, vouched=True),
+        fill(HOSPITAL, "00:02", CASE_2, second),
+    )
+    with chain.view.snapshot() as snapshot:
+        items = map(snapshot.tree().item, (first, CASE, CASE_2))
+        assert [labels.voucher_of(snapshot, item) for item in items] == [HOSPITAL, HOSPITAL, None]
+
+
 def test_an_output_without_a_gtin_has_the_lot_number_of_its_transformation():
     made = make(lot_number="MIX1").action.lot
     chain = Chain(make(A), *deliver(HOSPITAL, A), transform("04:00", [A], [BAG], lot=made))
@@ -215,6 +227,8 @@ def test_an_item_has_its_doses_its_warm_time_and_its_end():
         location = tree.location(COLD_PACK)
         assert item_states.doses_from(snapshot, COLD_PACK) == 1
         assert item_states.exposure_ms(tree, location) == 2 * HOUR_MS
+        (cause,) = causes.item_causes(snapshot, tree, location, (), ms("07:00"))
+        assert (cause.hold, cause.since_ms) == ("excursion", ms("01:00"))
         assert item_states.ending_of(snapshot, location).at_ms == ms("06:00")
         assert item_states.temperature_range(tree, COLD_PACK) == (2_000, 8_000)
         assert item_states.temperature_range(tree, CASE) is None

@@ -13,6 +13,7 @@ from storage.protocols import StateSnapshot
 from supply_view.answers import causes, deliveries, item_states, traces
 from supply_view.answers.findings import outcome_of
 from supply_view.answers.histories import Entry, latest_events
+from supply_view.answers.labels import voucher_of
 from supply_view.answers.orders import Orders, in_force
 from supply_view.rules.goods import Unmade
 from supply_view.rules.lots import item_expiry
@@ -54,7 +55,7 @@ def item_details(
         events=_latest_events(snapshot, state, name),
         height=state.header.height,
         timestamp_ms=state.header.timestamp_ms,
-        vouched_by=item.voucher or None,
+        vouched_by=voucher_of(snapshot, item),
     )
 
 

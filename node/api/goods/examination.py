@@ -135,7 +135,7 @@ class _Examiner:
         found = causes.item_causes(
             snapshot, self._tree, location, self._result.orders, scanning.now_ms
         )
-        lot = labels.lot_number_of(snapshot, item)
+        lot, voucher = labels.lot_number_of(snapshot, item), labels.voucher_of(snapshot, item)
         dates = labels.item_dates(snapshot, item, self._member)
         expires_ms = item_expiry(self._tree.step, item, self._member) or None
         findings = [
@@ -164,7 +164,7 @@ class _Examiner:
             expires_ms=expires_ms,
             reasons=reasons,
             amendment=amendment_of(dates),
-            vouched_by=(item.voucher,) if item.voucher else (),
+            vouched_by=(voucher,) if voucher else (),
             unmeasured=self._is_unmeasured(),
         )
 

@@ -66,11 +66,15 @@ def lot_entry(snapshot: Snapshot, name: str, found: Sequence[causes.Cause]) -> L
     if terms is None:
         return None
     pieces, amount = holders.made_of(snapshot, name)
-    recalls = [Recalled(cause.recall, cause.source) for cause in found if cause.recall]
     numbers = own_numbers(snapshot, name)
     events = tuple(snapshot.fact(number).event for number in numbers[-_EVENTS_SHOWN:])
     pages = max(0, len(numbers) - 1) // _EVENTS_SHOWN
     importers = labels.importers_of(snapshot, name)
+    recalls = []
+    for cause in found:
+        if cause.recall is not None:
+            voucher = cause.member if cause.member in importers else None
+            recalls.append(Recalled(cause.recall, cause.source, voucher))
     own_dates = {snapshot.cell(OwnDate(name, importer)) for importer in importers}
     return LotEntry(
         gtin=gtin_of(name) or None,
