@@ -8,6 +8,7 @@ from aiohttp import web
 from chain.codec import Record
 from client.epcis.document import parse_document
 from gateway.http.app_keys import CHAIN, SUPPLY
+from ledger.supply import lookups
 from node.api.auth.access import Scope, scoped
 from node.api.server.calls import Call
 from node.api.server.parameters import number
@@ -34,9 +35,13 @@ class EventIdentifiers(Record, frozen=True):
 async def get_event_identifiers(call: Call) -> web.Response:
     """Returns the ID and the sources of an event that this organization has captured."""
     chain, supply = call.request.app[CHAIN], call.request.app[SUPPLY]
+    wanted = call.arguments["number"]
+    entry = await chain.in_thread(lambda: lookups.event(chain.state, wanted))
+    if entry is None or entry.organization != chain.member:
+        raise not_found("event", "path.number")
     await supply.load()
-    found = await supply.events.open([call.arguments["number"]], complete=True)
-    if not found or found[0].entry.organization != chain.member:
+    found = await supply.events.open([wanted], complete=True)
+    if not found:  # The gateway has no key for it.
         raise not_found("event", "path.number")
     document = await chain.in_thread(lambda: parse_document(found[0].document))
     (event,) = document.events
