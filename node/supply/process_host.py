@@ -145,13 +145,14 @@ class ProcessHost:
     async def watch(self) -> None:
         while True:
             await asyncio.sleep(WATCH_S)
-            if self._process is not None and not self._process.is_running:
+            process = self._process
+            if process is not None and not process.is_running:
                 raise ViewError("stopped", "has ended")
-            if self._process is not None and self._is_drafting:
-                self._check_room()
-            elif not self._is_drafting:
+            if not self._is_drafting:
                 async with self._turn:
                     await self._check_files()
+            elif process is not None:
+                self._check_room()
 
     def close(self) -> None:
         """Ends the process and closes the files. Blocking."""
