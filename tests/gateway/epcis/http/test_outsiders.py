@@ -251,8 +251,9 @@ async def test_an_intake_takes_no_goods_from_another_member(market: Market) -> N
     await market.register(PRODUCT)
     await market.a.captured(commissioning())
     before = await market.item(PACK)
-    (error,) = (await take_in(market.b, supplier_file(outsiders.made([PACK]))))["errors"]
-    assert (error["recorded"], error["goods"]) == (True, PACK)
+    job = await take_in(market.b, supplier_file(*outsiders.delivery([PACK], "hospital-b")))
+    errors = [(error["code"], error["recorded"], error["goods"]) for error in job["errors"]]
+    assert ("supply.contested", True, PACK) in errors
     assert (await market.item(PACK))["custodian"] == before["custodian"]
     assert await stock(market.b) == []
 
