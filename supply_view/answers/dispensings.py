@@ -60,7 +60,9 @@ def given_by(
         for lot, row in sorted(_rows_of(snapshot, use).items()):
             is_misspelled = lot in progress.reach.covered.spellings
             row.is_certain = use.is_certain and member in progress.members and not is_misspelled
-            row.is_refused = use.event.is_recording or not troubled.isdisjoint([lot, *row.items])
+            # A finding about a recalled pack can name the container around it.
+            subjects = use.event.items if is_pack(lot) else (lot, *row.items)
+            row.is_refused = use.event.is_recording or not troubled.isdisjoint(subjects)
             if (row.event, lot) > after:
                 yield row
 
@@ -77,6 +79,8 @@ def _certain_rows(snapshot: Snapshot, use: Use) -> dict[str, Given]:
     rows: dict[str, Given] = {}
     for portion in use.portions:
         row = rows.setdefault(portion.lot, Given(event.event, portion.lot))
+        if is_pack(portion.lot):
+            row.items = [portion.lot]
         row.pieces += portion.pieces
         row.amount += portion.amount
         if portion.unit is not None:
@@ -87,8 +91,6 @@ def _certain_rows(snapshot: Snapshot, use: Use) -> dict[str, Given]:
     for name in event.items:
         # An item can be unknown at the event's time if the members' clocks differ.
         tree = earlier if earlier.find(name) else present
-        if is_pack(name) and name in rows:
-            rows[name].items.append(name)
         if tree.find(name) is not None:
             for lot in rows.keys() & tree.lots(name):
                 rows[lot].items.append(name)

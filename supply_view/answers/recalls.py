@@ -6,6 +6,7 @@ transformation that was ever reported, even if it has findings, is parked or was
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from functools import cache
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -27,6 +28,7 @@ from supply_view.indexes import (
 from supply_view.names import has_gtin, lot_for, made_items, made_lots, product_of, without_level
 from supply_view.order import number_at, position_of
 from supply_view.rules.rows import GivenOut, InCase, OutputOf, Portion, PortionsOf, Unknown, UsedBy
+from supply_view.rules.tree import Location
 from supply_view.snapshot import Snapshot
 
 
@@ -223,13 +225,25 @@ def reach_of(snapshot: Snapshot, scope: Scope, walk_max: int = WALK_MAX) -> Reac
     except TooLongError:
         is_cut = True
         walk.give_up(max(covered.since_ms.values(), default=0))
-    uses = dict(walk.found)
-    for use in _certain_uses(snapshot, covered):
-        # Only the walk knows when the packings that lead to an event were committed.
-        listed_ms = uses.get(use.event.event, use).listed_ms
-        uses[use.event.event] = use._replace(listed_ms=listed_ms)
+    uses = _merged(list(_certain_uses(snapshot, covered)), walk.found)
     doubtful = walk.doubtful_lots - covered.lots.keys()
-    return Reach(covered, uses, doubtful, is_cut, set(snapshot.parked().values()))
+    return Reach(covered, uses, doubtful, is_cut, set(snapshot.parked_members()))
+
+
+def _merged(certain: list[Use], possible: dict[int, Use]) -> dict[int, Use]:
+    """Returns all uses by their event's number. If a divided event is certain, its other parts are
+    left out, because they list what is inside the same containers."""
+    wholes = {(use.event.whole, use.event.is_recording) for use in certain if use.event.whole}
+    uses = {
+        number: use
+        for number, use in possible.items()
+        if (use.event.whole, use.event.is_recording) not in wholes
+    }
+    for use in certain:
+        # Only the walk knows when the packings that lead to an event were committed.
+        listed_ms = possible.get(use.event.event, use).listed_ms
+        uses[use.event.event] = use._replace(listed_ms=listed_ms)
+    return uses
 
 
 def _certain_uses(snapshot: Snapshot, covered: Covered) -> Iterator[Use]:
@@ -237,20 +251,51 @@ def _certain_uses(snapshot: Snapshot, covered: Covered) -> Iterator[Use]:
     for lot in covered.lots:
         for position, portion in snapshot.values(GivenOut(lot)):
             portions.setdefault(number_at(position), []).append(portion)
-    tree = snapshot.tree()
-    for pack in covered.packs:
-        item = tree.find(pack)
-        if item is not None and item.lot in covered.lots:
-            continue
-        for event in snapshot.events(Naming(pack)):
-            if pack in event.items and any(snapshot.values(PortionsOf(event.number))):
-                portions.setdefault(event.number, []).append(Portion(pack, 1))
+    for pack, number in _uses_of_packs(snapshot, covered):
+        portions.setdefault(number, []).append(Portion(pack, 1))
     for number, found in portions.items():
         event = snapshot.event(number)
         if event.step in USES:
             covered_ms = min(covered.since_ms[portion.lot] for portion in found)
             listed_ms = max(covered_ms, event.committed_ms)
             yield Use(event, is_certain=True, listed_ms=listed_ms, portions=tuple(found))
+
+
+def _uses_of_packs(snapshot: Snapshot, covered: Covered) -> Iterator[tuple[str, int]]:
+    """Yields each pack that is recalled without its lot, with the number of each fact that gave out
+    the pack itself or a container around it."""
+
+    @cache
+    def uses_naming(name: str) -> list[Event]:
+        uses = []
+        for event in snapshot.events(Naming(name)):
+            is_use = event.step in USES and name in event.items
+            if is_use and any(snapshot.values(PortionsOf(event.number))):
+                uses.append(event)
+        return uses
+
+    tree = snapshot.tree()
+    for pack in covered.packs:
+        location = tree.locate(pack)
+        if location is not None and location.item.lot in covered.lots:
+            continue
+        numbers = {event.number for event in uses_naming(pack)}
+        for container in _containers_ever(location):
+            for event in uses_naming(container):
+                then = snapshot.tree(position=position_of(event)).locate(pack)
+                if then is not None and container in then.containers:
+                    numbers.add(event.number)
+        for number in sorted(numbers):
+            yield pack, number
+
+
+def _containers_ever(location: Location | None) -> set[str]:
+    if location is None:
+        return set()
+    containers = set(location.containers)
+    for item in location.items:
+        containers.update(container for container, _ in item.former)
+    return containers
 
 
 class _Trail(NamedTuple):

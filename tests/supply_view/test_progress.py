@@ -34,6 +34,7 @@ from tests.supply_view.telling import (
     ship,
     take_in,
     transform,
+    unpack,
 )
 
 PRODUCT = f"01/{GTIN}"
@@ -227,6 +228,15 @@ def test_a_patient_is_found_without_a_dose_of_the_recalled_goods(story):
     made = make(A, C), make(OTHER_PACK, lot_number="L2")
     chain = Chain(*made, *deliver(HOSPITAL, A, OTHER_PACK), *story, OPENED)
     assert {row.event for row in rows(chain, OPENED)} == {chain.number(story[-1])}
+
+
+def test_a_recalled_pack_is_certain_while_it_is_in_the_dispensed_container():
+    opened = recall("12:00", B)
+    packing = fill(HOSPITAL, "06:00", TOTE, B, C)
+    chain = Chain(*STOCKED, packing, dispense(HOSPITAL, "07:00", TOTE), opened)
+    assert [(row.items, row.is_certain) for row in rows(chain, opened)] == [([B], True)]
+    chain.commit(unpack(HOSPITAL, "06:30", TOTE, B))
+    assert rows(chain, opened) == []
 
 
 def test_a_page_continues_within_an_event():

@@ -90,15 +90,15 @@ async def delivered(market: Market, way: str) -> Kits:
 
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("hold", ["recalled", "quarantined"])
-async def test_a_vial_is_held_until_it_is_unpacked(market: Market, way: str, hold: str) -> None:
+async def test_a_vial_is_held_with_its_kit(market: Market, way: str, hold: str) -> None:
     kits = await delivered(market, way)
     await kits.hold(hold)
     await kits.unpack(1)
     assert kits.lot in (await kits.findings(kits.vials[0]))[hold]
     assert await kits.give(kits.vials[0], "Ann") == [f"supply.{hold}"]
-    for vial in (kits.vials[1], kits.vials[4]):
-        assert await kits.findings(vial) == {}
-        assert await kits.give(vial, "Bob") == []
+    assert hold in await kits.findings(kits.vials[1]), "unpacking does not end the hold"
+    assert await kits.findings(kits.vials[4]) == {}
+    assert await kits.give(kits.vials[4], "Bob") == []
     await market.pass_time(3_600)
     sale = events.shipping(B, [kits.vials[3]], THIRD, int(market.harness.clock.now_s * 1_000))
     assert [it["code"] for it in (await market.b.capture(sale))["errors"]] == [f"supply.{hold}"]
