@@ -62,6 +62,9 @@ class ShipmentEntry(Record, frozen=True):
     `open` lists those goods, and `items` counts the outermost items among them. `received` lists
     the events that have received the others. `void` is always false, because a voided shipment has
     nothing on the way.
+
+    `packaging` names the lots in `open` that are only cases of other goods. Such a case stays
+    listed after its contents have been received one by one.
     """
 
     sender: MemberId
@@ -73,3 +76,4 @@ class ShipmentEntry(Record, frozen=True):
     items: Unsigned
     received: tuple[EventNumber, ...]
     void: bool = False
+    packaging: tuple[str, ...] = ()

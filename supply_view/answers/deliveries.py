@@ -60,6 +60,13 @@ def contents_of(snapshot: Snapshot, node: Delivery | str) -> list[Portion]:
     return _portions(snapshot, snapshot.sums(Contents(node)))
 
 
+def packaging_in(snapshot: Snapshot, delivery: Delivery) -> list[str]:
+    """Returns the lots of which a delivery has only cases, which are not stock."""
+    goods = snapshot.sums(Contents(delivery))
+    stock = {lot for lot, grade in goods if grade != "case"}
+    return sorted({lot for lot, _ in goods} - stock)
+
+
 def shipped_in(snapshot: Snapshot, delivery: Delivery) -> list[Portion]:
     """Returns what the shipping has put into a delivery, by lot."""
     shipped = Counter[Graded]()

@@ -70,5 +70,6 @@ def shipment_of(snapshot: Snapshot, entry: deliveries.OpenDelivery) -> Shipment:
         open=contents(deliveries.contents_of(snapshot, delivery)),
         items=len(deliveries.items_in(snapshot, delivery)),
         received=tuple(deliveries.receipts_of(snapshot, delivery)),
+        packaging=tuple(deliveries.packaging_in(snapshot, delivery)),
     )
     return Shipment(entry.event, details)
