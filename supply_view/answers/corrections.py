@@ -6,16 +6,16 @@ from typing import Final, NamedTuple
 from chain.types import DAY_MS
 from ledger.supply.naming import is_class
 from supply_view.facts import Event, EventId, Withdrawal
-from supply_view.indexes import Naming, WithId
+from supply_view.indexes import Naming, ShippingTo, WithId
 from supply_view.names import product_of
-from supply_view.order import number_at, position_at, position_of
-from supply_view.rules.goods import Children, OpenDeliveries, Stock
+from supply_view.order import number_at, position_of
+from supply_view.rules.goods import Children, Stock
 from supply_view.rules.rows import PortionsOf
 from supply_view.rules.tree import Tree
 from supply_view.snapshot import Snapshot
 
 SHIPPINGS_MS: Final = 60 * DAY_MS
-"""For how long after its date a shipping is watched for earlier events."""
+"""For how long after its commit a shipping is watched for earlier events."""
 
 
 class Correction(NamedTuple):
@@ -50,15 +50,13 @@ def corrections_for(
 
 
 def _shippings_to(snapshot: Snapshot, receiver: str, since_ms: int) -> dict[str, list[Event]]:
-    """Returns the other members' shippings to a member, by sender."""
-    numbers: set[int] = set()
-    for _, deliveries in snapshot.additions(OpenDeliveries(receiver), position_at(since_ms)):
-        for delivery in deliveries:
-            if delivery.sender != receiver and delivery.shipped_ms >= since_ms:
-                numbers.add(delivery.number)
+    """Returns the other members' shippings to a member since a commit time, by sender."""
     shippings: dict[str, list[Event]] = {}
-    for shipping in map(snapshot.event, sorted(numbers)):
-        shippings.setdefault(shipping.member, []).append(shipping)
+    for fact in snapshot.latest_facts(ShippingTo(receiver), snapshot.next_number):
+        if fact.committed_ms < since_ms:
+            break
+        if isinstance(fact, Event) and fact.member != receiver and not fact.is_recording:
+            shippings.setdefault(fact.member, []).append(fact)
     return shippings
 
 
@@ -115,7 +113,7 @@ def _with_inner_containers(snapshot: Snapshot, shipping: Event) -> list[str]:
 
 
 def _shipped_lots(snapshot: Snapshot, shipping: Event, *, by_amount: bool = False) -> set[str]:
-    lots = set()
+    lots: set[str] = set()
     for _, portions in snapshot.values(PortionsOf(shipping.number)):
         lots.update(portion.lot for portion in portions if portion.amount or not by_amount)
     return lots

@@ -62,7 +62,7 @@ class LotStock(NamedTuple):
 
 def is_current(snapshot: Snapshot, member: str) -> bool:
     """Returns whether the view has every block, and has applied all of a member's facts."""
-    return not snapshot.is_behind and member not in snapshot.parked().values()
+    return not snapshot.is_behind and member not in snapshot.parked_members()
 
 
 class Shelves:

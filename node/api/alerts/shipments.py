@@ -30,8 +30,6 @@ def late_deliveries(viewer: Viewer) -> Iterator[SupplyAlert]:
         delivery, number = entry.delivery, str(entry.event)
         parties = (delivery.sender, delivery.receiver)
         lots = [portion.lot for portion in contents_of(snapshot, delivery)]
-        if entry.is_incomplete and not lots:
-            continue  # All goods have been received, and only their pallet or case was not named.
         goods = tuple(lots or items_in(snapshot, delivery))
         if is_overdue:
             yield SupplyAlert("shipment.overdue", number, entry.due_ms, parties, goods)

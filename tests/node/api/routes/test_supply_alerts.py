@@ -6,6 +6,7 @@ from chain.types import DAY_MS, HOUR_MS
 from ledger.ids import organization_owner
 from ledger.schema.goods import ClaimDecide
 from ledger.schema.succession import FORMER_MEMBER, FormerMemberEntry
+from ledger.schema.supply_fields import LotFacts
 from ledger.supply.events.facts import facts_of
 from tests.ledger.harness import person
 from tests.ledger.supply.harness import COLD, GTIN, RIVALS, ROLES, TAG, lot, pack
@@ -215,6 +216,20 @@ def test_a_senders_correction_alerts_the_receiver_for_30_days(chain, change, sub
     assert told(chain, "shipment.corrected") == expected
     chain.pass_time(31 * DAY_MS)
     assert told(chain, "shipment.corrected") == {}
+
+
+@pytest.mark.parametrize("change", ["withdrawal", "late event"])
+def test_a_correction_that_leaves_a_shipping_without_goods_alerts_its_receiver(chain, change):
+    new = pack("N")
+    made = chain.sent(MAKER, "commissioning", new, action="ADD", lot=LotFacts("L1", None))
+    chain.pass_time(HOUR_MS)
+    chain.sent(MAKER, "shipping", new, receiver=HOSPITAL)
+    if change == "withdrawal":
+        assert chain.declare(MAKER, made).ok
+    else:
+        chain.sent(MAKER, "destroying", new, action="DELETE", event_time_ms=made.event_time_ms + 1)
+    subject = new if change == "withdrawal" else lot()
+    assert told(chain, "shipment.c") == only(("shipment.corrected", subject, MAKER), HOSPITAL)
 
 
 def test_an_exporter_hears_of_reports_and_of_goods_that_come_back(chain):
