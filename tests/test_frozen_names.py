@@ -1,7 +1,8 @@
 """`frozen_names.txt` lists the names that signatures, stored data and other programs depend on.
 
 Check each new line against docs/glossary.md. Once a line has been released, changing or removing it
-breaks existing networks or clients.
+breaks existing networks or clients. A released code that can never occur again moves to
+`reserved_names.txt`, and the prefix of a dead table to `ledger/schema/retired.py`.
 """
 
 import ast
@@ -24,7 +25,19 @@ from node.operator.config import SETTINGS
 
 ROOT = Path(__file__).parents[1]
 FROZEN = Path(__file__).with_name("frozen_names.txt")
-PACKAGES = ("chain", "cli", "client", "consensus", "gateway", "ledger", "node", "p2p", "storage")
+RESERVED = Path(__file__).with_name("reserved_names.txt")
+PACKAGES = (
+    "chain",
+    "cli",
+    "client",
+    "consensus",
+    "gateway",
+    "ledger",
+    "node",
+    "p2p",
+    "storage",
+    "supply_view",
+)
 STRINGS = {
     # Error codes, warnings, action tags, settings and the fields that errors point to.
     "name": re.compile(r"[a-z]\w+\.[a-z][a-z0-9_]+|E\d{3}"),
@@ -100,3 +113,8 @@ def test_the_list_matches_the_code(request: pytest.FixtureRequest) -> None:
     assert found == set(FROZEN.read_text("utf-8").splitlines()), (
         "run this file with --rewrite-transcripts, and review the diff of frozen_names.txt"
     )
+
+
+def test_no_reserved_name_is_reused() -> None:
+    reserved = set(RESERVED.read_text("utf-8").splitlines())
+    assert not reserved & set(FROZEN.read_text("utf-8").splitlines())
