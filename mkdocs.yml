@@ -45,19 +45,18 @@ nav:
           - hl7v2.md
           - hl7v2-sources.md
           - epcis.md
-          - late-events.md
-          - late-event-limits.md
           - outside-partners.md
           - recalls.md
           - patient-api.md
           - testing-on-medlock.md
-      - Patients and staff: [web-app.md]
+      - Patients and staff: [web-app.md, pharmacy.md]
   - Concepts:
       - privacy.md
       - erasure.md
       - compliance.md
       - security.md
       - guarantees.md
+      - supply-rules.md
       - compatibility.md
       - reliability.md
       - performance.md
