@@ -188,7 +188,7 @@ async def list_outcomes(call: Call) -> DerivedLots:
             quantity=totals_of(quantity_of(snapshot, [*covered.packs, *own_lots])),
             outcomes=_derived_lots(snapshot, state, dict.fromkeys(covered.derived, name)),
             cut=len(covered.derived) > OUTCOMES_LISTED_MAX,
-            current=not snapshot.is_behind and not snapshot.parked_members(),
+            current=not snapshot.is_behind and not any(snapshot.parked_members()),
         )
 
     return await call.backend.read_goods(read)

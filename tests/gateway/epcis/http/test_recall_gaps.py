@@ -1,7 +1,7 @@
 """A recall's routes say when the supply view may lack some of its patients."""
 
 from testnet.goods import events, names
-from tests.gateway.epcis.epcis_client import document
+from tests.gateway.epcis.epcis_client import document, encoded
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, B, Market, commissioning, read
 
 LOT = names.lot(PRODUCT, "L1")
@@ -26,9 +26,12 @@ async def gaps_of(market: Market, recall: str) -> list[list[str]]:
 async def test_a_view_that_is_behind_lists_what_it_has(market: Market) -> None:
     recall = await recall_a_dose(market)
     assert await gaps_of(market, recall) == [[]] * 4
+    outcomes = f"/v1/lots/{encoded(LOT)}/outcomes"
+    assert (await read(market.b, outcomes))["current"]
     market.harness.solo.is_view_stuck = True
     later = await market.recall(PACK)
     assert await gaps_of(market, recall) == [["behind"]] * 4
+    assert not (await read(market.b, outcomes))["current"]
     assert len((await read(market.b, f"{recall}/dispensings"))["items"]) == 1
     reply = await market.b.get(f"{market.b.hospital.runner.url}/v1/recalls/{later}/dispensings")
     assert (reply.status, reply.document["code"]) == (503, "supply.view_unavailable")
