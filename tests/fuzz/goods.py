@@ -74,6 +74,7 @@ def create_events(
         "queryName": [query_name],
         "subscriptionID": [made.json()["subscriptionID"]],
         "token": ["AAAA"],
+        "number": ["2"],  # The first event of this gateway, after that of `create_goods`.
     }
 
 

@@ -31,6 +31,7 @@ from schemathesis.specs.openapi.checks import (
 from client import endpoints
 from client.builder import Provision, TransactionBuilder
 from client.crypto.category import Recipient
+from client.models.findings import CHECK, Check
 from client.transport import make_assertion
 from client.wallets.wallet import Wallet, card, new_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH, SUBMISSION, TOKEN_PATH, Submission
@@ -45,6 +46,7 @@ from tests.fuzz.goods import (
     create_goods,
     subscription,
 )
+from tests.ledger.supply.harness import SupplyHarness
 from tests.network.harness import Testnet, in_half_an_hour_ms
 from tests.support import campaign
 from tests.support.randomness import random_bytes
@@ -275,12 +277,14 @@ def test_every_operation_succeeds_for_some_role(target: Target) -> None:
     assert service is not None
     submission = SUBMISSION.encode(Submission(target.network.new_transaction().raw, ()))
     upload = random_bytes(100)
+    observation = SupplyHarness().event("object", "OBSERVE", "storing", [names.sscc(1, AT)])
     bodies: dict[str, dict[str, Any]] = {
         "submitTransaction": {"data": submission, "type": "application/msgpack"},
         "submitBatch": {
             "data": len(submission).to_bytes(4, "big") + submission,
             "type": "application/msgpack",
         },
+        "checkEvents": {"data": CHECK.encode(Check((observation,))), "type": "application/msgpack"},
         "putAttachment": {"data": upload, "type": "application/octet-stream"},
         **{
             name: {"data": target.assertion(service), "type": "application/x-www-form-urlencoded"}
@@ -295,7 +299,7 @@ def test_every_operation_succeeds_for_some_role(target: Target) -> None:
     known = target.known | {"hash": [sha256(upload).hexdigest(), *target.known["hash"]]}
     # Use new objects, because the fuzzer may have deleted the earlier ones.
     known |= create_events(target.base, target.headers("service"), 3, "kept")
-    queries = {"getVerdict": f"?code={quote(names.sscc(1, AT))}"}
+    queries = {"getVerdict": f"?code={quote(names.sscc(1, AT))}", "getFindings": "?events=1"}
     for verb in ("update", "patch", "delete"):
         queries[f"{verb}ResourceByCondition"] = f"?_id={known['id'][1]}"
     for name in ("findDocuments", "findDocumentsByPost"):
