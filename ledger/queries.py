@@ -2,7 +2,6 @@
 
 from chain.genesis import Parameters
 from chain.validators import ValidatorSet
-from ledger.governance.switch import stored_parameters, switched
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.request import is_blocked, valid_keys
 from ledger.schema.consortium import (
@@ -26,6 +25,7 @@ from ledger.schema.succession import ADMISSION, FORMER_MEMBER, FormerMemberEntry
 from ledger.schema.table import number_bytes
 from ledger.state import EntryReader, Overlay, StateReader, decoded
 from ledger.succession import acting_for
+from ledger.switch import stored_parameters, switched
 
 
 def parameters(state: StateReader) -> Parameters:

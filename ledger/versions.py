@@ -2,7 +2,7 @@
 
 The state specifies the version for the next block. A published version must never change: nodes
 running different software execute the same blocks with it. A release includes its own version and
-the previous one, except that none includes version 1 (see `ledger.governance.switch`).
+the previous one, except that none includes version 1 (see `ledger.switch`).
 """
 
 from collections.abc import Callable

@@ -5,7 +5,7 @@ from contextlib import ExitStack, closing
 
 from chain.block import Header
 from client.files import write_atomically
-from ledger.governance.switch import RETIRED_RELEASE, RETIRED_VERSION
+from ledger.switch import RETIRED_RELEASE, RETIRED_VERSION
 from node.blocks.chain_file import ChainReader, export_chain
 from node.maintenance.chain_import import ChainImport
 from node.maintenance.switch import has_old_vote

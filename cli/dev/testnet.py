@@ -29,7 +29,7 @@ from cli.output import (
     table,
     wants_json,
 )
-from ledger.governance.switch import RETIRED_RELEASE
+from ledger.switch import RETIRED_RELEASE
 from node.operator.errors import (
     NetworkNotReady,
     NodeNotRunning,

@@ -21,7 +21,7 @@ from client.wallets.wallet import Wallet, decrypt_wallet
 from gateway import backup as backups
 from gateway.backup import Backup
 from gateway.keys.vault import VAULT_KEY
-from ledger.governance.switch import RETIRED_RELEASE
+from ledger.switch import RETIRED_RELEASE
 from node.operator.directory import Directory
 from node.operator.errors import BackupOutdated, InvalidArgument, OperatorError
 from node.operator.keys import (

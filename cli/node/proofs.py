@@ -24,7 +24,7 @@ from client.errors import ApiError
 from client.files import read_bounded, write_atomically
 from client.genesis_file import MemberList, write_document
 from client.verifier import assumption, describe_signers, statement, verify_receipt
-from ledger.governance.switch import RETIRED_VERSION
+from ledger.switch import RETIRED_VERSION
 from node.blocks.chain_file import READ_BYTES, ChainReader
 from node.maintenance.chain_import import ChainImport
 from node.maintenance.chain_verification import CHECKED, CHECKED_WITHOUT_EXECUTION, verify_chain

@@ -9,7 +9,6 @@ from msgspec.structs import astuple, replace
 from chain.errors import InvalidMessage, Rejected
 from chain.genesis import PARAMETER_RANGES, TESTNET_PARAMETERS, Parameters, check_parameters
 from ledger.additions import added_after
-from ledger.governance.switch import record_switch
 from ledger.queries import highest_parameters_in, parameters_in, pending_activation
 from ledger.request import BlockContext, Request
 from ledger.schema.consortium import (
@@ -23,6 +22,7 @@ from ledger.schema.consortium import (
 )
 from ledger.schema.identity import PARAMETERS
 from ledger.state import Overlay
+from ledger.switch import record_switch
 
 
 def changed(present: Parameters, subject: ParametersChange) -> Parameters:

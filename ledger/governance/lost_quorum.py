@@ -9,13 +9,13 @@ from ledger.authority import is_organization_suspended
 from ledger.governance.decisions import record_decision
 from ledger.governance.membership import set_validators
 from ledger.governance.proposals import set_suspension
-from ledger.governance.switch import record_switch
 from ledger.ids import organization_owner
 from ledger.request import BlockContext, valid_keys
 from ledger.schema.consortium import OrganizationSuspend, ValidatorRemove
 from ledger.schema.identity import PRINCIPAL, SuspensionEntry
 from ledger.schema.succession import GONE, GoneEntry
 from ledger.state import EntryReader, Overlay
+from ledger.switch import record_switch
 
 
 def recover(

@@ -8,10 +8,10 @@ from msgspec.structs import asdict
 from chain.block import Header
 from consensus.timing import Timing
 from ledger.execute import check_validity
-from ledger.governance.switch import is_switching
 from ledger.prepare import Prepared, prepare_again
 from ledger.queries import highest_parameters_in, latest_activation, parameters_in
 from ledger.state import decoded
+from ledger.switch import is_switching
 from node.clock import next_block_ms
 from node.operator.software import check_software
 from p2p.versions import SoftwareVersion

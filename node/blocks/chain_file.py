@@ -16,8 +16,8 @@ from chain.codec import NEWER_FORMAT, Codec, Record
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from chain.types import ChainId, Hash, Height, RulesVersion
-from ledger.governance.switch import stored_parameters
 from ledger.state import decoded
+from ledger.switch import stored_parameters
 from node.operator.directory import describe_invalid
 from node.operator.errors import NewerFile, OperatorError, VerificationFailed
 from storage.blocks import RESULTS, BlockReader

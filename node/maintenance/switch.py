@@ -9,7 +9,7 @@ from contextlib import closing
 from chain.block import Header
 from chain.genesis import Genesis
 from consensus.votes import VOTE_RECORD
-from ledger.governance.switch import RETIRED_RELEASE, RETIRED_VERSION
+from ledger.switch import RETIRED_RELEASE, RETIRED_VERSION
 from node.blocks.switch_votes import voted_blocks
 from node.operator.directory import Directory
 from node.operator.errors import RulesRetired, SwitchRefused

@@ -9,9 +9,9 @@ from msgspec import DecodeError, Struct, msgpack
 
 from chain.block import Header
 from chain.errors import InvalidMessage
-from ledger.governance.switch import RETIRED_VERSION
 from ledger.schema.consortium import ACTIVATION
 from ledger.schema.identity import PARAMETERS
+from ledger.switch import RETIRED_VERSION
 from node.maintenance.inspection import unchanged_database
 from node.maintenance.switch import check_fresh_start, check_switch
 from node.operator.config import NodeConfig

@@ -8,8 +8,8 @@ from importlib.metadata import version
 from typing import Final
 
 from chain.text import fingerprint
-from ledger.governance.switch import RETIRED_RELEASE, RETIRED_VERSION
 from ledger.schema.consortium import ActivationEntry
+from ledger.switch import RETIRED_RELEASE, RETIRED_VERSION
 from ledger.versions import RULE_SETS
 from node.health.warnings import NodeWarning
 from node.operator.errors import RulesRetired, UpgradeRequired

@@ -23,9 +23,9 @@ from consensus.messages import PreparedCertificate
 from consensus.votes import VOTE_RECORD, VoteRecord
 from ledger import queries
 from ledger.governance.queries import suspended_members
-from ledger.governance.switch import is_switching
 from ledger.prepare import prepare
 from ledger.state import decoded
+from ledger.switch import is_switching
 from node.blocks.authentication import check_prepared
 from node.blocks.execution import Executor, InvalidBlock
 from node.operator.errors import InvalidCheckpoint, InvalidStatement, RecoveryRefused

@@ -25,7 +25,6 @@ from ledger import queries
 from ledger.actions import ACTION, Action
 from ledger.execute import BlockContext, Execution, admissible, check_standing, execute
 from ledger.genesis import genesis_writes
-from ledger.governance.switch import switched
 from ledger.ids import member_owned, organization_owner, owner_of, restored_principal
 from ledger.prepare import Prepared, prepare
 from ledger.rules import attachments_of
@@ -42,6 +41,7 @@ from ledger.schema.person import PatientMerge, PatientSeparate
 from ledger.schema.record import CategoryOpen, RecordPut
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from ledger.state import decoded
+from ledger.switch import switched
 from ledger.versions import RULE_SETS
 from tests.support.encryption import hybrid_key
 from tests.support.signatures import BLANK_SIGNATURE

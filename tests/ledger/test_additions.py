@@ -13,7 +13,7 @@ from chain.genesis import GENESIS
 from chain.transaction import BODY, SIGNED
 from ledger.actions import ACTION
 from ledger.additions import ADDITIONS, in_version
-from ledger.governance.switch import RETIRED_VERSION
+from ledger.switch import RETIRED_VERSION
 from ledger.versions import RULE_SETS
 
 Color = Literal["red", "blue"]

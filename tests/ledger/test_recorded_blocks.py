@@ -25,10 +25,10 @@ from ledger.actions import ACTION, kind_of
 from ledger.codes import REJECTIONS
 from ledger.execute import Execution, admissible, check_standing
 from ledger.governance.queries import proposal as proposal_of
-from ledger.governance.switch import RETIRED_VERSION
 from ledger.prepare import Prepared, prepare
 from ledger.schema.consortium import ProposalVote
 from ledger.state import decoded
+from ledger.switch import RETIRED_VERSION
 from ledger.versions import RULE_SETS
 from node.assembly import begin_chain
 from node.blocks.execution import Executed, Executor

@@ -7,10 +7,10 @@ from chain.block import OK
 from chain.genesis import Parameters
 from ledger import queries
 from ledger.governance import lost_quorum
-from ledger.governance.switch import stored_parameters
 from ledger.schema.consortium import ACTIVATION, ActivationEntry
 from ledger.schema.identity import PARAMETERS
 from ledger.state import Overlay, decoded
+from ledger.switch import stored_parameters
 from node.operator.founding import NEW_NETWORK
 from tests.ledger.governance_harness import activation, change, vote
 from tests.ledger.harness import Harness
