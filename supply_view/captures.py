@@ -105,13 +105,15 @@ def _event(action: SupplyCapture, content_hash: bytes, capture: Capture) -> Even
     other = action.receiver
     if is_refusal or step in {"receive", "return"}:
         other = action.shipper
+    at_ms = believed_time(action.event_time_ms, capture.committed_ms)
     is_from_device = action.from_device or capture.is_from_device
     return Event(
         member=member,
         committed_ms=capture.committed_ms,
         event=capture.event,
         key=key_of(action.event, content_hash),
-        at_ms=believed_time(action.event_time_ms, capture.committed_ms),
+        at_ms=at_ms,
+        is_misdated=at_ms != action.event_time_ms,
         step=step,
         items=items,
         quantities=quantities,

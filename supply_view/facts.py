@@ -117,6 +117,8 @@ class Event(Committed, frozen=True, kw_only=True):
     devices: tuple[str, ...] = ()
     tries: int = 0
 
+    is_misdated: bool = False
+    """It is dated in the future, so `at_ms` is its commit time."""
     reports_problem: bool = False
     names_patient: bool = False
     """Recalls list its patient whatever its step is, such as a ward's own term for an implant."""

@@ -59,11 +59,12 @@ class Stays:
         ends = []
         if withdrawal := withdrawal_of(packing, annulment_of(self._snapshot, packing)):
             ends.append(End(0, packing.member, withdrawal))
+        packed_ms = 0 if packing.is_misdated else packing.at_ms  # It can have been at any time.
         stays = set()
         for name in names:
             later = [leaving for leaving in left.get(name, ()) if leaving.at_ms >= packing.at_ms]
             own = [End(leaving.at_ms, leaving.member, leaving.number) for leaving in later]
-            stay = Stay(packing.member, packing.at_ms, min([*ends, *own], default=None))
+            stay = Stay(packing.member, packed_ms, min([*ends, *own], default=None))
             if stay.end is None:
                 return {stay}
             stays.add(stay)

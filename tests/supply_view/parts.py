@@ -855,6 +855,16 @@ part(
     ],
 )
 
+part(
+    "A packing with a wrong clock hides no patient from a recall",
+    make(A),
+    make(KIT, lot_number="K1"),
+    *deliver(HOSPITAL, KIT),
+    dispense(HOSPITAL, "05:00", KIT),
+    fill(MAKER, "900d 00:00", KIT, A, sent="2d 00:00"),
+    expect=[lists(LOT, possible=1)],
+)
+
 # An importer's recall
 
 part(
