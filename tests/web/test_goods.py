@@ -442,7 +442,7 @@ def find_and_notify_patients(page: Page) -> None:
         page.get_by_label("Your list of patients").fill(names)
         click(page, "Find the patients")
         expect(page.get_by_text(sentence)).to_be_visible()
-    expect(page.get_by_role("cell", name="bed")).to_have_text(["bed 14", "bed 15", "bed 12"])
+    expect(page.get_by_role("cell", name="bed")).to_have_text(["bed 12", "bed 14", "bed 15"])
     expect(page.get_by_role("row", name="bed 14")).to_contain_text("1 piece, in part")
     for notified, sentence in (
         ("-1", "Please fill in or correct"),
@@ -467,7 +467,7 @@ def test_runs_the_tutorial_recall_in_the_web_app(
     expect(page.locator(".findings")).to_contain_text("recalled. Made from: Lot SALT7")
     page.get_by_role("link", name="See the recall").click()
     expect(page.get_by_role("blockquote")).to_have_text("The salt was <b>contaminated</b>.")
-    expect(page.get_by_role("row", name="In your stock")).to_contain_text(["1 piece", "98 pieces"])
+    expect(page.get_by_role("row", name="In your stock")).to_contain_text(["98 pieces", "1 piece"])
     find_and_notify_patients(page)
     expect(page.locator(".answer")).to_have_text("Manufacturer has not answered yet.")
     expect(page.locator(".shares")).to_have_count(2)  # pieces and kilograms
@@ -671,18 +671,19 @@ def test_counts_asks_and_receives_damaged_and_unannounced_goods(
     expect(page.locator(".ticks .badge")).to_have_text(states)
     check(page)
     click(page, "Record the receipt")
-    shows(page, "The receipt is recorded.", "being with another member", "Pack 1107")
+    shows(page, "The receipt is recorded.", "ask the sender to report the shipping", "Pack 1107")
     expect(page.get_by_label("as damaged")).not_to_be_checked()
     page.goto(devices.url(None, f"goods/stock?id=01/{SCARCE}"))
     expect(figure(page, "Usable")).to_have_text(f"{115 + 19 + 10} doses")
-    expect(figure(page, "On hold")).to_have_text(f"{1 + 10} doses")
+    # The unannounced piece is held too, until its sender reports it.
+    expect(figure(page, "On hold")).to_have_text(f"{1 + 10 + 1} doses")
     expect(figure(page, "On the way")).to_have_text("20 doses")
     go(page, "Goods in")
     shows(page, "Steps that do not add up yet", "Pack 1107")
     check(page)
 
 
-def test_receives_the_cases_of_a_late_delivery_with_their_last_packs(
+def test_receives_a_late_delivery_of_cases_pack_by_pack(
     devices: Devices, consortium: Consortium, tmp_path: Path
 ) -> None:
     vial, case, now_ms = goods.gtin(10_210), goods.gtin(10_211), time.time_ns() // 1_000_000
@@ -708,12 +709,16 @@ def test_receives_the_cases_of_a_late_delivery_with_their_last_packs(
     expect(delivery).to_contain_text(hostile)
     for serial, missing in (("1", "2 pieces"), ("2", "1 piece")):
         enter(page, f"(01){vial}(21){serial}")
-        expect(delivery.locator("[data-title=Missing]")).to_have_text([missing] * 2)
+        expect(delivery.locator("[data-title=Missing]")).to_have_text([missing])
         loaded(page)
     expect_to_fit(page)
     click(page, "Record the receipt")
     shows(page, "The receipt is recorded.")
-    expect(delivery.locator("[data-title=Expected]")).to_have_text(["1 piece"] * 2)
+    expect(delivery.locator("[data-title=Expected]")).to_have_text(["1 piece"])
+    enter(page, f"(01){vial}(21)3")
+    expect(delivery.locator("[data-title=Missing]")).to_have_text(["none"])
+    click(page, "Record the receipt")
+    expect(page.locator("article", has_text=hostile)).to_have_count(0)
     go(page, "Stock")
     shows(page, hostile)
     expect_to_fit(page)

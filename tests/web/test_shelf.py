@@ -11,6 +11,7 @@ import pytest
 from playwright.sync_api import Page, Route, expect
 
 from chain.types import HOUR_MS
+from cli.dev.sample_stock import SCARCE
 from cli.dev.samples import PACKS
 from testnet.goods import events, names
 from tests.web.checks import check, loaded
@@ -127,6 +128,12 @@ def count_lot(page: Page, pieces: int) -> None:
         loaded(page)
 
 
+def test_the_sample_packs_have_no_step_with_a_finding(consortium: Consortium) -> None:
+    for name in (*(pack.name for pack in PACKS.values()), names.lot(SCARCE, "R12")):
+        steps = consortium.do(HOSPITAL, "supply", "trace", name)["trace"]["legs"][0]["steps"]
+        assert {tuple(step["findings"]) for step in steps} == {()}
+
+
 def test_a_count_never_receives_missing_goods(devices: Devices, medicine: Medicine) -> None:
     cases = medicine.ship_cases(3, 50, has_serials=False)
     page = devices.open(PHARMACIST, "goods/deliveries")
@@ -215,6 +222,24 @@ def test_a_pack_of_a_received_case_is_held_as_damaged_until_that_is_lifted(
     check(page)
     click(page, "Yes, lift the hold")
     expect(page.locator(".answer")).to_have_text(YES)
+
+
+def test_damaged_goods_without_serial_numbers_are_held_and_not_received_again(
+    devices: Devices, medicine: Medicine
+) -> None:
+    medicine.deliver(10)
+    page = devices.open(PHARMACIST, "goods/deliveries")
+    page.get_by_label("as damaged").check()
+    scan_in(page, medicine.lot_code, medicine.lot_code)
+    expect(page.locator(".ticks .badge")).to_have_text("Damaged")
+    click(page, "Record the receipt")
+    shows(page, "These goods are damaged, and are on hold")
+    page.goto(devices.url(None, medicine.stock_page))
+    expect(figure(page, "Usable")).to_have_text("8 pieces")
+    expect(figure(page, "On hold")).to_have_text("2 pieces")
+    click(page, "Lift the hold")
+    click(page, "Yes, lift the hold")
+    expect(figure(page, "Usable")).to_have_text("10 pieces")
 
 
 def test_a_pharmacist_places_and_lifts_holds_on_a_pack_and_a_lot(
@@ -307,6 +332,20 @@ def test_each_incomplete_outside_delivery_has_its_own_alert(devices: Devices) ->
     expect(alerts.locator("article")).to_contain_text("Lot OUT4 of")
     expect(alerts.locator("article")).to_contain_text("GLN 952987600004")
     check(alerts)
+
+
+def test_a_suppliers_file_that_does_not_add_up_says_why(devices: Devices) -> None:
+    file = supplier_file(7)
+    # The supplier packs a pack that it has not commissioned.
+    file["buffer"] = file["buffer"].replace(b"000042.7101", b"000042.7999", 1)
+    page = devices.open(PHARMACIST, "goods/deliveries")
+    page.get_by_label("Supplier's file").set_input_files(file)
+    click(page, "Upload")
+    outcome = page.locator("section", has_text="Supplier's file").get_by_role("status")
+    expect(outcome).to_contain_text("The step is recorded, but it needs your attention.")
+    expect(outcome).to_contain_text("No manufacturer had registered these goods.")
+    expect(outcome).not_to_contain_text("was taken in")
+    check(page)
 
 
 def test_counting_again_ends_the_alert_that_asks_for_it(

@@ -180,10 +180,10 @@ export default function Deliveries({ session, query }) {
           </div>
         </section>
         <div class="deliveries">
+          <${Waiting} session=${session} load=${waiting} reload=${reload} />
           ${shown.map(card)}
           ${query.number && !shown.length && html`<p class="notice">${t("goods.deliveries.closed")}</p>`}
           ${query.number && html`<p><a href=${href("goods/deliveries")}>${t("goods.deliveries.all")}</a></p>`}
-          <${Waiting} session=${session} load=${waiting} reload=${reload} />
           <${Upload} session=${session} reload=${reexamine} />
         </div>
       </div>

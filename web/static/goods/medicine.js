@@ -130,7 +130,7 @@ export function Medicine({ session, id }) {
     <h2>${t("goods.stock.lots")}</h2>
     ${lots.length > 0 && html`<${Table} titles=${titles("lot", "expiry", "in_hand", "usable", "will_expire", "actions")} rows=${lots} />`}
     <div class="actions">${opener("need", wanted)}</div>
-    ${form && html`<${FORMS[form.kind]} key=${form.kind + form.lot?.id} session=${session} ...${form} finish=${finish} cancel=${() => setForm(null)} />`}
+    ${form && html`<${FORMS[form.kind]} key=${form.kind + form.lot?.id} session=${session} ...${form} finish=${finish} reload=${load.reload} cancel=${() => setForm(null)} />`}
     <div role="status">${done && html`<p class="notice good">${done}</p>`}</div>
     <${Notices} session=${session} notices=${notices} reload=${load.reload} />
     <h2>${t("goods.stock.others")}</h2>

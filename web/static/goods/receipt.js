@@ -14,7 +14,6 @@ import { exact, identify, isClass, valueOf } from "./wording.js";
  * @property {any} verdict
  * @property {any} [item] The item's details, if it is on its way to this organization.
  * @property {boolean} [isInStock] Whether the item has been received, so that only damage is news.
- * @property {any[]} [cases] The details of the containers around it that have a lot of their own.
  * @property {number} [quantity]
  * @property {string} [unit]
  */
@@ -24,8 +23,6 @@ const linesOf = (contents) =>
   contents.map(({ item_class: lot, pieces, amount }) => {
     return { lot, pieces, quantity: amount ? valueOf(amount) : 0, unit: amount?.unit ?? "" };
   });
-/** Measures what is inside an item, to tell when it is empty. @param {any} item */
-const sizeOf = (item) => linesOf(item.contents).reduce((n, it) => n + it.pieces + it.quantity, 0);
 
 /**
  * Returns the tick for a scanned code. The label of a lot counts as one piece.
@@ -40,16 +37,14 @@ export async function tickOf(session, code, damaged) {
     if (!lot?.amount) throw new Problem(lot ? "barcode.no_key" : "lot.unknown");
     return { ...tick, quantity: 1, unit: lot.unit };
   }
-  const details = (/** @type {string} */ id) => session.get(`/v1/items/${encodeURIComponent(id)}`);
-  const item = verdict.id && (await details(verdict.id));
+  const item = verdict.id && (await session.get(`/v1/items/${encodeURIComponent(verdict.id)}`));
   const { organization } = session.wallet;
   if (item?.custodian === organization && item.status === "active") {
     if (!damaged) throw new Problem("delivery.received");
     return { ...tick, isInStock: true };
   }
   if (item?.shipment?.shipment.receiver !== organization) return tick;
-  const cases = item.containers.filter((/** @type {string} */ each) => each.startsWith("01/"));
-  return { ...tick, item, cases: await Promise.all(cases.map(details)) };
+  return { ...tick, item };
 }
 
 /**
@@ -60,7 +55,10 @@ export async function tickOf(session, code, damaged) {
  */
 export function compare(shipments, ticks) {
   const deliveries = shipments.map(({ number, shipment }) => {
-    return { ...shipment, number, left: linesOf(shipment.open) };
+    /** @type {{item_class: string}[]} */
+    const all = shipment.open;
+    const open = all.filter(({ item_class }) => !shipment.packaging.includes(item_class));
+    return { ...shipment, number, open, left: linesOf(open) };
   });
   /** Returns the quantity that was still open. @param {any} delivery @param {string} lot */
   function deduct(delivery, lot, pieces = 0, quantity = 0) {
@@ -75,8 +73,7 @@ export function compare(shipments, ticks) {
   /** @type {Goods[][]} */
   const [received, damaged, unannounced] = [[], [], []];
   const scanned = new Set(ticks.map((each) => each.item?.id));
-  const inside = new Map();
-  for (const { name, item, cases = [], ...tick } of ticks) {
+  for (const { name, item, ...tick } of ticks) {
     if (tick.unit !== undefined) continue;
     if (!item && !tick.isInStock) unannounced.push({ name });
     else if (tick.damaged) damaged.push({ name });
@@ -86,14 +83,6 @@ export function compare(shipments, ticks) {
     deduct(delivery, item.lot, 1);
     for (const each of linesOf(item.contents))
       deduct(delivery, each.lot, each.pieces, each.quantity);
-    // The ledger receives a case with the last of its contents.
-    let size = sizeOf(item) + (item.lot ? 1 : 0);
-    for (const each of cases) {
-      inside.set(each.id, exact((inside.get(each.id) ?? sizeOf(each)) - size));
-      if (inside.get(each.id)) continue;
-      deduct(delivery, each.lot, 1);
-      size += 1;
-    }
   }
   // The ledger takes goods without serial numbers from the oldest delivery first.
   const oldest = deliveries.toSorted((a, b) => a.number - b.number);

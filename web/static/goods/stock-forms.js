@@ -11,7 +11,8 @@ import { amountOf, exact, lotText, quantityText, unitName } from "./wording.js";
 
 /**
  * @typedef {{session: Session, kind: string, row: any, lot?: any, cancel: () => void,
- *   finish: (text: string) => unknown}} Props `row` is the product's row in the stock list.
+ *   finish: (text: string) => unknown, reload: () => unknown}} Props `row` is the product's row in
+ *   the stock list.
  */
 
 const DAY_MS = 86_400_000;
@@ -83,7 +84,9 @@ export function Count(props) {
     const event = countEvent(session.clockMs(), lot.id, counted, row.unit);
     const found = await captureEvents(session, [event]);
     setDoubt(null);
-    if (found.length) return setProblems(found);
+    setProblems(found);
+    // A count takes effect even if it gives a later step a finding.
+    if (found.length) return props.reload();
     const change = exact(counted - recorded);
     if (!change) return finish(t("goods.stock.count.same"));
     const key = change < 0 ? "goods.stock.count.less" : "goods.stock.count.more";

@@ -2,7 +2,7 @@
 
 import { Finding, OutOfDate, isFinding } from "../goods/findings.js";
 import { senderText } from "../goods/suppliers.js";
-import { goodsName } from "../goods/wording.js";
+import { goodsName, isClass } from "../goods/wording.js";
 import { Failure, Page, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
 import { proposalsFor, subjectText } from "./proposals.js";
@@ -165,8 +165,11 @@ async function goodsAlert(session, alert) {
     return { text, about, link: href("goods/trace", { code }) };
   }
   const stock = href("goods/stock", { id: subject });
-  if (kind.startsWith("notice.") || ABOUT_A_LOT.has(kind))
-    return { text, about: `${goodsName(subject)} · ${session.nameOf(details[0])}`, link: stock };
+  if (kind.startsWith("notice.") || ABOUT_A_LOT.has(kind)) {
+    // The subject is an item if the node knows no lot for it.
+    const link = isClass(subject) ? stock : href("goods/trace", { code: subject });
+    return { text, about: `${goodsName(subject)} · ${session.nameOf(details[0])}`, link };
+  }
   if (kind.startsWith("stock.")) return { text, about: goodsName(subject), link: stock };
   const code = ["suspect", "verification"].includes(kind) ? details[0] : subject;
   return { text, about: goodsName(code), link: href("goods/trace", { code }) };
