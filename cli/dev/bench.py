@@ -53,6 +53,11 @@ from client.transport import Transport
     type=click.IntRange(1, 5_000_000),
     help="Benchmark only the stock list and alerts, among this many expired lots of others.",
 )
+@click.option(
+    "--packs-among",
+    type=click.IntRange(1_000, 100_000_000),
+    help="Benchmark only a scan and a rebuild of the supply view, among this many packs.",
+)
 @click.option("--startup", is_flag=True, help="Benchmark only the startup of a test network.")
 @click.option("--truckload", is_flag=True, help="Benchmark only the capture of a large EPCIS file.")
 @click.option(
@@ -78,6 +83,7 @@ def bench(  # noqa: PLR0913 - one parameter per option
     entries_to: int | None,
     recall_among: int | None,
     expired_lots: int | None,
+    packs_among: int | None,
     startup: bool,
     truckload: bool,
     bundles: tuple[Path, ...],
@@ -89,13 +95,14 @@ def bench(  # noqa: PLR0913 - one parameter per option
         stock_reports,
         truckload_figures,
     )
+    from testnet.bench.packs import measure_packs  # noqa: PLC0415
     from testnet.bench.plots import write_plots  # noqa: PLC0415 - help must be instant
     from testnet.bench.recall import measure_recall  # noqa: PLC0415
     from testnet.bench.resources import measure_resources  # noqa: PLC0415
     from testnet.bench.state_tree import measure_state_tree  # noqa: PLC0415
 
     report: dict[str, Any]
-    unplotted = startup, truckload, recall_among, expired_lots, entries_to
+    unplotted = startup, truckload, recall_among, expired_lots, packs_among, entries_to
     chosen = *unplotted, resources_to, grow_to or items_to or bundles
     if sum(map(bool, chosen)) > 1 or (plots and any(unplotted)):
         raise click.UsageError("these options select different benchmarks, and cannot be combined")
@@ -103,6 +110,9 @@ def bench(  # noqa: PLR0913 - one parameter per option
         report = {"figures": [it.document() for it in measure_recall(recall_among, print_progress)]}
     elif expired_lots is not None:
         report = {"figures": [each.document() for each in stock_reports(expired_lots)]}
+    elif packs_among is not None:
+        figures = asyncio.run(measure_packs(packs_among, print_progress))
+        report = {"figures": [figure.document() for figure in figures]}
     elif truckload:
         figures = asyncio.run(truckload_figures(scale, print_progress))
         report = {"figures": [each.document() for each in figures]}
@@ -117,6 +127,12 @@ def bench(  # noqa: PLR0913 - one parameter per option
         report = asyncio.run(
             measure(scale, grow_to, items_to, varied, _import_folder, print_progress)
         )
+    print_document(report, _as_text(report))
+    if plots is not None:
+        write_plots(report, plots)
+
+
+def _as_text(report: dict[str, Any]) -> str:
     rows = [
         (
             each["name"],
@@ -131,9 +147,7 @@ def bench(  # noqa: PLR0913 - one parameter per option
     if "machine" in report:
         variant = "with" if report["machine"]["native_library"] else "without"
         text += f"\n\nMeasured {variant} the native library. See docs/performance.md for the units."
-    print_document(report, text)
-    if plots is not None:
-        write_plots(report, plots)
+    return text
 
 
 async def _import_folder(folder: Path, transport: Transport) -> int:

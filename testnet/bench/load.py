@@ -16,6 +16,7 @@ from client.wallets.wallet import Wallet, card, load_wallet, new_wallet
 from client.wire import CONTENT_TYPE, SUBMISSION, Submission
 from ledger.ids import organization_owner
 from node.operator.config import NodeConfig
+from node.operator.directory import Directory
 from node.operator.errors import RequestRejected
 from testnet.creation import ADMINISTRATOR
 from testnet.network import operating
@@ -58,15 +59,23 @@ class Author:
 async def open_author(testnet: Testnet, member: str) -> Author:
     """Creates a record category for `member`, and returns a builder of transactions for it."""
     genesis = load_genesis(testnet.genesis)
-    wallet = testnet.directory(member).load_wallet(NodeConfig())
+    wallet = Directory(testnet.path / member).load_wallet(NodeConfig())
     network = Network(genesis.chain_id, genesis.hash)
     owner = organization_owner(member)
     builder = TransactionBuilder(network, wallet, os.urandom)
     key = builder.open_category(owner, (Recipient(owner, wallet.organization_keys[0].public),))
     built = builder.sign(time.time_ns() // 1_000_000 + VALID_MS)
-    async with operating(testnet, member) as transport:
+    async with operating(testnet, node_for(testnet, member)) as transport:
         await Client(transport).submit(built.raw, built.attachments)
     return Author(network, wallet, key)
+
+
+def node_for(testnet: Testnet, member: str) -> str:
+    """Returns the node that takes the transactions of `member`: its own, or else the first one."""
+    names = [node.name for node in testnet.nodes]
+    if member in names:
+        return member
+    return names[0]
 
 
 def administrator_of(testnet: Testnet, member: str) -> Wallet:

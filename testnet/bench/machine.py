@@ -2,6 +2,7 @@
 
 import os
 import time
+from contextlib import suppress
 from pathlib import Path
 from statistics import median
 from tempfile import TemporaryFile
@@ -87,8 +88,23 @@ def resident_mb(pid: int, *, peak: bool = False) -> float:
     raise AssertionError("the process status has no resident memory size")
 
 
+def peak_with_children_mb(pid: int) -> float:
+    """Returns the sum of the peak memory of process `pid` and of each of its running children."""
+    total_mb = resident_mb(pid, peak=True)
+    for folder in Path("/proc").glob("[0-9]*"):
+        other = int(folder.name)
+        with suppress(FileNotFoundError, ProcessLookupError):  # That process has just ended.
+            state, parent, *_ = _stat_fields(other)
+            if int(parent) == pid and state != b"Z":
+                total_mb += resident_mb(other, peak=True)
+    return total_mb
+
+
 def cpu_time_s(pid: int) -> float:
-    with open(f"/proc/{pid}/stat", encoding="ascii") as stat:  # noqa: PTH123 - not a real file
-        # The name in parentheses may contain spaces. Fields 12 and 13 after it are utime and stime.
-        fields = stat.read().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    user_ticks, system_ticks = _stat_fields(pid)[11:13]
+    return (int(user_ticks) + int(system_ticks)) / os.sysconf("SC_CLK_TCK")
+
+
+def _stat_fields(pid: int) -> list[bytes]:
+    """Returns the fields after the process's name, which is in parentheses and may have spaces."""
+    return Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()

@@ -91,6 +91,10 @@ STOCK_LIST_V: Final = 1_500.0
 """The target time to list a member's stock, in units of one signature verification (`_V`). It
 equals 100 ms on a machine that verifies 15,000 signatures per second."""
 RECALL_S: Final = 2.0
+TRUCKLOAD_V: Final = 577_500.0
+"""What Medlock 0.1.0rc1 took: 105 seconds at 5,500 verifications per second."""
+WITH_VIEW_MB: Final = 400.0
+"""The target for the peak memory of a node together with its supply view's process."""
 PATIENT_RECORDS: Final = (100, 100_000)
 SEARCH_FACTOR: Final = 2.0
 STARTUP_V: Final = 30_000.0
@@ -118,8 +122,10 @@ class Figure:
         return asdict(self) | {"met": met}
 
 
-def _time(name: str, ms: float, meter: VerificationMeter, aim: float | None) -> Figure:
-    return Figure(name, meter.in_verifications(ms), "v", aim, at_most=True, absolute=f"{ms:.1f} ms")
+def time_figure(name: str, ms: float, meter: VerificationMeter, aim: float | None) -> Figure:
+    """Returns a time in units of one signature verification."""
+    cost = meter.in_verifications(ms)
+    return Figure(name, cost, "v", aim, at_most=True, absolute=f"{ms:,.1f} ms")
 
 
 def _rate(name: str, per_s: float, meter: VerificationMeter, aim: float | None) -> Figure:
@@ -186,7 +192,7 @@ def network_startup(progress: Progress) -> Figure:
     progress("measuring the startup of a test network")
     with VerificationMeter() as meter:
         taken_ms = startup_ms()
-    return _time("new four-node network to first FHIR write", taken_ms, meter, STARTUP_V)
+    return time_figure("new four-node network to first FHIR write", taken_ms, meter, STARTUP_V)
 
 
 async def _latency(
@@ -198,7 +204,9 @@ async def _latency(
     return [
         Figure("Ed25519 verifications, one core", 1e6 / meter.us, "/s"),
         *(
-            _time(f"submit to receipt, p{share}", taken[len(taken) * share // 100], meter, aim)
+            time_figure(
+                f"submit to receipt, p{share}", taken[len(taken) * share // 100], meter, aim
+            )
             for share, aim in LATENCY_V.items()
         ),
     ]
@@ -219,9 +227,9 @@ async def _gateway(
     with VerificationMeter() as importing:
         imported = await imported_per_s(testnet, AUTHOR, max(8, int(40 * scale)), importer)
     return [
-        _time(f"decision with {CONSENTS_ALL:,} consents", decided, meter, DECISION_V),
+        time_figure(f"decision with {CONSENTS_ALL:,} consents", decided, meter, DECISION_V),
         *(
-            _time(f"{name} consented FHIR read, p50", ms, meter, aim)
+            time_figure(f"{name} consented FHIR read, p50", ms, meter, aim)
             for (name, aim), ms in zip(READ_V.items(), reads, strict=True)
         ),
         _rate(
@@ -280,7 +288,7 @@ async def _supply(
     name = f"trace, {len(ROUTE)} handovers, {LEVELS} levels, {items:,} items, p50"
     return [
         *figures,
-        _time(name, taken[len(taken) // 2], meter, TRACE_V),
+        time_figure(name, taken[len(taken) // 2], meter, TRACE_V),
         Figure("recall, until holders are listed", recalled, "s", RECALL_S, at_most=True),
     ]
 
@@ -360,10 +368,10 @@ def stock_reports(foreign_lots: int) -> list[Figure]:
         (stock_ms, alerts_ms), crowded = pool.map(stock_reports_ms, (0, foreign_lots))
     others = f"with {foreign_lots:,} expired lots of others"
     return [
-        _time(f"stock list, {STOCK_LOTS:,} lots", stock_ms, meter, STOCK_LIST_V),
-        _time(f"stock list, {others}", crowded[0], meter, STOCK_LIST_V),
-        _time(f"alerts, {STOCK_LOTS:,} lots", alerts_ms, meter, None),
-        _time(f"alerts, {others}", crowded[1], meter, None),
+        time_figure(f"stock list, {STOCK_LOTS:,} lots", stock_ms, meter, STOCK_LIST_V),
+        time_figure(f"stock list, {others}", crowded[0], meter, STOCK_LIST_V),
+        time_figure(f"alerts, {STOCK_LOTS:,} lots", alerts_ms, meter, None),
+        time_figure(f"alerts, {others}", crowded[1], meter, None),
     ]
 
 
@@ -373,10 +381,11 @@ async def truckload_figures(scale: float, progress: Progress) -> list[Figure]:
     name = f"a truckload of {cases * CASE_PACKS:,} packs"
     progress(f"measuring the capture of {name}")
     with tempfile.TemporaryDirectory(prefix="medlock-bench-") as folder:
-        taken_s, peak_mb = await capture_truckload(Path(folder) / "testnet", cases)
+        capture = await capture_truckload(Path(folder) / "testnet", cases)
+    memory = "peak memory of a node and its view during that capture"
     return [
-        Figure(f"capture of {name}", taken_s, "s"),
-        Figure("peak memory of the largest node during that capture", peak_mb, "MB"),
+        time_figure(f"capture of {name}", capture.taken_s * 1_000, capture.meter, TRUCKLOAD_V),
+        Figure(memory, capture.peak_mb, "MB", WITH_VIEW_MB, at_most=True),
     ]
 
 

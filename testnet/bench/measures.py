@@ -27,6 +27,8 @@ from testnet.state import Testnet
 
 POLL_S: Final = 0.02
 WAIT_S: Final = 120.0
+VIEW_POLL_S: Final = 0.1
+VIEW_WAIT_S: Final = 1_800.0
 GROWTH_FROM: Final = 10_000
 GROWTH_STEP: Final = 10_000
 GROWTH_SAMPLES: Final = 3
@@ -281,6 +283,18 @@ async def height_of(testnet: Testnet, name: str) -> int:
 async def status_of(testnet: Testnet, name: str) -> dict[str, Any]:
     async with operating(testnet, name) as transport:
         return await Client(transport).get_json("/v1/status")
+
+
+async def until_view_is_current(testnet: Testnet, name: str) -> None:
+    """Waits until the supply view of node `name` has run all facts of the node's blocks."""
+    async with asyncio.timeout(VIEW_WAIT_S), operating(testnet, name, WAIT_S) as transport:
+        api = Client(transport)
+        while True:
+            status = await api.get_json("/v1/status")
+            current = {"state": "following", "height": status["height"], "parked": 0}
+            if status["supply_view"] == current:
+                return
+            await asyncio.sleep(VIEW_POLL_S)
 
 
 async def _primary(testnet: Testnet) -> str:

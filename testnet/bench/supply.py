@@ -20,7 +20,7 @@ from ledger.schema.goods import EventContent, ProductRegister, SupplyCapture
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import EventKey
 from node.operator.errors import RequestRejected
-from testnet.bench.load import VALID_MS, Author, administrator_of, open_author
+from testnet.bench.load import VALID_MS, Author, administrator_of, node_for, open_author
 from testnet.bench.measures import WAIT_S, Throughput, load
 from testnet.goods import events, names
 from testnet.goods.events import Event
@@ -47,7 +47,7 @@ SAMPLES: Final = 3
 SAMPLE_EVENTS: Final = 20
 SAMPLED_ITEMS: Final = SAMPLES * SAMPLE_EVENTS * EVENT_ITEMS
 STEP_EVENTS: Final = 50
-_EXPIRY: Final = "2031-12-31"
+EXPIRY: Final = "2031-12-31"
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +87,7 @@ class Goods:
     def new_packs(self, lot: str, count: int) -> Event:
         """Returns an event that commissions `count` packs of `lot`."""
         packs = [names.pack(self.product, os.urandom(7).hex()) for _ in range(count)]
-        return events.commissioning(MANUFACTURER, packs, lot, _EXPIRY, _now_ms())
+        return events.commissioning(MANUFACTURER, packs, lot, EXPIRY, _now_ms())
 
     def capture(self, member: str, event: Event, tag: bytes | None = None) -> TransactionBuilder:
         """Builds a transaction in which `member` captures `event`. If the event gives goods to a
@@ -107,7 +107,7 @@ class Goods:
     async def commit(self, member: str, built: BuiltTransaction) -> None:
         """Submits the transaction `built` to the node of `member`, and raises unless it
         succeeds."""
-        async with operating(self.testnet, member, WAIT_S) as transport:
+        async with operating(self.testnet, node_for(self.testnet, member), WAIT_S) as transport:
             submitted = await Client(transport).submit(built.raw, built.attachments)
         if submitted.result is None or not submitted.result.ok:
             code = "timed out" if submitted.result is None else submitted.result.code
@@ -131,7 +131,7 @@ async def travel(goods: Goods) -> str:
     await _commit_capture(
         goods,
         MANUFACTURER,
-        events.commissioning(MANUFACTURER, [pack], "TRACED", _EXPIRY, _now_ms()),
+        events.commissioning(MANUFACTURER, [pack], "TRACED", EXPIRY, _now_ms()),
     )
     outermost = pack
     for _ in range(LEVELS):

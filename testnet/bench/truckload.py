@@ -4,7 +4,7 @@ import asyncio
 import json
 import time
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from client.api import Client, now_ms
 from client.epcis.document import parse_document
@@ -12,8 +12,8 @@ from client.transport import Request, Transport
 from ledger.schema.goods import PartyRegister
 from node.operator.errors import RequestRejected
 from testnet.bench.load import VALID_MS
-from testnet.bench.machine import resident_mb
-from testnet.bench.measures import WAIT_S, node_pids
+from testnet.bench.machine import VerificationMeter, peak_with_children_mb
+from testnet.bench.measures import WAIT_S, node_pids, until_view_is_current
 from testnet.bench.supply import MANUFACTURER, Goods
 from testnet.creation import Settings, make_testnet
 from testnet.goods import events, names
@@ -27,10 +27,18 @@ _SHIPPING: Final = "urn:example:truckload"
 _POLL_S: Final = 0.25
 
 
-async def capture_truckload(path: Path, cases: int) -> tuple[float, float]:
-    """Returns the seconds to capture one XML file that commissions, packs and ships `cases` cases,
-    and the peak memory of the largest node until then, in MB. Raises unless the shipment file lists
-    every pack, and the receiver can receive the pallets."""
+class Capture(NamedTuple):
+    """`meter` has the machine's speed during the capture. `peak_mb` is the memory of the largest
+    node with its view's process, until all views have the goods."""
+
+    taken_s: float
+    meter: VerificationMeter
+    peak_mb: float
+
+
+async def capture_truckload(path: Path, cases: int) -> Capture:
+    """Captures one XML file that commissions, packs and ships `cases` cases. Raises unless the
+    shipment file lists every pack, and the receiver can receive the pallets."""
     testnet = make_testnet(path, Settings(4))
     started = start(testnet, [node.name for node in testnet.nodes])
     try:
@@ -43,16 +51,19 @@ async def capture_truckload(path: Path, cases: int) -> tuple[float, float]:
         *packing, shipping = truckload(product, cases, CASE_PACKS, _RECEIVER, now_ms())
         raw = as_xml([*packing, shipping | {"eventID": _SHIPPING}])
         async with operating(testnet, MANUFACTURER, WAIT_S) as transport:
-            taken_s = await _capture_s(transport, raw)
-            peak_mb = max(resident_mb(pid, peak=True) for pid in node_pids(testnet))
+            with VerificationMeter() as meter:
+                taken_s = await _capture_s(transport, raw)
+            await await_agreement(testnet, 1, lambda _: None, WAIT_S)
+            for node in testnet.nodes:
+                await until_view_is_current(testnet, node.name)
+            peak_mb = max(peak_with_children_mb(pid) for pid in node_pids(testnet))
             filed = parse_document(await Client(transport).shipment_file(_SHIPPING)).events
         if sum(it.gtin == product for each in filed for it in each.children) != cases * CASE_PACKS:
             raise RequestRejected("the benchmark's shipment file is incomplete")
-        await await_agreement(testnet, 1, lambda _: None, WAIT_S)
         receiving = events.receiving(_RECEIVER, [], now_ms()) | {"epcList": shipping["epcList"]}
         async with operating(testnet, _RECEIVER, WAIT_S) as transport:
             await _capture_s(transport, as_xml([receiving]))
-        return taken_s, peak_mb
+        return Capture(taken_s, meter, peak_mb)
     finally:
         stop_all(testnet)
         kill_started(started)

@@ -1,6 +1,7 @@
 """The measuring tools of the benchmark."""
 
 import json
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -12,7 +13,7 @@ import pytest
 
 from ledger.access.decision import decide
 from testnet.bench.decision import decision_ms
-from testnet.bench.machine import VerificationMeter
+from testnet.bench.machine import VerificationMeter, peak_with_children_mb
 from testnet.bench.main import network_startup, patient_search, truckload_figures
 from testnet.bench.plots import write_plots
 from testnet.bench.resources import measure_resources
@@ -89,7 +90,36 @@ def test_plots_keep_every_point_inside_the_chart(tmp_path: Path) -> None:
 @pytest.mark.network
 async def test_benchmark_captures_files_and_receives_a_truckload() -> None:
     taken, memory = await truckload_figures(0.01, lambda _: None)  # It raises if a pack is missing.
-    assert (taken.name, memory.unit) == ("capture of a truckload of 400 packs", "MB")
+    assert taken.name == "capture of a truckload of 400 packs"
+    assert (taken.unit, taken.aim, taken.at_most) == ("v", 577_500, True)
+    assert (memory.unit, memory.aim, memory.at_most) == ("MB", 400, True)
+
+
+@pytest.mark.long
+@pytest.mark.network
+def test_benchmark_scans_delivered_packs_and_rebuilds_their_view() -> None:
+    command = [sys.executable, "-m", "medlock", "bench", "--packs-among", "1500", "--json"]
+    # The command fails if the scanner refuses a pack, before or after the rebuild.
+    figures = json.loads(subprocess.check_output(command))["figures"]
+    assert [(figure["name"], figure["unit"], figure["aim"]) for figure in figures] == [
+        ("scan over HTTP among 2,000 packs, p50", "v", 100),
+        ("rebuild of the view of 2,000 packs", "v", 1_200_000),
+        ("peak memory of the node and its view", "MB", 400),
+        ("disk, the rebuilt view", "MB", None),
+    ]
+    assert all(figure["value"] > 0 for figure in figures)
+
+
+def test_peak_memory_includes_what_a_child_process_has_freed() -> None:
+    before_mb = peak_with_children_mb(os.getpid())
+    program = "size = 100_000_000; b'x' * size; print(flush=True); input()"
+    command = [sys.executable, "-c", program]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
+        assert child.stdout is not None
+        child.stdout.readline()
+        with_child_mb = peak_with_children_mb(os.getpid())
+        child.communicate(b"\n")
+    assert with_child_mb > before_mb + 90
 
 
 @pytest.mark.long
