@@ -27,6 +27,7 @@ from supply_view.rules.rows import Objection, Refused
 from supply_view.rules.tree import Tree
 from supply_view.snapshot import Snapshot
 
+_ALWAYS_CHECKED: Final = frozenset((*DECISIONS, RecallOpen, ClaimDecide))
 _REFUSED: Final = ("recalled", "expired", "suspect", "quarantined")
 _SUBJECT_FIELDS: Final = {
     "amend": "lot",
@@ -48,7 +49,7 @@ class Refusal(NamedTuple):
 
 def needs_check(actions: Sequence[Action], now_ms: int) -> bool:
     for action in actions:
-        if isinstance(action, (*DECISIONS, RecallOpen, ClaimDecide)):
+        if type(action) in _ALWAYS_CHECKED:
             return True
         if isinstance(action, SupplyCapture) and _is_fresh_shipping(action, now_ms):
             return True
