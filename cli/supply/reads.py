@@ -339,6 +339,8 @@ def _step_lines(step: dict[str, Any], indent: str) -> Iterator[str]:
     inside = "" if step["level"] == 0 else f"  [{step['subject']}]"
     yield f"{indent}├ {step['number']:>4}  {_format_event(step)}{_measured(event)}{inside}"
     yield f"{indent}│       receipt {event['transaction']}"
+    if step["findings"]:
+        yield f"{indent}│       does not add up: {', '.join(step['findings'])}"
     if "document" in step:
         for line in step["document"]["lines"] if step["document"] else (NOT_OPENED,):
             yield f"{indent}│       {line}"

@@ -107,7 +107,12 @@ def _detail(sent: Captured, findings: Sequence[EventFinding]) -> str:
     """Explains the first of `findings`, and says where to look up any others."""
     first = findings[0]
     detail = explanation_of(Rejected(first.code)).rule
-    if first.event != sent.number:
+    if first.event != sent.number and sent.event.is_declared:
+        detail = (
+            f"The error declaration has taken effect, but your event {first.event} depended on the "
+            "withdrawn one. Send the correction with the withdrawn event's time."
+        )
+    elif first.event != sent.number:
         detail = f"Because of this event, your event {first.event} does not add up. {detail}"
     if len(findings) > 1:
         detail += f" GET /v1/supply/findings?events={sent.number} lists {len(findings) - 1} more."

@@ -150,13 +150,15 @@ def _caused(snapshot: Snapshot, cause: int) -> Iterator[Finding]:
 
 
 def _finding(event: Event, code: str, subject: str, *, blames: bool) -> Finding:
-    is_open = not event.is_from_old_rules and not event.is_recording
+    # The only recording that can be a forgery is a commissioning of another member's goods.
+    is_copy = event.step == "commission" and bool(event.failed_right)
+    is_open = not event.is_from_old_rules and (is_copy or not event.is_recording)
     return Finding(
         event.event,
         event.member,
         f"supply.{code}",
         subject,
         event.committed_ms,
-        may_wait=is_open and event.may_wait and code in EXPLICABLE,
+        may_wait=is_open and event.may_wait and (is_copy or code in EXPLICABLE),
         attempt=ATTEMPTS.get(code, "") if blames and is_open else "",
     )

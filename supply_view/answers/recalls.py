@@ -7,6 +7,7 @@ transformation that was ever reported, even if it has findings, is parked or was
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cache
+from operator import itemgetter
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -164,7 +165,7 @@ def covered_by(snapshot: Snapshot, scope: Scope) -> Covered:
     _add_spellings(snapshot, covered)
     sources = [*covered.packs, *covered.lots]
     for source in sources:
-        for lot, links in _leads_to(snapshot, source, scope):
+        for lot, links in sorted(_leads_to(snapshot, source, scope), key=itemgetter(0)):
             if lot not in covered.lots:
                 covered.lots[lot] = covered.derived[lot] = covered.lots.get(source, source)
                 linked_ms = max(_first_commit(snapshot, link) for link in links)

@@ -19,10 +19,12 @@ from supply_view.answers.orders import Order, Orders, in_force
 from supply_view.engine.keys import AFTER_ALL
 from supply_view.engine.step import take_step
 from supply_view.facts import ONE, Decision, Event, Quantity
+from supply_view.rules.goods import Boxes, Place
 from supply_view.rules.judge import JUDGE
 from supply_view.rules.lots import unit_of
 from supply_view.rules.piles import is_missing
 from supply_view.rules.rows import Objection
+from supply_view.rules.tree import Tree
 from supply_view.snapshot import Snapshot
 
 
@@ -47,9 +49,7 @@ def scan(snapshot: Snapshot, member: str, name: str, now_ms: int, walk_max: int 
     else:
         orders = in_force(Orders(snapshot, tree).on_item(name, member))
     codes.update(order.kind for order in orders)
-    location = tree.locate(name)
-    delivery = None if location is None else location.delivery
-    if delivery is not None and delivery.receiver == member and is_missing(tree, delivery):
+    if _is_only_missing(tree, name):
         codes.add("not_received")
     if snapshot.is_behind:
         codes.add("behind")
@@ -64,6 +64,17 @@ def scan(snapshot: Snapshot, member: str, name: str, now_ms: int, walk_max: int 
     if report is not None:
         codes.add("suspect" if isinstance(report, Decision) else "quarantined")
     return Scan(frozenset(codes), tuple(orders), report)
+
+
+def _is_only_missing(tree: Tree, name: str) -> bool:
+    """Returns whether an item, or all that the member has of a lot, is missing (convention 6)."""
+    way = Place(tree.member, "way")
+    if location := tree.locate(name):
+        return location.place == way and is_missing(tree, location.root)
+    if tree.stock(tree.shelf, name).total() > 0:
+        return False
+    deliveries = tree.step.sums(Boxes(way, name))
+    return bool(deliveries) and all(is_missing(tree, delivery) for delivery in deliveries)
 
 
 def _dispensing_findings(snapshot: Snapshot, member: str, name: str, now_ms: int) -> set[str]:

@@ -31,12 +31,17 @@ _OF_THE_TOTE: Final[tuple[HoldKind, ...]] = ("reported", "quarantine", "suspect"
 
 
 def repeats_history(run: Run) -> bool:
-    """Returns whether a supplier's file only repeats how a member packed goods that it exported."""
+    """Returns whether an event only repeats how another member packed its goods, as the file of a
+    later seller does. Two intakes of the same container are no repeat, because they are rivals."""
     event = run.event
     location = run.locate(event.parent)
-    if not event.is_intake or location is None or location.place.member == run.member:
+    if location is None or location.place.member == run.member:
         return False
-    if location.item.is_vouched or location.place.state == "exported":
+    if event.is_intake and (location.item.is_vouched or location.place.state == "exported"):
+        return False
+    if not event.items and not event.is_intake:
+        return False  # More of a lot may be a refill (convention 13).
+    if location.item.maker == run.member:
         return False
     inside = {graded.lot for graded in run.step.sums(Contents(event.parent))}
     has_lots = all(quantity.lot in inside for quantity in event.quantities)

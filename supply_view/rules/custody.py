@@ -96,7 +96,10 @@ def _miss_own(run: Run, name: str, state: State) -> None:
         is_on_its_course = True
     if event.tries and is_on_its_course:
         return  # The member's own next step ran between the tries.
-    run.finding("not_in_transit" if event.step == "void" else "final", name)
+    # Sending used goods back, such as a removed implant, is no attempt to sell them.
+    is_sent_back = event.step in {"ship", "export"} and event.is_unsellable
+    code = "not_in_transit" if event.step == "void" else "final"
+    run.finding(code, name, blames=not is_sent_back)
 
 
 def _take_from_another(run: Run, name: str, location: Location) -> bool:
@@ -114,6 +117,8 @@ def _take_from_another(run: Run, name: str, location: Location) -> bool:
         return _dispute(run, name, location, standing)
     if standing == "passed" and event.step in {"destroy", "write_off"}:
         run.hold_as("reported", name)
+        run.finding("not_custodian", name, blames=False)
+        return False
     _note_unapplied(run, name)
     if event.is_intake:
         run.finding("contested", name, blames=False)
@@ -122,7 +127,7 @@ def _take_from_another(run: Run, name: str, location: Location) -> bool:
     elif not is_receipt:
         run.finding("not_custodian", name)
     elif location.delivery is not None:
-        run.finding("not_receiver", name)
+        run.finding("not_receiver", name, blames=location.delivery.sender != run.member)
     else:
         run.finding("not_in_transit", name)
     return False

@@ -8,7 +8,7 @@ from supply_view.names import has_gtin
 from supply_view.rules import cold_chain, containers, items, quantities, reports
 from supply_view.rules.custody import claim, promise
 from supply_view.rules.goods import HERE, Annulment, AnnulmentOf, Unmade
-from supply_view.rules.making import Maker
+from supply_view.rules.making import Maker, check_repeat
 from supply_view.rules.rows import Unapplied
 from supply_view.rules.run import MOVES, Move, Run
 
@@ -114,6 +114,10 @@ def _apply_recording(run: Run) -> None:
     """A recording moves nothing, but counts for recalls and at its own member's scanner."""
     event = run.event
     if event.step == "ship":
+        return
+    if event.step == "commission" and event.failed_right:
+        check_repeat(run)
+        _retry_the_rest(run)
         return
     run.note_goods(event.items)
     if event.step in {*USES, "transform"}:

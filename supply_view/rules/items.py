@@ -158,8 +158,7 @@ def _check_free(run: Run, name: str) -> None:
         run.finding("held_inside", name, blames=False)
     if any(run.is_stopped(graded.lot) for graded in goods):
         run.finding("quarantined", name, blames=_knew_of_stop(run, goods))
-    if _is_expired(run, name, item):
-        run.finding("expired", name)
+    run.check_expiry(name, _first_expiry(run, name, item))
 
 
 def _blames(run: Run, hold: Hold) -> bool:
@@ -174,9 +173,9 @@ def _knew_of_stop(run: Run, goods: dict[Graded, int]) -> bool:
     return any(0 < number < run.number for number in stops)
 
 
-def _is_expired(run: Run, name: str, item: Item) -> bool:
+def _first_expiry(run: Run, name: str, item: Item) -> int:
     dates_ms = [item_expiry(run.step, item, run.member)]
     if item.levels:
         for graded in run.step.sums(Contents(name)):
             dates_ms.append(lot_expiry(run.step, graded.lot, run.member))
-    return any(0 < expires_ms <= run.at_ms for expires_ms in dates_ms)
+    return min(filter(None, dates_ms), default=0)

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from supply_view.facts import Quantity, Registration
 from supply_view.names import has_gtin, lot_for, made_lots, product_of
-from supply_view.order import SKEW_MS
+from supply_view.order import LAST_TRY, SKEW_MS
 from supply_view.rules import piles
 from supply_view.rules.goods import (
     HELD_QUANTITIES,
@@ -73,7 +73,7 @@ class Maker:
         """A supplier's file repeats the commissioning of packs that a member once exported, either
         with its original time or with a later one."""
         run = self._run
-        is_original_time = run.at_ms <= location.item.made_ms + SKEW_MS
+        is_original_time = _is_original_time(run, location)
         if location.place.state == "exported":
             note_reimport(run, name, location.place.member)
             run.move(name, run.shelf)
@@ -126,6 +126,30 @@ class Maker:
                 holds = union(holds, [Hold("disputed", run.number)])
             self._holds_by_lot[lot, is_pack] = holds
         return self._holds_by_lot[lot, is_pack]
+
+
+def check_repeat(run: Run) -> None:
+    """Judges a commissioning of another member's goods. It changes nothing, and gets no finding if
+    it repeats theirs, either at the original time or by a member that has had them."""
+    event = run.event
+    for name in event.items:
+        location = run.locate(name)
+        if location is None and event.tries < LAST_TRY:
+            run.lacking_items.append(name)
+        elif location is None or not _is_repeat(run, name, location):
+            run.finding(event.failed_right.removeprefix("supply."), name)
+
+
+def _is_repeat(run: Run, name: str, location: Location) -> bool:
+    if not has_gtin(name):
+        return True  # A container's own commissioning is optional, so its time is unknown.
+    if location.item.lot != lot_for(run.event, name):
+        return False
+    return _is_original_time(run, location) or run.standing(location) != "stranger"
+
+
+def _is_original_time(run: Run, location: Location) -> bool:
+    return run.at_ms <= location.item.made_ms + SKEW_MS
 
 
 def _intake_refusal(run: Run, lot: str) -> str:

@@ -56,9 +56,9 @@ def add(tree: Tree, node: Node, lot: str, grade: Grade, amount: int) -> None:
         tree.step.put(key, max(tree.step.get(key) or 0, tree.number))
 
 
-def is_missing(tree: Tree, delivery: Delivery) -> bool:
+def is_missing(tree: Tree, node: Node) -> bool:
     """Once a part of a delivery has a receipt, the rest is missing (convention 6)."""
-    return bool(tree.step.sums(Receipts(delivery)))
+    return isinstance(node, Delivery) and bool(tree.step.sums(Receipts(node)))
 
 
 def note_receipt(run: Run, delivery: Delivery | None) -> None:

@@ -109,8 +109,8 @@ def _sources(run: Run, move: Move, other: str) -> list[tuple[Place, Grade]]:
 
 def _accepts(run: Run, other: str, box: Delivery | str) -> bool:
     step = run.event.step
-    if isinstance(box, str):  # A receipt of goods in a container usually names that container.
-        return step != "receive" or run.has_waited
+    if isinstance(box, str):
+        return True
     if _is_senders_voiding(run):
         return box.sender == run.member
     if step in ARRIVALS and other:
@@ -145,8 +145,7 @@ def _check_free(run: Run, lot: str, taken: Counter[Grade]) -> None:
     if taken["unbacked"]:
         run.finding("suspect", lot, blames=False)
         run.bequeath([Hold("disputed", run.number)])
-    if 0 < lot_expiry(run.step, lot, run.member) <= run.at_ms:
-        run.finding("expired", lot)
+    run.check_expiry(lot, lot_expiry(run.step, lot, run.member))
 
 
 def _put(run: Run, target: Node, lot: str, grade: Grade, amount: int) -> None:
@@ -208,7 +207,7 @@ def _book_surplus(run: Run, lot: str, counted: int) -> int:
         return max(0, counted - run.stock(run.shelf, lot).total())
 
     def is_not_missing(box: Delivery | str) -> bool:
-        return isinstance(box, str) or not piles.is_missing(run, box)
+        return not piles.is_missing(run, box)
 
     sources: list[tuple[State, tuple[Grade, ...]]] = [
         ("lost", (*HELD_QUANTITIES, "good", "found")),

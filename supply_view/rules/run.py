@@ -74,6 +74,9 @@ CODES: Final[Mapping[HoldKind, str]] = {
 """The finding for giving out goods with each kind of hold."""
 
 
+_WESTMOST_MS: Final = 12 * 3_600_000
+
+
 def gives_out(step: StepName) -> bool:
     return step in MOVES and MOVES[step].gives
 
@@ -97,6 +100,12 @@ class Run(Tree):
         key = Objection(self.member, self.number, subject, code)
         self.step.emit(key, blames or bool(self.step.rows.get(key)))
         self.bequeath([Hold("bad_input", self.number)])
+
+    def check_expiry(self, subject: str, expires_ms: int) -> None:
+        """Makes a finding if goods have expired. A date ends in UTC, so its last evening in the
+        west blames no one."""
+        if 0 < expires_ms <= self.at_ms:
+            self.finding("expired", subject, blames=self.at_ms >= expires_ms + _WESTMOST_MS)
 
     def bequeath(self, holds: list[Hold]) -> None:
         """Keeps holds for the outputs of a transformation, which a later event may name."""

@@ -467,6 +467,53 @@ part(
     expect=[stock(HOSPITAL, 1, of=VACCINE), stock(PHARMACY, 0, of=VACCINE)],
 )
 
+# Repeats, and slips that blame no one
+
+OF_ANOTHER = {"failed_right": "supply.not_manufacturer"}
+part(
+    "A wholesaler's file repeats how the manufacturer made and packed its goods",
+    make(A, B),
+    fill(MAKER, "00:01", CASE, A, B),
+    *deliver(WHOLESALER, CASE, shipped="3d 00:00", received="4d 00:00"),
+    make(A, B, by=WHOLESALER, sent="9d 00:00").knowing(**OF_ANOTHER),
+    fill(WHOLESALER, "00:01", CASE, A, B, sent="9d 00:00"),
+    *deliver(HOSPITAL, CASE, sender=WHOLESALER, shipped="9d 00:00", received="9d 04:00"),
+    expect=[findings(WHOLESALER), findings(MAKER), stock(HOSPITAL, 2), approved(HOSPITAL, A)],
+)
+part(
+    "Any other commissioning of another member's packs gets a finding, and holds nothing",
+    *AT_HOSPITAL,
+    unknown := make(C, by=PHARMACY).knowing(**OF_ANOTHER),
+    later := make(A, by=PHARMACY, time="05:00").knowing(**OF_ANOTHER),
+    other_lot := make(B, by=HOSPITAL, lot_number="L2", time="05:00").knowing(**OF_ANOTHER),
+    expect=[
+        *(capture_reports(forged, "not_manufacturer") for forged in (unknown, later, other_lot)),
+        approved(HOSPITAL, A),
+        refused(PHARMACY, C),
+    ],
+)
+part(
+    "A sender that reports a shipped pack stolen, or receives its own delivery, is not blamed",
+    make(A, B),
+    ship(MAKER, "00:10", HOSPITAL, A, B),
+    event(MAKER, "01:00", "decommissioning", A, disposition="stolen"),
+    receive(MAKER, "01:00", B),
+    expect=[
+        refused(HOSPITAL, A, "quarantined"),
+        findings(MAKER, "not_custodian", "not_receiver"),
+        not_blamed(MAKER),
+    ],
+)
+part(
+    "Nor is a hospital that sends back an implant, or gives a dose on a date's last evening",
+    make(A, B, expires="12:00"),
+    *deliver(HOSPITAL, A, B),
+    administer("05:00", A),
+    ship(HOSPITAL, "06:00", MAKER, A, disposition="returned"),
+    administer("18:00", B),
+    expect=[findings(HOSPITAL, "final", "expired"), not_blamed(HOSPITAL)],
+)
+
 # SSCCs, units and the checks of a lot
 
 part(

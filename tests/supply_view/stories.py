@@ -197,6 +197,16 @@ story(
     ],
 )
 
+story(
+    "A quantity in a case is received by lot, and used five minutes later",
+    make((LOT, 50)),
+    fill(MAKER, "00:01", CASE, (LOT, 50)),
+    ship(MAKER, "00:10", HOSPITAL, CASE),
+    receive(HOSPITAL, "03:30", (LOT, 50)),
+    dispense(HOSPITAL, "03:35", (LOT, 5)),
+    expect=[stock(HOSPITAL, 45), findings(HOSPITAL)],
+)
+
 # Slips
 
 story(
@@ -546,6 +556,14 @@ story(
     ship(MAKER, "00:10", HOSPITAL, (LOT, 100)),
     take_stock("05:00", 100),
     expect=[stock(HOSPITAL, 100), findings(HOSPITAL)],
+)
+story(
+    "A lot of which only missing goods remain is scanned",
+    make((LOT, 100)),
+    ship(MAKER, "00:10", HOSPITAL, (LOT, 100)),
+    receive(HOSPITAL, "03:20", (LOT, 60)),
+    dispense(HOSPITAL, "05:00", (LOT, 60)),
+    expect=[refused(HOSPITAL, LOT, "not_received"), stock(HOSPITAL, 0, on_the_way=40)],
 )
 story(
     "A pack of a missing case is scanned",

@@ -1,8 +1,10 @@
 """The rule for `supply.capture`, which records who said what and never reads the goods.
 
 The supply view judges whether a *binding* event adds up. A *recording* moves nothing, but counts
-for recalls. A sender can ask for one, and an event that a recall may need becomes one if it fails a
-check of rights. Both get a sequential event number.
+for recalls. A sender can ask for one, and an event becomes one if it fails a check of rights but a
+recall may need it, or it may only repeat another member's commissioning.
+
+Both get a sequential event number.
 """
 
 from typing import Final
@@ -29,6 +31,7 @@ from ledger.supply.events.steps import is_count, is_export, is_given, names_pati
 from ledger.supply.quality.conditions import verdict_of
 
 _VERSION: Final = 2
+_OF_ANOTHER: Final = ("supply.not_manufacturer", "supply.foreign_prefix")
 
 
 def capture(request: Request, action: SupplyCapture) -> None:
@@ -55,7 +58,8 @@ def _admit(request: Request, action: SupplyCapture, entry: EventEntry) -> EventE
         rights.check_rights(request, action, entry.facts)
     except Rejected as rejection:
         recorded = EVENT_NUMBER.get(request.state, action.event, request.author, False)
-        if recorded is not None or not _counts_for_recalls(action):
+        is_repeat = rejection.code in _OF_ANOTHER and rights.may_repeat_history(action)
+        if recorded is not None or not (is_repeat or _counts_for_recalls(action)):
             raise
         return replace(entry, binding=False, failed_right=rejection.code)
     check_form(request, action)

@@ -46,12 +46,20 @@ def _is_forwarded(request: Request, action: SupplyCapture, facts: bytes) -> bool
         return False  # Two members can get the same outside file, which the view must see.
     if verdict_of(action) == "hold":
         return False  # A report of a problem must hold the goods at the first try.
+    if may_repeat_history(action):
+        return False
     state = request.state
     for _, found in state.scan(EVENT_NUMBER.prefix_for(action.event), EVENT_NUMBER):
         entry = indexed_event(state, found.number)
         if entry.binding and entry.error is None and entry.facts == facts:
             return True
     return False
+
+
+def may_repeat_history(action: SupplyCapture) -> bool:
+    """Returns True for a commissioning or packing of items. A seller's DSCSA file repeats those of
+    its goods, and only the view can tell that from a forgery."""
+    return rule_of(action).effect in {"commission", "pack"} and not action.quantities
 
 
 def _check_items(request: Request, groups: ItemGroups, field: str, *, may_make: bool) -> None:

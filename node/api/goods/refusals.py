@@ -36,6 +36,7 @@ _OF_LOTS: Final[Mapping[str, Finding]] = {
     "unjudged": _UNJUDGED,
     "suspect": Finding("suspect", _DO_NOT_ADD_UP),
     "held_inside": Finding("quarantined", "all that you have of this lot is on quality hold"),
+    "not_received": _OF_ITEMS["not_received"],
     "not_enough": Finding("not_custodian", "you have no stock of this lot"),
 }
 ABOUT_CUSTODY: Final = frozenset(("final", "not_custodian"))

@@ -58,6 +58,7 @@ def test_every_fraud_is_rejected_and_shown_to_all_members(cli: SupplyCommands) -
     too_much = events.shipping_of_amount(MAKER, bulk, "150", "KGM", A, at_ms)
     frauds = [
         (MAKER, copied, "supply.already_commissioned", "counterfeit"),
+        (B, foreign, "supply.not_manufacturer", "counterfeit"),
         (B, events.dispensing(B, cli.fresh(1), at_ms), "supply.unknown_item", "counterfeit"),
         (B, events.shipping(B, made, A, at_ms), "supply.not_custodian", "wrong_party"),
         (B, events.receiving(B, sent, at_ms), "supply.not_receiver", "wrong_party"),
@@ -74,9 +75,8 @@ def test_every_fraud_is_rejected_and_shown_to_all_members(cli: SupplyCommands) -
         )
         assert attempt.code == 1
         assert code in attempt.err
-    # Consensus rejects this one, so it is not on the chain for others to see.
-    refused = cli.run("supply", "capture", cli.document(foreign), "--final", "--as", B)
-    assert "supply.not_manufacturer" in refused.err
+    traced = cli.run("supply", "trace", used[0], "--as", A)
+    assert "does not add up: supply.final" in traced.out
     for reader in (A, MAKER, "regulator"):
         attempts = cli.ok("supply", "alerts", "--as", reader)["attempts"]
         listed = {(each["organization"], each["code"], each["kind"]) for each in attempts}

@@ -28,6 +28,13 @@ def registration(gtin: str = NEW, seals: bytes | None = None) -> ProductRegister
     return ProductRegister(gtin, (2_000, 8_000), 60_000, None, True, None, seals)
 
 
+def lacked_right(chain: SupplyHarness, member: str, item: str) -> str:
+    """Commissions an item. Returns the code of the check that made this a recording, if any."""
+    assert chain.commission(member, item) == OK
+    assert chain.entry().binding == (not chain.entry().failed_right)
+    return chain.entry().failed_right
+
+
 def test_a_location_belongs_to_one_organization(chain: SupplyHarness) -> None:
     assert chain.submit("pharmacy-admin", PartyRegister(GLN)) == OK
     assert lookups.organization_at(chain.state, GLN) == "pharmacy"
@@ -95,8 +102,8 @@ def test_gs1_keys_are_registered_only_under_own_prefixes(chain: SupplyHarness, p
     for identifier in KEYS.keys() - {"01"}:
         extension = "0" if identifier in {"00", "8003", "8006"} else ""
         own, foreign = (f"{identifier}/{extension}{each}01" for each in (PREFIXES["rival"], prefix))
-        assert chain.commission("rival", foreign).code == "supply.foreign_prefix", foreign
-        assert chain.commission("rival", own) == OK
+        assert lacked_right(chain, "rival", foreign) == "supply.foreign_prefix", foreign
+        assert not lacked_right(chain, "rival", own)
         assert chain.pack("rival", foreign, own) == OK
         assert chain.entry().has_foreign_parent, foreign
 
@@ -130,13 +137,13 @@ def test_key_for_serial_numbers_cannot_be_changed(chain: SupplyHarness) -> None:
 def test_product_is_assigned_in_two_steps(chain: SupplyHarness, who: str) -> None:
     assert chain.submit(f"{who}-admin", RegisterAssign(GTIN, "rival")) == OK
     assert chain.submit("manufacturer-admin", registration(GTIN)) == OK
-    assert chain.commission("rival", pack("1")).code == "supply.not_manufacturer"
+    assert lacked_right(chain, "rival", pack("1")) == "supply.not_manufacturer"
     assert chain.submit("rival-admin", registration(GTIN)).code == "product.key_missing"
     assert chain.submit("manufacturer-admin", ProductShare(GTIN, "rival", digest("sealed"))) == OK
     assert chain.submit("rival-admin", replace(registration(GTIN), packs_expire=False)) == OK
 
-    assert chain.commission("rival", pack("1")) == OK
-    assert chain.commission("manufacturer", pack("2")).code == "supply.not_manufacturer"
+    assert not lacked_right(chain, "rival", pack("1"))
+    assert lacked_right(chain, "manufacturer", pack("2")) == "supply.not_manufacturer"
     assert chain.submit("manufacturer-admin", registration(GTIN)).code == "product.exists"
     entry = lookups.product(chain.state, GTIN)
     assert entry is not None
@@ -185,7 +192,7 @@ def test_any_member_registers_its_own_gtin_for_outputs_only(chain: SupplyHarness
     repacking = chain.event("transformation", None, "x", [pack("1")], outputs=groups([dose]))
     assert chain.capture("hospital", repacking) == OK
     assert chain.entry().binding
-    assert chain.commission("hospital", pack("2", unit_dose)).code == "supply.not_manufacturer"
+    assert lacked_right(chain, "hospital", pack("2", unit_dose)) == "supply.not_manufacturer"
 
 
 def test_only_a_manufacturer_takes_over_another_companys_product(chain: SupplyHarness) -> None:

@@ -225,8 +225,8 @@ async def test_rejects_an_event_captured_by_another_member(
     hospitals: Hospitals, tmp_path: Path
 ) -> None:
     async with served(hospitals, tmp_path) as harness:
-        await EpcisClient(harness.a).captured(commissioned(1))
-        reply = await EpcisClient(harness.b).post("/events", document(commissioned(1)))
+        await EpcisClient(harness.a).captured(commissioned(1), event(2))
+        reply = await EpcisClient(harness.b).post("/events", document(event(2)))
         assert (reply.status, problem(reply)["code"]) == (409, "supply.captured_by_another")
 
 

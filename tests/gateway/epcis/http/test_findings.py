@@ -252,6 +252,15 @@ async def test_the_node_refuses_a_fresh_shipping_of_recalled_goods(market: Marke
     assert steps_on_chain(market, 2) == []
 
 
+async def test_a_declaration_says_which_event_depended_on_the_withdrawn_one(market: Market) -> None:
+    await market.register(PRODUCT)
+    made = events.commissioning("manufacturer", PACKS, "L1", "2031-06-30", AT_MS)
+    await market.a.captured(made, events.shipping("manufacturer", PACKS, B, AT_MS + 1))
+    wrong = made | {"errorDeclaration": {"declarationTime": "2024-01-01T00:00:00Z"}}
+    (error,) = (await market.a.capture(wrong))["errors"]
+    assert "has taken effect, but your event 2 depended" in error["detail"]
+
+
 async def test_rollback_does_not_cover_findings(market: Market) -> None:
     await deliver(market)
     job = await market.b.capture(receipt(*PACKS), dose(UNKNOWN), **ANN)
@@ -261,7 +270,7 @@ async def test_rollback_does_not_cover_findings(market: Market) -> None:
 
 async def test_a_dose_is_recorded_if_consensus_rolls_its_document_back(market: Market) -> None:
     await deliver(market)
-    foreign = events.commissioning(B, [UNKNOWN], "L1", "2031-06-30", AT_MS + 4)
+    foreign = events.making(B, names.lot(PRODUCT, "L9"), "5", "", "2031-06-30", AT_MS + 4)
     given = dose(PACKS[0])
     job = await market.b.capture(given, foreign, **{"Medlock-No-Patient": "true"})
     (error,) = job["errors"]
@@ -275,7 +284,7 @@ async def test_a_recall_follows_a_packing_that_was_rolled_back(market: Market) -
     await deliver(market)
     kit = names.sscc(1, B)
     packed = events.packing(B, kit, PACKS[:1], AT_MS + 2)
-    foreign = events.commissioning(B, [UNKNOWN], "L1", "2031-06-30", AT_MS + 4)
+    foreign = events.making(B, names.lot(PRODUCT, "L9"), "5", "", "2031-06-30", AT_MS + 4)
     assert not (await market.b.capture(packed, foreign))["success"]
     assert await market.b.ids("EQ_bizStep=packing") == []
     await post(market.b, dose(kit), **ANN)

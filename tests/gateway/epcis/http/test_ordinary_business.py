@@ -48,7 +48,12 @@ async def test_a_pallet_reaches_patients_with_steps_left_out(market: Market) -> 
     for member in (A, THIRD):
         assert await alerts(market, member) == ([], ["shipment.incomplete"])
 
-    await market.third.captured(events.shipping(THIRD, CASES[:1], B, AT_MS + 4))
+    # The wholesaler's DSCSA file repeats the commissioning and the packing of what it ships.
+    await market.third.captured(
+        events.commissioning("manufacturer", PACKS[0::3], "L1", EXPIRY, AT_MS - 1),
+        events.packing(THIRD, CASES[0], PACKS[0::3], AT_MS),
+        events.shipping(THIRD, CASES[:1], B, AT_MS + 4),
+    )
     await market.b.captured(events.receiving(B, CASES[:1], AT_MS + 5))
     await post(market.b, events.dispensing(B, PACKS[:1], AT_MS + 6), {"Medlock-Patient": "P"})
     by_lot = counted(events.dispensing(B, [], AT_MS + 7), LOT, 1)

@@ -100,7 +100,6 @@ def test_event_is_accepted_without_its_goods(
 @pytest.mark.parametrize(
     ("who", "step", "fields", "code", "field"),
     [
-        ("rival", "commission", {}, "supply.not_manufacturer", "items[0].names[0]"),
         (
             "rival",
             "commission",
@@ -111,7 +110,7 @@ def test_event_is_accepted_without_its_goods(
         (
             "manufacturer",
             "commission",
-            {"items": [PACK, pack("1", RIVALS)]},
+            {"items": [PACK, pack("1", RIVALS)], "quantities": BULK},
             "supply.not_manufacturer",
             "items[1].names[0]",
         ),
@@ -125,7 +124,7 @@ def test_event_is_accepted_without_its_goods(
         (
             "manufacturer",
             "commission",
-            {"items": [CASE, "00/095211420000000019"]},
+            {"items": [CASE, "00/095211420000000019"], "quantities": BULK},
             "supply.foreign_prefix",
             "items[0].names[1]",
         ),
@@ -287,7 +286,8 @@ def test_event_id_is_used_once_by_each_member(chain: SupplyHarness) -> None:
 @pytest.mark.parametrize(
     ("step", "fields", "code", "failed_right"),
     [
-        ("pack", {"parent": CASE}, "supply.captured_by_another", ""),
+        ("pack", {"parent": CASE}, "ok", ""),
+        ("pack", {"parent": CASE, "quantities": BULK}, "supply.captured_by_another", ""),
         ("shipping", {"receiver": "hospital"}, "supply.captured_by_another", ""),
         ("shipping", {}, "ok", "supply.captured_by_another"),
         ("dispensing", {"tag": TAG}, "ok", "supply.captured_by_another"),
@@ -304,6 +304,17 @@ def test_copy_of_another_members_event_loses_no_patient_report_or_intake(
     assert chain.capture("hospital", event).code == code
 
     assert chain.entry().failed_right == failed_right
+
+
+@pytest.mark.parametrize(
+    ("item", "code"), [(PACK, "supply.not_manufacturer"), (CASE, "supply.foreign_prefix")]
+)
+def test_commissioning_of_another_members_items_is_only_recorded(
+    chain: SupplyHarness, item: str, code: str
+) -> None:
+    """A seller's file repeats it, and a rejection would take the file's shipping with it."""
+    assert chain.commission("wholesaler", item) == OK
+    assert (chain.entry().binding, chain.entry().failed_right) == (False, code)
 
 
 def test_author_can_insist_on_an_event_that_was_copied_first(chain: SupplyHarness) -> None:
