@@ -169,7 +169,7 @@ def _in_hand(found: LotHolders, member: str | None) -> int:
     """Returns the member's stock of a lot, in millionths of the lot's unit."""
     own = [it for it in found.holders if it.organization == member and it.outcome == "in hand"]
     packs = 0 if found.lot and found.lot.unit else sum(each.pieces for each in own)
-    return packs * ONE + sum(millionths(each.amount) for each in own if each.amount)
+    return packs * ONE + sum(millionths(holder.amount) for holder in own if holder.amount)
 
 
 @click.group()
