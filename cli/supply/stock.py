@@ -167,8 +167,9 @@ async def count(session: Session, lot: str, quantity: tuple[int, str]) -> None:
 
 def _in_hand(found: LotHolders, member: str | None) -> int:
     """Returns the member's stock of a lot, in millionths of the lot's unit."""
-    own = [it for it in found.holders if it.organization == member and it.outcome == "in hand"]
-    packs = 0 if found.lot and found.lot.unit else sum(each.pieces for each in own)
+    in_hand = [holder for holder in found.holders if holder.outcome == "in hand"]
+    own = [holder for holder in in_hand if holder.organization == member]
+    packs = 0 if found.lot and found.lot.unit else sum(holder.pieces for holder in own)
     return packs * ONE + sum(millionths(holder.amount) for holder in own if holder.amount)
 
 
