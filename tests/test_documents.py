@@ -126,6 +126,6 @@ def test_the_site_builds_in_strict_mode_with_its_references(tmp_path: Path) -> N
         "errors": "supply.not_custodian",
         "actions": "record.put",
         "evidence": "test_receipts.py::test_a_receipt_verifies_offline",
-        "state": "shipment-to/",
+        "state": "recall-named/",
     }.items():
         assert text in (tmp_path / "reference" / page / "index.html").read_text("utf-8")

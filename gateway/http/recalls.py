@@ -173,7 +173,7 @@ async def find_recall_records(call: Call) -> AffectedPatients:
         progress = requested_progress(call, snapshot, state)
         return progress, [*(capture_gaps or view_gaps(snapshot, progress, member))]
 
-    progress, gaps = await call.backend.read_goods(read)
+    progress, gaps = await app[CHAIN].read_goods(read)
     _LOG.info("%s searched the records for recall %s", known.principal.hex(), recall.hex())
     await app[SUPPLY].load()
     page = await affected_patients(

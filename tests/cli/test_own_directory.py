@@ -40,6 +40,7 @@ BY_ADMINISTRATORS = {
         "quorum install",
         "quorum sign",
         "supply claim",
+        "supply strike",
     ),
     "principal unblock",
     *("principal block", "principal enroll", "principal list", "principal rotate-key"),
@@ -129,6 +130,7 @@ ARGUMENTS = {
     "supply capture": ["event.json"],
     "supply count": ["01/10614141073464/10/A1", "93"],
     "supply locate": [PACK],
+    "supply strike": ["1"],
     "supply notice post": ["need", "01/10614141073464", "5"],
     "supply lot amend": ["01/10614141073464/10/A1", "--expiry", "2031-06-30", "--reason", "Typo"],
 }

@@ -114,7 +114,7 @@ async def test_no_decodable_action_ends_an_event_stream(harness: Harness) -> Non
     for kind in get_args(Action):
         with injected(harness, *arbitrary_values(kind, 6)):
             access = await log(harness, harness.b, consent, records=[record])
-        events = b"".join(_events_of(harness.solo.store, harness.height(), 0, everything))
+        events = b"".join(_events_of(harness.solo.store, harness.height(), 0, everything, {}))
         assert events.count(b"event: transaction\n") == 7
         assert access.hex().encode() in events, (
             "a valid action in the same block still raises its alert"

@@ -18,25 +18,25 @@ SMALL = {"bulk_frame_bytes_max": 4_096, "batch_frames_max": 4}
 
 def batch(*entries: tuple[int, bytes]) -> bytes:
     rows = (struct.pack(">BI", kind, len(payload)) + payload for kind, payload in entries)
-    return b"\x01\x02" + b"".join(rows)
+    return b"\x02\x02" + b"".join(rows)
 
 
 GARBAGE = {
     "empty": (b"", "frame.malformed"),
-    "one byte": (b"\x01", "frame.malformed"),
-    "another version": (b"\x02\x20abc", "frame.version_unsupported"),
-    "a reserved kind": (b"\x01\x07abc", "frame.malformed"),
-    "a ping too long": (b"\x01\x00" + bytes(9), "frame.malformed"),
-    "a pong unasked": (b"\x01\x01" + b"\xff" * 16, "frame.unasked_pong"),
+    "one byte": (b"\x02", "frame.malformed"),
+    "another version": (b"\x03\x20abc", "frame.version_unsupported"),
+    "a reserved kind": (b"\x02\x07abc", "frame.malformed"),
+    "a ping too long": (b"\x02\x00" + bytes(9), "frame.malformed"),
+    "a pong unasked": (b"\x02\x01" + b"\xff" * 16, "frame.unasked_pong"),
     "an empty batch": (batch(), "frame.malformed"),
     "a batch of one": (batch((32, b"x")), "frame.malformed"),
     "a batch cut short": (batch((32, b"x"), (32, b"y"))[:-1], "frame.malformed"),
     "a batch cut in an entry": (batch((32, b"x"), (32, b"y")) + b"\x20", "frame.malformed"),
-    "a batch that lies": (b"\x01\x02" + b"\x20\xff\xff\xff\xff", "frame.malformed"),
+    "a batch that lies": (b"\x02\x02" + b"\x20\xff\xff\xff\xff", "frame.malformed"),
     "a ping in a batch": (batch((32, b"x"), (0, bytes(8))), "frame.malformed"),
     "a batch in a batch": (batch((32, b"x"), (2, b"")), "frame.malformed"),
-    "a short part": (b"\x01\x03x", "frame.malformed"),
-    "a part in a part": (b"\x01\x04\x01\x04\x01\x20x", "frame.malformed"),
+    "a short part": (b"\x02\x03x", "frame.malformed"),
+    "a part in a part": (b"\x02\x04\x02\x04\x02\x20x", "frame.malformed"),
     "too many in a batch": (batch(*[(32, b"")] * 5), "frame.too_many"),
 }
 
@@ -61,7 +61,7 @@ async def test_split_message_may_be_neither_endless_nor_interrupted(harness, kin
     peer = await harness.raw_peer(node)
     await peer.handshake()
     for each in (3, 3, kind):
-        peer.message(bytes((1, each)) + bytes(frames.PART_BYTES))
+        peer.message(bytes((2, each)) + bytes(frames.PART_BYTES))
     await async_until(lambda: node.view("mallory").score > 0)
     assert code in node.view("mallory").last_error
     assert node.events.frames == []
@@ -70,11 +70,11 @@ async def test_split_message_may_be_neither_endless_nor_interrupted(harness, kin
 async def _offend(peer, how: str) -> None:
     match how:
         case "text":
-            peer.message(b"\x01\x20text", opcode=1)
+            peer.message(b"\x02\x20text", opcode=1)
         case "a WebSocket ping":
             peer.message(b"", opcode=9)
         case "oversize":
-            peer.message(b"\x01\x20" + bytes(4_096))
+            peer.message(b"\x02\x20" + bytes(4_096))
         case "oversize in fragments":
             for opcode in (2, 0, 0):
                 peer.write(bytes([opcode, 0xFE, 0x08, 0x00]) + bytes(4) + bytes(2_048))
@@ -122,7 +122,7 @@ async def test_invalid_message_from_the_handler_penalizes_the_sender(harness):
     node.events.answer = refuse
     peer = await harness.raw_peer(node)
     await peer.handshake()
-    peer.message(b"\x01\x20anything")
+    peer.message(b"\x02\x20anything")
     await peer.hung_up()
     await async_until(lambda: node.view("mallory").score == MALFORMED_POINTS)
     assert "announce.malformed" in node.view("mallory").last_error
@@ -193,10 +193,10 @@ async def test_full_bulk_queue_rejects_frames_until_it_drains(harness):
         await asyncio.sleep(0)
     assert node.sees("mallory") == (Channel.BULK,)
     peer.writer.transport.resume_reading()
-    received, joiner = 0, frames.Joiner(1 << 20, 1)
+    received, joiner = 0, frames.Joiner(1 << 20, 2)
     while received < sent:
         if raw := joiner.add(await peer.read_message()):
-            received += len([f for f in frames.decode(raw, 1_024, 1) if f[0] == 32])
+            received += len([f for f in frames.decode(raw, 1_024, 2) if f[0] == 32])
     assert node.send("mallory", payload)
 
 
@@ -211,7 +211,7 @@ async def test_stalled_or_silent_peer_is_dropped(harness):
     while node.sees("mallory"):  # it takes a while until the kernel's buffers are full
         node.now_s += 9.0
         seen = len(node.payloads)
-        stuck.message(b"\x01\x20alive")
+        stuck.message(b"\x02\x20alive")
         await async_until(lambda n=seen: len(node.payloads) > n or not node.sees("mallory"))
     assert node.view("mallory").last_error == "write stalled"
 
@@ -230,7 +230,7 @@ async def test_reading_is_throttled_to_the_rate_limit(harness):
     await peer.handshake()
     began = loop.time()
     for _ in range(15):
-        peer.message(b"\x01\x20" + bytes(100_000))
+        peer.message(b"\x02\x20" + bytes(100_000))
     await async_until(lambda: len(node.payloads) == 15)
     assert loop.time() - began >= 0.3, "only one second's worth may arrive unthrottled"
     assert node.view("mallory").score == 0

@@ -38,6 +38,7 @@ from ledger.schema.goods import ProductRegister
 from ledger.schema.identity import PatientRegister, PrincipalEnroll
 from ledger.schema.record import CategoryOpen, CategoryRotate, RecordPut, RecordReseal
 from ledger.schema.succession import HandoverAccept, HandoverOffer
+from ledger.supply.view_codes import VIEW_CODES
 from tests.ledger.edge_cases.harness import (
     HOUR_MS,
     KINDS,
@@ -303,6 +304,8 @@ async def test_no_accepted_edge_case_stops_a_node(network: Testnet) -> None:
         for each in accepted
         if (code := codes[each.case]) != "ok"
         and code not in RACE_CODES
+        # A node also refuses a decision about which its view knows nothing.
+        and code not in VIEW_CODES
         and not is_untagged(each, code)
     }
     assert rejected == set()

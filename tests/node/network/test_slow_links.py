@@ -46,7 +46,7 @@ async def message(rate: int, carried: int) -> bool:
             channel=Channel.BULK,
             dialer="a",
             instance=b"",
-            version=1,
+            version=2,
             address="",
             limits=Limits(),
             clock=now_s,

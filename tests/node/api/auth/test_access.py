@@ -88,6 +88,8 @@ ALLOWED = {
     "getHistoryProof": SUBMITTERS,
     "listOpenDisputes": {"auditor"},
     "listStaffAccesses": {"auditor"},
+    "getFindings": STAFF,
+    "checkEvents": SUBMITTERS,
     "getVerdict": STAFF,
     "getItem": STAFF,
     "getContainers": STAFF,
