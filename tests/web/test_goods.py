@@ -586,6 +586,8 @@ def test_plays_the_day_in_the_pharmacy_of_the_supply_guide(
 
     dating, _, command = day.step(3)[0].partition(" medlock ")
     (tmp_path / "configs").symlink_to(ROOT / "configs")
+    # The guide dates the dose in whole seconds. Within the receipt's second, it would sort first.
+    time.sleep(1)
     subprocess.run(["/bin/sh", "-c", dating], cwd=tmp_path, check=True)
     *arguments, _, who = (tmp_path / each if "." in each else each for each in command.split())
     consortium.do(str(who), *arguments)
