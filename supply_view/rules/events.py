@@ -119,7 +119,7 @@ def _apply_recording(run: Run) -> None:
         check_repeat(run)
         _retry_the_rest(run)
         return
-    run.note_goods(event.items)
+    run.note_goods(items.outermost(run, event.items))
     if event.step in {*USES, "transform"}:
         for name in event.items:
             run.step.emit(Unapplied(name, run.number), True)

@@ -31,7 +31,7 @@ from supply_view.rules.tree import Location
 
 
 def carry_items(run: Run, move: Move) -> None:
-    names = _outermost(run, run.event.items)
+    names = outermost(run, run.event.items)
     if run.is_last_try:
         run.note_goods(names)
     else:
@@ -55,11 +55,11 @@ def note_reimport(run: Run, name: str, exporter: str) -> None:
             run.step.emit(Reimported(exporter, lot), run.member)
 
 
-def _outermost(run: Run, names: Sequence[str]) -> list[str]:
+def outermost(run: Run, names: Sequence[str]) -> list[str]:
     """Leaves out the items that are listed beside their container, so that they stay inside."""
     listed = set(names)
     whole = run.event.whole
-    outermost = []
+    kept = []
     for name in names:
         location = run.locate(name)
         around = [] if location is None else location.containers
@@ -69,8 +69,8 @@ def _outermost(run: Run, names: Sequence[str]) -> list[str]:
             continue
         if whole and any(run.step.get(Listed(whole, container)) for container in around):
             continue
-        outermost.append(name)
-    return outermost
+        kept.append(name)
+    return kept
 
 
 def _carry(run: Run, name: str, move: Move) -> None:

@@ -25,6 +25,7 @@ from tests.gateway.epcis.http.physical import HOSPITAL, MANUFACTURER, MEMBERS, W
 from tests.ledger.supply import harness
 from tests.supply_view.asking import journey, listed, locate, objections, stock_in
 from tests.supply_view.models import bags, pack_lives, pallet_lives, totes
+from tests.supply_view.short_stories import short_stories
 from tests.supply_view.telling import (
     NO_CONTENT,
     START_MS,
@@ -382,4 +383,5 @@ TRIALS = {
     "backdating": backdating,
     "pack_life": pack_life,
     "pallet_life": pallet_life,
+    "stories": short_stories,
 }

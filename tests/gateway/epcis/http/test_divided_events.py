@@ -274,7 +274,7 @@ async def test_a_recall_lists_both_patients_of_one_event_id(market: Market) -> N
         given = row["dispensing"]
         counts[row["patient"]] += given["pieces"] if given["lot"] == goods.lots[1] else 0
     assert counts["ann"] == 36
-    assert counts["bob"] >= 36, "a recording also counts what it lists beside its container"
+    assert counts["bob"] == 36
 
 
 async def test_asks_no_node_about_a_serial_number_that_it_cannot_hide() -> None:
