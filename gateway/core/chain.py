@@ -112,6 +112,7 @@ class Chain:
         self.snapshot = partial(_Snapshot, store)
         self.can_commit = backend.can_commit
         self.confirm_current = backend.confirm_current
+        self.peers = backend.peers
 
         self.heights = backend.heights
         self.fresh = backend.fresh
