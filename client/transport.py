@@ -6,6 +6,7 @@ response, a request is therefore retried with jittered backoff, unless it is mar
 
 import asyncio
 import json
+import logging
 import random
 import re
 import secrets
@@ -30,10 +31,18 @@ from chain.lineage import PROOF_BYTES_MAX
 from client.crypto.content import CONTENT_BYTES_MAX, sealed_size
 from client.errors import ApiError
 from client.transfers import PIECE_BYTES, REPLICATING, TRANSFER_S_MAX, Upload, arriving
-from client.wire import ASSERTION_TYPE, DISCOVERY_PATH, TOKEN_PATH, to_base64url
+from client.wire import (
+    ASSERTION_TYPE,
+    BEHIND,
+    BEHIND_HEADER,
+    DISCOVERY_PATH,
+    TOKEN_PATH,
+    to_base64url,
+)
 from limits.progress import BYTES_PER_S_MIN
 
 T = TypeVar("T")
+_LOG: Final = logging.getLogger("medlock.client")
 RESPONSE_BYTES_MAX: Final = 16 << 20
 DOWNLOAD_BYTES_MAX: Final = sealed_size(CONTENT_BYTES_MAX)
 """The size of the largest possible record, when it is encrypted."""
@@ -45,6 +54,8 @@ ASSERTION_LIFE_S: Final = 120
 skew."""
 TOKEN_MARGIN_S: Final = 10.0
 """How long before its expiry a token is renewed."""
+WARN_EVERY_S: Final = 60.0
+"""How often a transport repeats its warning that the node may be behind."""
 
 _SECONDS: Final = re.compile(r"[0-9]{1,6}\Z")
 _TOKEN: Final = re.compile(r"[A-Za-z0-9._~+/-]+=*\Z")
@@ -163,6 +174,7 @@ class Transport:
         self._now_s = now_s
         self._token: Token | None = None
         self._signing_in = asyncio.Lock()
+        self._next_warning_s = 0.0
 
     async def call(self, call: Request) -> Response:
         """Sends a request and returns its 2xx response. Raises `ApiError` for an error response.
@@ -265,9 +277,9 @@ class Transport:
         is_success = HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES
         if is_success or response.status in call.expected:
             return response
-        if response.status in _RETRY_STATUSES and not call.once:
-            raise _Retry(_problem(response), response.retry_after_s)
-        raise _problem(response)
+        if call.once:
+            raise _problem(response)
+        raise _failure(response, is_write=call.method != "GET")
 
     async def _send(self, call: Request, deadline_s: float, token: Token | None = None) -> Response:
         policy = self.retry_policy
@@ -291,6 +303,8 @@ class Transport:
                 finally:
                     if upload:
                         upload.limit = None
+            if response.ok and BEHIND_HEADER in response.headers:
+                self._warn_of_old_answers()
             if call.streamed and response.status == HTTPStatus.OK:
                 return Response(response.status, b"", unread=response)
             async with response:
@@ -319,6 +333,15 @@ class Transport:
             if limit.expired() and upload and upload.is_sending:
                 failure = _stalled("upload", policy.deadline_s)
             raise failure if call.once else _Retry(failure) from None
+
+    def _warn_of_old_answers(self) -> None:
+        if (now_s := time.monotonic()) >= self._next_warning_s:
+            self._next_warning_s = now_s + WARN_EVERY_S
+            _LOG.warning(
+                "Warning: the node at %s is cut off or catching up, so its answers may be out of "
+                "date. Ask again later, or at another node.",
+                self._base,
+            )
 
     async def _valid_token(self, deadline_s: float, rejected: Token | None = None) -> Token | None:
         """Returns an access token, or None for an anonymous client. Signs in again if the cached
@@ -362,10 +385,8 @@ class Transport:
             ),
             deadline_s,
         )
-        if response.status in _RETRY_STATUSES:
-            raise _Retry(_problem(response), response.retry_after_s)
         if response.status != HTTPStatus.OK:
-            raise _problem(response)
+            raise _failure(response, is_write=False)
         document = response.document()
         match document:
             case {
@@ -383,10 +404,8 @@ class Transport:
         node could name another node's endpoint, and use the resulting JWT to sign in there.
         """
         response = await self._send(Request("GET", DISCOVERY_PATH), deadline_s)
-        if response.status in _RETRY_STATUSES:
-            raise _Retry(_problem(response), response.retry_after_s)
         if response.status != HTTPStatus.OK:
-            raise _problem(response)
+            raise _failure(response, is_write=False)
         match response.document():
             case {"token_endpoint": str(endpoint)}:
                 pass
@@ -467,6 +486,15 @@ async def _read_response(
     retry_after = response.headers.get("Retry-After", "")
     retry_after_s = float(retry_after) if _SECONDS.match(retry_after) else 0.0
     return Response(response.status, body, retry_after_s=min(retry_after_s, RETRY_AFTER_S_MAX))
+
+
+def _failure(response: Response, *, is_write: bool) -> Exception:
+    """Returns what to raise for an error response. Only a write waits for a node that is behind,
+    because a reader can often do without what that node does not know."""
+    problem = _problem(response)
+    if response.status in _RETRY_STATUSES and (is_write or problem.code != BEHIND):
+        return _Retry(problem, response.retry_after_s)
+    return problem
 
 
 def _problem(response: Response) -> ApiError:

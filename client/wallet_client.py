@@ -49,6 +49,7 @@ from client.supply.scanned import scan
 from client.transport import DOWNLOAD_BYTES_MAX, RetryPolicy, Transport
 from client.verifier import NotVerified, verify_receipt
 from client.wallets.wallet import Wallet
+from client.wire import BEHIND
 from client.writing import category_target
 from ledger.ids import RANDOM_BYTES, new_record_id
 from ledger.schema.consent import ConsentRevoke
@@ -229,7 +230,7 @@ class WalletClient(Client):
         try:
             identity = await self.get(endpoints.IDENTITY, patient)
         except ApiError as error:
-            if is_staff and error.kind is Kind.MISSING:
+            if is_staff and (error.kind is Kind.MISSING or error.code == BEHIND):
                 return found  # An author may list its own records without knowing the patient.
             raise
         for link in identity.linked:

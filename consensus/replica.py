@@ -154,7 +154,7 @@ class Replica:
     def _phase(self) -> Phase:
         if self._abstention is not None:
             return "abstaining"
-        return "syncing" if self._is_below_record else self._state.phase
+        return "syncing" if self.is_below_record else self._state.phase
 
     @property
     def can_sign(self) -> bool:
@@ -664,7 +664,7 @@ class Replica:
         """
         self._signer.begin_height(self.tip.validators)
         # Keep a record above the tip until its height comes; `_can_vote` is false until then.
-        if self._saved_record is None or self._is_below_record:
+        if self._saved_record is None or self.is_below_record:
             return
         if self._saved_record.height == self.height and self._signer.can_sign:
             for vote in self._state.resume(self._saved_record, self._saved_blocks):
@@ -672,7 +672,8 @@ class Replica:
         self._saved_record, self._saved_blocks = None, ()
 
     @property
-    def _is_below_record(self) -> bool:
+    def is_below_record(self) -> bool:
+        """Whether the vote record is ahead of the chain, or awaits a recovery statement."""
         record = self._saved_record
         return record is not None and (record.height > self.height or self.sealed is not None)
 
@@ -682,7 +683,7 @@ class Replica:
         return (
             self._signer.can_sign
             and self._abstention is None
-            and not self._is_below_record
+            and not self.is_below_record
             and self.tip.header.timestamp_ms > self.unrecorded_ms
         )
 
@@ -693,7 +694,7 @@ class Replica:
         return (
             self._signer.can_sign
             and self._abstention is None
-            and not self._is_below_record
+            and not self.is_below_record
             and self._state.certificate is None
         )
 

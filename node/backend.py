@@ -14,11 +14,12 @@ from chain.errors import Kind, MedlockError
 from chain.genesis import Genesis
 from chain.readiness import SignedReadiness
 from client.models.node import ActivitySample, NodeStatus, PeerStatus
+from client.wire import BEHIND
 from consensus.evidence import VerifiedEvidence
 from ledger.actions import Action
 from ledger.prepare import Prepared
 from limits.usage import Tables
-from node.health.condition import Reason
+from node.health.condition import Freshness, Reason
 from storage.attachments import AttachmentStore
 from storage.protocols import StateSnapshot, Store
 from supply_view.answers.findings import Finding
@@ -40,6 +41,22 @@ class Busy(MedlockError):  # noqa: N818 - names the condition
     def __init__(self, code: str, cause: str, retry_after_s: int = 1) -> None:
         super().__init__(code, cause)
         self.retry_after_s = retry_after_s
+
+
+class Recovering(Busy):
+    """The node may have lost writes that it had acknowledged, so it serves no data."""
+
+    def __init__(self) -> None:
+        cause = "this node was restored or is new, and may lack data that it has served before"
+        super().__init__("node.recovering", cause)
+
+
+class Behind(Busy):
+    """Replaces a `rejection` that a block which the node lacks could change."""
+
+    def __init__(self, rejection: MedlockError) -> None:
+        cause = f"this node may lack recent blocks, so its answer ({rejection.code}) is not final"
+        super().__init__(BEHIND, cause)
 
 
 class ViewUnavailable(Busy):
@@ -223,6 +240,10 @@ class Backend(Protocol):
 
     def list_evidence(self) -> tuple[VerifiedEvidence, ...]:
         """Returns the evidence of equivocation that the node has stored."""
+
+    def freshness(self) -> Freshness:
+        """Returns whether the node may lack blocks, as far as it knows without asking. Every
+        interface asks this before it answers."""
 
     def can_commit(self) -> bool:
         """Returns whether the node is a member, is caught up and can reach a quorum."""

@@ -20,7 +20,7 @@ from node.blocks.mempool import Entry
 from node.blocks.receipts import ReceiptWriter
 from node.blocks.references import erased_by
 from node.blocks.stall import explain_stall
-from node.health.condition import Reason
+from node.health.condition import Freshness, Reason
 from node.member import MemberNode
 from node.operator.config import NodeConfig
 from node.supply.questions import Questions
@@ -351,6 +351,9 @@ class NodeBackend:
 
     def list_evidence(self) -> tuple[VerifiedEvidence, ...]:
         return self._node.evidence_pool.list_evidence()
+
+    def freshness(self) -> Freshness:
+        return self.health.freshness()
 
     def can_commit(self) -> bool:
         return self.health.can_commit()

@@ -6,6 +6,7 @@ from contextlib import contextmanager
 from typing import Any, Final, Protocol
 
 from chain.block import Header
+from chain.errors import MedlockError
 from consensus.replica import Replica
 from ledger.queries import organization
 from ledger.state import decoded
@@ -21,6 +22,7 @@ from node.health.condition import (
     SILENT,
     WRONG_CLOCK,
     Facts,
+    Freshness,
     Reason,
     common_offset,
     is_any,
@@ -43,6 +45,9 @@ SAMPLED_MAX: Final = 100
 
 
 class _Database(Protocol):
+    @property
+    def problem(self) -> MedlockError | None: ...
+
     def explain_problem(self) -> tuple[str, str] | None: ...
 
 
@@ -100,6 +105,8 @@ class Health:
         self._active = active
         self._genesis_hash = genesis_hash
         self.gateway: GatewayReport | None = None
+        self.is_recovering = False
+        """Whether the node may have lost blocks that it had (`node.process.recovery`)."""
         self.warning_sources: list[Callable[[], Iterable[NodeWarning]]] = [self._chain_warnings]
         """Functions that yield the current warnings. They run every second on the event loop."""
         self._warned: tuple[NodeWarning, ...] = ()
@@ -112,6 +119,12 @@ class Health:
             return found
         # An observer needs its vote record only to become a validator: see `check_voting`.
         return tuple(each for each in found if each.code != "votes.lost")
+
+    def freshness(self) -> Freshness:
+        """Returns whether this node may lack blocks, as far as it knows without asking."""
+        if self.is_recovering:
+            return "recovering"
+        return "current" if self.can_commit() else "behind"
 
     def can_commit(self) -> bool:
         """Returns whether a transaction that is submitted to this node can be committed now."""
@@ -261,6 +274,7 @@ class Health:
             is_admitted=any(peer.channels for peer in peers)
             or organization(self._store.state, replica.me) is not None,
             is_former=former_member(decoded(self._store.state), replica.me) is not None,
+            is_recovering=self.is_recovering,
             needs_statement=None if has_quorum else self._needs_statement(),
             sealed_height=None if replica.sealed is None else replica.sealed.height,
             behind_s=behind_s,

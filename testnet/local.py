@@ -17,6 +17,7 @@ from client.api import Client
 from client.errors import ApiError
 from client.wallet_client import connect
 from client.wallets.wallet import Wallet
+from node.health.condition import RECOVERING
 from node.operator.errors import InvalidArgument, NetworkNotReady, NodeNotRunning, NoTestnet
 from testnet import network, processes
 from testnet.blocking import BlockingClient, LoopThread, block
@@ -329,7 +330,8 @@ class LocalNetwork:
         """Returns whether the node with `status` can reach a quorum, but may still reject writes.
         An open link is not enough, because the node waits for a heartbeat on it."""
         voters = set(self._reachable(status["node"])) & set(status["validators"])
-        return len(voters) >= status["quorum"] and not status["caught_up"]
+        is_recovering = any(reason["code"] == RECOVERING.code for reason in status["reasons"])
+        return len(voters) >= status["quorum"] and (is_recovering or not status["caught_up"])
 
     def _is_connected(self, name: str) -> bool:
         peers, reachable = self._get("/v1/peers", [name])[0]["peers"], self._reachable(name)

@@ -47,7 +47,7 @@ RESPONSE_TIMEOUT_S: Final = 3.0
 POLL_S: Final = 0.05
 END_S: Final = 15.0
 _PARTITION_FILE: Final = "partition.json"
-_TRANSIENT_REASONS: Final = CUT_OFF | {"attachments.missing"}
+_TRANSIENT_REASONS: Final = CUT_OFF | {"attachments.missing", "chain.recovering"}
 """The reasons for a node not being ready that go away by themselves soon after startup."""
 
 

@@ -26,6 +26,7 @@ from cli.output import (
 from client.errors import ApiError
 from client.transport import Request, unusable
 from client.wallets.wallet import Wallet
+from client.wire import BEHIND
 from node.operator.errors import Exit, NetworkNotReady
 
 _READY: Final = "/readyz"
@@ -66,7 +67,7 @@ def status(*, options: ConnectionOptions, wait: bool) -> int:
     try:
         document = asyncio.run(_get_as(address, wallet, "/v1/status"))
     except ApiError as error:
-        if error.code != "auth.not_verified":
+        if error.code not in {"auth.not_verified", BEHIND}:
             raise
         public = asyncio.run(_public_status(address))
         if public["ready"]:  # The node has caught up, so the wallet really is unknown.

@@ -27,12 +27,14 @@ votes = click.Group("votes")
 def forget(path: Path) -> None:
     """Mark the vote record of a stopped node as lost, after its directory was restored or copied.
 
-    The node then abstains until voting is safe. The gateway's local log of reads is out of date
-    too, so the gateway starts a new log and submits the old log's lines again.
+    The node then abstains until voting is safe, and serves no data until it has caught up. The
+    gateway's local log of reads is out of date too, so the gateway starts a new log and submits the
+    old log's lines again.
     """
     directory = _node_directory(path)
     with directory.lock(""):
         VoteStore(directory.votes_path).forget()
+        directory.mark_recovering()
         set_aside(path / GATEWAY_FOLDER, RealDisk())
     print_document({"forgotten": True}, "The node will abstain until it is safe to vote again.")
 

@@ -110,6 +110,7 @@ class Chain:
         self.state = store.state
         """The latest state, which can change between two reads. A `snapshot` cannot."""
         self.snapshot = partial(_Snapshot, store)
+        self.freshness = backend.freshness
         self.can_commit = backend.can_commit
         self.confirm_current = backend.confirm_current
         self.peers = backend.peers

@@ -60,7 +60,7 @@ class IndexStatus:
         first = await run_with_retries(self._chain, partial(self._cursors.cursor, self._first_live))
         self._rebuilt_at, self._is_loaded = first - 1 if first else None, True
         self._changed.set()
-        while not self._chain.can_commit():  # noqa: ASYNC110 - the node has no event for it
+        while self._chain.freshness() != "current":  # noqa: ASYNC110 - the node has no event for it
             await asyncio.sleep(READY_POLL_S)
         tip = self._started_at = self._chain.tip().height
         if not first:
@@ -100,10 +100,12 @@ class IndexStatus:
     async def wait_until_resumed(self) -> None:
         """Waits until the search index is complete, including writes from before the last restart.
 
-        Without a quorum, the node cannot tell whether it has all earlier blocks, so this waits only
-        for writes that are known to be missing from the index.
+        A node that has had no quorum since it started cannot tell whether it has all earlier
+        blocks, so it waits only for writes that are known to be missing from the index.
         """
-        started_at = self._or_tip(self._started_at) if self._chain.can_commit() else 0
+        started_at = self._started_at
+        if started_at is None:
+            started_at = self._chain.tip().height if self._chain.can_commit() else 0
         await self._wait_for(max(self._missed_at, started_at))
 
     async def wait_until_current(self) -> None:

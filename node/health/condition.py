@@ -22,6 +22,7 @@ Code = Literal[
     "quorum.out_of_reach",
     "quorum.recovered",
     "chain.behind",
+    "chain.recovering",
     "transactions.stalled",
     "clock.jumped",
     "clock.differs",
@@ -47,6 +48,10 @@ SILENT: Final = CUT_OFF | {"votes.lost", "votes.unknown", "votes.sealed", "clock
 """The reasons for not being ready that keep the node from voting on the next block."""
 WRONG_CLOCK: Final = frozenset[Code](("clock.jumped", "clock.differs"))
 """The reasons for not being ready that make the node reject the timestamps of new blocks."""
+
+Freshness = Literal["current", "behind", "recovering"]
+"""Whether a node may lack blocks. One that is `behind` is cut off or catching up, but has all that
+it has ever acknowledged. One that is `recovering` may have lost some of that."""
 
 BEHIND_S: Final = 2.0
 """How long a node may lack decided blocks before it counts as not ready. Brief lags are normal."""
@@ -92,6 +97,14 @@ FORMER: Final = Reason(
         "connect to this one, and it receives no more blocks"
     ),
     "stop the node, and delete or keep its data as agreed with the consortium",
+)
+RECOVERING: Final = Reason(
+    "chain.recovering",
+    (
+        "this node's chain is new or was restored, so it serves no data until a quorum has "
+        "confirmed that it is up to date"
+    ),
+    "wait; if its height does not increase, run medlock peers to check its connections",
 )
 FOREIGN_KEY: Final = Reason(
     "gateway.foreign_key",
@@ -144,6 +157,7 @@ class Facts:
     in_reach: int
     is_admitted: bool = True
     is_former: bool = False
+    is_recovering: bool = False
     needs_statement: str | None = None
     sealed_height: int | None = None
     behind_s: float | None = None
@@ -304,7 +318,9 @@ def _disagreements(facts: Facts) -> Iterator[Reason]:
 
 
 def _missing_data(facts: Facts) -> Iterator[Reason]:
-    """Yields a reason for not being ready if `facts` shows that the node lacks attachments."""
+    """Yields the reasons for not being ready that concern data which the node should have."""
+    if facts.is_recovering:
+        yield RECOVERING
     if missing := facts.attachments_missing:
         what = "committed attachment has" if missing == 1 else "committed attachments have"
         yield Reason(

@@ -34,6 +34,7 @@ class ChainImport:
             raise ChainExists(f"{directory.data_path} already exists")
         self._genesis, self._members = directory.genesis(), directory.members()
         self._config, self._path = config, directory.path
+        directory.mark_recovering()  # The copy can be older than a chain that this node has lost.
         self._store = UnfinishedStore(
             directory.data_path,
             partial(begin_chain, genesis=self._genesis),

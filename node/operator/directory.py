@@ -80,6 +80,7 @@ class Directory:
         self.keys_path = path / "keys"
         self.votes_path = path / "votes"
         self.data_path = path / "data"
+        self.recovering_path = path / "recovering"
         self.attachments_path = path / "attachments"
         self.objects_path = path / "objects"
         self.supply_path = path / "supply"
@@ -172,6 +173,14 @@ class Directory:
 
     def save_address(self, address: str) -> None:
         write_atomically(self.address_path, f"{address}\n".encode(), 0o644)
+
+    def mark_recovering(self) -> None:
+        """Durably notes that the chain may be older than one that this node has served. The node
+        then serves no data until a quorum has confirmed that it is up to date."""
+        try:
+            write_atomically(self.recovering_path, b"")
+        except OSError as error:
+            raise file_error(self.recovering_path, error) from None
 
     @contextlib.contextmanager
     def lock(self, api: str) -> Iterator[None]:

@@ -22,6 +22,7 @@ from node.api.server import problems
 from node.api.server.bodies import check_stream, too_slow
 from node.api.server.body_memory import HELD
 from node.api.server.calls import MSGPACK, Call
+from node.api.server.freshness import doubted
 from node.api.server.limits import (
     BATCH_GROUP_BYTES_MAX,
     BATCH_GROUP_MAX,
@@ -185,6 +186,7 @@ async def _submit_group(call: Call, group: Sequence[bytes]) -> bytes:
     submissions = [
         (each.transaction, each.attachments) for each in decoded if isinstance(each, Submission)
     ]
+    freshness = call.backend.freshness()
     outcomes = iter(await call.backend.submit_many(submissions) if submissions else ())
     lines = []
     for each in decoded:
@@ -195,7 +197,8 @@ async def _submit_group(call: Call, group: Sequence[bytes]) -> bytes:
         if isinstance(outcome, bytes):
             lines.append(_ACCEPTED % outcome.hex().encode())
         else:
-            lines.append(_error_line(_id_of(each.transaction), outcome))
+            error = doubted(outcome, call.backend, freshness)
+            lines.append(_error_line(_id_of(each.transaction), error))
     return b"".join(lines)
 
 

@@ -58,7 +58,7 @@ async def requested_organization(call: Call) -> str:
 def event_gaps(call: Call, member: str) -> tuple[Literal["behind"], ...]:
     """Returns why an answer may miss events of `member`. Call it before reading the state, so that
     a capture job which ends in between cannot go unnoticed."""
-    if call.api.is_capturing(member) or not call.backend.can_commit():
+    if call.api.is_capturing(member) or call.freshness != "current":
         return ("behind",)
     return ()
 

@@ -36,6 +36,7 @@ from node.api.server.paging import read_state
 from node.api.server.parameters import choice, identifier, number
 from node.api.server.problems import Problem, not_found
 from node.api.server.routing import BYTES, Media, ResponseSpec, Router, responds_with
+from node.backend import Backend, Behind, is_current
 from storage.protocols import StateSnapshot
 
 ROUTES: Final = Router()
@@ -75,7 +76,7 @@ async def submit_transaction(call: Call) -> web.Response:
     """Submits a signed transaction with its attachments."""
     submission = await read_submission(call.request)
     try:
-        transaction_id = await call.backend.submit(submission.transaction, submission.attachments)
+        transaction_id = await _admit(call.backend, submission)
     except Rejected as error:
         raise await _explained(call, error, submission.transaction) from None
     if call.arguments["wait"] != "committed":
@@ -111,6 +112,18 @@ async def submit_transaction(call: Call) -> web.Response:
             await _exemptions(call, submission.transaction) if committed.result.ok else (),
         )
     )
+
+
+async def _admit(backend: Backend, submission: Submission) -> bytes:
+    """Submits a transaction, and confirms a rejection with the validators. A node needs seconds to
+    notice a broken link, and a patient must not lose a revocation meanwhile."""
+    try:
+        return await backend.submit(submission.transaction, submission.attachments)
+    except Rejected as rejection:
+        if not await is_current(backend.confirm_current):
+            raise Behind(rejection) from None
+    # The confirmation may have brought the block that the transaction needs.
+    return await backend.submit(submission.transaction, submission.attachments)
 
 
 async def _exemptions(call: Call, raw: bytes) -> tuple[ExplainedExemption, ...]:

@@ -42,7 +42,7 @@ from node.api.routes import (
 )
 from node.api.server import openapi
 from node.api.server.calls import ApiState
-from node.api.server.dispatch import API, add_security_headers, counted, delay_anonymous, endpoint
+from node.api.server.dispatch import API, add_common_headers, counted, delay_anonymous, endpoint
 from node.api.server.metrics import ApiMetrics
 from node.api.server.problems import problem_middleware
 from node.api.server.routing import Extension, Route, check_table
@@ -65,7 +65,9 @@ _PREFLIGHT: Final = {
     "Medlock-Patient, Prefer, Purpose-Of-Use, X-Security-Context",
     "Access-Control-Max-Age": "600",
 }
-_EXPOSED: Final = "ETag, Last-Modified, Location, Medlock-Warning, Retry-After, WWW-Authenticate"
+_EXPOSED: Final = (
+    "ETag, Last-Modified, Location, Medlock-Behind, Medlock-Warning, Retry-After, WWW-Authenticate"
+)
 
 
 def make_app(  # noqa: PLR0913 - composed once, by the daemon
@@ -122,7 +124,7 @@ def make_app(  # noqa: PLR0913 - composed once, by the daemon
     app[API], app[_HANDLE_ERRORS] = api, handle_errors
     if extension is not None:
         extension.attach(app)
-    app.on_response_prepare.append(add_security_headers)
+    app.on_response_prepare.append(add_common_headers)
     app.on_response_prepare.append(_add_cors_headers)
     app.on_shutdown.append(_end_streams)
     for route in served:

@@ -120,7 +120,7 @@ def _operation(route: Route, schemas: dict[str, Any]) -> dict[str, Any]:
 
 
 def _problems_of(route: Route) -> list[int]:
-    statuses = {400, 429, 500, *route.problems}
+    statuses = {400, 429, 500, 503, *route.problems}
     if route.access is not None and not route.access.public:
         statuses |= {401, 403}
     if route.body:

@@ -18,7 +18,7 @@ from aiohttp.typedefs import Middleware
 from chain.errors import Kind, MedlockError
 from ledger.codes import explanation_of
 from node.backend import Busy
-from node.health.condition import CUT_OFF, Reason
+from node.health.condition import Reason
 from storage.errors import AttachmentDamaged, AttachmentMissing
 
 LOG: Final = logging.getLogger("medlock.api")
@@ -31,11 +31,6 @@ _OWN_FAULT_FIX: Final = (
     "or at another node"
 )
 _UNAVAILABLE: Final = frozenset({503, 504})
-_JUDGED: Final = frozenset({400, 401, 403, 404, 409, 422})
-"""The HTTP statuses of errors that may be caused by this node being behind or having a wrong
-clock."""
-_MISJUDGING: Final = CUT_OFF | {"clock.differs", "clock.jumped"}
-"""The reasons for not being ready that can make a node reject a correct request."""
 
 
 class Problem(MedlockError):  # noqa: N818 - names the condition
@@ -159,14 +154,13 @@ def _explain(
 
     `reasons` returns why the node is not ready. This reveals nothing, because /readyz is public.
     """
-    is_unavailable = status in _UNAVAILABLE
-    if is_unavailable and code.startswith(_OWN_FAULTS):
+    if status not in _UNAVAILABLE or code == "node.not_ready":
+        return detail, fix
+    if code.startswith(_OWN_FAULTS):
         return detail, _OWN_FAULT_FIX
-    if code != "node.not_ready" and (is_unavailable or status in _JUDGED):
-        for reason in reasons():
-            if is_unavailable or reason.code in _MISJUDGING:
-                detail = f"{detail.removesuffix('.')}; this node is not ready: {reason.cause}"
-                return detail, _OWN_FAULT_FIX if status == 503 else fix
+    for reason in reasons():
+        detail = f"{detail.removesuffix('.')}; this node is not ready: {reason.cause}"
+        return detail, _OWN_FAULT_FIX if status == 503 else fix
     return detail, fix
 
 

@@ -109,10 +109,8 @@ class Router(list[Route]):
 
             @wraps(handler)
             async def respond(call: Call) -> web.StreamResponse:
-                # Ask first, because the node may catch up after the handler has read the state.
-                is_stale = is_about_goods and not call.backend.can_commit()
                 found = await handler(call)
-                if is_stale and isinstance(found, GoodsReport):
+                if call.freshness != "current" and isinstance(found, GoodsReport):
                     found = structs.replace(found, current=False)
                 return call.reply(
                     await with_product_names(call, found) if is_about_goods else found

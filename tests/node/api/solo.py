@@ -399,6 +399,9 @@ class Solo:
     def list_evidence(self) -> tuple[VerifiedEvidence, ...]:
         return self.evidence
 
+    def freshness(self):
+        return "current" if self.can_commit() else "behind"
+
     def can_commit(self) -> bool:
         return self.is_ready
 

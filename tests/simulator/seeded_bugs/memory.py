@@ -121,7 +121,7 @@ def _never_abstains(patch: pytest.MonkeyPatch) -> None:
 
 
 def _votes_below_its_record(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(Replica, "_is_below_record", False)
+    patch.setattr(Replica, "is_below_record", False)
 
 
 def _believes_its_record(patch: pytest.MonkeyPatch) -> None:

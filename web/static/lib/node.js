@@ -178,7 +178,7 @@ export async function nodeCondition() {
     const { code, document } = /** @type {Problem} */ (error);
     const codes = [code, ...(document.reasons ?? []).map((/** @type {any} */ each) => each.code)];
     return (
-      ["node.unreachable", "quorum.out_of_reach", "chain.behind"].find((each) =>
+      ["node.unreachable", "chain.recovering", "quorum.out_of_reach", "chain.behind"].find((each) =>
         codes.includes(each),
       ) ?? null
     );
