@@ -11,7 +11,7 @@ include the whole document, so they are never kept as the cause of an error.
 import json
 import re
 from itertools import islice
-from typing import Final, NoReturn, TypeAlias
+from typing import Final, NoReturn, TypeAlias, cast
 
 import msgspec
 
@@ -124,6 +124,12 @@ def canonical(value: Value) -> bytes:
     """Serializes `value` in canonical form, so that equal values give equal bytes."""
     # msgspec can sort keys too, but takes quadratic time on an order that a client can choose.
     return compact(_with_sorted_keys(value))
+
+
+def verbatim(serialized: bytes) -> Value:
+    """Wraps JSON so that `canonical` and `compact` copy it into their output. A part of a response
+    takes a fraction of the memory in this form, but can no longer be inspected."""
+    return cast("Value", msgspec.Raw(serialized))
 
 
 def _number_text(value: object) -> msgspec.Raw:

@@ -3,8 +3,8 @@
 Each evaluation uses one state snapshot and one timestamp. All methods block.
 """
 
-from collections.abc import Collection, Iterable, Iterator
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Iterable, Iterator
+from dataclasses import dataclass, field
 from itertools import product, takewhile
 from typing import Final
 
@@ -54,6 +54,8 @@ class Requester:
     principal: bytes
     purpose: Purpose
     consent: bytes | None = None
+    reserve: Callable[[int], None] = field(default=lambda _: None, compare=False, repr=False)
+    """Receives the size of a read before it is logged, and raises an error to refuse it."""
 
     @property
     def is_app(self) -> bool:

@@ -19,6 +19,7 @@ from collections.abc import (
 )
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
 from chain.errors import InvalidMessage, Rejected
@@ -49,6 +50,8 @@ TRIES_MAX: Final = 3
 """Maximum attempts to log a read. If its consent ends before the commit, it is authorized again."""
 STREAM_CHUNK_BYTES: Final = 1 << 20
 """Approximate size of each decrypted chunk of a stream."""
+OPENED_BYTES: Final = 2_048
+"""Approximate memory that reading a record takes in addition to its content."""
 RECENT_MAX: Final = 32_768
 """The maximum number of recent accesses that are remembered for repeated reads and searches."""
 
@@ -173,11 +176,11 @@ class AuditedReader:
         logged = await self._log(
             requester,
             owners,
-            lambda it: self._apply_size_limit([_plan_or_error(it, each, None) for each in records]),
+            lambda it: self._fit(requester, [_plan_or_error(it, each, None) for each in records]),
             may_repeat=await self._may_repeat(requester, owners),
             is_continued=True,
         )
-        return await self._open(logged, tuple)
+        return await self._open(requester, logged, tuple)
 
     async def versions(
         self,
@@ -194,7 +197,7 @@ class AuditedReader:
         """
         wanted = tuple(dict.fromkeys(versions))
         limit: Callable[[list[ReadPlan | ReadError]], list[ReadPlan | ReadError]]
-        limit = list if to_move else self._apply_size_limit
+        limit = list if to_move else partial(self._fit, requester)
         owners = {owner_of(record) for record, _ in wanted}
         logged = await self._log(
             requester,
@@ -202,7 +205,7 @@ class AuditedReader:
             lambda permissions: limit([_plan_or_error(permissions, *it) for it in wanted]),
             may_repeat=not to_move and await self._may_repeat(requester, owners),
         )
-        outcomes = await self._open(logged, list, is_limited=not to_move)
+        outcomes = await self._open(requester, logged, list, is_limited=not to_move)
         found = dict(zip(wanted, outcomes, strict=True))
         return tuple(found[each] for each in versions)
 
@@ -221,13 +224,13 @@ class AuditedReader:
 
         # Decide from the patient's consents.
         def decide(permissions: Permissions) -> list[ReadPlan | ReadError]:
-            return self._apply_size_limit([permissions.plan(record, version)])
+            return self._fit(requester, [permissions.plan(record, version)])
 
         # Commit an `access.log` action, or add a repeated read to the local log.
         logged = await self._log(requester, owners, decide, may_repeat=may_repeat)
 
         # Obtain the ciphertext, wait for the author's `key.grant` if necessary, and decrypt.
-        return await self._open(logged, lambda outcomes: use(*_all_opened(outcomes)))
+        return await self._open(requester, logged, lambda outcomes: use(*_all_opened(outcomes)))
 
     async def open_groups(
         self,
@@ -252,13 +255,15 @@ class AuditedReader:
             rest = [] if only is None else covering(permissions, owner)
             planned = set(records)
             return [
-                *self._apply_size_limit(plans),
+                *self._fit(requester, plans),
                 *(it for it in rest if it.record not in planned),
             ]
 
         is_current = await self._may_repeat(requester, [owner])
         logged = await self._log(requester, [owner], plan, may_repeat=is_current)
-        return dict(zip(records, await self._open(logged[: len(records)], list), strict=True))
+        return dict(
+            zip(records, await self._open(requester, logged[: len(records)], list), strict=True)
+        )
 
     async def log_search(
         self,
@@ -366,7 +371,7 @@ class AuditedReader:
         permitted = {
             it: _Permitted(plan, None, is_logged=True) for it, plan in chunk.items() if plan
         }
-        outcomes = await self._open(list(permitted.values()), list)
+        outcomes = await self._open(requester, list(permitted.values()), list)
         return len(chunk), dict(zip(permitted, outcomes, strict=True))
 
     async def stream(
@@ -411,6 +416,7 @@ class AuditedReader:
 
     async def _open(
         self,
+        requester: Requester,
         logged: Sequence[_Permitted | ReadError],
         use: Callable[[Sequence[_Outcome]], T],
         *,
@@ -423,7 +429,7 @@ class AuditedReader:
         def finish(keys: Mapping[CategoryName, CategoryKey | ReadError]) -> T:
             plans = [it.plan if isinstance(it, _Permitted) else it for it in logged]
             # The plan did not know the true size of content that this node did not have yet.
-            limited = self._apply_size_limit(plans) if is_limited else plans
+            limited = self._fit(requester, plans) if is_limited else plans
             pairs = zip(logged, limited, strict=True)
             fitting = [plan if isinstance(plan, TooLarge) else it for it, plan in pairs]
             return use(
@@ -456,11 +462,11 @@ class AuditedReader:
                 return count
         return len(entries)
 
-    def _apply_size_limit(
-        self, plans: Sequence[ReadPlan | ReadError]
+    def _fit(
+        self, requester: Requester, plans: Sequence[ReadPlan | ReadError]
     ) -> list[ReadPlan | ReadError]:
         """Replaces reads that exceed the limit for decrypting in memory with `TooLarge`, so that
-        they are not logged."""
+        they are not logged. Reserves memory for the others, which `requester` may refuse."""
         remaining = WHOLE_BYTES_MAX
         fitting: list[ReadPlan | ReadError] = []
         for plan in plans:
@@ -470,6 +476,7 @@ class AuditedReader:
             else:
                 fitting.append(plan)
                 remaining -= size
+        requester.reserve(WHOLE_BYTES_MAX - remaining + OPENED_BYTES * len(plans))
         return fitting
 
     def _decrypt(

@@ -138,6 +138,11 @@ class Context:
             return await self.read_unlogged(versions)
         return await self.store.reader.versions(self.requester, versions)
 
+    def reserving(self, reserve: Callable[[int], None]) -> Self:
+        """Returns a copy of this context whose reads first pass their size to `reserve`."""
+        requester = replace(self.requester, reserve=reserve)
+        return replace(self, caller=replace(self.caller, requester=requester))
+
     def fresh(self) -> Self:
         """Returns a copy of this context that has not yet noted any unreadable records (`omitted`),
         so that one batch entry's warnings do not appear in another's."""
@@ -151,7 +156,12 @@ class Context:
         executor, caller = self.store.search_executor, self.requester.principal
         if self.is_urgent:
             return await executor.run(b"conditions " + caller, work, share=1)
-        return await executor.run(caller, work)
+
+        def if_wanted() -> T:
+            self.requester.reserve(0)  # The caller may have left while the search waited its turn.
+            return work()
+
+        return await executor.run(caller, if_wanted)
 
     async def pseudonyms(self, patients: Collection[bytes]) -> tuple[bytes, ...]:
         """Returns all pseudonyms of the people in `patients`, as `linked` does."""

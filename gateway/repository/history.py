@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
-from client.fhir_json import Number, Value
+from client.fhir_json import Number, Value, canonical, verbatim
 from gateway.core.errors import ReadError, TooLarge, Unavailable, Unreadable
 from gateway.fhir.identity import etag, instant, record_id
 from gateway.fhir.names import Resource
@@ -209,7 +209,7 @@ def _entry(
         else:
             # An earlier version may have a different type, which the token might not cover.
             return (
-                {**entry, "resource": resource}
+                {**entry, "resource": verbatim(canonical(resource))}
                 if resource["resourceType"] == version.type
                 else None
             )

@@ -159,13 +159,13 @@ async def open_missing(context: Context, owner: bytes) -> dict[bytes, Opened]:
 
 async def open_and_index(context: Context, records: Sequence[bytes]) -> dict[bytes, Opened]:
     """Decrypts and indexes the visible `records`. Those that cannot be decrypted are noted in
-    `context`, so that the response can warn about them."""
+    `context`, so that the response can warn about them. Returns only as many as one read holds."""
     found: dict[bytes, Opened] = {}
     while records:
         outcomes = await context.store.reader.outcomes(context.requester, records)
         opened = context.omitted.keep_opened(zip(records, outcomes, strict=True))
         await index_opened(context, tuple(opened.values()))
-        found |= opened
+        found = found or opened
         # Records that exceeded the size limit of one read are opened in the next round.
         pairs = list(zip(records, outcomes, strict=True))
         records = [record for record, outcome in pairs if isinstance(outcome, TooLarge)]

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 from urllib.parse import quote, urlencode
 
-from client.fhir_json import Number, Value
+from client.fhir_json import Number, Value, canonical, compact, verbatim
 from gateway.fhir.identity import to_pseudonym, to_record
 from gateway.fhir.names import Resource
 from gateway.fhir.outcome import Issue, outcome, problem
@@ -90,7 +90,7 @@ def _matches(
 def search_entry(context: Context, resource: Resource, mode: str) -> Value:
     return {
         "fullUrl": url_of(context.caller.base, resource),
-        "resource": resource,
+        "resource": verbatim(canonical(resource)),
         "search": {"mode": mode},
     }
 
@@ -105,12 +105,14 @@ async def of_ledger(
     page = Page(replace(found.found, truncated=includes.truncated), {}, found.denials)
 
     def make() -> Resource:
-        included = [to_response_resource(context.store, each) for each in includes.opened]
+        included = (to_response_resource(context.store, each) for each in includes.opened)
         entries = [
             search_entry(context, subset(each, query.summary, query.elements), mode)
             for mode, resources in (("match", found.resources), ("include", included))
             for each in resources
         ]
+        if not includes.opened:  # Otherwise a read has been logged, so it is too late to refuse.
+            context.requester.reserve(len(compact(entries)))
         return _bundle(context, query, now_ms, page, entries, [])
 
     return await context.in_thread(make)
