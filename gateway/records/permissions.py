@@ -21,6 +21,7 @@ from ledger.access.decision import (
     author_of,
     blocking_reason,
     is_restricted,
+    open_emergency,
     reaches_category,
     reader_blocking_reason,
     target_of,
@@ -193,6 +194,12 @@ class Permissions:
             for each in self.groups(patient)
             if not each.permit and each.category != restricted_category(patient)
         )
+
+    def has_emergency(self, patient: bytes) -> bool:
+        """Returns whether the requester reads under an open emergency that covers `patient`."""
+        target = Target(patient, emergency_summary(patient), _ANY, None, None)
+        purpose = self._requester.purpose
+        return open_emergency(self._state, self._actor, target, purpose, self._at_ms) is not None
 
     def sees(self, owner: bytes, category: bytes, author: bytes, record: bytes) -> bool:
         """Returns whether `record` may appear in the requester's search results."""

@@ -9,7 +9,7 @@ from typing import Self, TypeVar
 
 from client.crypto.sealing import Random, seeded
 from client.fhir_json import canonical
-from gateway.core.errors import ReadError, TooLarge, Unavailable, Unreadable
+from gateway.core.errors import Locked, ReadError, TooLarge, Unavailable, Unreadable
 from gateway.fhir.bundles import Entry
 from gateway.fhir.outcome import Issue
 from gateway.index.record_index_view import View
@@ -39,6 +39,7 @@ class OmittedRecords:
     - `unconfirmed`: the node may have missed the revocation of a consent.
     - `unopened`: the patient may have records that this gateway has not indexed.
     - `withheld`: the caller may not read the records under one of a person's linked pseudonyms.
+    - `lacks_emergency`: no open emergency covers such a pseudonym.
     - `changed`: earlier pages of the result are out of date.
     """
 
@@ -47,6 +48,7 @@ class OmittedRecords:
         self.unconfirmed = False
         self.unopened = False
         self.withheld = False
+        self.lacks_emergency = False
         self.changed = False
         self._errors: dict[bytes, ReadError] = {}
 
@@ -73,6 +75,13 @@ class OmittedRecords:
             if isinstance(error, Unavailable):
                 raise error
 
+    def check_empty_list(self) -> None:
+        """Like `raise_if_unavailable`, for a list without results. A key that was not granted only
+        causes a warning, so that another member's outage does not take this one's lists away."""
+        for error in self._errors.values():
+            if isinstance(error, Unavailable) and not isinstance(error, Locked):
+                raise error
+
     def warnings(self) -> Iterator[Issue]:
         """Yields one warning for each reason why records were omitted."""
         if self.undecided:
@@ -92,7 +101,9 @@ class OmittedRecords:
             yield _incomplete(text, fix, "http.query")
         if self.withheld:
             text = "this person has records under a linked id that the reader may not see"
-            fix = "ask the patient for access, or open an emergency for the id on their card"
+            fix = "ask the patient for access"
+            if self.lacks_emergency:
+                fix += ", or open an emergency for the id on their card"
             yield _incomplete(text, fix, "http.query")
         if self.changed:
             text = "the results changed while they were read, so these pages may lack a resource"
@@ -179,7 +190,9 @@ class Context:
         for patient in patients:
             ids = person_of(permissions.state, patient).ids
             if any(map(permissions.may_ask_about, ids)):
-                self.omitted.withheld |= any(map(permissions.withholds_linked, ids))
+                for withheld in filter(permissions.withholds_linked, ids):
+                    self.omitted.withheld = True
+                    self.omitted.lacks_emergency |= not permissions.has_emergency(withheld)
                 found += ids
             else:  # Even a warning would tell an app something about another person.
                 found.append(patient)

@@ -121,7 +121,7 @@ async def _page(context: Context, parameters: _Parameters, position: Position | 
             context.omitted.changed = found.changed
             page = tuple(each for each in found.matches if each in read)
             if not page:
-                context.omitted.raise_if_unavailable()
+                context.omitted.check_empty_list()
             return _Page(page, read, found.at_least, found.next, is_whole)
     raise Unavailable("access.unsettled", "the patient's consents changed during the read")
 
@@ -155,7 +155,8 @@ async def open_patient(context: Context, patient: bytes, count: int) -> dict[byt
         except (Denied, Erased) as error:
             denied.append(error)
     if len(denied) == len(persons):
-        raise denied[0]
+        # A person counts as erased only if all of their pseudonyms are.
+        raise next((each for each in denied if isinstance(each, Denied)), denied[0])
     await index_opened(context, opened)
     return {each.record: each for each in opened}
 

@@ -29,7 +29,7 @@ from ledger.identity.links import counterpart, person_of
 from ledger.identity.proxies import check_end, check_registered, require_governor
 from ledger.ids import access_id, grantee_of, logged_ms, organization_owner, owner_of
 from ledger.notes import keep_note
-from ledger.records.scopes import check_open
+from ledger.records.scopes import check_not_erased, check_open, keep_note_with_rest
 from ledger.request import Request, check_purpose
 from ledger.schema.consent import (
     ACCESS,
@@ -102,7 +102,7 @@ def request_access(request: Request, action: AccessRequest) -> None:
         None,
     )
     ACCESS_REQUEST.put(request.state, action.request, entry=entry)
-    keep_note(request, patient, action.note)
+    keep_note_with_rest(request, patient, action.note)
 
 
 def check_may_ask(
@@ -448,7 +448,7 @@ def introduce(request: Request, action: ReaderIntroduce) -> None:
     if access.organization != request.member:
         raise Rejected("reader.not_colleague", "access")
     patient = owner_of(action.access)
-    check_open(request.state, patient, "access")
+    check_not_erased(request.state, patient, "access")
     # Any member can log a read of records that it never wrote, and could pass off text as a name.
     is_real = access.basis == "consent" or any(
         CATEGORY.get(request.state, patient, each.category, each.author) for each in access.contents

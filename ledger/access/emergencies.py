@@ -24,8 +24,7 @@ from ledger.ids import (
     organization_owner,
     owner_of,
 )
-from ledger.notes import keep_note
-from ledger.records.scopes import check_open, end_epochs
+from ledger.records.scopes import check_open, end_epochs, keep_note_with_rest
 from ledger.request import Request, was_blocked_since
 from ledger.schema.care import (
     EMERGENCY,
@@ -92,7 +91,7 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
     EMERGENCY_LATEST.put(request.state, patient, request.author, entry=named)
     _index_unreviewed(request, action.emergency, entry, named)
     list_case(request, "emergency", action.emergency, home, request.member)
-    keep_note(request, patient, action.note)
+    keep_note_with_rest(request, patient, action.note)
 
 
 def _index_unreviewed(
@@ -200,7 +199,7 @@ def review(request: Request, action: EmergencyReview) -> None:
     )
     _write(request, action.emergency, reviewed)
     _index_unreviewed(request, action.emergency, entry, None)
-    keep_note(request, owner_of(action.emergency), action.note)
+    keep_note_with_rest(request, owner_of(action.emergency), action.note)
     if entry.closed_by is None:
         end_epochs(request, owner_of(action.emergency), entry.categories)
 

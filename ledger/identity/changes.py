@@ -30,7 +30,7 @@ from ledger.identity.patients import PROPOSER_KINDS, REGISTRAR_KINDS, check_hosp
 from ledger.identity.proxies import check_registered, is_active
 from ledger.ids import organization_owner, owner_of
 from ledger.records.moves import check_movable
-from ledger.records.scopes import check_open
+from ledger.records.scopes import check_not_erased
 from ledger.records.writers import ANY_CATEGORY
 from ledger.request import Request, check_purpose, was_blocked_since
 from ledger.schema.care import CaseEntry
@@ -115,8 +115,8 @@ def propose_join(request: Request, action: PatientJoin) -> None:
 def check_join(state: EntryReader, actor: Actor, patient: bytes, into: bytes, at_ms: int) -> None:
     """Raises `Rejected` unless `actor` may, at block time `at_ms`, join their hospital's id
     `patient` to `into`, the id on the same person's card."""
-    check_open(state, patient, "change")
-    check_open(state, into, "into")
+    check_not_erased(state, patient, "change")
+    check_not_erased(state, into, "into")
     persons.check_joinable(state, patient, into, at_ms)
     # Deciding for an unknown author leaves only permissions that no provisional key signed.
     categories = (ANY_CATEGORY, *sorted(named_categories(state, actor, into)))

@@ -10,7 +10,7 @@ from chain.errors import Rejected
 from chain.types import MILLISECONDS_MAX
 from ledger.identity.links import Person, add_link, person_of, remove_link
 from ledger.identity.proxies import check_registered
-from ledger.records.scopes import check_open, end_epochs
+from ledger.records.scopes import check_not_erased, end_epochs
 from ledger.request import Request
 from ledger.schema.identity_change import UNDOING, IdentityChangeEntry
 from ledger.schema.person import JOINED_IDS_MAX, PERSON_IDS_MAX, LinkKind, PatientLink
@@ -26,7 +26,7 @@ def check_merge(state: EntryReader, entry: IdentityChangeEntry, at_ms: int) -> N
     for person, each, field in ((one, patient, "change"), (other, into, "into")):
         if person.survivor(each) != each:
             raise Rejected("patient.merged_already", field)
-    check_open(state, into, "into")
+    check_not_erased(state, into, "into")
     if has_keys(state, patient) and not has_keys(state, into):
         raise Rejected("patient.merge_loses_keys", "into")
     if has_keys(state, into) and has_unconfirmed_merge(state, patient, at_ms):

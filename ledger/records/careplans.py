@@ -13,7 +13,7 @@ from ledger.access.decision import Target
 from ledger.identity.proxies import check_registered, has_ended, require_governor
 from ledger.ids import owner_of
 from ledger.notes import keep_note
-from ledger.records.scopes import check_open
+from ledger.records.scopes import check_not_erased
 from ledger.records.writers import ANY_CATEGORY, check_permitted, may_change, may_change_all
 from ledger.request import Request
 from ledger.schema.care import (
@@ -35,7 +35,7 @@ FIRST_VERSION: Final = 1
 def propose(request: Request, action: CarePlanPropose) -> None:
     patient = owner_of(action.plan)
     check_registered(request.state, patient, "plan")
-    check_open(request.state, patient, "plan")
+    check_not_erased(request.state, patient, "plan")
     check_permitted(request, request.sender, patient, ANY_CATEGORY, "plan")
     own_records = Target(patient, ANY_CATEGORY, request.author, None, request.block.timestamp_ms)
     if not may_change(request, request.sender, own_records):
@@ -79,7 +79,7 @@ def _current(request: Request, plan: bytes) -> CarePlanEntry:
     entry = CARE_PLAN.get(request.state, plan)
     if entry is None:
         raise Rejected("careplan.unknown", "plan")
-    check_open(request.state, owner_of(plan), "plan")
+    check_not_erased(request.state, owner_of(plan), "plan")
     return as_of(request.state, entry, request.block.timestamp_ms)
 
 

@@ -7,7 +7,7 @@ from ledger.access.decision import Actor, Target, target_of
 from ledger.identity import key_changes
 from ledger.identity.patients import FIRST_EPOCH, check_owner
 from ledger.ids import organization_owner, owner_of
-from ledger.records.scopes import check_open, is_key_erased, note_opening
+from ledger.records.scopes import check_not_erased, is_key_erased, note_opening
 from ledger.records.writers import check_permitted
 from ledger.request import Request
 from ledger.schema.consent import ACCESS, AccessedContent, AccessEntry
@@ -29,7 +29,7 @@ def open_category(request: Request, action: CategoryOpen) -> None:
     _check_opener(request, action.owner)
     check_owner(request, action.owner, "owner")
     check_permitted(request, request.sender, action.owner, action.category, "owner")
-    check_open(request.state, action.owner, "category")
+    check_not_erased(request.state, action.owner, "category")
     key = CATEGORY.key(action.owner, action.category, request.author)
     if request.state.read(key, CATEGORY) is not None:
         raise Rejected("category.already_open", "category")
@@ -48,7 +48,7 @@ def _check_opener(request: Request, owner: bytes) -> None:
 def rotate(request: Request, action: CategoryRotate) -> None:
     """Starts a category key's next epoch. The old key cannot decrypt later records."""
     _check_opener(request, action.owner)
-    check_open(request.state, action.owner, "category")
+    check_not_erased(request.state, action.owner, "category")
     key = CATEGORY.key(action.owner, action.category, request.author)
     current = request.state.read(key, CATEGORY)
     if current is None:

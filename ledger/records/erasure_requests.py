@@ -23,7 +23,7 @@ from ledger.ids import RANDOM_BYTES, derived_categories, organization_owner, own
 from ledger.notes import keep_note
 from ledger.records import legal_holds
 from ledger.records.erasure_scope import START
-from ledger.records.scopes import check_open, is_record_erased, scope_of
+from ledger.records.scopes import check_not_erased, is_record_erased, scope_of
 from ledger.request import Request
 from ledger.schema.care import (
     ERASURE,
@@ -199,7 +199,7 @@ def cancel(request: Request, action: ErasureCancel) -> None:
     # A note about an erased patient would never be erased, and a requester who has lost their
     # authority must not be able to send text to the patient.
     if action.note is not None:
-        check_open(state, patient, "note")
+        check_not_erased(state, patient, "note")
         if request.principal.kind in PROXY_KINDS:
             raise Rejected("erasure.not_party", "note")
     ended = replace(entry, status=status, ended_ms=request.block.timestamp_ms, note=action.note)

@@ -30,7 +30,13 @@ from ledger.records.erasure_requests import (
 from ledger.records.erasure_scope import START, Found, walk_scope
 from ledger.records.legal_holds import holds_on, last_lifted_ms
 from ledger.records.moves import erase_in_copies
-from ledger.records.scopes import check_open, close, finish_erasure, is_record_erased, set_tombstone
+from ledger.records.scopes import (
+    check_not_erased,
+    close,
+    finish_erasure,
+    is_record_erased,
+    set_tombstone,
+)
 from ledger.records.sources import withdraw
 from ledger.request import Request
 from ledger.schema.care import (
@@ -232,7 +238,7 @@ def _begin(request: Request, erasure: bytes, entry: ErasureEntry) -> ErasureEntr
     """Starts an erasure by blocking reads and writes of the data that it covers."""
     if not entry.records:
         # Otherwise, this erasure could reopen a patient whom another one has erased.
-        check_open(request.state, owner_of(erasure), "erasure")
+        check_not_erased(request.state, owner_of(erasure), "erasure")
         close(request, owner_of(erasure), entry.category, erased=True)
     for record in entry.records:
         if ERASED_RECORD.get(request.state, record) is None:

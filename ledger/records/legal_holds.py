@@ -12,7 +12,7 @@ from ledger.identity.links import counterpart, person_of
 from ledger.identity.proxies import check_registered
 from ledger.ids import OWNER_BYTES, organization_owner, owner_of
 from ledger.notes import keep_note
-from ledger.records.scopes import check_open
+from ledger.records.scopes import check_not_erased
 from ledger.request import Request
 from ledger.schema.care import (
     ACTIVE_HOLDS,
@@ -47,7 +47,7 @@ def place(request: Request, action: HoldPlace) -> None:
     scope = HeldScope(action.hold, action.category, author)
     if author is not None and not _is_author(request, scope):
         raise Rejected("hold.not_permitted", "hold")
-    check_open(request.state, patient, "category")
+    check_not_erased(request.state, patient, "category")
     if HOLD.get(request.state, action.hold) is not None:
         raise Rejected("hold.exists", "hold")
     listed = _holds_entry(request.state, patient)

@@ -15,6 +15,7 @@ from chain.errors import Rejected
 from ledger.identity.links import counterparts, person_of
 from ledger.identity.rekeying import rekeyings
 from ledger.ids import are_built_in, organization_owner, owner_of
+from ledger.notes import keep_note
 from ledger.request import Request
 from ledger.schema.care import ERASED_RECORD, TOMBSTONE, TombstoneEntry
 from ledger.schema.fields import Categories
@@ -45,10 +46,39 @@ def category_scope(scope: ScopeEntry, category: bytes) -> CategoryScope:
     return next(listed, None) or CategoryScope(category, 0, 0, 0)
 
 
-def check_open(state: EntryReader, patient: bytes, field: str) -> None:
-    """Raises `Rejected` if all of the patient's data is erased."""
+def check_not_erased(state: EntryReader, patient: bytes, field: str) -> None:
+    """Raises `Rejected` if all data under the id `patient` is erased. Use it for an action that
+    adds to or protects the data of that one id."""
     if scope_of(state, patient).erased:
         raise Rejected("scope.erased", field)
+
+
+def is_closed(state: EntryReader, patient: bytes) -> bool:
+    """Returns True if `patient` and every id that its decisions can reach are erased. Until then, a
+    card keeps its authority over the rest (ADR 0071)."""
+    return _first_unerased(state, patient) is None
+
+
+def check_open(state: EntryReader, patient: bytes, field: str) -> None:
+    """Raises `Rejected` if the id `patient` is closed. Use it for an action that crosses a join."""
+    if is_closed(state, patient):
+        raise Rejected("scope.erased", field)
+
+
+def keep_note_with_rest(request: Request, patient: bytes, note: bytes | None) -> None:
+    """Like `keep_note`, for an action that crosses a join. If `patient` is erased already, the note
+    is also indexed under an id that is not, so that an erasure can still find it."""
+    keep_note(request, patient, note)
+    remaining = _first_unerased(request.state, patient)
+    if remaining is not None and remaining != patient:
+        keep_note(request, remaining, note)
+
+
+def _first_unerased(state: EntryReader, patient: bytes) -> bytes | None:
+    if not scope_of(state, patient).erased:  # This spares most actions the lookup of links.
+        return patient
+    covered = person_of(state, patient).covered(patient)
+    return next((each for each in covered if not scope_of(state, each).erased), None)
 
 
 def is_key_erased(

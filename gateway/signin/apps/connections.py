@@ -27,9 +27,10 @@ from gateway.database import Database, Primary, Rows, cursors
 from gateway.signin.apps.registry import read_apps
 from ledger import queries
 from ledger.access.decision import APP_PURPOSE
+from ledger.identity.links import person_of
 from ledger.identity.proxies import covers, is_active
 from ledger.ids import grantee_of, owner_of
-from ledger.records.scopes import scope_of
+from ledger.records.scopes import is_closed
 from ledger.schema.consent import APPOINTMENT, CONSENT
 from node.api.auth.apps import OFFLINE_SCOPE, Approval
 from node.operator.directory import APPS_FILE
@@ -136,11 +137,14 @@ class Connections:
         return any(each.has_origin(origin) for each in self.apps.current().values())
 
     def forget(self, owner: bytes, category: bytes | None, record: bytes | None) -> None:
-        """Handles an erasure by deleting the app connections of the patient `owner`. Does nothing
-        if the erasure is limited to one `category` or `record`."""
+        """Handles an erasure by deleting the app connections of the IDs that are closed now that
+        `owner` is erased. Does nothing if the erasure is limited to one `category` or `record`."""
         if category is None and record is None:
+            with self._chain.snapshot() as state:
+                closed = [each for each in person_of(state, owner).ids if is_closed(state, each)]
             with self._database.writing() as rows:
-                rows.run("DELETE FROM app_connection WHERE owner = ?", (self._tag(owner),))
+                tags = [(self._tag(each),) for each in closed]
+                rows.many("DELETE FROM app_connection WHERE owner = ?", tags)
 
     @contextmanager
     def _changing(self) -> Iterator[Rows]:
@@ -195,7 +199,7 @@ class Connections:
                 and (entry.effect, entry.data_period) == ("permit", None)
                 and APP_PURPOSE in entry.covered_purposes
                 and approval.key in queries.sender_keys(state, person, at_ms)
-                and not scope_of(state, patient).erased
+                and not is_closed(state, patient)
                 and queries.is_active(state, grantee_of(consent), approval.term)
                 and grantee_of(consent) in self.apps.current()
             )

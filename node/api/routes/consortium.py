@@ -22,7 +22,7 @@ from ledger import queries
 from ledger.governance import queries as governance_queries
 from ledger.identity.links import person_of
 from ledger.ids import organization_owner
-from ledger.records.scopes import scope_of
+from ledger.records.scopes import is_closed
 from ledger.request import is_blocked
 from ledger.schema.consortium import OrganizationAdmit, OrganizationRemove, OrganizationRestore
 from ledger.schema.identity import PROXY_KINDS
@@ -116,7 +116,7 @@ async def get_principal(call: Call) -> PrincipalDetails:
         view = decoded(state)
         person = person_of(view, principal)
         join = person.join(principal)
-        card = principal if join is None or scope_of(view, join.other).erased else join.other
+        card = principal if join is None or is_closed(view, join.other) else join.other
         governors = person.governors(principal, call.next_block_ms(state))
         return PrincipalDetails(principal, found, code, governors, card)
 
