@@ -1,7 +1,8 @@
 """Obtains the category keys for a read, from the vault or by waiting for a key grant.
 
 The author's node grants a key only in response to an on-chain access, so a reader first logs the
-access and then waits here.
+access and then waits here. If that wait fails, later reads neither log nor wait until the key can
+come, because the first access stays on the chain for the author to answer.
 """
 
 import asyncio
@@ -17,13 +18,16 @@ from client.errors import Tampered
 from gateway.core.chain import Chain
 from gateway.core.errors import Locked, ReadError, Unavailable, Unreadable
 from gateway.keys.keyring import Keyring
+from gateway.keys.rights import needed_epochs
 from ledger import queries
 from ledger.authority import is_organization_suspended
 from ledger.records.custodians import granted_shares
+from ledger.schema.consent import ACCESS, AccessedContent
 from ledger.schema.custodians import KEY_SPLIT
 from ledger.schema.record import KEY_GRANT
 from ledger.state import decoded
 from ledger.succession import acting_for
+from limits.table import FairTable
 
 GRANT_TIMEOUT_S: Final = 5.0
 """How many seconds a read waits for the author's node to grant a key."""
@@ -31,15 +35,18 @@ GRANT_TIMEOUT_S: Final = 5.0
 POLL_S: Final = 0.25
 """Seconds between checks for a granted key while no new block arrives."""
 
+OVERDUE_MAX: Final = 8_192
+"""How many overdue keys are remembered. Forgetting one costs one more wait."""
+
 Found = dict[CategoryName, CategoryKey | ReadError]
 
 
 @dataclass(frozen=True, slots=True)
 class WantedKey:
-    """A category key that a read needs. `is_logged` is true once the read is on the chain."""
+    """A category key that a read needs. `access` is the read's ID, if it is on the chain."""
 
     name: CategoryName
-    is_logged: bool
+    access: bytes | None
 
 
 class AwaitedKeys:
@@ -49,32 +56,71 @@ class AwaitedKeys:
         self._chain = chain
         self._keyring = keyring
         self._grant_timeout_s = grant_timeout_s
+        self._overdue = FairTable[bytes, CategoryName, bytes](OVERDUE_MAX)
+        """The access of each key whose latest wait has failed, by the key's author."""
 
     def at_hand(self, names: Iterable[CategoryName]) -> dict[CategoryName, CategoryKey]:
         """Returns the requested category keys that are available without waiting. Blocking."""
         found = {name: self._search(name) for name in set(names)}
         return {name: key for name, key in found.items() if isinstance(key, CategoryKey)}
 
+    def out_of_reach(self, names: Iterable[CategoryName]) -> dict[CategoryName, Locked]:
+        """Returns the error of each of the keys `names` for which another access and another wait
+        would be in vain. Blocking."""
+        if not self._overdue:
+            return {}
+        found = {name: self._overdue.get(name.author, name) for name in set(names)}
+        return {
+            name: self._locked(name)
+            for name, access in found.items()
+            if access and self._is_owed(name, access) and not self._can_come(name)
+        }
+
+    def _is_owed(self, name: CategoryName, access: bytes) -> bool:
+        """Returns whether the key `name` is still missing, and the logged `access` entitles this
+        organization to it. That ends when the access's consent or emergency does."""
+        with self._chain.snapshot() as state:
+            entry = ACCESS.get(state, access)
+            assert entry is not None, "a committed access is missing from the state"
+            content = AccessedContent(name.category, name.author)
+            owed = needed_epochs(state, access, entry, content, self._chain.next_block_ms())
+        return name.epoch in owed and self._search(name) is None
+
+    def _can_come(self, name: CategoryName) -> bool:
+        """Returns whether the author, or else both key custodians, could grant a key now."""
+        state = decoded(self._chain.state)
+        peers = (each["member"] for each in self._chain.peers() if each["connected"])
+        connected = (self._chain.member, *peers)
+        able = {each for each in connected if not is_organization_suspended(state, each)}
+        member, _ = self._explain_wait(name)
+        split = KEY_SPLIT.get(state, *name.parts)
+        return member in able or (split is not None and able.issuperset(split.custodians))
+
     async def keys(self, wanted: Sequence[WantedKey]) -> Found:
         """Returns each wanted category key by its key name, or the error that explains why it is
         unavailable."""
         height = self._chain.tip().height
         found: Found = {}
-        awaited: list[CategoryName] = []
-        for name, is_logged in {each.name: each.is_logged for each in wanted}.items():
+        awaited: dict[CategoryName, bytes] = {}
+        for name, access in {each.name: each.access for each in wanted}.items():
             key = await self._find(name)
             if key is not None:
                 found[name] = key
-            elif is_logged and name.author != self._chain.owner:
-                awaited.append(name)
+            elif access and name.author != self._chain.owner:
+                awaited[name] = access
             else:
                 found[name] = Unavailable(
                     "key.not_found", "this gateway does not have the decryption key"
                 )
         if awaited:
-            await self._wait_for_grants(awaited, found, height)
-        for name in awaited:
-            if name not in found:
+            found |= await self._chain.in_thread(partial(self.out_of_reach, awaited))
+        if pending := [name for name in awaited if name not in found]:
+            await self._wait_for_grants(pending, found, height)
+        for name in pending:
+            if name in found:
+                self._overdue.pop(name.author, name)
+            else:
+                self._overdue.put(name.author, name, awaited[name])
                 found[name] = await self._chain.in_thread(partial(self._not_granted, name))
         return found
 
@@ -115,6 +161,9 @@ class AwaitedKeys:
     def _not_granted(self, name: CategoryName) -> Unavailable:
         if not self._chain.has_organization_key():
             return _lost_key()
+        return self._locked(name)
+
+    def _locked(self, name: CategoryName) -> Locked:
         member, waiting = self._explain_wait(name)
         shares = list(self._explain_shares(name))
         cause = "; ".join((waiting, *(text for _, text in shares)))

@@ -94,8 +94,8 @@ class _Permitted:
     plan: ReadPlan
     logged: Logged | None
     key: CategoryKey | None = None
-    is_logged: bool = False
-    """True for a read in a bulk export, which was logged on the chain when it was listed."""
+    listed: bytes | None = None
+    """For a read in a bulk export, the access that was logged on the chain when it was listed."""
 
 
 class Listed(NamedTuple):
@@ -286,7 +286,7 @@ class AuditedReader:
             plans: list[ReadPlan] = []
             for patient in patients:
                 with suppress(Denied, Erased, Unknown):
-                    plans += covering(permissions, patient)
+                    plans += self._within_reach(permissions, patient, covering)
             for claim, covered in _claims(requester, [each for each in plans if each.basis]):
                 groups.update(map(_group_of, covered))
                 if not is_current or not self._is_recent(claim):
@@ -302,6 +302,17 @@ class AuditedReader:
                 failed[each] = _unsettled()
         errors = {each.record: error for each, error in failed.items()}
         return frozenset(groups - set(map(_group_of, failed))), errors
+
+    def _within_reach(
+        self, permissions: Permissions, patient: bytes, covering: _Covering
+    ) -> list[ReadPlan]:
+        """Returns the reads to log for a search, without those that cannot release a record."""
+        plans = covering(permissions, patient)
+        if not self._awaited_keys.out_of_reach(map(_key_name, plans)):
+            return plans
+        # One record stands for its whole group, in which others may have keys that are at hand.
+        unlocked = self._without_locked(permissions.plans_of(patient))
+        return [each for each in unlocked if isinstance(each, ReadPlan)]
 
     async def log_export(
         self, requester: Requester, select: Callable[[Permissions], Sequence[tuple[ReadPlan, int]]]
@@ -369,7 +380,7 @@ class AuditedReader:
         await self._chain.obtain(ciphertexts(it.entry for it in plans if it), required=False)
         chunk = await self._chain.in_thread(first_chunk)
         permitted = {
-            it: _Permitted(plan, None, is_logged=True) for it, plan in chunk.items() if plan
+            it: _Permitted(plan, None, listed=it.access) for it, plan in chunk.items() if plan
         }
         outcomes = await self._open(requester, list(permitted.values()), list)
         return len(chunk), dict(zip(permitted, outcomes, strict=True))
@@ -513,7 +524,7 @@ class AuditedReader:
         pages, reads that a recent entry covers are not logged again."""
 
         def decide(permissions: Permissions) -> list[ReadPlan | _Permitted | ReadError]:
-            plans = planner(permissions)
+            plans = self._without_locked(planner(permissions))
             valid = [each for each in plans if isinstance(each, ReadPlan)]
             settled = {each: _Permitted(each, None) for each in valid if each.basis is None}
             if may_repeat:
@@ -537,6 +548,13 @@ class AuditedReader:
             [it for it in outcomes if isinstance(it, _Permitted) and it.plan.basis],
         )
         return [_unsettled() if isinstance(each, ReadPlan) else each for each in outcomes]
+
+    def _without_locked(self, plans: Sequence[ReadPlan | ReadError]) -> list[ReadPlan | ReadError]:
+        """Replaces reads whose keys are out of reach with errors, so that they are not logged."""
+        names = (_key_name(each) for each in plans if isinstance(each, ReadPlan))
+        if not (locked := self._awaited_keys.out_of_reach(names)):
+            return list(plans)
+        return [locked.get(_key_name(it), it) if isinstance(it, ReadPlan) else it for it in plans]
 
     async def _may_repeat(self, requester: Requester, owners: Iterable[bytes]) -> bool:
         """Returns whether reads may go to the local log as repeated reads: the requester recently
@@ -700,7 +718,8 @@ def _key_name(plan: ReadPlan) -> CategoryName:
 
 
 def _wanted(permitted: _Permitted) -> WantedKey:
-    return WantedKey(_key_name(permitted.plan), permitted.is_logged or permitted.logged is not None)
+    access, _ = _access_ids(permitted.logged)
+    return WantedKey(_key_name(permitted.plan), access or permitted.listed)
 
 
 def _plan_under(permissions: Permissions, requester: Requester, line: Listed) -> ReadPlan | None:

@@ -223,7 +223,7 @@ async def find(context: Context, query: Query, position: Position | None) -> Pag
                 for records in (found.matches, found.included)
             )
             if not matches and (found.matches or not found.total):
-                context.omitted.raise_if_unavailable()
+                context.omitted.check_empty_list()
             return Page(replace(found, matches=matches, included=included), page, denials)
     raise Unavailable("access.unsettled", "the patient's consents changed during the read")
 
