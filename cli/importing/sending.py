@@ -1,8 +1,7 @@
 """Sends the resources of an import to the gateway, in transactions that are safe to repeat.
 
 Each resource is written under a fixed client-assigned id, so a committed one is never created
-twice. Each transaction also has an idempotency key derived from its content, in case it is repeated
-while the first attempt is still waiting for a quorum.
+twice. A transaction has no idempotency key, because a later import may rightly send it again.
 """
 
 import asyncio
@@ -19,7 +18,6 @@ from cli.importing.spool import ORGANIZATION, Row, Spool
 from client.errors import ApiError
 from client.fhir_json import compact
 from client.transport import Request, Transport
-from client.wire import IDEMPOTENCY_HEADER
 from gateway.fhir.bundles import Resource
 from gateway.fhir.identity import PATIENT_ALIAS
 
@@ -197,7 +195,7 @@ class Sender:
             for row in rows:
                 self._finish(row, "existing" if row.size else "deleted")
             return []
-        headers = {"Content-Type": "application/fhir+json", IDEMPOTENCY_HEADER: key.hex()}
+        headers = {"Content-Type": "application/fhir+json"}
         reply = await self._transport.call(
             Request("POST", "/fhir/R4", {}, body, headers, _REJECTED)
         )

@@ -12,7 +12,7 @@ stays hidden, until the step that copies its last version. Merges and joins move
 import hmac
 import logging
 from collections import deque
-from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import accumulate, pairwise
@@ -22,7 +22,7 @@ from chain.errors import InvalidMessage, Rejected
 from client.fhir_json import Value, parse
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.contents import WHOLE_BYTES_MAX
-from gateway.core.errors import Denied, Unavailable
+from gateway.core.errors import Denied, TooLarge, Unavailable
 from gateway.core.follower import FollowedBlock
 from gateway.core.turns import Turns
 from gateway.fhir.demographics import proof_of, unproven
@@ -131,12 +131,14 @@ class PatientRepairs:
         persons: Persons,
         reader: AuditedReader,
         writer: RecordWriter,
+        type_of: Callable[[bytes], str | None],
     ) -> None:
         self._chain = chain
         self._vault = vault
         self._persons = persons
         self._reader = reader
         self._writer = writer
+        self._type_of = type_of
         self._proposing = Turns()
         self._moving = Turns()
 
@@ -226,15 +228,22 @@ class PatientRepairs:
         self, actor: bytes, records: Sequence[_Record], *, required: bool
     ) -> AsyncIterator[list[tuple[_Record, dict[str, Value]]]]:
         """Reads `records` on behalf of `actor`, oldest first, and yields the Patient resources
-        among them in batches. Records that `actor` may not read are skipped, unless `required` is
-        true. Raises `ReadError`."""
-        ordered = sorted(records, key=lambda each: each.versions[0].timestamp_ms)
-        for start in range(0, len(ordered), _CHUNK_VERSIONS):
-            chunk = ordered[start : start + _CHUNK_VERSIONS]
+        among them in batches. Records that are known to have another type, or are too large to be
+        a Patient, are skipped. So are those that `actor` may not read, unless `required` is true.
+        Raises `ReadError`."""
+        in_thread = self._chain.in_thread
+        waiting = await in_thread(
+            lambda: [each for each in records if self._type_of(each.id) in {"Patient", None}]
+        )
+        waiting.sort(key=lambda each: each.versions[0].timestamp_ms)
+        while waiting:
+            entries = [each.versions[-1] for each in waiting[:_CHUNK_VERSIONS]]
+            count = await in_thread(partial(self._reader.count_fitting, entries))
+            chunk, waiting = waiting[:count], waiting[count:]
             ids = {each.id: each for each in chunk}
             last = [each.sealed()[-1] for each in chunk]
-            opened = await self._read(actor, last, ids if required else ())
-            if found := await self._chain.in_thread(partial(_patients_in, opened.values())):
+            opened = await self._read(actor, last, ids if required else (), skips_large=True)
+            if found := await in_thread(partial(_patients_in, opened.values())):
                 yield [(ids[record], resource) for record, resource in found]
 
     async def _corrections(self, actor: bytes, patients: Sequence[_Record]) -> tuple[Signer, ...]:
@@ -470,16 +479,23 @@ class PatientRepairs:
             ]
 
     async def _read(
-        self, actor: bytes, versions: Sequence[tuple[bytes, int]], required: Collection[bytes] = ()
+        self,
+        actor: bytes,
+        versions: Sequence[tuple[bytes, int]],
+        required: Collection[bytes] = (),
+        *,
+        skips_large: bool = False,
     ) -> _Contents:
         """Decrypts the (record ID, version number) pairs in `versions` on behalf of `actor`. Denied
-        records are left out unless their ID is in `required`. Any other failure raises `ReadError`.
-        """
+        records are left out unless their ID is in `required`, and with `skips_large`, so are those
+        that are too large to decrypt in memory. Any other failure raises `ReadError`."""
         outcomes = await self._reader.versions(Requester(actor, "TREAT"), versions, to_move=True)
         opened = {}
         for version, outcome in zip(versions, outcomes, strict=True):
             if isinstance(outcome, Opened):
                 opened[version] = outcome
+            elif skips_large and isinstance(outcome, TooLarge):
+                continue
             elif not isinstance(outcome, Denied) or version[0] in required:
                 raise outcome
         return opened

@@ -18,7 +18,9 @@ class Caller:
     base: str = ""
     """The FHIR base URL at which the caller reaches this gateway, if any."""
     idempotency_key: str | None = None
-    """A write that is repeated with the same key creates nothing new."""
+    """A write that is repeated with the same key stores nothing new."""
+    batch: bytes | None = None
+    """During a batch with an idempotency key, the digest of all its writes."""
     expected_patient: str | None = None
     """If set, the pseudonym of the only patient whose records may be written."""
     is_correcting: bool = False

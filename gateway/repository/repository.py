@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 
 from gateway.database import DatabaseProblem
-from gateway.fhir.bundles import Request, SingleWrite
+from gateway.fhir.bundles import Entry, Request, SingleWrite
 from gateway.fhir.identity import is_ledger_id
 from gateway.fhir.names import Resource
 from gateway.records.reading import Opened
@@ -22,7 +22,7 @@ from gateway.repository.resolving import opened_resource, resolve_record
 from gateway.repository.resources import FoundVersion
 from gateway.repository.search_results import find, index_batch
 from gateway.repository.transactions import StepResult, Transaction
-from gateway.repository.writes import Writes, retry_lost_races
+from gateway.repository.writes import Writes, digest_of, retry_lost_races
 from ledger import queries
 from ledger.identity.links import person_of
 from ledger.ids import new_record_id
@@ -72,6 +72,14 @@ class Repository(Context):
         if fhir_id is None:
             return await history.of_types(self, types, inputs)
         return await history.of_resource(self, types[0], fhir_id, inputs)
+
+    async def for_batch(self, entries: Sequence[Entry]) -> "Repository":
+        """Returns the repository in which to commit the `entries` of a batch one by one, so that
+        they count as one use of the caller's idempotency key."""
+        if self.caller.idempotency_key is None:
+            return self
+        digest = await self.in_thread(partial(digest_of, entries))
+        return replace(self, caller=replace(self.caller, batch=digest))
 
     async def transact(self, writes: Writes) -> list[StepResult]:
         """Commits `writes` as one ledger transaction, and returns the result of each entry. Starts

@@ -15,6 +15,7 @@ from gateway.fhir.categories import CategoryRules
 from gateway.index.outside_names import OutsideNames
 from gateway.index.record_index import RecordIndex
 from gateway.index.rejected_messages import RejectedMessages
+from gateway.index.used_keys import UsedKeys
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.patients.known_patients import KnownPatients
@@ -53,6 +54,7 @@ class ResourceStore:
     known_patients: KnownPatients
     record_index: RecordIndex
     rejected: RejectedMessages
+    used_keys: UsedKeys
     index_status: IndexStatus
     search_executor: FairExecutor
     time_zone: tzinfo

@@ -33,6 +33,7 @@ from gateway.fhir.planning import ExternalReference, Lookup, Plan, Step, lookups
 from gateway.fhir.references import references, relative
 from gateway.fhir.search.extract import VALUES_MAX, extract, referenced_records
 from gateway.index.record_index import IndexItem
+from gateway.index.used_keys import KeyUse, key_reused
 from gateway.records.reading import Opened
 from gateway.records.writing import Destination, Draft
 from gateway.repository import client_ids, ledger_resources, naming
@@ -101,12 +102,17 @@ class Transaction:
         mark: Callable[[TransactionBuilder, Sequence[bytes]], None] | None = None,
         *,
         expects_new: bool = False,
+        key_use: KeyUse | None = None,
     ) -> None:
         """`mark` adds the actions that record a message, given the written records, even if there
         are none. With `expects_new`, creating a Patient who turns out to exist is a lost race.
+        With `key_use`, the transaction uses up that idempotency key.
         Blocking. Raises `FhirProblem` (413) if the entries have too many conditions."""
         self._context, self._store = context, context.store
         self._mark, self._expects_new = mark, expects_new
+        self._key_use = key_use
+        self._is_stored = False
+        """Whether an earlier attempt with the same idempotency key has been committed."""
         self._entries = tuple(map(_without_ledger_data, entries))
         self._patients = PatientEntries(context, self._entries, self._random_for)
         self._conditions = lookups(self._entries)
@@ -134,6 +140,8 @@ class Transaction:
         store = self._store
         async with AsyncExitStack() as held:
             hold = held.enter_async_context
+            if self._key_use is not None:
+                await hold(store.used_keys.claimed(self._key_use))
             if self._repeat is not None:
                 await hold(store.claims.claimed([self._repeat]))
                 caller = self._context.requester.principal
@@ -170,6 +178,9 @@ class Transaction:
         allowed. Only conditions and reads of stored content take more than one trip to a thread."""
         context = self._context
         found: Mapping[Lookup, Sequence[str]] = {}
+        if self._key_use is not None:
+            is_stored = partial(self._store.used_keys.is_stored, self._key_use)
+            self._is_stored = await context.in_thread(is_stored)
         if self._conditions:
             found = await match_entries(context, self._entries, self._conditions, self._patients)
         async with self._logging_rejections():
@@ -179,6 +190,7 @@ class Transaction:
             self.changes = [await self._with_citation(each) for each in self.changes]
             await self._drop_unchanged()
             await self._drop_stale_imports()
+            self._drop_repeated()
             sealed = {
                 it.record: (it.destination, it.content) for it in self.changes if it.destination
             }
@@ -208,6 +220,9 @@ class Transaction:
                 draft.builder.add(request)
             if self._mark is not None:
                 self._mark(draft.builder, [each.record for each in self.changes])
+            if self._key_use is not None:
+                for action in self._store.used_keys.actions(self._key_use):
+                    draft.builder.add(action)
 
         moving, limits = self._moves.moving, self._store.chain.parameters()
         targets = [each.destination for each in self.changes] + [to for to, _ in moving]
@@ -240,6 +255,8 @@ class Transaction:
             self._store.record_index.add(
                 self._index_items(self.changes, header.timestamp_ms), deleted
             )
+            if self._key_use is not None:
+                self._store.used_keys.add(self._key_use.values)
         except (Busy, OSError) as failure:
             self._store.index_status.note_missed_write()
             _LOG.error(
@@ -377,6 +394,15 @@ class Transaction:
                 self.changes.remove(each)
         if len(self.changes) < len(planned):  # What stays may refer to what is still deleted.
             await self._context.in_thread(partial(self._check_deletions, self.changes))
+
+    def _drop_repeated(self) -> None:
+        """Drops the updates and deletes of a write that is stored already, because they could undo
+        later changes. Raises `FhirProblem` (422) if it would create anything now."""
+        if not self._is_stored:
+            return
+        if self._requests or any(each.step.action == "create" for each in self.changes):
+            raise key_reused()
+        self.changes = []
 
     @asynccontextmanager
     async def _logging_rejections(self) -> AsyncIterator[None]:

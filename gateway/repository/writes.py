@@ -2,12 +2,17 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from hashlib import sha256
 from typing import Final, Protocol, TypeVar
 
+from msgspec import msgpack
+
 from chain.errors import InvalidMessage, Rejected
+from client.fhir_json import canonical
 from gateway.core.fence import FENCED
 from gateway.fhir.bundles import Entry
 from gateway.fhir.planning import lookups
+from gateway.index.used_keys import KeyUse
 from gateway.repository import client_ids
 from gateway.repository.client_ids import VERSION_CONFLICT, resolve_references, resolve_urls
 from gateway.repository.context import Context
@@ -53,7 +58,8 @@ class EntryWrites:
             return resolve_urls(context, with_corrections(context, self._entries))
 
         def transaction(entries: Sequence[Entry]) -> Transaction:
-            return Transaction(context, resolve_references(context, entries))
+            resolved = resolve_references(context, entries)
+            return Transaction(context, resolved, key_use=self._key_use(context))
 
         if any(each.request and each.request.method == "PATCH" for each in self._entries):
             updates = await as_updates(context, await context.in_thread(targeted))
@@ -62,6 +68,26 @@ class EntryWrites:
 
     async def lost_race(self, error: Exception) -> bool:
         return await _lost_race_on_ledger(error)
+
+    def _key_use(self, context: Context) -> KeyUse | None:
+        key, batch = context.caller.idempotency_key, context.caller.batch
+        if key is None or not self._entries:
+            return None
+        use = partial(context.store.used_keys.use, context.requester.principal, key)
+        if batch is None:
+            return use(digest_of(self._entries))
+        return use(b"batch " + batch, self._entries[0].index)
+
+
+def digest_of(entries: Sequence[Entry]) -> bytes:
+    """Returns a hash of the writes among `entries`, as the caller sent them. It leaves out what a
+    retry may change without changing what is stored, such as an unused `fullUrl`. Blocking."""
+    digest = sha256()
+    for each in entries:
+        if each.request is not None and not each.request.is_read:
+            contents = canonical(each.resource), canonical(each.patch)
+            digest.update(msgpack.encode((each.index, each.request, contents)))
+    return digest.digest()
 
 
 async def _lost_race_on_ledger(error: Exception) -> bool:

@@ -8,6 +8,7 @@ import asyncio
 import base64
 import re
 from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from functools import partial
 from hashlib import sha256
 from typing import Final
@@ -19,6 +20,7 @@ from client.crypto.category import CategoryKey
 from client.crypto.content import DEK_BYTES, ContentSealer, DataKey, content_id_of, sealed_size
 from client.crypto.label import encode_label
 from gateway.core.chain import NoQuorum
+from gateway.core.fence import FENCED
 from gateway.fhir.bundles import Request, location
 from gateway.fhir.identity import record_id
 from gateway.fhir.meta import with_server_elements
@@ -31,12 +33,12 @@ from gateway.http.fhir.negotiation import CONTENT_TYPE, JSON_TYPES, if_none_matc
 from gateway.http.fhir.reads import version_in_path
 from gateway.http.fhir.writes import check_query, commit_body
 from gateway.index.record_index import IndexItem
+from gateway.index.used_keys import KeyUse
 from gateway.records.writing import Destination, Draft
 from gateway.repository.errors import unknown
 from gateway.repository.limits import BINARY_BYTES_MAX, CHUNK_BYTES, CHUNK_S_MAX
 from gateway.repository.resolving import resolve_record
 from gateway.repository.store import Upload
-from gateway.repository.writes import LOST_RACE
 from node.api.server.bodies import body_chunks
 from node.api.server.body_memory import HELD
 from node.api.server.limits import STREAM_BYTES
@@ -100,16 +102,30 @@ async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
         raise _no_owner(422) from None
     size = await _declared_size(context)
     find = partial(context.repository.upload_record, destination.owner)
-    record, _ = await context.in_thread(find)
-    # No fencing token is needed: a retry has the same record ID, which the ledger accepts once.
-    async with context.store.claims.claimed([record]):
+    async with _claimed_key(context) as use:
         record, is_stored = await context.in_thread(find)
         if is_stored:
             context.store.uploads.pop(context.caller.requester.principal, record)
             return await _repeated(
                 context, record, {"contentType": media_type, **rest}, await _body_hash(context)
             )
-        return await _store(context, record, destination, (media_type, size, rest))
+        if use and await context.in_thread(partial(context.store.used_keys.is_stored, use)):
+            raise _key_reused()  # The key's Binary is another patient's.
+        return await _store(context, record, destination, (media_type, size, rest), use)
+
+
+@asynccontextmanager
+async def _claimed_key(context: RequestContext) -> AsyncIterator[KeyUse | None]:
+    """Yields the upload's use of its idempotency key, if any, once no other attempt with that key
+    can be committed. The body is not known yet, so only `_repeated` can compare it."""
+    store, caller = context.store, context.caller
+    if caller.idempotency_key is None:
+        yield None
+        return
+    use = store.used_keys.use(caller.requester.principal, caller.idempotency_key, b"raw Binary")
+    async with store.used_keys.claimed(use):
+        await store.fence.token()
+        yield use
 
 
 async def _repeated(
@@ -151,6 +167,7 @@ async def _store(
     record: bytes,
     destination: Destination,
     binary: tuple[str, int, Resource],
+    use: KeyUse | None,
 ) -> web.Response:
     """Commits the body as `record`. `binary` is (its media type, its size, the other elements)."""
     media_type, size, rest = binary
@@ -165,20 +182,28 @@ async def _store(
                 "the category key was rotated during the upload; send the Binary again",
             )
         draft.builder.put_uploaded(uploaded.data_key, key, uploaded.digest, uploaded.size)
+        for action in store.used_keys.actions(use) if use else ():
+            draft.builder.add(action)
 
     store, caller = context.store, context.caller.requester.principal
     described: Resource = {"contentType": media_type, **rest}
+    # Another write may have replaced the token during the upload, but none can have used the key.
+    token = await store.fence.token() if use else None
     try:
         async with store.record_index.being_written([record]):
-            written = await store.writer.write([destination], compose, actor=caller)
+            written = await store.writer.write([destination], compose, actor=caller, token=token)
             store.uploads.pop(caller, record)
+            if use:
+                await context.in_thread(partial(store.used_keys.add, use.values))
             return await _created(context, record, written.committed.height, key, described)
+    except (Busy, asyncio.CancelledError):  # Either can be raised after the commit.
+        store.index_status.note_missed_write()
+        raise
     except (Rejected, InvalidMessage) as error:
+        if error.code == FENCED:
+            raise Busy("gateway.busy", "another write timed out; send the Binary again") from None
         store.uploads.pop(caller, record)
-        if error.code not in LOST_RACE:
-            raise
-    _, body_hash, _ = uploaded.fingerprint
-    return await _repeated(context, record, described, body_hash)
+        raise
 
 
 async def _upload_once(

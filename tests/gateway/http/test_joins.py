@@ -91,6 +91,8 @@ async def test_every_list_covers_a_joined_person_until_the_join_is_undone(harnes
         for one, other in permutations((card.hex(), guest[:32]))
     }
     assert len((await harness.b.get(f"/Consent?patient={guest}")).resources) == 1
+    assert (await harness.b.get(f"/Observation/{earlier}")).status == 200
+    await harness.commit_reads()
     assert earlier.encode() in (await harness.b.get(f"/AuditEvent?patient={card.hex()}")).body
     await harness.revoke(wallet, consent)
     assert await shown(harness.b, guest, "b", "Latex") == {"warned"}
@@ -155,6 +157,43 @@ async def test_emergency_for_the_card_opens_the_joined_summary(harness: Harness)
     assert await shown(harness.a, card.hex(), "1", "routine", headers=urgent) == {"warned"}
     await undo(harness, guest, card)
     assert await shown(harness.a, card.hex(), "1", headers=urgent) == {"absent"}
+
+
+@pytest.mark.parametrize(("opened_for", "is_advised"), [("card", False), ("guest", True)])
+async def test_emergency_for_the_card_is_advised_only_if_none_is_open(
+    harness: Harness, opened_for: str, is_advised: bool
+) -> None:
+    card, wallet = await harness.liz()
+    guest = await admitted(harness)
+    await written(harness.b, result("routine"))
+    await harness.revoke(wallet, await join(harness, guest, wallet))
+    site, owner = (
+        (harness.a, card) if opened_for == "card" else (harness.b, bytes.fromhex(guest[:32]))
+    )
+    builder = harness.builder(site.staff["clinician"])
+    builder.open_emergency(owner, builder.note("why", owner, (recipient(wallet),)))
+    await harness.finish(builder)
+    path = f"/Observation?patient={owner.hex()}"
+    reply = await site.get(path, headers={"Purpose-Of-Use": "ETREAT"})
+    assert WITHHELD in reply.body
+    assert (b"open an emergency" in reply.body) == is_advised
+
+
+async def test_join_passes_over_records_that_are_too_large_to_be_a_patient(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in ("core.contents", "records.reading"):
+        monkeypatch.setattr(f"gateway.{module}.WHOLE_BYTES_MAX", 50_000)
+    card, wallet = await harness.liz()
+    guest = await admitted(harness)
+    for site, owner in ((harness.a, card.hex()), (harness.b, guest[:32])):
+        headers = {"Content-Type": "image/png", "X-Security-Context": f"Patient/{owner}"}
+        made = await site.ask("POST", "/Binary", data=bytes(60_000), headers=headers)
+        assert made.status == 201, made.body
+    await join(harness, guest, wallet)
+    # Hospital B knows which of its own records are no Patients, and so opens none of them.
+    read = {it for each in harness.accesses(bytes.fromhex(guest[:32])) for it in each.records}
+    assert read == {bytes.fromhex(guest)}
 
 
 @pytest.mark.parametrize("provision", [{}, {"data_period": Period(1, 1 << 42)}])
