@@ -33,6 +33,7 @@ from node.operator.errors import (
     RecordDenied,
     RequestRejected,
     ResponseTimeout,
+    StoreCorrupt,
     TransactionRejected,
     UnexpectedResponse,
     VerificationFailed,
@@ -153,6 +154,8 @@ def _reworded(error: MedlockError) -> OperatorError:  # noqa: PLR0911 - one bran
             return RecordDenied(cause, why=basis, fix=error.fix, origin=error)
         case ApiError(code=KeyGrantTimeout.code):
             return KeyGrantTimeout(error.cause, origin=error)
+        case ApiError(code=StoreCorrupt.code):
+            return StoreCorrupt(error.cause, fix=error.fix, origin=error)
         case _:
             why, fix = _WHY.get(error.code), _FIX.get(error.code, error.fix)
             return _error_type(error)(str(error), why=why, fix=fix, origin=error)

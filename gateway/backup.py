@@ -13,6 +13,7 @@ from pathlib import Path, PurePath
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from chain.codec import NEWER_FORMAT
 from chain.types import VersionName
@@ -22,6 +23,7 @@ from client.wallets.encrypted_file import FILE_BYTES_MAX, MODERATE, PLAIN_BYTES_
 from gateway.database import Database, DatabaseProblem
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.database.engines import open_database
+from gateway.database.errors import PROBLEMS
 from gateway.epcis.service.jobs import JobStore
 from gateway.epcis.service.supply import QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE
 from gateway.keys.vault import GATEWAY_FOLDER, VAULT_KEY, open_vault_key
@@ -30,7 +32,13 @@ from gateway.signin.staff_names import STAFF_NAMESPACE
 from node.api.auth.assertions import latest_expiry_s
 from node.operator.config import SETTINGS, NodeConfig
 from node.operator.directory import APPS_FILE, STAFF_FILE, Directory
-from node.operator.errors import BackupUnreadable, FileUnusable, KeysUnavailable, NewerFile
+from node.operator.errors import (
+    BackupUnreadable,
+    FileUnusable,
+    KeysUnavailable,
+    NewerFile,
+    ObsoleteStoreFormat,
+)
 from node.operator.keys import PASSPHRASE
 from node.operator.last_backup import key_files, record_backup
 from node.operator.software import VERSION, is_newer
@@ -38,6 +46,7 @@ from storage.disk import RealDisk
 
 NAMESPACES: Final = (STAFF_NAMESPACE, QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE)
 _KIND: Final = "medlock-backup"
+_OTHER_VERSION: Final = ("database.too_new", "database.too_old")
 _PUBLIC_FILES: Final = (
     "genesis.json",
     "card.json",
@@ -60,18 +69,25 @@ class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     decrypts the key files, and `entries` has the (key, value) pairs of the gateway's staff names,
     named queries and subscriptions, by the name of the database map that stores them.
     `unfinished_jobs` has when each such capture job was accepted, by ID. Its events are left out,
-    because they can have patient tags, and may be withdrawn before a restore."""
+    because they can have patient tags, and may be withdrawn before a restore.
+    `database_problem` is the code of the error that kept the gateway's data out, if there was one.
+    """
 
     time_ms: int
     files: dict[str, bytes]
     passphrase: bytes
     entries: dict[str, list[tuple[bytes, bytes]]]
+    unfinished_jobs: dict[str, int]
     release: str = VERSION
-    unfinished_jobs: dict[str, int] = {}
+    database_problem: str | None = None
 
     def __post_init__(self) -> None:
         if any(each.is_absolute() or ".." in each.parts for each in map(PurePath, self.files)):
-            raise ValueError("the backup has a file path that leads outside the node's directory")
+            raise BackupUnreadable(
+                "the backup has a file path that leads outside the node's directory",
+                why="medlock backup create did not write it",
+                fix="use another backup",
+            )
 
     def __repr__(self) -> str:
         return f"Backup(time_ms={self.time_ms})"
@@ -79,20 +95,28 @@ class Backup(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 def collect(directory: Directory, config: NodeConfig, time_ms: int) -> Backup:
     """Reads a node's files and gateway data into a backup with the timestamp `time_ms`. The node
-    may be running. Raises `OperatorError` if its keys or database cannot be read."""
-    root, files, entries, jobs = directory.path, key_files(directory), {}, {}
+    may be running. Raises `OperatorError` if its keys cannot be read, or if its database is of
+    another version. A database that merely fails is left out, because the keys matter more."""
+    root, files = directory.path, key_files(directory)
     paths = [*(root / name for name in _PUBLIC_FILES), *directory.clients_path.glob("*")]
     paths += [each for each in configured_files(directory, config) if is_inside(each, directory)]
     # The configuration is last, so that an interrupted restore leaves no node that could start.
     for path in filter(Path.is_file, (*paths, directory.config_path)):
         files[os.path.relpath(path, root)] = path.read_bytes()
-    if f"keys/{VAULT_KEY}" in files:
+    without_gateway = Backup(time_ms, files, directory.passphrase(config), {}, {})
+    if f"keys/{VAULT_KEY}" not in files:
+        return without_gateway
+    try:
         with gateway_database(directory, config) as database:
             maps = {namespace: EncryptedMap(database, namespace) for namespace in NAMESPACES}
             with database.reading():
                 entries = {namespace: each.items() for namespace, each in maps.items()}
             jobs = {job.hex(): ms for job, ms in JobStore(database).running_since().items()}
-    return Backup(time_ms, files, directory.passphrase(config), entries, unfinished_jobs=jobs)
+    except FileUnusable as error:
+        if error.code not in PROBLEMS or error.code in _OTHER_VERSION:
+            raise
+        return replace(without_gateway, database_problem=error.code)
+    return replace(without_gateway, entries=entries, unfinished_jobs=jobs)
 
 
 def configured_files(directory: Directory, config: NodeConfig) -> list[Path]:
@@ -121,8 +145,9 @@ def write_backup(path: Path, backup: Backup, passphrase: bytes) -> None:
 
 
 def read_backup(path: Path, passphrase: bytes) -> Backup:
-    """Decrypts a backup. Raises `BackupUnreadable` for a wrong passphrase or a damaged file, and
-    `NewerFile` if a newer version made it, whose keys and settings this one may not know."""
+    """Decrypts a backup. Raises `BackupUnreadable` for a wrong passphrase or a damaged file,
+    `NewerFile` if a newer version made it, whose keys and settings this one may not know, and
+    `ObsoleteStoreFormat` if a development build did."""
     try:
         plain = unlock(_KIND, read_bounded(path, FILE_BYTES_MAX), passphrase)
         release = msgspec.msgpack.decode(plain, type=_Origin).release
@@ -131,7 +156,7 @@ def read_backup(path: Path, passphrase: bytes) -> Backup:
                 f"Medlock {release} made {path}, but this is version {VERSION}",
                 fix=f"install Medlock {release} or later, or use a backup from before the upgrade",
             )
-        return msgspec.msgpack.decode(plain, type=Backup)
+        return _decode(plain, path)
     except (WalletError, msgspec.DecodeError, RecursionError) as error:
         code = error.code if isinstance(error, WalletError) else None
         if code in {"wallet.no_memory", NEWER_FORMAT}:
@@ -145,6 +170,14 @@ def read_backup(path: Path, passphrase: bytes) -> Backup:
         ) from None
 
 
+def _decode(plain: bytes, path: Path) -> Backup:
+    try:
+        return msgspec.msgpack.decode(plain, type=Backup)
+    except msgspec.ValidationError:
+        # The decryption has authenticated the content, so this is not damage.
+        raise ObsoleteStoreFormat(f"{path} has a format that no release has written") from None
+
+
 def restore_files(directory: Directory, backup: Backup) -> NodeConfig:
     """Writes the files in `backup` to the empty node `directory`, and returns the node's
     configuration. After an error, the directory is empty again. No vote record is restored, so the
@@ -152,7 +185,8 @@ def restore_files(directory: Directory, backup: Backup) -> NodeConfig:
     directory.create()
     try:
         set_aside(directory.path / GATEWAY_FOLDER, RealDisk())
-        record_backup(directory, backup.time_ms, backup.files)
+        if backup.database_problem is None:
+            record_backup(directory, backup.time_ms, backup.files)
         for name, raw in backup.files.items():
             RealDisk().make_directory((directory.path / name).parent)
             write_atomically(directory.path / name, raw)
@@ -210,5 +244,5 @@ def gateway_database(
     except DatabaseProblem as problem:
         fix = problem.fix
         if new_key is not None and problem.code == "database.wrong_key":
-            fix = "delete the database first, as for a rebuild"
+            fix = "set the database aside first, as for a rebuild"
         raise FileUnusable(problem.description, why=problem.code, fix=fix, origin=problem) from None

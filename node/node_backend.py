@@ -27,6 +27,7 @@ from node.supply.questions import Questions
 from node.validators.sets import RemovalStatus
 from node.workers import CHOSEN, run_sized, using
 from p2p.mesh import Channel
+from storage.errors import StoreDamaged
 from storage.protocols import StateSnapshot
 from supply_view.answers.findings import Finding
 from supply_view.snapshot import Snapshot
@@ -216,7 +217,11 @@ class NodeBackend:
                 raise
 
     async def in_thread(self, work: Callable[[], T]) -> T:
-        return await CHOSEN.get(self._node.parts.api_workers).run(work)
+        try:
+            return await CHOSEN.get(self._node.parts.api_workers).run(work)
+        except StoreDamaged as problem:
+            self._node.health.found_damage(problem)
+            raise
 
     def reading(self, hashes: Iterable[bytes]) -> AbstractContextManager[None]:
         objects = self._node.parts.objects

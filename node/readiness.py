@@ -19,6 +19,7 @@ from node.clock import Clock, stands_still
 from node.health.condition import (
     BEHIND_S,
     CUT_OFF,
+    DAMAGE_FIX,
     SILENT,
     WRONG_CLOCK,
     Facts,
@@ -34,6 +35,7 @@ from node.health.warnings import NodeWarning
 from node.operator.software import warnings_of
 from p2p.mesh import Channel, Mesh
 from storage.attachments import AttachmentStore
+from storage.errors import StoreDamaged
 from storage.protocols import Store
 from storage.votes import Condition
 
@@ -105,6 +107,7 @@ class Health:
         self._active = active
         self._genesis_hash = genesis_hash
         self.gateway: GatewayReport | None = None
+        self._damage: str | None = None
         self.is_recovering = False
         """Whether the node may have lost blocks that it had (`node.process.recovery`)."""
         self.warning_sources: list[Callable[[], Iterable[NodeWarning]]] = [self._chain_warnings]
@@ -240,6 +243,12 @@ class Health:
         # Pass a string: the log omits exception messages unless it knows that they are safe.
         _LOG.warning("rejected the proposal for height %d: %s", header.height, str(error))
 
+    def found_damage(self, problem: StoreDamaged) -> None:
+        """Makes the node not ready until it restarts, which checks the store again."""
+        if self._damage is None:
+            _LOG.error("%s; %s", problem.cause, DAMAGE_FIX, extra={"code": problem.code})
+            self._damage = problem.public_cause
+
     def proposed(self, block_hash: bytes) -> None:
         """Records that this node built a block for the current height."""
         self._observed.proposed(block_hash)
@@ -288,6 +297,7 @@ class Health:
             refused=observed.refused(now_s),
             unaccepted=observed.unaccepted(now_s),
             attachments_missing=observed.late(attachments.missing, attachments.is_awaited, now_s),
+            damage=self._damage,
             database=None if gateway is None else gateway.database.explain_problem(),
             has_organization_key=gateway is None or gateway.has_organization_key(),
             stuck=observed.stuck(consumers, replica.tip.header.height, now_s),

@@ -7,16 +7,27 @@ from chain.errors import Kind, MedlockError
 
 
 class StoreProblem(MedlockError):  # noqa: N818 - names the condition
-    """A problem with a store."""
+    """A problem with a store. `file`, if known, names the file or folder at fault, starting with
+    the store's own folder, as in `data/000005.ldb`. Unlike `cause`, it is safe to publish."""
 
     kind = Kind.MISCONFIGURED
     is_private = True
+
+    def __init__(self, code: str, cause: str, *, file: str = "") -> None:
+        super().__init__(code, cause)
+        self.file = file
 
 
 class StoreDamaged(StoreProblem):
     """Data is missing or corrupt. The node must not vote with this store."""
 
     kind = Kind.CORRUPT
+
+    @property
+    def public_cause(self) -> str:
+        """Describes the damage without a path on this machine."""
+        place = f" in {self.file}" if self.file else ""
+        return f"this node's store is damaged ({self.code}){place}"
 
 
 class StoreBusy(StoreProblem):

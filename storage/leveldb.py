@@ -10,7 +10,8 @@ import fcntl
 import os
 import shutil
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from itertools import accumulate, takewhile
 from pathlib import Path
 from threading import Lock
@@ -35,6 +36,7 @@ _OPEN_HERE: Final[set[Path]] = set()
 """The database directories that this process has open. A second attempt to open one must not reach
 LevelDB, because closing any descriptor of its lock file would release the lock."""
 _OPENING: Final = Lock()
+_FAILURES: Final = (plyvel.CorruptionError, plyvel.IOError)
 _KNOWN_ERRNOS: Final = (
     errno.ENOSPC,
     errno.EDQUOT,
@@ -49,10 +51,12 @@ _KNOWN_ERRNOS: Final = (
 class LevelKeyValues:
     """An open LevelDB database. Its operations release the GIL."""
 
-    def __init__(self, path: Path, database: Any) -> None:
+    def __init__(self, path: Path, database: Any, original: Path | None = None) -> None:
+        """If `path` only mirrors the database in `original`, errors name the original's files."""
         self.path = path
         self._database = database
-        self._reader = _Reader(path, database)
+        self._translate = partial(_translate, path, original or path)
+        self._reader = _Reader(database, self._translate)
         self.get = self._reader.get
         self.scan = self._reader.scan
         self._writing = Lock()
@@ -81,10 +85,10 @@ class LevelKeyValues:
     ) -> "LevelKeyValues":
         """Opens a database. Raises `StoreMissing`, `StoreBusy` or `StoreDamaged`."""
         if not path.is_dir() or not any(path.iterdir()):
-            raise StoreMissing("store.missing", f"there is no database in {path}")
+            raise StoreMissing("store.missing", f"there is no database in {path}", file=path.name)
         if not (path / "CURRENT").exists():
-            raise StoreDamaged("store.current_lost", f"{path}/CURRENT is missing")
-        database = _open(path, compression, cache_bytes, write_buffer_bytes, create=False)
+            raise StoreDamaged("store.current_lost", f"{path}/CURRENT is missing", file=path.name)
+        database = _open(path, compression, cache_bytes, write_buffer_bytes)
         return LevelKeyValues(path, database)
 
     @staticmethod
@@ -106,7 +110,8 @@ class LevelKeyValues:
             shutil.copyfile(each, scratch / each.name)
         for each in (*tables[len(unlisted) :], *path.glob("*.log")):
             (scratch / each.name).symlink_to(each.absolute())
-        return LevelKeyValues.open(scratch)
+        database = _open(scratch, None, BLOCK_CACHE_BYTES, WRITE_BUFFER_BYTES, original=path)
+        return LevelKeyValues(scratch, database, path)
 
     def write_batch(
         self, changes: Iterable[tuple[bytes, bytes | None]], *, sync: bool = True
@@ -123,10 +128,8 @@ class LevelKeyValues:
             with self._writing:
                 batch.write()
                 self._sync_full_log()
-        except plyvel.CorruptionError as error:
-            raise _damaged(self.path, error) from error
-        except plyvel.IOError as error:
-            raise _os_error(error) from error
+        except _FAILURES as error:
+            raise self._translate(error) from error
 
     def _sync_full_log(self) -> None:
         """Syncs LevelDB's log file if it is full. LevelDB starts the next file without syncing the
@@ -145,7 +148,7 @@ class LevelKeyValues:
 
     def snapshot(self) -> "_Reader":
         """Returns a consistent snapshot, as a context manager that releases it."""
-        return _Reader(self.path, self._database.snapshot())
+        return _Reader(self._database.snapshot(), self._translate)
 
     def close(self) -> None:
         """Closes the database and releases its lock."""
@@ -158,8 +161,8 @@ class LevelKeyValues:
 class _Reader:
     """Reads from a database or snapshot, always verifying checksums."""
 
-    def __init__(self, path: Path, source: Any) -> None:
-        self._path = path
+    def __init__(self, source: Any, translate: Callable[[Exception], Exception]) -> None:
+        self._translate = translate
         self._get = source.get
         self._iterator = source.iterator
         self._close = source.close
@@ -173,10 +176,8 @@ class _Reader:
     def get(self, key: bytes) -> bytes | None:
         try:
             value: bytes | None = self._get(key, verify_checksums=True)
-        except plyvel.CorruptionError as error:
-            raise _damaged(self._path, error) from error
-        except plyvel.IOError as error:
-            raise _os_error(error) from error
+        except _FAILURES as error:
+            raise self._translate(error) from error
         return value
 
     def scan(
@@ -187,48 +188,42 @@ class _Reader:
                 start=start, stop=stop, reverse=backwards, verify_checksums=True
             ) as pairs:
                 yield from pairs
-        except plyvel.CorruptionError as error:
-            raise _damaged(self._path, error) from error
-        except plyvel.IOError as error:
-            raise _os_error(error) from error
+        except _FAILURES as error:
+            raise self._translate(error) from error
 
 
 def _open(
-    path: Path, compression: Compression, cache_bytes: int, write_buffer_bytes: int, *, create: bool
+    path: Path,
+    compression: Compression,
+    cache_bytes: int,
+    write_buffer_bytes: int,
+    *,
+    create: bool = False,
+    original: Path | None = None,
 ) -> Any:
     with _OPENING:
         if path.resolve() in _OPEN_HERE:
             raise _busy(path, "this process")
-        database = _open_alone(path, compression, cache_bytes, write_buffer_bytes, create=create)
+        try:
+            database = plyvel.DB(
+                str(path),
+                create_if_missing=create,
+                error_if_exists=create,
+                paranoid_checks=True,
+                compression=compression,
+                write_buffer_size=write_buffer_bytes,
+                lru_cache_size=cache_bytes,
+                max_file_size=TABLE_BYTES,
+                max_open_files=OPEN_TABLES_MAX,
+                bloom_filter_bits=_BLOOM_BITS,
+            )
+        except plyvel.Error as error:
+            if "IO error: lock " in str(error):
+                holder = _lock_holder(path / "LOCK")
+                raise _busy(path, f"process {holder}" if holder else "another process") from error
+            raise _translate(path, original or path, error) from error
         _OPEN_HERE.add(path.resolve())
         return database
-
-
-def _open_alone(
-    path: Path, compression: Compression, cache_bytes: int, write_buffer_bytes: int, *, create: bool
-) -> Any:
-    try:
-        return plyvel.DB(
-            str(path),
-            create_if_missing=create,
-            error_if_exists=create,
-            paranoid_checks=True,
-            compression=compression,
-            write_buffer_size=write_buffer_bytes,
-            lru_cache_size=cache_bytes,
-            max_file_size=TABLE_BYTES,
-            max_open_files=OPEN_TABLES_MAX,
-            bloom_filter_bits=_BLOOM_BITS,
-        )
-    except plyvel.IOError as error:
-        if "IO error: lock " in str(error):
-            holder = _lock_holder(path / "LOCK")
-            raise _busy(path, f"process {holder}" if holder else "another process") from error
-        if "No such file" in str(error):
-            raise _damaged(path, error) from error
-        raise _os_error(error) from error
-    except plyvel.Error as error:
-        raise _damaged(path, error) from error
 
 
 def _busy(path: Path, holder: str) -> StoreBusy:
@@ -246,13 +241,17 @@ def _lock_holder(lock: Path) -> int | None:
     return int(pid) if kind != fcntl.F_UNLCK and pid > 0 else None
 
 
-def _os_error(error: Exception) -> OSError:
-    """Converts LevelDB's message "IO error: FILE: REASON" back into an `OSError`."""
+def _translate(path: Path, original: Path, error: Exception) -> StoreDamaged | OSError:
+    """Converts an error of the database in `path`, which is or mirrors the one in `original`."""
     text = error.args[0].decode(errors="replace") if error.args else ""
-    filename, _, reason = text.removeprefix("IO error: ").rpartition(": ")
-    number = next((each for each in _KNOWN_ERRNOS if os.strerror(each) == reason), errno.EIO)
-    return OSError(number, reason or os.strerror(number), filename or None)
-
-
-def _damaged(path: Path, error: Exception) -> StoreDamaged:
-    return StoreDamaged("store.damaged", f"LevelDB cannot read {path}: {error}")
+    if isinstance(error, plyvel.IOError) and "No such file" not in text:
+        filename, _, reason = text.removeprefix("IO error: ").rpartition(": ")
+        # LevelDB maps its tables into memory, and reports a read past the end of one as EINVAL.
+        if filename.endswith(".ldb") and reason == os.strerror(errno.EINVAL):
+            table = original / Path(filename).name
+            file = f"{original.name}/{table.name}"
+            return StoreDamaged("store.damaged", f"{table} is truncated", file=file)
+        number = next((each for each in _KNOWN_ERRNOS if os.strerror(each) == reason), errno.EIO)
+        return OSError(number, reason or os.strerror(number), filename or None)
+    cause = f"LevelDB cannot read {original}: {text.replace(str(path), str(original))}"
+    return StoreDamaged("store.damaged", cause, file=original.name)

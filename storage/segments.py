@@ -35,14 +35,11 @@ class Segments:
     def open(self, bounds: tuple[int, ...]) -> None:
         """Opens the segments within `bounds`. Raises `StoreDamaged` if one is missing or short."""
         for start, end in pairwise(bounds):
-            path = self._path(start)
             if start not in self._present:
-                raise StoreDamaged("store.tree_lost", f"the state tree's file {path} is missing")
-            self._files[start] = self._disk.open(path)
+                raise self._problem("store.tree_lost", start, "missing")
+            self._files[start] = self._disk.open(self._path(start))
             if self._files[start].size() < end - start:
-                raise StoreDamaged(
-                    "store.tree_damaged", f"the state tree's file {path} is truncated"
-                )
+                raise self._problem("store.tree_damaged", start, "truncated")
         self._starts = sorted(self._files)
 
     def read(self, position: int, size: int) -> bytes:
@@ -52,8 +49,8 @@ class Segments:
 
     def damaged(self, position: int) -> StoreDamaged:
         """Returns the error for wrong content at `position`, which names the file."""
-        path = self._path(max(start for start in self._starts if start <= position))
-        return StoreDamaged("store.tree_damaged", f"the state tree's file {path} is corrupt")
+        start = max(start for start in self._starts if start <= position)
+        return self._problem("store.tree_damaged", start, "corrupt")
 
     def begin(self, start: int) -> None:
         """Durably creates a segment at position `start`. Later writes go to this segment."""
@@ -82,6 +79,11 @@ class Segments:
     def close(self) -> None:
         for file in self._files.values():
             file.close()
+
+    def _problem(self, code: str, start: int, condition: str) -> StoreDamaged:
+        path = self._path(start)
+        cause = f"the state tree's file {path} is {condition}"
+        return StoreDamaged(code, cause, file=f"{self._directory.name}/{path.name}")
 
     def _path(self, start: int) -> Path:
         return self._directory / f"tree-{start:014x}"

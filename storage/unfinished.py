@@ -89,10 +89,9 @@ class UnfinishedStore(BlockReader):
         pairs = self._all.scan(keyspace.STATE, keyspace.after_prefix(keyspace.STATE))
         return ((key.removeprefix(keyspace.STATE), value) for key, value in pairs)
 
-    def finish(self, progress: Callable[[int], None]) -> bool:
-        """Durably moves the store to its final directory. Returns False instead if the state does
-        not match the last block's state root. The state is hashed in `PARTS` steps, and `progress`
-        is called with the number completed."""
+    def build_tree(self, progress: Callable[[int], None]) -> bool:
+        """Builds the state tree, and returns whether its root is the last block's state root. The
+        state is hashed in `PARTS` steps, and `progress` is called with the number completed."""
         tip, disk = self.tip(), RealDisk()
         with closing(StateTree(self._all, Segments(disk, self.path), journal_changes=1)) as tree:
             for chunk in self._chunks(progress):
@@ -100,8 +99,11 @@ class UnfinishedStore(BlockReader):
                 step = tree.step(tip.height, staged)
                 self._all.write_batch(step.batch)
                 tree.apply(staged, step)
-        if tree.root != tip.state_root:
-            return False
+        return tree.root == tip.state_root
+
+    def finish(self) -> None:
+        """Durably moves the store to its final directory. `build_tree` must have returned True."""
+        tip, disk = self.tip(), RealDisk()
         self.close()
         # The mark comes first, because a store without its mark counts as damaged.
         for stale in (self.path, self._target):
@@ -109,7 +111,6 @@ class UnfinishedStore(BlockReader):
         HighWaterMark.create(disk, mark_path(self._target), Mark(tip.height, tip.hash)).close()
         disk.replace(self.path, self._target)
         disk.sync_directory(self._target.parent)
-        return True
 
     def discard(self) -> None:
         """Closes and deletes the store."""

@@ -20,10 +20,11 @@ from client.wallets.passphrase import forbid_core_dumps
 from client.wallets.wallet import Wallet, decrypt_wallet
 from gateway import backup as backups
 from gateway.backup import Backup
+from gateway.database import DatabaseProblem
 from gateway.keys.vault import VAULT_KEY
 from ledger.switch import RETIRED_RELEASE
 from node.operator.directory import Directory
-from node.operator.errors import BackupOutdated, InvalidArgument, OperatorError
+from node.operator.errors import BackupIncomplete, BackupOutdated, InvalidArgument, OperatorError
 from node.operator.keys import (
     ADMINISTRATOR_WALLET,
     NODE_KEYS,
@@ -56,7 +57,8 @@ def create(file: Path, path: Path, passphrase_file: Path) -> None:
     """Write the keys, the configuration and the gateway's own data to a new, encrypted FILE.
 
     The node can keep running. The chain and the records are not included, because a restored node
-    fetches them from the other members.
+    fetches them from the other members. If the gateway's database fails, the command saves the
+    rest, and exits with code 1.
     """
     directory, passphrase = Directory(path), find_passphrase(file, passphrase_file)
     config = directory.load_config({}, os.environ).config
@@ -65,10 +67,16 @@ def create(file: Path, path: Path, passphrase_file: Path) -> None:
     made = backups.collect(directory, config, time.time_ns() // 1_000_000)
     _open_keys(made)  # A backup whose keys do not open would be useless.
     backups.write_backup(file, made, passphrase)
-    record_backup(directory, made.time_ms, made.files)
     for each in backups.configured_files(directory, config):
         if each != config.keys_passphrase_file and not backups.is_inside(each, directory):
             print_progress(f"Warning: {each} is outside {path}, so the backup does not have it.")
+    if made.database_problem is not None:
+        problem = DatabaseProblem(made.database_problem)
+        raise BackupIncomplete(
+            f"wrote {file}, but {problem.description}: {BackupIncomplete.cause}",
+            fix=f"copy {file} to another machine; {problem.fix}; then make a whole backup",
+        )
+    record_backup(directory, made.time_ms, made.files)
     _print(made, f"Next: copy {file} to another machine, and keep its passphrase elsewhere.")
 
 
@@ -100,6 +108,8 @@ def verify(
         outdated.update(asyncio.run(_replaced(keys, Address(api, None, timeout_s))))
     if outdated:
         raise BackupOutdated(f"the backup is older than {', and '.join(sorted(outdated))}")
+    if found.database_problem is not None:
+        raise BackupIncomplete
     checked = "has the current keys" if path or api else "its keys open"
     _print(found, f"The backup is intact and {checked}.")
 
@@ -128,6 +138,8 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
             raise InvalidArgument(
                 f"{file} is not a backup of {path}", fix="use a backup of this member's node"
             )
+        if found.database_problem is not None:
+            raise BackupIncomplete(fix="use a backup that was made while the database worked")
     else:
         config = backups.restore_files(directory, found)
         for each in backups.configured_files(directory, config):
@@ -151,6 +163,13 @@ def restore(file: Path, path: Path, passphrase_file: Path, *, gateway_only: bool
         f"If the chain began with Medlock {RETIRED_RELEASE}, first run medlock chain import.\n"
         f"Next: medlock run --dir {path}",
     )
+    if found.database_problem is not None:
+        raise BackupIncomplete(
+            fix=(
+                "the keys are restored, and the node can run. Unless its database has survived, "
+                "add the rest from an earlier backup with medlock backup restore --gateway-only"
+            )
+        )
 
 
 def _resend_warning(content: Backup) -> str:

@@ -26,10 +26,18 @@ from client.genesis_file import MemberList, write_document
 from client.verifier import assumption, describe_signers, statement, verify_receipt
 from ledger.switch import RETIRED_VERSION
 from node.blocks.chain_file import READ_BYTES, ChainReader
-from node.maintenance.chain_import import ChainImport
+from node.maintenance.chain_import import ChainImport, export_folder
 from node.maintenance.chain_verification import CHECKED, CHECKED_WITHOUT_EXECUTION, verify_chain
 from node.operator.directory import Directory, read_members
-from node.operator.errors import DownloadInterrupted, InvalidArgument, NewerFile, VerificationFailed
+from node.operator.errors import (
+    DownloadInterrupted,
+    InvalidArgument,
+    NewerFile,
+    NewerStoreFormat,
+    ObsoleteStoreFormat,
+    StoreCorrupt,
+    VerificationFailed,
+)
 from storage.unfinished import PARTS
 
 chain = click.Group("chain")
@@ -65,11 +73,13 @@ def export(options: ConnectionOptions, output: Path) -> None:
 
 
 @chain.command("import")
-@click.argument("file", type=EXISTING_FILE, required=False)
+@click.argument("file", type=click.Path(path_type=Path, exists=True), required=False)
 @connection_options
 @json_option
 def import_chain(options: ConnectionOptions, file: Path | None) -> None:
     """Give the stopped node in --dir the chain from FILE or from the node at --api.
+
+    FILE is an export, or a data/ folder that was moved away because its state tree is damaged.
 
     The command verifies every block's certificate and the state, but executes no transactions. It
     rejects blocks that contradict the directory's checkpoint (see `medlock node find-peers`). If it
@@ -87,6 +97,8 @@ def import_chain(options: ConnectionOptions, file: Path | None) -> None:
             chunks: Iterator[bytes] = stack.enter_context(
                 closing(_download(resolve(options), first))
             )
+        elif file.is_dir():
+            first, chunks = 1, stack.enter_context(closing(export_folder(directory, file)))
         else:
             read = stack.enter_context(file.open("rb")).read
             first, chunks = 1, iter(partial(read, READ_BYTES), b"")
@@ -98,11 +110,11 @@ def import_chain(options: ConnectionOptions, file: Path | None) -> None:
             with Bar("Importing the state") as bar:
                 job.add_state(reader, bar.advance)
             with Bar("Verifying the state", PARTS) as bar:
-                is_intact = job.finish(bar.to)
+                is_intact = job.finish(reader.head.rules_version, bar.to)
             if not is_intact:
                 with Bar("Finding the invalid state entry", job.tip.height) as bar:
                     job.reject_state(reader.head.rules_version, bar.to)
-        except NewerFile:
+        except (NewerFile, ObsoleteStoreFormat, NewerStoreFormat, StoreCorrupt):
             job.discard_if_empty()
             raise
         except VerificationFailed as error:

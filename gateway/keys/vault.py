@@ -183,7 +183,7 @@ def open_vault(
         # Erasures would never reach these obsolete files, so they must not be left behind.
         raise ObsoleteStoreFormat(
             f"{folder} contains files from an older software version that had no database",
-            fix=f"delete {folder}; the gateway will rebuild its data from the chain",
+            fix=f"move {folder} away; the gateway will rebuild its data from the chain",
         )
     is_new = all(each.name.startswith(SALVAGE_FILE) for each in folder.glob("*"))
     key = open_vault_key(directory / "keys", passphrase, random, create=is_new)

@@ -6,6 +6,11 @@ Nothing reads them, and a new table must not overlap any of them.
 
 from typing import Final
 
+from msgspec import Struct
+
+from chain.codec import Codec
+from ledger.schema.table import ENTRY_BYTES_MAX
+
 RETIRED_PREFIXES: Final = (
     b"blocked/",
     b"bulk/",
@@ -75,3 +80,12 @@ RETIRED_PREFIXES: Final = (
     b"unnamed/",
     b"vouched/",
 )
+
+
+class _Card(Struct, array_like=True):
+    opening: tuple[int, int, int, int, int, int | None]
+
+
+RELEASED_CARD: Final = Codec[_Card](_Card, name="card", bytes_max=ENTRY_BYTES_MAX, open_ended=True)
+"""The start of a `card/` entry as 0.1.0rc1 writes it. Earlier builds with that version number
+differ only in retired tables, and their stock cards give them away."""

@@ -16,6 +16,7 @@ from storage.votes import Condition
 Code = Literal[
     "member.not_admitted",
     "member.former",
+    "store.damaged",
     "votes.lost",
     "votes.unknown",
     "votes.sealed",
@@ -81,6 +82,9 @@ class Reason(Value, frozen=True):
         return document
 
 
+DAMAGE_FIX: Final = (
+    "stop the node, and run medlock inspect --deep --dir DIR, which prints the repair"
+)
 NOT_ADMITTED: Final = Reason(
     "member.not_admitted",
     "waiting to be admitted: no node of the consortium has connected to this one yet",
@@ -151,6 +155,7 @@ class Facts:
     waited without a new block, or None. `clock_ms` is how far the peers' clocks are ahead of this
     node's. `database` has the cause and fix of a problem with the gateway's database.
     `sealed_height` is the height of a recovery statement that the node has signed but not reached.
+    `damage` describes the damage that a request has found in the store.
     """
 
     quorum: int
@@ -171,6 +176,7 @@ class Facts:
     refused: Refused | None = None
     unaccepted: Unaccepted | None = None
     attachments_missing: int = 0
+    damage: str | None = None
     database: tuple[str, str] | None = None
     has_organization_key: bool = True
     stuck: StuckConsumer | None = None
@@ -184,6 +190,7 @@ def reasons(facts: Facts, *, behind_s: float = BEHIND_S) -> tuple[Reason, ...]:
     if not facts.is_admitted:
         return (NOT_ADMITTED,)
     return (
+        *([] if facts.damage is None else [Reason("store.damaged", facts.damage, DAMAGE_FIX)]),
         *_participation_problems(facts, behind_s),
         *_disagreements(facts),
         *_missing_data(facts),

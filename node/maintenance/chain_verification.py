@@ -30,7 +30,7 @@ from node.assembly import begin_chain
 from node.blocks.chain_file import READ_BYTES, ChainEntry, ChainReader
 from node.blocks.execution import Executed, Executor, InvalidBlock
 from node.maintenance.certified_blocks import CertifiedBlocks
-from node.maintenance.versions import rules_version_in
+from node.maintenance.stored_rules import check_state, rules_version_in
 from node.operator.directory import describe_invalid
 from node.operator.errors import OperatorError, VerificationFailed
 from node.operator.software import check_software, installed_software
@@ -132,10 +132,11 @@ def _check_certificates(
         for page in reader.state():
             store.add_state(page)
             parameters = dict(page).get(PARAMETERS.key(), parameters)
-        if not store.finish(lambda _: None):
+        if not store.build_tree(lambda _: None):
             raise VerificationFailed(f"the state does not match block {blocks.tip.height}")
-    if reader.head.rules_version != rules_version_in(parameters):
-        raise VerificationFailed(_WRONG_VERSION)
+        if reader.head.rules_version != rules_version_in(parameters):
+            raise VerificationFailed(_WRONG_VERSION)
+        check_state(store.state(), reader.head.rules_version)
     return VerifiedChain(blocks.tip, transactions, rejected, signers, is_executed=False)
 
 

@@ -17,7 +17,9 @@ from typing import Any, Final
 from chain.errors import InvalidMessage
 from chain.genesis import Genesis
 from consensus.votes import VOTE_RECORD
+from ledger.schema.identity import PARAMETERS
 from node.blocks.objects import connect, fix_for
+from node.maintenance.stored_rules import check_state, rules_version_in
 from node.operator.directory import Directory, read_members
 from node.operator.errors import OperatorError, store_error
 from node.operator.keys import SERVICE_WALLET
@@ -58,7 +60,8 @@ def inspect_directory(
     if chain.problem is None and found.get("height", 0) > chain.found.get("height", 0):
         warnings.append(
             "attachments/ has content of blocks that data/ lacks, which no erasure reaches. If "
-            "those blocks are lost, recover any records that you need, then delete DIR/attachments."
+            "those blocks are lost, move DIR/attachments away and start the node. Keep that copy "
+            "until the node has fetched all content, and you have recovered the records you need."
         )
     if "unnamed_objects" in found:
         warnings.append(
@@ -128,8 +131,13 @@ def _chain(directory: Directory, genesis: Genesis, *, deep: bool) -> Part:
             tip = store.tip()
             assert tip is not None, "the store has no genesis block"
             changes = store.lineage(tip.header.height + 1)
+            if deep:
+                version = rules_version_in(store.state.get(PARAMETERS.key()) or b"")
+                check_state(store.state.scan(b""), version)
     except StoreProblem as problem:
         return _damaged("chain", {}, problem, directory)
+    except OperatorError as error:
+        return Part("chain", {}, error.cause, error.fix)
     found = {
         "chain_id": tip.header.chain_id,
         "height": tip.header.height,

@@ -5,7 +5,7 @@ import shutil
 from contextlib import closing, suppress
 from typing import Final
 
-from msgspec import DecodeError, Struct, msgpack
+from msgspec import DecodeError
 
 from chain.block import Header
 from chain.errors import InvalidMessage
@@ -13,6 +13,7 @@ from ledger.schema.consortium import ACTIVATION
 from ledger.schema.identity import PARAMETERS
 from ledger.switch import RETIRED_VERSION
 from node.maintenance.inspection import unchanged_database
+from node.maintenance.stored_rules import rules_version_in
 from node.maintenance.switch import check_fresh_start, check_switch
 from node.operator.config import NodeConfig
 from node.operator.directory import Directory
@@ -29,12 +30,6 @@ from storage.store import LedgerStore
 _SCRATCH: Final = "medlock-versions-"
 
 
-class _AnyParameters(Struct):
-    """The part of the parameters that every release can decode."""
-
-    rules_version: int = 1
-
-
 def check_versions(directory: Directory, config: NodeConfig) -> None:
     """Raises `OperatorError` unless this software can continue the chain in `directory`, which the
     caller must have locked."""
@@ -49,7 +44,7 @@ def check_versions(directory: Directory, config: NodeConfig) -> None:
                 check_format(found[0])
                 _check_rules(directory, config, pairs)
     except (StoreDamaged, StoreMissing, DecodeError):
-        return  # Opening the store reports the damage, with the real names of its files.
+        return  # Opening the store reports the damage.
     except StoreProblem as problem:
         raise store_error(problem, directory.path) from problem
 
@@ -70,11 +65,6 @@ def retired_tip(directory: Directory) -> Header | None:
     except (StoreDamaged, StoreMissing, DecodeError):
         return None
     return None
-
-
-def rules_version_in(parameters: bytes) -> int:
-    """Returns the rules version in the encoded `parameters` of any release."""
-    return msgpack.decode(parameters[1:], type=_AnyParameters).rules_version
 
 
 def _check_rules(directory: Directory, config: NodeConfig, pairs: KeyValues) -> None:

@@ -271,11 +271,14 @@ class DiskFull(OperatorError):
 
 class ObsoleteStoreFormat(OperatorError):
     number, code, kind = "E029", "store.too_old", Kind.MISCONFIGURED
-    cause = "this store is too old for this version of Medlock"
-    why = "the node has skipped a release, or a development version wrote the store"
+    cause = "this data is too old for this version of Medlock"
+    why = (
+        "a development build wrote this data, even if it had a release's version number; no "
+        "release converts such data, and nothing is damaged"
+    )
     fix = (
-        "go back to the version that wrote it, and upgrade to each release in turn; for a test "
-        "network, run medlock testnet down --purge"
+        "keep the data, and use it with the build that wrote it; to use this version, start a new "
+        "network in another directory"
     )
 
 
@@ -518,6 +521,16 @@ class BackupOutdated(OperatorError):
     )
 
 
+class BackupIncomplete(OperatorError):
+    number, code, kind = "E078", "backup.incomplete", Kind.INVALID
+    cause = (
+        "the backup has the keys and the configuration, but lacks the gateway's staff names, named "
+        "queries and subscriptions"
+    )
+    why = "the gateway's database could not be read when the backup was made"
+    fix = "keep this file for its keys, and make a whole backup once the database works"
+
+
 class NewerFile(OperatorError):
     number, code, kind = "E076", "file.too_new", Kind.MISCONFIGURED
     cause = "a newer version of Medlock wrote this file"
@@ -599,8 +612,9 @@ class ObjectsLeftBehind(OperatorError):
     cause = "storage.objects does not lead to this node's objects"
     why = "the node could neither serve nor erase the documents that it has moved there"
     fix = (
-        "restore the setting; DIR/objects has its first value. To give up that store, delete its "
-        "objects, then DIR/objects and DIR/attachments; the node fetches the content from peers"
+        "restore the setting; DIR/objects has its first value. To give up that store, move "
+        "DIR/objects and DIR/attachments away and start the node. Delete them and the objects only "
+        "once it has fetched all content from its peers"
     )
 
 
@@ -653,14 +667,7 @@ OBJECT_ERRORS: Final = {
     for error in (ObjectStoreDenied, BucketKeepsObjects, PrefixTaken, ObjectsLeftBehind)
 }
 """The operator error for each code of an `ObjectStoreProblem` that retrying cannot solve."""
-_RESYNC: Final = "the node then resyncs from its peers"
-_REPAIRS: Final = {
-    "store": f"rm -r {{dir}}/data ({_RESYNC})",
-    "mark": f"rm -r {{dir}}/data ({_RESYNC})",
-    "attachments": "rm -r {dir}/attachments (the node then fetches them from its peers)",
-}
-"""The repair command for each kind of damage, by code or code prefix. Restoring a backup of the
-whole directory is never advised: with an old vote record, the node could vote twice."""
+_TREE_CODES: Final = ("store.tree_lost", "store.tree_damaged", "store.journal_damaged")
 _STORE_ERRORS: Final = {
     error.code: error for error in (StoreOfOtherNetwork, NewerStoreFormat, ObsoleteStoreFormat)
 }
@@ -683,5 +690,23 @@ def store_error(problem: StoreProblem, directory: str | Path = "DIR") -> Operato
             return AlreadyExists(cause, origin=problem)
     if problem.code in _STORE_ERRORS:
         return _STORE_ERRORS[problem.code](cause)
-    repair = _REPAIRS.get(problem.code) or _REPAIRS[problem.code.partition(".")[0]]
-    return StoreCorrupt(cause, fix=repair.format(dir=quote(str(directory))), origin=problem)
+    return StoreCorrupt(cause, fix=_repair(problem, quote(str(directory))), origin=problem)
+
+
+def _repair(problem: StoreProblem, directory: str) -> str:
+    """Returns the advice for a damaged store. It deletes nothing, because a stopped node cannot
+    know whether another copy exists."""
+    is_attachments = problem.code.startswith("attachments.") or problem.file.startswith("index")
+    folder = f"{directory}/attachments" if is_attachments else f"{directory}/data"
+    # Without -T, the folder would land inside one from an earlier repair, which is then imported.
+    move = f"`mv -T {folder} {folder}.damaged`"
+    if problem.code in _TREE_CODES:
+        return (
+            f"run {move}, and then `medlock chain import {folder}.damaged --dir {directory}`, "
+            "which rebuilds the state tree and needs no peer"
+        )
+    return (
+        f"keep {folder}, which may be the only copy. If another member's node is up to date, run "
+        f"{move} and start this node, which fetches everything again. The steps, also without such "
+        "a node, are in docs/runbooks.md#repair-a-damaged-store"
+    )

@@ -8,14 +8,16 @@ from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from shutil import rmtree
+from unittest.mock import Mock
 
 import msgpack
 import pytest
 from msgspec.structs import asdict, replace
 
+from client.genesis_file import save_genesis
 from client.wallets.encrypted_file import lock, unlock
 from gateway.backup import collect, gateway_database
-from ledger.schema.identity import PARAMETERS
+from ledger.schema.identity import PARAMETERS, PRINCIPAL
 from ledger.versions import RULE_SETS
 from node.maintenance.versions import retired_tip
 from node.operator.directory import Directory
@@ -24,6 +26,7 @@ from storage import keyspace
 from storage.leveldb import LevelKeyValues
 from tests.cli.terminal import Outcome, Terminal
 from tests.compatibility.samples import VERSIONS, unpack
+from tests.node import chain_builder
 
 NODE = Directory(Path("node"))
 RUN = "run --dir node"
@@ -34,6 +37,7 @@ IMPORT = "chain import chain.bin --dir node"
 SHOW = "wallet show ./patient.wallet"
 GENESIS = "--genesis node/genesis.json"
 NEWER = "codec.version_unsupported"
+DEVELOPMENT = "store.too_old", "the build that wrote it"
 SKIPPING = """
 from ledger.versions import RULE_SETS
 newest, rules = RULE_SETS.popitem()
@@ -103,6 +107,17 @@ def store_format(version: int) -> None:
         pairs.write_batch([(keyspace.FORMAT, bytes([version]))])
 
 
+def development_folder() -> None:
+    store_format(13)
+    NODE.data_path.rename("copy")
+
+
+def development_backup() -> None:
+    """Writes a backup as the builds before 0.1.0rc1 did, which had the same version number."""
+    content = {"time_ms": 0, "files": {}, "passphrase": b"", "entries": {}, "release": "0.1.0rc1"}
+    encrypt_backup(msgpack.packb(content))
+
+
 def gateway_format(version: int) -> None:
     config = NODE.load_config({}, {}).config
     with gateway_database(NODE, config) as database, database.writing() as rows:
@@ -113,7 +128,13 @@ def gateway_format(version: int) -> None:
 # a command, its error code and a part of its advice.
 CASES = {
     "skipped rules": (skipped_rules, RUN, "software.too_new", "each release in turn"),
-    "skipped store": (partial(store_format, 1), RUN, "store.too_old", "each release in turn"),
+    "development store": (partial(store_format, 13), RUN, *DEVELOPMENT),
+    "development store to import": (
+        development_folder,
+        "chain import copy --dir node",
+        *DEVELOPMENT,
+    ),
+    "development backup": (development_backup, RESTORE, *DEVELOPMENT),
     "skipped gateway": (
         partial(gateway_format, 0),
         BACK_UP,
@@ -187,3 +208,59 @@ def test_other_versions_are_refused(
     assert outcome.error["code"] == code
     assert advice in outcome.error["fix"]
     assert hashes() == before
+
+
+OTHER_RULES = {
+    "changed entry": (PRINCIPAL.key(bytes(16)), ["other"]),
+    "unknown table": (b"other/a", []),
+    "stock card from before the release": (b"card/a", [[5, 0, 0, 1, None], [], 0, 0]),
+}
+
+
+def export_with(writes: dict[bytes, bytes | None]) -> bytes:
+    """Returns the export of a certified chain whose rules have also made these `writes`."""
+    chain = chain_builder.Chain(Path("chain"))
+    store = chain.stores[0]
+    executed, _ = chain.built(chain_builder.plain(chain))
+    writes = dict(executed.writes) | writes
+    staged = store.stage(writes)
+    block = replace(executed.block, header=replace(executed.block.header, state_root=staged.root))
+    certified = Mock(block=block, block_hash=block.header.hash)
+    certificate = chain.certified(certified, chain_builder.FIRST)
+    store.commit(block, certificate, executed.results, writes, staged, None)
+    return chain.export().read()
+
+
+@pytest.mark.parametrize(("key", "entry"), OTHER_RULES.values(), ids=OTHER_RULES)
+def test_export_from_other_rules_is_not_imported(
+    medlock: Terminal, key: bytes, entry: object
+) -> None:
+    NODE.create()
+    NODE.config_path.touch()
+    save_genesis(NODE.genesis_path, chain_builder.GENESIS)
+    Path("chain.bin").write_bytes(export_with({key: b"\1" + msgpack.packb(entry)}))
+    error = medlock.run(*IMPORT.split(), "--json").error
+    assert (error["number"], error["code"]) == ("E029", "store.too_old")
+    assert f"the state's table {key.partition(b'/')[0].decode()}" in error["cause"]
+    assert not list(NODE.path.glob("data*"))
+
+
+@pytest.mark.parametrize(("key", "entry"), OTHER_RULES.values(), ids=OTHER_RULES)
+def test_state_from_other_rules_is_not_intact(medlock: Terminal, key: bytes, entry: object) -> None:
+    unpack(VERSIONS[-1], Path())
+    with closing(LevelKeyValues.open(NODE.data_path)) as pairs:
+        pairs.write_batch([(keyspace.STATE + key, b"\1" + msgpack.packb(entry))])
+    inspected = medlock.run("inspect", "--deep", "--dir", "node")
+    assert inspected.code == 7
+    assert "was written under other rules" in inspected.out
+    assert "the build that wrote it" in inspected.out
+
+
+def test_state_from_newer_rules_is_not_blamed_on_a_development_build(medlock: Terminal) -> None:
+    unpack(VERSIONS[-1], Path())
+    parameters = msgpack.packb({"new": 1, "rules_version": max(RULE_SETS) + 1})
+    with closing(LevelKeyValues.open(NODE.data_path)) as pairs:
+        pairs.write_batch([(keyspace.STATE + PARAMETERS.key(), b"\1" + parameters)])
+    inspected = medlock.run("inspect", "--deep", "--dir", "node")
+    assert inspected.code == 7
+    assert "upgrade Medlock" in inspected.out

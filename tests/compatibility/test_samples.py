@@ -33,7 +33,9 @@ def ok(medlock: Terminal, command: str) -> str:
 @contextmanager
 def running(medlock: Terminal, directory: str) -> Iterator[Callable[[str], Any]]:
     """Runs the node in `directory`, and yields a function that gets a path of its API."""
-    with subprocess.Popen([sys.executable, "-m", "medlock", "run", "--dir", directory]) as node:
+    # Without -P, the folder node/supply would hide the package of that name.
+    command = [sys.executable, "-P", "-m", "medlock", "run", "--dir", directory]
+    with subprocess.Popen(command) as node:
         try:
             log = Path(directory, "log/node.log")
             wait_until(

@@ -85,6 +85,7 @@ TABLE: Final[dict[str, tuple[Facts, str, str]]] = {
         "attachments.missing",
         "9 committed attachments",
     ),
+    "damage": (replace(HEALTHY, damage="in data/tree-0"), "store.damaged", "data/tree-0"),
     "database": (replace(HEALTHY, database=("is full", "free it")), "gateway.database", "is full"),
     "foreign key": (replace(HEALTHY, has_organization_key=False), "gateway.foreign_key", "lacks"),
     "stuck consumer": (

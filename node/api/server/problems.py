@@ -19,7 +19,7 @@ from chain.errors import Kind, MedlockError
 from ledger.codes import explanation_of
 from node.backend import Busy
 from node.health.condition import Reason
-from storage.errors import AttachmentDamaged, AttachmentMissing
+from storage.errors import AttachmentDamaged, AttachmentMissing, StoreDamaged
 
 LOG: Final = logging.getLogger("medlock.api")
 CONTENT_TYPE: Final = "application/problem+json"
@@ -134,6 +134,10 @@ def of(error: Exception) -> Problem:
             return error
         case MedlockError(is_private=False):
             return _of_error(error)
+        case StoreDamaged():
+            # Not a 503, which would promise that a write has not taken effect.
+            detail = f"{error.public_cause}; the ledger shows whether the request took effect"
+            return Problem(500, "store.damaged", detail, fix=_OWN_FAULT_FIX)
         case web.HTTPException() | web.RequestPayloadError():
             return _of_http(error)
         case _:

@@ -25,6 +25,7 @@ from node.operator import keys
 from node.operator.directory import Directory
 from node.operator.last_backup import backup_warnings
 from storage.votes import VoteStore
+from testnet.ports import free_ports
 from tests.cli.terminal import Outcome, Terminal
 from tests.gateway.keys.vault_data import OURS, all_rows, key_of, store_patient
 from tests.support.databases import url_of
@@ -175,7 +176,7 @@ def test_damaged_file_or_wrong_passphrase_restores_nothing(medlock: Terminal) ->
     whole, wallet = FILE.read_bytes(), (NODE / "keys" / keys.SERVICE_WALLET).read_bytes()
     flipped = [whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :] for at in (0, 9, 99, 999)]
     outside = {"time_ms": 0, "files": {"../escaped": b""}, "passphrase": b"", "entries": {}}
-    outside["release"] = "0.0.1"
+    outside |= {"release": "0.0.1", "unfinished_jobs": {}}
     hostile = lock(
         "medlock-backup", msgpack.encode(outside), b"correct horse", keys.RANDOM_PASSPHRASE, bytes
     )
@@ -227,9 +228,32 @@ def test_database_outage_fails_a_backup_but_not_the_restore_of_the_keys(
     monkeypatch.delitem(sys.modules, "gateway.database.postgresql", raising=False)
     monkeypatch.setitem(sys.modules, "psycopg", None)
     assert "psycopg" in backup(medlock, "create", "other", "--dir", NODE).error["fix"]
-    assert not Path("other").exists()
     assert "--gateway-only" in backup(medlock, "restore", FILE, "--dir", NEW).error["fix"]
     assert files(NEW / "keys") == files(NODE / "keys")
+
+
+def test_backup_without_the_database_has_the_keys_and_never_passes_for_a_whole_one(
+    medlock: Terminal, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    Directory(NODE).last_backup_path.unlink()
+    with monkeypatch.context() as outage:
+        (port,) = free_ports(1)
+        outage.setenv("MEDLOCK_GATEWAY_DATABASE", f"postgresql://medlock@127.0.0.1:{port}/medlock")
+        created = backup(medlock, "create", "keys-only", "--dir", NODE)
+    assert "cannot be reached" in created.error["cause"]
+    assert "server is running" in created.error["fix"]
+    verified = backup(medlock, "verify", "keys-only", "--dir", NODE)
+    gateway_only = backup(medlock, "restore", "keys-only", "--dir", NODE, "--gateway-only")
+    restored = backup(medlock, "restore", "keys-only", "--dir", NEW)
+    for outcome in (created, verified, gateway_only, restored):
+        assert (outcome.code, outcome.error["code"]) == (1, "backup.incomplete")
+        assert "staff names, named queries and subscriptions" in outcome.error["cause"]
+    assert files(NEW / "keys") == files(NODE / "keys")
+    for node in (NODE, NEW):
+        assert warnings(node)[0].startswith("backup.missing")
+    assert backup(medlock, "restore", FILE, "--dir", NEW, "--gateway-only").code == 0
+    with opened(NEW) as vault:
+        assert [len(EncryptedMap(vault.database, each)) for each in NAMESPACES] == [2, 2, 2]
 
 
 def test_passphrase_outside_the_directory_is_restored_there(medlock: Terminal) -> None:

@@ -54,9 +54,9 @@ async def test_a_node_reports_a_damaged_store_and_does_not_start(
     output = medlock("run", "--dir", stopped, exit_code=7)
     assert "error[E051]" in output.err
     assert "(store." in output.err
-    repair = re.search(r"fix: (rm -r .*) \(", output.err)
+    repair = re.search(r"`(mv .*?)`", output.err)
     assert repair is not None
-    assert repair[1] == f"rm -r {stopped / 'data'}", "the fix must not delete keys/ or votes/"
+    assert repair[1] == f"mv -T {stopped}/data {stopped}/data.damaged", "keys/ and votes/ stay"
     inspected = medlock("inspect", "--dir", stopped, "--json", exit_code=7).document
     assert not inspected["chain"]["intact"]
     assert inspected["votes"]["intact"]

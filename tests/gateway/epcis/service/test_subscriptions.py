@@ -287,7 +287,7 @@ async def test_subscription_from_another_history_skips_no_event(
         solo, session = harness.b.solo, harness.b.session
         harness.clock.now_s = later_s
         await EpcisClient(harness.b).captured(*map(stored, range(events)))
-        restore_entries(harness.b.gateway.database, Backup(0, {}, b"", entries))
+        restore_entries(harness.b.gateway.database, Backup(0, {}, b"", entries, {}))
         await harness.b.stop()
         async with hospital(hospitals, tmp_path / "kept", solo, "hospital-b", session, recording):
             await async_until(lambda: bool(receiver.ids))
