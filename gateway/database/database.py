@@ -28,6 +28,8 @@ WRITER_POLL_S: Final = 0.1
 FORMAT: Final = 1
 """Increment this only for a change that earlier releases cannot ignore. It prevents a rollback."""
 T = TypeVar("T")
+_NO_SERVER: Final = frozenset({"database.unreachable", "database.read_only"})
+"""The errors after which only a new connection can find a usable server."""
 _COUNT_COMMIT: Final = (
     "INSERT INTO medlock VALUES ('commits', 1) "
     "ON CONFLICT (name) DO UPDATE SET value = medlock.value + 1 RETURNING value"
@@ -162,9 +164,9 @@ class Database(ABC):
         """Wipes deleted rows from the disk, if possible. Call it outside a database transaction."""
 
     def is_unreachable(self) -> bool:
-        """Returns whether the last attempt to reach the database server failed."""
+        """Returns whether the last attempt to reach a writable database server failed."""
         problem = self.problem
-        return problem is not None and problem.code == "database.unreachable"
+        return problem is not None and problem.code in _NO_SERVER
 
     def probe(self) -> None:
         """Writes a test row to find out whether the database has recovered from an error."""
@@ -198,10 +200,14 @@ class Database(ABC):
     def _connect(self, *, writes: bool) -> Connection:
         """Opens a new database connection, for write transactions if `writes` is true."""
 
+    def _fail_if_unreachable(self) -> None:
+        if (problem := self.problem) is not None and problem.code in _NO_SERVER:
+            raise DatabaseProblem(problem.code)
+
     def _prepare(self) -> None:
-        if self._is_connecting and self.is_unreachable():
+        if self._is_connecting:
             # Connecting can take seconds, so only one thread waits for it.
-            raise DatabaseProblem("database.unreachable")
+            self._fail_if_unreachable()
         if self._prepared < len(self._schemas):
             self._prepare_tables()
         if self.position is not None and not self.position.is_verified:
@@ -276,8 +282,8 @@ class Database(ABC):
                     raise
             else:
                 return idle
-        if self.is_stopping and self.is_unreachable():
-            raise DatabaseProblem("database.unreachable")
+        if self.is_stopping:
+            self._fail_if_unreachable()
         self._is_connecting = True
         try:
             connection = self._connect(writes=writes)
@@ -321,8 +327,9 @@ class Database(ABC):
             if not self._closed and (known is None or known.code != problem.code):
                 _LOG.error("%s: %s: %s", problem.code, problem.description, problem.fix)
                 self.problem = DatabaseProblem(problem.code)
-                if self.is_unreachable():
-                    self._disconnect()  # Each idle connection could cost another timeout.
+            if problem.code in _NO_SERVER:
+                # Each idle connection could cost another timeout, or lead to a standby again.
+                self._disconnect()
             raise
 
     def _succeeded(self, *, changed: bool) -> None:

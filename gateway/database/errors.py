@@ -15,6 +15,13 @@ PROBLEMS: Final = {
             "role and password; if only writes fail, check the server's synchronous standby"
         ),
     ),
+    "database.read_only": (
+        "can be reached only on a standby or another read-only server",
+        (
+            "start the primary server and check that gateway.database lists it; if it is lost "
+            "for good, promote the standby; on a primary, turn off default_transaction_read_only"
+        ),
+    ),
     "database.no_driver": (
         "uses PostgreSQL, but the driver is not installed",
         "run `pip install 'psycopg[binary]'`, then restart the node",
@@ -58,7 +65,7 @@ PROBLEMS: Final = {
     ),
     "database.not_encrypted": (
         "would not be encrypted",
-        "uninstall apsw, reinstall apsw-sqlite3mc, delete gateway/gateway.db, and restart the node",
+        f"uninstall apsw, reinstall apsw-sqlite3mc, and {_REBUILD}",
     ),
     "database.foreign": (
         "has unexpected tables or an unexpected format",

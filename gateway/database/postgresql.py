@@ -1,5 +1,6 @@
 """The PostgreSQL engine. The psycopg driver is optional, so import this only when configured."""
 
+import re
 import socket
 import time
 from collections.abc import Callable, Iterable, Sequence
@@ -21,8 +22,12 @@ _DEFAULTS: Final = {
     "keepalives_interval": 2,
     "keepalives_count": 3,
     "tcp_user_timeout": 10_000,
+    "target_session_attrs": "read-write",
 }
-"""Connection options that detect a lost server within seconds. The URL can override them."""
+"""Connection options that detect a lost server within seconds, and skip the standbys among the
+URL's hosts. The URL can override them."""
+_SKIPPED_SERVER: Final = re.compile("session is read-only|server is in hot standby mode")
+"""How libpq says that it has skipped a server. A failed connection has no SQLSTATE."""
 _SESSION: Final = """
     SET client_encoding = UTF8; SET lock_timeout = '10s'; SET tcp_keepalives_idle = 10;
     SET tcp_keepalives_interval = 5; SET jit = off; SET join_collapse_limit = 1;
@@ -43,7 +48,7 @@ _TIMEOUT_SLACK_S: Final = 0.1
 _PROBLEMS: Final = {
     "53100": "database.full",
     "55P03": "database.locked",
-    "25006": "database.not_writable",
+    "25006": "database.read_only",
     "42501": "database.not_writable",
     "3F000": "database.not_writable",
     "42P01": "database.replaced",
@@ -92,7 +97,9 @@ class PostgresqlConnection(Connection):
         try:
             options: dict[str, Any] = {**_DEFAULTS, **conninfo_to_dict(url)}
             self._raw = _TimedConnection.connect(make_conninfo(**options), autocommit=True)
-        except (psycopg.Error, UnicodeError):
+        except (psycopg.Error, UnicodeError) as error:
+            if _SKIPPED_SERVER.search(str(error)):
+                raise DatabaseProblem("database.read_only") from None
             raise DatabaseProblem("database.unreachable") from None
         self._raw.response_s = response_s
         try:

@@ -10,7 +10,7 @@ import subprocess
 import tempfile
 import threading
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
@@ -32,23 +32,26 @@ ENGINES: Final = ("sqlite", pytest.param("postgresql", marks=pytest.mark.long))
 class Server:
     """A PostgreSQL server on a Unix socket. It runs as `nobody` if the tests run as root."""
 
-    def __init__(self) -> None:
+    def __init__(self, primary: "Server | None" = None) -> None:
+        """Starts an empty server, or a hot standby that streams from `primary`."""
         found = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
         initdb = found[-1] if found else require_program("initdb", "postgresql")
         self._programs = Path(initdb).parent
         # Not in TMPDIR, because another user needs access and socket paths must be short.
-        self._folder = Path(tempfile.mkdtemp(prefix="medlock-postgresql-", dir="/tmp"))
-        self._popen_options: dict[str, Any] = {"cwd": self._folder, "env": {"LC_ALL": "C"}}
+        self.folder = Path(tempfile.mkdtemp(prefix="medlock-postgresql-", dir="/tmp"))
+        self._popen_options: dict[str, Any] = {"cwd": self.folder, "env": {"LC_ALL": "C"}}
         if os.getuid() == 0:
             user = pwd.getpwnam("nobody")
-            os.chown(self._folder, user.pw_uid, user.pw_gid)
+            os.chown(self.folder, user.pw_uid, user.pw_gid)
             self._popen_options |= {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": []}
-        options = ["-D", "data", "-U", "medlock", "-A", "trust", "-E", "UTF8", "--no-sync"]
-        options.append("--data-checksums")
-        subprocess.run(
-            [initdb, *options], check=True, stdout=subprocess.DEVNULL, **self._popen_options
-        )
-        self._url = f"postgresql://medlock@/postgres?port=5432&host={self._folder}"
+        if primary is None:
+            command = [initdb, "-A", "trust", "-E", "UTF8", "--data-checksums"]
+        else:
+            command = [self._programs / "pg_basebackup", "-h", primary.folder]
+            command += ["--write-recovery-conf", "--checkpoint=fast"]
+        command += ["-D", "data", "-U", "medlock", "--no-sync"]
+        subprocess.run(command, check=True, stdout=subprocess.DEVNULL, **self._popen_options)
+        self._url = f"postgresql://medlock@/postgres?port=5432&host={self.folder}"
         self._numbers = itertools.count()
         self.start()
 
@@ -56,11 +59,12 @@ class Server:
         import psycopg  # noqa: PLC0415 - takes a while, and only long tests need it
 
         settings = ["--listen_addresses=", "--fsync=off", "--autovacuum=off", "-B", "32MB"]
-        settings += ["--dynamic_shared_memory_type=mmap", "--max_connections=300", *overrides]
-        log = self._folder / "log"
+        settings += ["--dynamic_shared_memory_type=mmap", "--max_connections=300"]
+        settings += ["--wal_retrieve_retry_interval=100ms", *overrides]
+        log = self.folder / "log"
         with log.open("ab") as output:
             self._process = subprocess.Popen(
-                [self._programs / "postgres", "-D", "data", "-k", self._folder, *settings],
+                [self._programs / "postgres", "-D", "data", "-k", self.folder, *settings],
                 stdout=output,
                 stderr=output,
                 **self._popen_options,
@@ -79,6 +83,12 @@ class Server:
         self.admin.close()
         self._process.send_signal(signal.SIGQUIT)
         self._process.wait(TIMEOUT_S)
+
+    def wait_for(self, primary: "Server") -> None:
+        """Waits until this standby has replayed all that `primary` has committed."""
+        (position,) = primary.admin.execute("SELECT pg_current_wal_flush_lsn()").fetchone()
+        asked = "SELECT pg_last_wal_replay_lsn() >= %s::pg_lsn"
+        until(lambda: self.admin.execute(asked, (position,)).fetchone()[0], "the standby")
 
     @contextmanager
     def frozen(self) -> Iterator[None]:
@@ -136,7 +146,7 @@ class Server:
 
     def remove(self) -> None:
         self.crash()
-        shutil.rmtree(self._folder)
+        shutil.rmtree(self.folder)
 
     def new_url(self) -> str:
         """Returns the URL of an empty schema, which is much cheaper to create than a database."""
@@ -158,6 +168,23 @@ def server() -> Server:
     started = Server()
     atexit.register(started.remove)
     return started
+
+
+@contextmanager
+def primary_and_standby() -> Iterator[tuple[Server, Server]]:
+    """Starts two servers of the test's own, which it may stop or promote."""
+    with ExitStack() as stack:
+        primary = Server()
+        stack.callback(primary.remove)
+        standby = Server(primary)
+        stack.callback(standby.remove)
+        yield primary, standby
+
+
+def url_of_all(*servers: Server) -> str:
+    """Returns a URL that lists `servers` in this order."""
+    hosts = ",".join(str(listed.folder) for listed in servers)
+    return f"postgresql://medlock@/postgres?port=5432&host={hosts}"
 
 
 def url_of(engine: str, folder: Path) -> str | None:

@@ -207,23 +207,24 @@ def test_log_shows_the_cause_and_fix_despite_redaction(
     assert record.getMessage() == f"{code}: {problem.cause}"
 
 
+@pytest.mark.parametrize("code", ["unreachable", "read_only"])
 def test_only_one_thread_waits_for_an_unresponsive_server(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: str
 ) -> None:
     waiting, timed_out = threading.Event(), threading.Event()
 
     def connect(*, writes: bool) -> None:
         waiting.set()
         assert timed_out.wait(TIMEOUT_S)
-        raise DatabaseProblem("database.unreachable")
+        raise DatabaseProblem(f"database.{code}")
 
     database = open_database(tmp_path, KEY, "postgresql://")
-    database.problem = DatabaseProblem("database.unreachable")
+    database.problem = DatabaseProblem(f"database.{code}")
     monkeypatch.setattr(database, "_connect", connect)
     with ThreadPoolExecutor(1) as thread:
         first = thread.submit(database.probe)
         assert waiting.wait(TIMEOUT_S)
-        with refused(database, "unreachable"):
+        with refused(database, code):
             database.probe()
         timed_out.set()
     assert isinstance(first.exception(), DatabaseProblem)
