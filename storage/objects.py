@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 import urllib3
 from minio import Minio
 from minio.error import S3Error
+from urllib3.exceptions import MaxRetryError, ResponseError
 
 from storage.errors import AttachmentDamaged, AttachmentErased, ObjectStoreProblem
 
@@ -26,6 +27,21 @@ BYTES_PER_S_MIN: Final = 1 << 20
 MARKER: Final = "medlock-owner"
 """The name of the S3 object that records which node may store attachments under its prefix."""
 _PROBE: Final = "medlock-probe"
+_ETAG_FORMS: Final = ('"{}"', "{}")
+"""HTTP quotes the ETag in `If-Match`, but Ceph and DigitalOcean Spaces match only a bare one."""
+_RETRIES: Final = urllib3.Retry(
+    status=3,
+    status_forcelist=(500, 502, 503, 504),
+    allowed_methods=("GET",),
+    backoff_factor=0.1,
+    respect_retry_after_header=False,
+    connect=0,
+    read=0,
+    other=0,
+    redirect=False,
+)
+"""S3 sheds single requests under load, and expects a retry. A timeout is not retried, because a
+reader waits. Nor are uploads and deletions, which the next round repeats."""
 _DENIED: Final = {"AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "NoSuchBucket"}
 _ABSENT: Final = {
     "NoSuchKey",
@@ -47,12 +63,12 @@ class ObjectStore:
         self.url, parts = url, urlsplit(url)
         self._bucket, _, self._prefix = f"{parts.path[1:]}/".partition("/")
         self._owner = owner.encode()
-        self._http = urllib3.PoolManager(timeout=TIMEOUT_S, retries=False, maxsize=8)
+        self._http = urllib3.PoolManager(timeout=TIMEOUT_S, retries=_RETRIES, maxsize=8)
         is_secure = parts.scheme == "https"
         self._client = Minio(
             parts.netloc, access_key, secret_key, secure=is_secure, http_client=self._http
         )
-        self._is_conditional = False
+        self._etag_form: str | None = None
         self.is_usable = False
         """Whether the latest `check` passed, and no read has failed since."""
 
@@ -64,6 +80,7 @@ class ObjectStore:
             self._check_bucket()
             owner = self._get(MARKER, 0, 1_024)
             if not owner and may_claim:
+                self.check_conditions()
                 with _translated():
                     marker = BytesIO(self._owner), len(self._owner)
                     self._client.put_object(self._bucket, self._prefix + MARKER, *marker)
@@ -76,6 +93,24 @@ class ObjectStore:
             raise ObjectStoreProblem("objects.left", f"the S3 prefix has no {MARKER} object")
         if owner != self._owner:
             raise ObjectStoreProblem("objects.taken", "another node uses the prefix")
+
+    def check_conditions(self) -> str:
+        """Checks that an upload with `If-Match` succeeds only if the object exists and has that
+        ETag. Returns the header's format. The answer is kept, because the check writes objects."""
+        if self._etag_form is None:
+            try:
+                form = self._find_etag_form()
+                # A name that an earlier check has left behind could hide that the store ignores
+                # the header for a missing object.
+                for name in (_PROBE, f"{_PROBE}-{os.urandom(8).hex()}"):
+                    if self._replaces(name, form.format(32 * "0")):
+                        self._remove(name)
+                        what = "the object store ignores the header If-Match of an upload"
+                        raise ObjectStoreProblem("objects.unconditional", what)
+            finally:
+                self._remove(_PROBE)
+            self._etag_form = form
+        return self._etag_form
 
     def read(self, digest: bytes, start: int, size: int) -> bytes:
         """Returns up to `size` unverified bytes of an attachment from offset `start`, or empty
@@ -96,25 +131,15 @@ class ObjectStore:
         meanwhile. To prevent this, a placeholder object is written first, and the upload is
         conditional on that placeholder still existing.
         """
-        if not self._is_conditional:
-            # No object has this name, so the condition must fail.
-            if self._put(_PROBE, 0, (), {"If-Match": '"0"'}, 200, 404, 412) == 200:
-                with _translated():
-                    self._client.remove_object(self._bucket, self._prefix + _PROBE)
-                what = "the object store ignores the header If-Match of an upload"
-                raise ObjectStoreProblem("objects.retained", what)
-            self._is_conditional = True
+        form = self.check_conditions()
         # The placeholder is random, so that a delayed one cannot satisfy an earlier upload.
         name = digest.hex()
         self._put(name, 16, [os.urandom(16)], {"If-None-Match": "*"}, 200, 412)
-        with _translated():
-            (placeholder,) = self._client.list_objects(self._bucket, self._prefix + name)
-        self._put(name, size, chunks, {"If-Match": f'"{placeholder.etag}"'}, 200)
+        self._put(name, size, chunks, {"If-Match": form.format(self._etag_of(name))}, 200)
 
     def delete(self, digest: bytes) -> None:
         """Deletes an object if it exists, and checks that it is gone."""
-        with _translated():
-            self._client.remove_object(self._bucket, self._prefix + digest.hex())
+        self._remove(digest.hex())
         if self._get(digest.hex(), 0, 1):
             raise ObjectStoreProblem("objects.failing", "the object store kept a deleted object")
 
@@ -129,6 +154,29 @@ class ObjectStore:
 
     def close(self) -> None:
         self._http.clear()
+
+    def _find_etag_form(self) -> str:
+        self._put(_PROBE, 1, [b"0"], {}, 200)
+        etag = self._etag_of(_PROBE)
+        for form in _ETAG_FORMS:
+            if self._replaces(_PROBE, form.format(etag)):
+                return form
+        what = "the object store rejects every upload with the header If-Match"
+        raise ObjectStoreProblem("objects.unconditional", what)
+
+    def _replaces(self, name: str, condition: str) -> bool:
+        """Returns whether the object store accepts an upload with `condition` as its `If-Match`."""
+        return self._put(name, 1, [b"0"], {"If-Match": condition}, 200, 404, 412, 501) == 200
+
+    def _etag_of(self, name: str) -> str:
+        """Returns the bare ETag of an object that exists."""
+        with _translated():
+            listed, *_ = self._client.list_objects(self._bucket, self._prefix + name)
+        return str(listed.etag)
+
+    def _remove(self, name: str) -> None:
+        with _translated():
+            self._client.remove_object(self._bucket, self._prefix + name)
 
     def _put(
         self, name: str, size: int, chunks: Iterable[bytes], headers: dict[str, str], *expected: int
@@ -188,6 +236,12 @@ def _translated(*, absent_ok: bool = False) -> Iterator[None]:
             code = "objects.denied" if error.code in _DENIED else "objects.failing"
             name = re.sub("[^A-Za-z]", "", str(error.code))[:40]
             raise ObjectStoreProblem(code, f"the object store responded with {name}") from None
+    except MaxRetryError as error:
+        # A `ResponseError` has only the status, but other reasons can quote the URL.
+        reason = error.reason
+        why = reason if isinstance(reason, ResponseError) else type(reason).__name__
+        what = f"a request to the object store failed ({why})"
+        raise ObjectStoreProblem("objects.failing", what) from None
     except Exception as error:  # noqa: BLE001 - a malformed response can cause any exception
         what = f"a request to the object store failed ({type(error).__name__})"
         raise ObjectStoreProblem("objects.failing", what) from None

@@ -328,7 +328,10 @@ def unreached_content(
         cause = "this member has declared an object store that storage.objects does not name"
         yield warning(cause, f"restore that setting; or {_declaring(url or LOCAL)}")
     if store.header(attachments.position.height) is None:
-        fix = "recover any records that you need, then stop the node and delete DIR/attachments"
+        fix = (
+            "stop the node and move DIR/attachments away; keep that copy until the node has "
+            "fetched all content, and you have recovered the records that you need"
+        )
         yield warning("attachments/ has the content of blocks that the chain lacks", fix)
     if mover and mover.unnamed:
         fix = (
@@ -340,8 +343,8 @@ def unreached_content(
 
 def _declaring(location: str) -> str:
     return (
-        "delete this node's objects from any other store that it has used, and run medlock node "
-        f"declare-storage {location}"
+        "once this node or its peers have the documents, delete its objects from any other store "
+        f"that it has used, and run medlock node declare-storage {location}"
     )
 
 
@@ -389,6 +392,7 @@ def open_mover(
     with closing(ObjectMover(attachments, objects, directory.objects_path)) as mover:
         try:
             mover.check()
+            objects.check_conditions()
         except ObjectStoreProblem as problem:
             if problem.code in OBJECT_ERRORS:
                 raise OBJECT_ERRORS[problem.code](f"{objects.url}: {problem.cause}") from None
@@ -398,4 +402,6 @@ def open_mover(
 def fix_for(problem: ObjectStoreProblem) -> str:
     """Returns what an operator should do about a problem with the object store."""
     error = OBJECT_ERRORS.get(problem.code)
-    return error.fix if error else "check that the object store is running and has free space"
+    if error is not None:
+        return error.fix
+    return "check that the object store is running, is not overloaded and has free space"

@@ -618,6 +618,17 @@ class ObjectsLeftBehind(OperatorError):
     )
 
 
+class UploadsUnconditional(OperatorError):
+    number, code, kind = "E094", "objects.unconditional", Kind.MISCONFIGURED
+    cause = "the object store does not support conditional uploads"
+    why = "without them, a delayed upload could bring back an erased document"
+    fix = (
+        "upgrade the store, or set storage.objects to one that supports them, such as Amazon S3, "
+        "SeaweedFS or a MinIO release from after August 2025; copy the objects to it first, if "
+        "there are any"
+    )
+
+
 class InternalError(OperatorError):
     number, code, kind = "E099", "command.unexpected", Kind.INTERNAL
     cause = "an unexpected error occurred"
@@ -664,7 +675,13 @@ assert len(ERRORS) == len(OperatorError.__subclasses__()), "two errors have the 
 
 OBJECT_ERRORS: Final = {
     error.code: error
-    for error in (ObjectStoreDenied, BucketKeepsObjects, PrefixTaken, ObjectsLeftBehind)
+    for error in (
+        ObjectStoreDenied,
+        BucketKeepsObjects,
+        PrefixTaken,
+        ObjectsLeftBehind,
+        UploadsUnconditional,
+    )
 }
 """The operator error for each code of an `ObjectStoreProblem` that retrying cannot solve."""
 _TREE_CODES: Final = ("store.tree_lost", "store.tree_damaged", "store.journal_damaged")

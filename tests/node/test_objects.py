@@ -257,7 +257,11 @@ async def test_a_restored_bucket_loses_erased_objects_and_its_gaps_are_fetched(n
 
 @pytest.mark.guarantee("L7")
 @pytest.mark.parametrize("then", ["nothing", "retry", "restart", "restore"])
-async def test_an_abandoned_upload_cannot_complete_after_the_erasure(node: Node, then: str) -> None:
+@pytest.mark.parametrize("dialect", ["standard", "ceph"])
+async def test_an_abandoned_upload_cannot_complete_after_the_erasure(
+    node: Node, then: str, dialect: str
+) -> None:
+    node.relay.dialect = dialect
     digest = name(node.commit())
     node.relay.fault = "delaying"
     for _ in range(2):
@@ -276,12 +280,83 @@ async def test_an_abandoned_upload_cannot_complete_after_the_erasure(node: Node,
 
 
 @pytest.mark.guarantee("L8")
-def test_nothing_moves_to_a_store_that_ignores_the_condition_of_an_upload(node: Node) -> None:
+@pytest.mark.parametrize("dialect", ["unconditional", "existing", "old minio"])
+def test_nothing_moves_to_a_store_that_ignores_the_condition_of_an_upload(
+    node: Node, dialect: str
+) -> None:
     digest = name(node.commit())
-    node.relay.fault = "unconditional"
+    node.relay.dialect = dialect
     node.mover.work()
     assert "ignores the header If-Match" in node.warning()
     assert (node.prefix.hashes(), node.files()) == (set(), {digest})
+
+
+def test_documents_move_to_a_store_that_matches_only_bare_etags(node: Node) -> None:
+    node.relay.dialect = "ceph"
+    new, begun = node.commit(), node.commit()
+    node.prefix.put(name(begun), bytes(16))  # The placeholder of an upload that was refused.
+    node.mover.work()
+    assert (node.warning(), node.files()) == ("", set())
+    assert [node.store.read(name(raw)) for raw in (new, begun)] == [new, begun]
+    assert node.prefix.names() == {"medlock-owner", name(new).hex(), name(begun).hex()}
+
+
+@pytest.mark.parametrize("is_claimed", [False, True], ids=["new prefix", "claimed prefix"])
+@pytest.mark.parametrize("dialect", ["unconditional", "existing", "old minio", "unimplemented"])
+def test_a_node_refuses_to_start_with_a_store_without_conditional_uploads(
+    tmp_path: Path, relay: Relay, dialect: str, is_claimed: bool
+) -> None:
+    network, prefix = Testnet(tmp_path / "testnet", NODES[:1]), server().new_prefix()
+    network.make()
+    directory = Directory(network.path / A)
+    config = NodeConfig(
+        storage_objects=relay.url_of(prefix),
+        storage_objects_credentials_file=write_credentials(tmp_path / "s3"),
+    )
+    with closing(AttachmentStore.create(directory.attachments_path, lambda: 0)) as store:
+
+        def start() -> None:
+            with open_mover(directory, config, A, store):
+                pass
+
+        if is_claimed:
+            start()
+        relay.dialect = dialect
+        with pytest.raises(OperatorError, match="the header If-Match") as refusal:
+            start()
+    assert refusal.value.code == "objects.unconditional"
+    assert "MinIO" in refusal.value.fix
+    # A refused store must not bind the node, or the operator could not simply name another one.
+    assert prefix.names() == ({"medlock-owner"} if is_claimed else set())
+    assert directory.objects_path.exists() == is_claimed
+
+
+def test_a_store_that_sheds_single_requests_fails_no_read_or_listing(node: Node) -> None:
+    raw, shed = node.moved(), []
+
+    def is_slowed(request: str) -> bool:
+        shed.append(request)
+        return len(shed) % 2 == 1
+
+    node.relay.is_slowed = is_slowed
+    assert [node.store.read(name(raw)) for _ in range(2)] == [raw, raw]
+    node.restart()
+    node.mover.work()
+    assert node.warning() == ""
+    assert any("list-type" in request for request in shed)
+
+
+def test_a_store_that_keeps_answering_503_is_named_and_recovers(node: Node) -> None:
+    moved, waiting = node.moved(), node.commit()
+    node.relay.fault = "overloaded"
+    with pytest.raises(ObjectStoreProblem, match="503"):
+        node.store.read(name(moved))
+    node.mover.work()
+    assert all(word in node.warning() for word in ("503", "overloaded"))
+    assert (node.files(), node.store.missing) == ({name(waiting)}, 0)
+    node.relay.fault = ""
+    node.mover.work()
+    assert (node.warning(), node.files(), node.store.read(name(moved))) == ("", set(), moved)
 
 
 @pytest.mark.guarantee("L8")
@@ -357,7 +432,7 @@ def test_inspection_reports_content_of_blocks_that_the_chain_lacks(tmp_path: Pat
         store.put(name(lost), lost)
         store.mark_committed([name(lost)], Position(7, bytes(32)))
     assert "unnamed_objects" not in found()
-    assert "delete DIR/attachments" in found()["warning"]
+    assert "move DIR/attachments away" in found()["warning"]
 
 
 def test_a_file_that_a_restore_puts_back_beside_its_object_is_overwritten(node: Node) -> None:

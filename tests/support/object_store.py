@@ -17,6 +17,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from io import BytesIO
 from pathlib import Path
 from typing import Final
+from urllib.parse import urlsplit
 
 import pytest
 import urllib3
@@ -107,11 +108,13 @@ class Prefix:
         self.path = f"/{bucket}/{name}"
         self.url = f"http://127.0.0.1:{server.port}{self.path}"
 
+    def names(self) -> set[str]:
+        listed = self._admin.list_objects(self.bucket, f"{self._name}/", recursive=True)
+        return {entry.object_name.removeprefix(f"{self._name}/") for entry in listed}
+
     def hashes(self) -> set[bytes]:
         """Returns the hashes of the attachments that have an object."""
-        listed = self._admin.list_objects(self.bucket, f"{self._name}/", recursive=True)
-        names = {each.object_name.removeprefix(f"{self._name}/") for each in listed}
-        return set(map(bytes.fromhex, names - {"medlock-owner"}))
+        return set(map(bytes.fromhex, self.names() - {"medlock-owner", "medlock-probe"}))
 
     def put(self, digest: bytes, raw: bytes) -> None:
         self._admin.put_object(self.bucket, f"{self._name}/{digest.hex()}", BytesIO(raw), len(raw))
@@ -128,12 +131,21 @@ class Relay(ThreadingHTTPServer):
     - `altering` changes the content of attachments, and `dripping` sends it a byte at a time.
     - `garbage` responds with something other than XML, which contains the request's credentials.
     - `delaying` fails each upload of an attachment, and keeps it in `delayed` for later.
-    - `unconditional` ignores the conditions of uploads.
+    - `overloaded` responds with 503 `SlowDown`.
+
+    Its `dialect` changes what `If-Match` means in an upload:
+
+    - `ceph` compares the header with the bare ETag, so a quoted one never matches.
+    - `old minio` ignores the header if the object is missing.
+    - `existing` only checks that the object exists, and `unconditional` checks nothing.
+    - `unimplemented` responds with 501.
     """
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Forwarder)
-        self.fault = ""
+        self.fault = self.dialect = ""
+        self.is_slowed: Callable[[str], bool] = lambda _: False
+        """Selects single requests for a 503 `SlowDown`, by their path and query."""
         self.delayed: list[Callable[[], object]] = []
         self.withheld = 0
         """How many requests have met the fault `silent`."""
@@ -181,14 +193,29 @@ class _Forwarder(BaseHTTPRequestHandler):
         if fault == "delaying" and len(body) >= LARGE_BYTES_MIN:
             self.server.delayed.append(lambda: self._response("", body))
             return 504, "text/plain", b""
-        if fault == "unconditional":
-            del self.headers["If-Match"]
+        if fault == "overloaded" or self.server.is_slowed(self.path):
+            return 503, "application/xml", b"<Error><Code>SlowDown</Code></Error>"
+        if "If-Match" in self.headers and (status := self._apply_dialect()):
+            return status, "text/plain", b""
         if status := {("full", "PUT"): 507, ("keeping", "DELETE"): 204}.get((fault, self.command)):
             return status, "text/plain", b""
         with closing(HTTPConnection("127.0.0.1", server().port, timeout=TIMEOUT_S)) as upstream:
             upstream.request(self.command, self.path, body, dict(self.headers))
             response = upstream.getresponse()
             return response.status, response.getheader("Content-Type", ""), response.read()
+
+    def _apply_dialect(self) -> int | None:
+        """Returns the status that refuses the upload, or leaves the header for the server."""
+        dialect = self.server.dialect
+        if dialect == "unimplemented":
+            return 501
+        if dialect == "ceph" and self.headers["If-Match"].startswith('"'):
+            return 412
+        bucket, _, name = urlsplit(self.path).path[1:].partition("/")
+        exists = any(server().admin.list_objects(bucket, name))
+        if dialect in {"unconditional", "existing" if exists else "old minio"}:
+            del self.headers["If-Match"]
+        return None
 
     do_GET = do_PUT = do_DELETE = forward  # noqa: N815 - names that http.server calls
 
