@@ -11,14 +11,16 @@ import ssl
 import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
-from http.client import HTTPSConnection
+from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
+from urllib.parse import quote
 
 import pytest
 
 from client.wire import TOKEN_PATH
-from node.api.server.limits import ADDRESS_REQUESTS_MAX
+from node.api.server.limits import ADDRESS_REQUESTS_MAX, URL_BYTES_MAX
 from node.operator.directory import Directory
+from testnet.goods.events import CONTEXT
 from testnet.ports import free_ports
 from tests.gateway.http.harness import patient
 from tests.network.harness import NODES, medlock, running
@@ -112,6 +114,33 @@ def test_a_stuck_log_collector_blocks_nothing(node: Directory) -> None:
         assert Fork(("run", "--dir", node.path), (0, 1, writer)).wait() == 3
 
 
+def test_writes_continue_after_a_restart_of_the_primary_database(node: Directory) -> None:
+    (port,) = free_ports(1)
+    write(node, "api", f'listen = "127.0.0.1:{port}"')
+
+    def register(name: str) -> tuple[int, str]:
+        headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/fhir+json"}
+        with closing(HTTPConnection("127.0.0.1", port, timeout=TIMEOUT_S)) as connection:
+            connection.request("POST", "/fhir/R4/Patient", json.dumps(patient(name)), headers)
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+
+    with databases.primary_and_standby() as (primary, standby):
+        write(node, "gateway", f'database = "{databases.url_of_all(primary, standby)}"')
+        with started(node):
+            token = medlock("wallet", "token", "--dir", node.path).out.decode().strip()
+            assert register("Liz")[0] == 201
+            standby.wait_for(primary)
+            primary.crash()
+            # The first error can still be about a connection that the crash has cut.
+            until(lambda: "database.read_only" in register("Ann")[1])
+            status, problem = register("Ann")
+            assert (status, "standby" in problem, "disk" in problem) == (503, True, False)
+            primary.start()
+            until(lambda: register("Ann")[0] == 201)
+            medlock("status", "--wait", "--dir", node.path)
+
+
 @pytest.fixture
 def proxy_port(node: Directory, tmp_path: Path) -> Iterator[int]:
     """Runs the files in configs/production, with this test's paths, ports and database."""
@@ -156,6 +185,17 @@ def proxy_port(node: Directory, tmp_path: Path) -> Iterator[int]:
             server.kill()
 
 
+def observation(pack: str) -> dict[str, object]:
+    return {
+        "@context": list(CONTEXT),
+        "type": "ObjectEvent",
+        "eventTime": "2026-11-16T07:00:00Z",
+        "eventTimeZoneOffset": "+00:00",
+        "action": "OBSERVE",
+        "epcList": [pack],
+    }
+
+
 def test_the_production_files_work_together(
     node: Directory, proxy_port: int, tmp_path: Path
 ) -> None:
@@ -190,6 +230,26 @@ def test_the_production_files_work_together(
         pdf = {"Content-Type": "application/pdf", "X-Security-Context": liz}
         binary = create("Binary", pdf, document)
         assert send(f"/fhir/R4/{binary}", bearer).getresponse().read() == document
+
+        # The link to the next page repeats the query, and percent-encodes characters such as ";".
+        packs = [f"https://id.gs1.org/01/09521141101018/21/S{number}" for number in range(90)]
+        for pack in packs[:2]:
+            event = json.dumps(observation(pack)).encode()
+            json_type = {"Content-Type": "application/json"}
+            response = send("/epcis/events", bearer | json_type, event).getresponse()
+            assert response.status == 201, response.read()
+        events_of = "/epcis/events?perPage=1&MATCH_anyEPC="
+        response = send(events_of + quote("|".join(packs), safe=""), bearer).getresponse()
+        assert response.status == 200
+        following = response.headers["Link"].removeprefix(f"<{base}").partition(">")[0]
+        assert send(following, bearer).getresponse().status == 200
+        values = (*packs[:2], *(f"urn:x:{number}".ljust(500, ";") for number in range(16)))
+        longest = (events_of + "|".join(values))[:URL_BYTES_MAX]
+        response = send(longest, bearer).getresponse()
+        assert response.status == 200, response.read()
+        assert len(response.headers["Link"]) > 2.9 * URL_BYTES_MAX
+        response = send(longest + 2_000 * "x", bearer).getresponse()
+        assert (response.status, b"URITooLongException" in response.read()) == (414, True)
 
         # One client uses up its own allowance, whatever addresses it claims, and nobody else's.
         form = {"Content-Type": "application/x-www-form-urlencoded", "Content-Length": "9"}
