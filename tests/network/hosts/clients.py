@@ -61,6 +61,10 @@ class Client:
         created, _ = self._request(f"/fhir/R4/{resource['resourceType']}", headers, resource)
         return str(created["id"])
 
+    def update(self, resource: dict[str, Any]) -> Any:
+        url = f"/fhir/R4/{resource['resourceType']}/{resource['id']}"
+        return self._request(url, {"Prefer": "return=representation"}, resource, "PUT")[0]
+
     def read(self, reference: str, purpose: str) -> Any:
         return self._request(f"/fhir/R4/{reference}", {"Purpose-Of-Use": purpose})[0]
 
@@ -77,8 +81,8 @@ class Client:
     def commission(self, serial: str) -> None:
         self._request("/epcis/events", {}, commissioning(serial))
 
-    def events(self) -> Iterator[Any]:
-        url: str | None = "/epcis/events?perPage=100"
+    def events(self, query: str = "perPage=100") -> Iterator[Any]:
+        url: str | None = f"/epcis/events?{query}"
         while url is not None:
             document, url = self._request(url, {})
             yield from document["epcisBody"]["queryResults"]["resultsBody"]["eventList"]
@@ -102,7 +106,7 @@ class Client:
             raise WrongResponseError(answer)
 
     def _request(
-        self, url: str, headers: dict[str, str], body: object = None
+        self, url: str, headers: dict[str, str], body: object = None, method: str | None = None
     ) -> tuple[Any, str | None]:
         """Returns the response's JSON, and the URL in its Link header."""
         with self._signing_in:
@@ -112,6 +116,7 @@ class Client:
             None if body is None else json.dumps(body).encode(),
             {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json"}
             | headers,
+            method=method,
         )
         try:
             with self._opener.open(request, timeout=TIMEOUT_S) as response:

@@ -4,6 +4,9 @@ import logging
 import os
 import re
 import shlex
+import shutil
+import signal
+import socket
 import subprocess
 import time
 from collections.abc import Callable, Iterator
@@ -71,6 +74,10 @@ def patiently(attempt: Callable[[], T]) -> T:
             time.sleep(1)
 
 
+def url_of(member: str) -> str:
+    return f"https://node.{member}.example:{8443 if member == PROXIED else 7070}"
+
+
 class Host:
     """A member's server, which has its own network namespace and wall clock."""
 
@@ -78,8 +85,10 @@ class Host:
         self.home = home
         self.member = member
         self.venv = "venv"
+        self.directory = home / member
+        self.snapshots: list[Path] = []
         self.name = f"node.{member}.example"
-        self.url = f"https://{self.name}:{8443 if member == PROXIED else 7070}"
+        self.url = url_of(member)
         self._preload = FAKETIME if own_clock else ""
         self._clock = home / f"{member}.clock"
         self._enter = ("ip", "netns", "exec", namespace_of(member))
@@ -123,11 +132,46 @@ class Host:
 
     def start(self) -> None:
         command = f"exec medlock run --dir {self.member} >> {self.member}.log 2>&1"
-        self.node = subprocess.Popen(self.as_user(command))
+        self.node = subprocess.Popen(self.as_user(command), process_group=0)
 
     def kill(self) -> None:
         self.node.kill()
         self.node.wait()
+
+    def wait_until_ready(self) -> None:
+        patiently(partial(self.medlock, "status --wait --timeout 15"))
+
+    def check_listening(self) -> None:
+        """Raises OSError unless the node's API accepts connections."""
+        assert self.node.poll() is None, f"{self.member} has stopped by itself"
+        socket.create_connection((self.name, 7070), timeout=1).close()
+
+    def take_snapshot(self) -> None:
+        """Copies the running node's directory as of one instant, as a storage system does."""
+        snapshot = self.home / f"{self.member}.snapshot-{len(self.snapshots)}"
+        os.killpg(self.node.pid, signal.SIGSTOP)
+        subprocess.run(["cp", "--archive", self.directory, snapshot], check=True)
+        os.killpg(self.node.pid, signal.SIGCONT)
+        self.snapshots.append(snapshot)
+
+    def back_up(self) -> None:
+        self.medlock(f"backup create {self.member}.backup --passphrase-file passphrase")
+
+    def lose_disk(self) -> None:
+        os.killpg(self.node.pid, signal.SIGKILL)
+        self.node.wait()
+        shutil.rmtree(self.directory)
+
+    def restore_snapshot(self, snapshot: Path) -> None:
+        """Follows "Restore a snapshot" in the runbooks, up to the start."""
+        subprocess.run(["cp", "--archive", snapshot, self.directory], check=True)
+        self.medlock("votes forget")
+
+    def restore_backup(self) -> None:
+        """Follows "Replace a lost disk" in the runbooks, up to the start."""
+        self.medlock(f"backup restore {self.member}.backup --passphrase-file passphrase")
+        other = next(member for member in NODES if member != self.member)
+        patiently(partial(self.medlock, f"node find-peers --api {url_of(other)}"))
 
     def set_clock(self, offset_s: int) -> None:
         """Makes the wall clock of this host's processes jump within a second or two."""
@@ -175,7 +219,7 @@ class Consortium(Shell):
 
     def wait_until_ready(self) -> None:
         for host in self.hosts.values():
-            patiently(partial(host.medlock, "status --wait --timeout 15"))
+            host.wait_until_ready()
 
     def _guide(self) -> str:
         text = (ROOT / "docs" / "operating.md").read_text("utf-8")
@@ -189,7 +233,7 @@ class Consortium(Shell):
         return text.replace("--role manufacturer", "--role manufacturer --gs1-prefix 9521141")
 
     def _configure(self, host: Host) -> None:
-        directory = self.folder / host.member
+        directory = host.directory
         self.authority.issue(directory, host.name).key.chmod(0o600)
         settings = SETTINGS.format(
             url=host.url,

@@ -7,7 +7,7 @@ from random import Random
 
 from tests.network.faults.namespaces import address, limit_uplink
 from tests.network.harness import NODES
-from tests.network.hosts.consortium import Host
+from tests.network.hosts.consortium import Host, patiently
 
 Fault = Callable[[list[Host], Random, ExitStack], str]
 """Returns a description for the log."""
@@ -59,10 +59,38 @@ def clock_jump(victims: list[Host], rng: Random, repairs: ExitStack) -> str:
     return f"{offset_s:+} s"
 
 
+def restore(victims: list[Host], rng: Random, repairs: ExitStack) -> str:
+    (host,) = victims
+    snapshot = rng.choice(host.snapshots)
+    host.lose_disk()
+    host.restore_snapshot(snapshot)
+    _start_cut_off(host, rng, repairs)
+    return snapshot.suffix[1:]
+
+
+def wipe(victims: list[Host], rng: Random, repairs: ExitStack) -> str:
+    (host,) = victims
+    host.lose_disk()
+    host.restore_backup()
+    _start_cut_off(host, rng, repairs)
+    return "keys from a backup"
+
+
+def _start_cut_off(host: Host, rng: Random, repairs: ExitStack) -> None:
+    """Keeps the node from its peers, because it would catch up before most clients had asked it.
+    The repair ends once it votes again, so no two nodes are without their vote records."""
+    repairs.callback(host.wait_until_ready)
+    partition([host], rng, repairs)
+    host.start()
+    patiently(host.check_listening)
+
+
 INJECT: dict[str, Fault] = {
     "partition": partition,
     "kill": kill,
     "pause": pause,
     "slow link": slow_link,
     "clock jump": clock_jump,
+    "restore": restore,
+    "wipe": wipe,
 }

@@ -168,10 +168,13 @@ class Workload:
             yield
 
     def _writers(self) -> Iterator[tuple[str, Callable[[str], None]]]:
-        yield "EPCIS", self._services["manufacturer"].commission
+        yield "EPCIS", self._commission
         for chart in self._charts:
             yield "FHIR", chart.add_allergy
             yield "HL7 v2", partial(self._admit, chart.hospital)
+
+    def _commission(self, serial: str) -> None:
+        self._services["manufacturer"].commission(serial)
 
     def _admit(self, hospital: Client, visit: str) -> None:
         hospital.admit(visit)
