@@ -35,8 +35,10 @@ class FairTable(Generic[Owner, Key, Value]):
             return None
         own[key] = value
         self._resized(owner, len(own) - 1, len(own))
-        if self._count <= self.entries_max:
-            return None
+        return self.evict() if self._count > self.entries_max else None
+
+    def evict(self) -> Value:
+        """Removes and returns the oldest value of the owner with the most. There must be one."""
         largest = next(iter(self._by_size[self._largest]))
         # `popitem` is O(1), whereas `next(iter(...))` on a plain dict scans past deleted entries.
         _, evicted = self._owners[largest].popitem(last=False)

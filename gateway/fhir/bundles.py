@@ -149,7 +149,7 @@ class EntryResponse:
     location: str | None = None
     version: int | None = None
     last_modified_ms: int | None = None
-    resource: Resource | None = None
+    resource: Value = None
     outcome: Resource | None = None
 
     def document(self) -> Resource:

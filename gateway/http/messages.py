@@ -62,12 +62,11 @@ async def list_messages(call: Call) -> web.Response:
     app, caller = call.request.app, call.authenticated
     found = await app[CHAIN].in_thread(lambda: _readable(call))
     page, items, size = found[: call.arguments["limit"]], list[StoredMessage](), 0
+    requester = Requester(caller.principal, "TREAT", reserve=call.held_response.reserve)
     try:
         for source, entry in page:
             if caller.kind != "patient":
-                await app[RESOURCES].reader.open(
-                    Requester(caller.principal, "TREAT"), entry.records
-                )
+                await app[RESOURCES].reader.open(requester, entry.records)
             sender, data = await app[SOURCES].open(source, entry)
             items.append(StoredMessage(source, sender, entry.stored_ms, b64encode(data).decode()))
             size += len(data)

@@ -95,7 +95,8 @@ async def read_reference(call: Call) -> web.Response:
 
 async def _read_record(call: Call) -> Opened:
     reader = call.request.app[RESOURCES].reader
-    requester = Requester(call.authenticated.principal, call.arguments["purpose"])
+    principal, purpose = call.authenticated.principal, call.arguments["purpose"]
+    requester = Requester(principal, purpose, reserve=call.held_response.reserve)
     record: bytes = call.arguments["id"]
     version: int | None = call.arguments["version"]
     try:

@@ -79,7 +79,7 @@ def monitor(
             return web.Response(status=401, text=text, headers={hdrs.WWW_AUTHENTICATE: "Bearer"})
         if (request.method, request.path) != (hdrs.METH_GET, "/metrics"):
             return web.Response(status=404, text="this port serves only GET /metrics\n")
-        slot.take(slot.party)
+        slot.admit(slot.party)  # A scrape beyond its share is served too, but can be evicted.
         body = await backend.in_thread(lambda: generate_latest(backend.registry))
         return web.Response(body=body, headers={hdrs.CONTENT_TYPE: CONTENT_TYPE_LATEST})
 

@@ -5,11 +5,13 @@ A FHIR transaction becomes exactly one ledger transaction; if it does not fit, a
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from chain.errors import MedlockError
+from client.fhir_json import canonical, verbatim
 from gateway.fhir.bundles import (
     BundleRequest,
     Entry,
@@ -19,7 +21,7 @@ from gateway.fhir.bundles import (
     response_bundle,
 )
 from gateway.fhir.names import Resource
-from gateway.fhir.outcome import FhirProblem, outcome, problem
+from gateway.fhir.outcome import FhirProblem, Issue, outcome, problem
 from gateway.fhir.planning import EntryNames, Lookup
 from gateway.fhir.search.problem import SearchProblem
 from gateway.fhir.supported import Interaction, check_interaction, known_type
@@ -33,6 +35,8 @@ from gateway.repository.conditions import with_ids
 from gateway.repository.resources import FoundVersion
 from gateway.repository.transactions import StepResult
 from gateway.repository.writes import EntryWrites
+from node.api.server.freshness import doubted
+from node.api.server.response_memory import CallerLeft, NoRoom
 
 _LEDGER_LIMITS: Final = (
     "transaction.too_heavy",
@@ -56,6 +60,14 @@ _SIZE_FIXES: Final = {
     "http.body_too_large": f"{_IMPORT_FIX}; upload a large document by itself with POST Binary",
 }
 """How the data of a Bundle that is too large can still be stored, by error code."""
+_NOT_RETURNED: Final = Issue(
+    "too-costly",
+    "response.resource_omitted",
+    "the write succeeded, but the response has no room for the resource",
+    ("http.prefer",),
+    "read the resource at its location",
+    "warning",
+)
 BATCH_CONCURRENCY: Final = 8
 """The number of batch entries processed concurrently."""
 _LETTERS: Final = {"POST": "c", "PUT": "u", "PATCH": "ru", "DELETE": "d"}
@@ -85,7 +97,8 @@ async def _execute(context: RequestContext) -> Resource:
     if parsed.kind == "transaction":
         responses = await _transaction(context, parsed)
     else:
-        responses = await _batch(context, parsed.entries)
+        repository = await context.repository.for_batch(parsed.entries)
+        responses = await _Batch(replace(context, repository=repository)).run(parsed.entries)
     return await context.in_thread(lambda: response_bundle(parsed.kind, responses))
 
 
@@ -96,7 +109,7 @@ async def _transaction(context: RequestContext, parsed: BundleRequest) -> list[E
     writes = [each for each in parsed.entries if each.request and not each.request.is_read]
     if not writes:
         await context.in_thread(lambda: _check_allowed(context, read_entries))
-        return await _read_all(context, read_entries)
+        return await _Batch(context, is_atomic=True).run(read_entries)
     try:
         done = await _write(context, writes)
     except FhirProblem:
@@ -120,7 +133,8 @@ async def _transaction(context: RequestContext, parsed: BundleRequest) -> list[E
             return replace(entry, problem=errors.to_problem(error))
         return replace(entry, request=replace(entry.request, query=search.query))
 
-    read = await _batch(context, await context.in_thread(lambda: list(map(bound, read_entries))))
+    bound_entries = await context.in_thread(lambda: list(map(bound, read_entries)))
+    read = await _Batch(context).run(bound_entries)
     responses |= {entry.index: each for entry, each in zip(read_entries, read, strict=True)}
     return [responses[each.index] for each in parsed.entries]
 
@@ -162,49 +176,95 @@ def _check_type(entry: Entry) -> None:
     check_interaction(request.type, interaction, place)
 
 
-async def _batch(context: RequestContext, entries: Sequence[Entry]) -> list[EntryResponse]:
-    slots = asyncio.Semaphore(BATCH_CONCURRENCY)
+class _Batch:
+    """Executes entries concurrently, so that their writes and accesses take fewer blocks.
 
-    async def one(entry: Entry) -> EntryResponse:
-        async with slots:
-            return await _batch_entry(context, entry)
+    A failure becomes its entry's response. With `is_atomic`, it is raised instead.
+    """
 
-    return list(await asyncio.gather(*(one(each) for each in entries)))
+    def __init__(self, context: RequestContext, *, is_atomic: bool = False) -> None:
+        self._context = context
+        self._is_atomic = is_atomic
+        self._responses: dict[int, EntryResponse] = {}
+        self._failure: FhirProblem | None = None
+        self._refusal: FhirProblem | None = None
+        """Set when a read finds no room in the response. Later reads then do not start."""
+
+    async def run(self, entries: Sequence[Entry]) -> list[EntryResponse]:
+        queue = iter(entries)
+        await asyncio.gather(*(self._work(queue) for _ in entries[:BATCH_CONCURRENCY]))
+
+        # Reads in progress reserve more than they return, so the rest may fit one at a time.
+        self._refusal = None
+        await self._work(each for each in entries if each.index not in self._responses)
+        return self._finish(entries)
+
+    async def _work(self, queue: Iterator[Entry]) -> None:
+        for entry in queue:
+            is_read = entry.request is not None and entry.request.is_read
+            if self._failure or (self._refusal and is_read):
+                continue
+            try:
+                self._responses[entry.index] = await _execute_entry(self._context, entry)
+            except Exception as error:  # noqa: BLE001 - every failure becomes a response
+                self._context.call.held_response.record(0, entry.index)
+                call = self._context.call
+                failure = errors.to_problem(doubted(error, call.backend, call.freshness))
+                if isinstance(error, NoRoom):
+                    self._refusal = failure
+                elif self._is_atomic:
+                    self._failure = self._failure or failure
+                else:
+                    self._responses[entry.index] = _failed(failure)
+
+    def _finish(self, entries: Sequence[Entry]) -> list[EntryResponse]:
+        if self._is_atomic and (failure := self._failure or self._refusal):
+            raise failure
+        if self._refusal is not None:
+            indexes = (each.index for each in entries)
+            self._responses = dict.fromkeys(indexes, _failed(self._refusal)) | self._responses
+        return [self._responses[each.index] for each in entries]
 
 
-async def _batch_entry(context: RequestContext, entry: Entry) -> EntryResponse:
-    """Executes one batch entry. A failure becomes its response and does not affect the others."""
+def _failed(failure: FhirProblem) -> EntryResponse:
+    return EntryResponse(failure.status, outcome=failure.document())
+
+
+async def _execute_entry(context: RequestContext, entry: Entry) -> EntryResponse:
+    """Executes one entry, and counts the resource that it returns toward the response's size."""
+    held = context.call.held_response
+    held.check_wanted()
+    if entry.problem is not None:
+        raise entry.problem
+    assert entry.request is not None, "a valid bundle entry must have a request"
+    if entry.request.is_read:
+        response, size = await _serialized(context, await _read(context, entry))
+        held.record(size, entry.index)
+        return response
+    (done,) = await _write(context, [entry])
+    response, size = await _serialized(context, _response(context, done))
     try:
-        if entry.problem is not None:
-            raise entry.problem  # noqa: TRY301 - handled below like any other error
-        assert entry.request is not None, "a valid bundle entry must have a request"
-        if entry.request.is_read:
-            return await _read(context, entry)
-        (done,) = await _write(context, [entry])
-        return _response(context, done)
-    except Exception as error:  # noqa: BLE001 - every failure becomes the entry's response
-        failure = errors.to_problem(error)
-        return EntryResponse(failure.status, outcome=failure.document())
+        held.reserve(size, entry.index)
+    except (NoRoom, CallerLeft):  # The write is stored, so it must not be reported as failed.
+        return replace(response, resource=None, outcome=outcome([_NOT_RETURNED]))
+    return response
 
 
-async def _read_all(context: RequestContext, entries: Sequence[Entry]) -> list[EntryResponse]:
-    """Runs a bundle's read entries concurrently, so that their accesses are logged in fewer blocks.
-    Raises the first error that occurs."""
-    responses = []
-    for start in range(0, len(entries), BATCH_CONCURRENCY):
-        some = [_read(context, each) for each in entries[start : start + BATCH_CONCURRENCY]]
-        for result in await asyncio.gather(*some, return_exceptions=True):
-            if isinstance(result, BaseException):
-                raise result
-            responses.append(result)
-    return responses
+async def _serialized(
+    context: RequestContext, response: EntryResponse
+) -> tuple[EntryResponse, int]:
+    """Returns `response` with its resource serialized to save memory, and that resource's size."""
+    if response.resource is None:
+        return response, 0
+    raw = await context.in_thread(partial(canonical, response.resource))
+    return replace(response, resource=verbatim(raw)), len(raw)
 
 
 async def _read(context: RequestContext, entry: Entry) -> EntryResponse:
     request = entry.request
     assert request is not None, "a validated bundle entry must have a request"
     interaction, arguments = _interaction(context, entry)
-    found = await interaction.work(context.for_entry(entry, arguments))
+    found = await interaction.work(context.for_entry(entry, arguments).for_read())
     if isinstance(found, FoundVersion):
         response = EntryResponse(200, None, found.version, found.updated_ms, found.resource)
         known, place = request.if_none_match, entry.request_expression("ifNoneMatch")

@@ -99,6 +99,14 @@ class RequestContext:
         call = replace(self.call, arguments=arguments)
         return RequestContext(call, self.repository.fresh(), self.prefer, entry)
 
+    def for_read(self) -> "RequestContext":
+        """Returns the context for a read-only interaction, which counts toward the limits on
+        responses and ends if its caller leaves. A write must do neither."""
+        part = None if self.entry is None else self.entry.index
+        reserve = partial(self.call.held_response.reserve, part=part)
+        reserve(1)  # Without any room, not even the search should be logged.
+        return replace(self, repository=self.repository.reserving(reserve))
+
     async def in_thread(self, work: Callable[[], T]) -> T:
         return await self.store.chain.in_thread(work)
 

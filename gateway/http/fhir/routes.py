@@ -99,7 +99,7 @@ def _route(  # noqa: PLR0913, PLR0917 - one row of the route table
 
 def _read_route(interaction: ReadInteraction) -> Route:
     async def work(context: RequestContext) -> web.Response | Resource:
-        found = await interaction.work(context)
+        found = await interaction.work(context.for_read())
         return found if isinstance(found, dict) else reads.version_response(context, found)
 
     body = (Media(FORM, _SEARCH_FORM),) if interaction.path.endswith("_search") else _JSON_BODY

@@ -37,13 +37,16 @@ from node.api.server.limits import (
     EVENT_STREAMS_CALLER_MAX,
     EVENT_STREAMS_MAX,
     REQUESTS_MAX,
+    RESPONSE_MEMORY_BYTES_MAX,
     TOKENS_MAX,
 )
 from node.api.server.metrics import ApiMetrics
 from node.api.server.problems import Problem
 from node.api.server.product_groups import ProductGroups
+from node.api.server.response_memory import RESPONSE, HeldResponse, ResponseMemory
 from node.backend import Backend
 from node.clock import next_block_ms
+from node.health.condition import Freshness
 from p2p.network import Network as PeerNetwork
 from storage.protocols import StateSnapshot
 from supply_view.answers.progress import RecordSearch
@@ -54,6 +57,16 @@ MSGPACK: Final = CONTENT_TYPE
 JSON: Final = "application/json"
 CHAIN_BYTES: Final = 16
 """How many bytes of the genesis hash appear in the path of the token endpoint."""
+
+
+def too_many_requests() -> Problem:
+    return Problem(
+        429,
+        "http.too_many_requests",
+        "this client has too many concurrent requests",
+        fix="wait for responses before sending more requests",
+        headers={"Retry-After": "1"},
+    )
 
 
 class Slots:
@@ -69,13 +82,7 @@ class Slots:
         same `group`, such as all patients, split one share."""
         path = (client,) if group is None else (group, client)
         if self.budget.used_by(path) >= client_max or self.budget.available(path) < 1:
-            raise Problem(
-                429,
-                "http.too_many_requests",
-                "this client has too many concurrent requests",
-                fix="wait for responses before sending more requests",
-                headers={"Retry-After": "1"},
-            )
+            raise too_many_requests()
         self.budget.take(path, 1)
         try:
             yield
@@ -135,6 +142,9 @@ class ApiState:
     cosignings: Cosignings = field(default_factory=Cosignings)
     requests: Slots = field(default_factory=lambda: Slots(REQUESTS_MAX))
     body_memory: BodyMemory = field(default_factory=lambda: BodyMemory(BODY_MEMORY_BYTES_MAX))
+    response_memory: ResponseMemory = field(
+        default_factory=lambda: ResponseMemory(RESPONSE_MEMORY_BYTES_MAX)
+    )
     streams: Slots = field(default_factory=lambda: Slots(EVENT_STREAMS_MAX))
     exporting: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Locked while the node sends a chain export."""
@@ -189,6 +199,7 @@ class ApiState:
         streams = self.streams.budget.usage("event streams", callers)
         yield streams._replace(share=EVENT_STREAMS_CALLER_MAX)
         yield self.body_memory.budget.usage("request bodies", callers)
+        yield self.response_memory.budget.usage("responses", callers)
         yield self.assertions.budget.usage("used assertions", callers)
         yield self.cosignings.usage()
         yield Usage("tokens", Producer.CALLERS, len(self.tokens), TOKENS_MAX, TOKENS_MAX)
@@ -248,10 +259,16 @@ class Call:
     arguments: Mapping[str, Any]
     recheck_access: Callable[[], Awaitable[None]]
     """Raises `Problem` if the caller's token or permission has ended since the request began."""
+    freshness: Freshness
+    """Whether the node may have lacked blocks when the request began."""
 
     @property
     def backend(self) -> Backend:
         return self.api.backend
+
+    @property
+    def held_response(self) -> HeldResponse:
+        return self.request[RESPONSE]
 
     @property
     def authenticated(self) -> Caller:

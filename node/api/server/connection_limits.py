@@ -1,8 +1,9 @@
 """Accepts connections on the HTTP port and limits their number, below the HTTP layer.
 
-Anonymous clients can open any number of connections and misuse them. They therefore share half of
-the slots, and the other half is reserved for callers who have presented a valid token. When the
-anonymous half is full, a new connection evicts one whose source has connected more often recently.
+Callers who have presented a valid token may use half of the slots, and a connection is never closed
+while it serves a request of theirs. Anonymous clients can open any number of connections and misuse
+them, so they share only the slots that those callers leave. When these are full, a new connection
+evicts one whose source has connected more often recently.
 Clients that flood the port thus evict each other, while one that connects occasionally, to sign in
 or check health, gets through.
 """
@@ -18,6 +19,7 @@ from itertools import islice
 from ssl import SSLContext
 from typing import Final, Protocol
 
+from limits.budget import FairBudget
 from limits.table import FairTable
 from limits.usage import Producer, Usage
 from node.api.auth.access import Party
@@ -89,13 +91,21 @@ class Slot:
         """The earliest time at which this connection may get its next response without having a
         token."""
         self.caller: Party | None = None
+        self.is_busy = False
+        """Whether this connection is serving a request of `caller`."""
+        self.is_closed = False
         self.task: asyncio.Task[None] | None = None
         self._limiter = limiter
 
-    def take(self, caller: Party) -> None:
-        """Counts this connection as belonging to `caller`, who has presented a valid token."""
-        if self.caller != caller:
-            self._limiter.identify(self, caller)
+    def admit(self, caller: Party) -> bool:
+        """Keeps this connection open until `finish`, for a request of `caller`, who has presented a
+        valid token. Returns False if the caller's other requests use its share of connections."""
+        return self._limiter.admit(self, caller)
+
+    def finish(self) -> None:
+        """Notes that a response has been sent, so that the connection may be evicted again."""
+        if self.is_busy:
+            self._limiter.finish(self)
 
     async def throttle(self, party: str) -> None:
         """Delays the response if this connection is anonymous and sends requests too fast. `party`
@@ -134,9 +144,12 @@ class ConnectionLimiter:
         if trusted_proxies and hasattr(sockets, "TCP_DEFER_ACCEPT"):
             # Ensures that a proxy's request has arrived by the time `_count` looks for its source.
             socket.setsockopt(sockets.IPPROTO_TCP, sockets.TCP_DEFER_ACCEPT, int(HANDSHAKE_S_MAX))
-        self._anonymous_max = max(1, connections_max // 2)
+        self._connections_max = connections_max
         self._anonymous: OrderedDict[Slot, None] = OrderedDict()
-        self._callers = FairTable[Party, Slot, Slot](max(1, connections_max - self._anonymous_max))
+        self._callers_max = max(1, connections_max // 2)
+        self._busy = FairBudget(self._callers_max + 1)
+        """The connections that are serving a caller. A budget never hands out its last unit."""
+        self._idle = FairTable[Party, Slot, Slot](self._callers_max)
         self._recent = RecentConnections(ANONYMOUS_WINDOW_S, ANONYMOUS_PARTIES_MAX)
         self._history = RecentConnections(ANONYMOUS_HISTORY_S, ANONYMOUS_PARTIES_MAX)
         self._handshakes: dict[asyncio.Future[None], tuple[int, int]] = {}
@@ -152,16 +165,13 @@ class ConnectionLimiter:
 
     def usage(self) -> Iterator[Usage]:
         """Yields the number and limit of anonymous connections, and then of authenticated ones."""
-        most, callers_max = self._anonymous_max, self._callers.entries_max
+        producer, callers_max = Producer.CALLERS, self._callers_max
+        anonymous, share = len(self._anonymous), self._anonymous_max
         yield Usage(
-            "connections without a token", Producer.CALLERS, len(self._anonymous), most, most
+            "connections without a token", producer, anonymous, share, self._connections_max
         )
         yield Usage(
-            "connections with a token",
-            Producer.CALLERS,
-            len(self._callers),
-            callers_max,
-            callers_max,
+            "connections with a token", producer, self._authenticated, callers_max, callers_max
         )
 
     async def run(self) -> None:
@@ -176,19 +186,42 @@ class ConnectionLimiter:
             self._accepting.cancel()
         self._socket.close()
 
-    def identify(self, slot: Slot, caller: Party) -> None:
-        """Counts a connection as authenticated by `caller`. If that exceeds the limit for
-        authenticated connections, closes a connection of the caller that has the most."""
-        if slot.caller is not None:
-            self._callers.pop(slot.caller, slot)
-        elif slot in self._anonymous:
-            del self._anonymous[slot]
+    def admit(self, slot: Slot, caller: Party) -> bool:
+        """Counts a connection as serving a request of `caller`, if its share allows. If that
+        exceeds the limit for authenticated connections, closes an idle one of the caller that has
+        the most."""
+        if slot.is_closed or self._busy.available((caller,)) < 1:
+            return False
+        self._uncount(slot)
+        slot.caller, slot.is_busy = caller, True
+        self._busy.take((caller,), 1)
+        if self._authenticated > self._callers_max:
+            self._evict(self._idle.evict())
+        return True
+
+    def finish(self, slot: Slot) -> None:
+        """Counts a connection whose admitted request has been answered as idle."""
+        assert slot.caller is not None, "a connection that was admitted must have a caller"
+        self._uncount(slot)
+        self._idle.put(slot.caller, slot, slot)
+
+    def _uncount(self, slot: Slot) -> None:
+        if slot.caller is None:
+            self._anonymous.pop(slot, None)
+        elif slot.is_busy:
+            slot.is_busy = False
+            self._busy.give_back((slot.caller,), 1)
         else:
-            return  # The connection has already been evicted.
-        slot.caller = caller
-        displaced = self._callers.put(caller, slot, slot)
-        if displaced is not None:
-            self._evict(displaced)
+            self._idle.pop(slot.caller, slot)
+
+    @property
+    def _authenticated(self) -> int:
+        return self._busy.used + len(self._idle)
+
+    @property
+    def _anonymous_max(self) -> int:
+        """Anonymous clients may use all free slots, because every caller starts as one."""
+        return max(1, self._connections_max - self._authenticated)
 
     async def throttle(self, slot: Slot, party: str) -> None:
         """Delays the response to a request without a token on the connection `slot`, from the
@@ -264,7 +297,7 @@ class ConnectionLimiter:
     def _shorten_queue(self) -> None:
         """Closes the queued connections that would exceed the limit on anonymous connections. A few
         from clients that rarely connect stay queued, since they can evict other connections."""
-        free = self._anonymous_max - len(self._anonymous)
+        free = max(0, self._anonymous_max - len(self._anonymous))
         beyond = self._queued[free:]
         del self._queued[free:]
         for position, (party, accepted) in enumerate(beyond):
@@ -338,13 +371,13 @@ class ConnectionLimiter:
     def _evict(self, slot: Slot) -> asyncio.Task[None]:
         assert slot.task is not None, "an admitted connection must have a task"
         self._anonymous.pop(slot, None)
+        slot.is_closed = True
         slot.task.cancel()
         return slot.task
 
     def _forget(self, slot: Slot, task: asyncio.Task[None]) -> None:
-        self._anonymous.pop(slot, None)
-        if slot.caller is not None:
-            self._callers.pop(slot.caller, slot)
+        slot.is_closed = True
+        self._uncount(slot)
         if (turn := self._waiting.pop(slot, None)) is not None:
             _wake(turn)  # The client is gone, so let the request finish.
         accepted = self._unstarted.pop(task, None)

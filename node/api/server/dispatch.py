@@ -6,18 +6,29 @@ from typing import Final, cast
 
 from aiohttp import web
 
+from chain.errors import MedlockError
+from client.wire import BEHIND_HEADER
 from node.api.auth import authentication
 from node.api.auth.access import Caller, Party
 from node.api.server import parameters
 from node.api.server.addresses import party
 from node.api.server.body_memory import HELD
-from node.api.server.calls import ApiState, Call
+from node.api.server.calls import ApiState, Call, too_many_requests
 from node.api.server.connection_limits import LimitedConnection, Slot
-from node.api.server.limits import ADDRESS_REQUESTS_MAX, CALLER_REQUESTS_MAX, URL_BYTES_MAX
+from node.api.server.freshness import doubted, serves_data
+from node.api.server.limits import (
+    ADDRESS_REQUESTS_MAX,
+    CALLER_REQUESTS_MAX,
+    SMALL_RESPONSE_BYTES,
+    URL_BYTES_MAX,
+)
 from node.api.server.problems import Problem
+from node.api.server.response_memory import RESPONSE, HeldResponse
 from node.api.server.routing import Route
+from node.backend import Recovering
 
 API: Final = web.AppKey("api", ApiState)
+_IS_BEHIND: Final = web.RequestKey("is behind", bool)
 BODILESS: Final = ("GET", "DELETE", "OPTIONS")
 SECURITY_HEADERS: Final = {
     "Cache-Control": "no-store",
@@ -33,14 +44,19 @@ def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamRespon
     """Returns the aiohttp handler for `route`."""
     access = route.access
     assert access is not None, "every route must have an access rule"
+    is_for_data = serves_data(route.path, access)
+    is_judged = is_for_data or (access.public and route.method == "POST")  # Such as a sign-in.
 
     async def respond(request: web.Request) -> web.StreamResponse:
         api = request.app[API]
         _check_url_length(request)
+        freshness = api.backend.freshness() if is_judged else "current"
+        if is_for_data and freshness == "recovering":
+            raise Recovering
+        if is_for_data and freshness == "behind":
+            request[_IS_BEHIND] = True
         caller = await authentication.caller_of(api, request, access)
-        if caller is not None:
-            _slot(request).take(caller.party)
-        client, requests_max = _client(request, caller)
+        client, requests_max = _admit(request, caller)
         with (
             api.requests.taken(client, requests_max),
             api.body_memory.request_of(client) as held,
@@ -61,9 +77,41 @@ def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamRespon
                 if not access.admits(now.scopes, request.match_info.get("type")):
                     raise Problem(403, "auth.scope", "the token no longer has the required scope")
 
-            return await route.respond(Call(api, request, caller, arguments, recheck_access))
+            call = Call(api, request, caller, arguments, recheck_access, freshness)
+            try:
+                return await _within_budget(route, call, client)
+            except MedlockError as error:
+                if is_judged and (doubt := doubted(error, api.backend, freshness)) is not error:
+                    raise doubt from error
+                raise
 
     return respond
+
+
+async def _within_budget(route: Route, call: Call, client: Party) -> web.StreamResponse:
+    """Runs the route's handler, and counts its response toward the share of `client` until it has
+    been sent."""
+    request = call.request
+    held = HeldResponse(call.api.response_memory, client, lambda: request.transport is None)
+    request[RESPONSE] = held
+    try:
+        response = await route.respond(call)
+        body = response.body if isinstance(response, web.Response) else None
+        size = len(body) if isinstance(body, bytes) else 0
+        if size > SMALL_RESPONSE_BYTES:
+            if route.method == "GET" and not held.bytes:  # Nothing has been stored or logged.
+                held.reserve(size)
+            held.record_body(size)
+    except BaseException:
+        held.release()
+        raise
+    if size > SMALL_RESPONSE_BYTES:
+        sending = asyncio.current_task()
+        assert sending is not None, "aiohttp handles and answers each request in its own task"
+        sending.add_done_callback(lambda _: held.release())
+    else:
+        held.release()
+    return response
 
 
 def counted(
@@ -105,8 +153,10 @@ def _slot(request: web.Request) -> Slot:
     return cast("LimitedConnection", request.protocol).slot
 
 
-async def add_security_headers(request: web.Request, response: web.StreamResponse) -> None:
-    """Adds security headers to every response, including errors. A route's own headers win."""
+async def add_common_headers(request: web.Request, response: web.StreamResponse) -> None:
+    """Adds the headers of every response, including errors. A route's own security headers win."""
+    if _IS_BEHIND in request:
+        response.headers[BEHIND_HEADER] = "true"
     response.headers.popall("Server", None)
     for name, value in SECURITY_HEADERS.items():
         response.headers.setdefault(name, value)
@@ -114,9 +164,13 @@ async def add_security_headers(request: web.Request, response: web.StreamRespons
         response.headers.setdefault("Strict-Transport-Security", "max-age=31536000")
 
 
-def _client(request: web.Request, caller: Caller | None) -> tuple[Party, int]:
+def _admit(request: web.Request, caller: Caller | None) -> tuple[Party, int]:
+    """Returns the party that the request counts toward, and its limit on concurrent requests.
+    Raises a 429 `Problem` if `caller` has used its share of connections."""
     if caller is None:
         return party(request, request.app[API].trusted_proxies), ADDRESS_REQUESTS_MAX
+    if not _slot(request).admit(caller.party):
+        raise too_many_requests()
     return caller.party, CALLER_REQUESTS_MAX
 
 

@@ -65,6 +65,12 @@ BATCH_RECHECK_S: Final = 5.0
 """The interval at which a batch upload rechecks its caller's permissions."""
 
 # Responses
+RESPONSE_BYTES_MAX: Final = 64 << 20
+"""How much content the parts of one response may reserve together."""
+RESPONSE_MEMORY_BYTES_MAX: Final = 192 << 20
+"""The total size of all responses that are being built or sent. Building one takes a few copies."""
+SMALL_RESPONSE_BYTES: Final = 1 << 16
+"""A response of up to this size is never refused, because the number of connections limits them."""
 BLOCKS_PAGE_MAX: Final = 100
 RECORDS_PAGE_MAX: Final = 200
 RECORDS_SCAN_MAX: Final = 5_000

@@ -209,6 +209,14 @@ class _Connection(web.RequestHandler):
         super().connection_lost(exc)
         self._ended.set()
 
+    async def finish_response(
+        self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
+    ) -> tuple[web.StreamResponse, bool]:
+        try:
+            return await super().finish_response(request, resp, start_time)
+        finally:
+            self.slot.finish()
+
     def handle_error(
         self,
         request: web.BaseRequest,

@@ -181,7 +181,7 @@ HEALTH = b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n"
 
 async def test_idle_connections_are_evicted_for_active_ones(solo: Solo) -> None:
     app = make_app(solo, development=False, clock=solo.clock)
-    async with open_port(app, connections_max=2) as runner:
+    async with open_port(app, connections_max=1) as runner:
         silent = [await connect(runner) for _ in range(5)]
         reader, writer = await connect(runner)
         writer.write(HEALTH)
@@ -194,7 +194,7 @@ async def test_idle_connections_are_evicted_for_active_ones(solo: Solo) -> None:
 
 async def test_burst_of_infrequent_clients_gets_into_a_full_port(solo: Solo) -> None:
     app = make_app(solo, development=False, clock=solo.clock)
-    async with open_port(app, connections_max=128) as runner:
+    async with open_port(app, connections_max=64) as runner:
         streams = [await connect(runner) for _ in range(64)]
         streams[-1][1].write(HEALTH)
         await streams[-1][0].readline()
@@ -216,7 +216,7 @@ async def test_connections_with_an_unfinished_handshake_are_closed_for_new_ones(
 ) -> None:
     files = certificate_for(tmp_path, "127.0.0.1")
     app = make_app(solo, development=False, clock=solo.clock)
-    async with open_port(app, files, connections_max=2) as runner:
+    async with open_port(app, files, connections_max=1) as runner:
         silent = [await connect(runner) for _ in range(5)]
         context = ssl.create_default_context(cafile=str(files.certificate))
         async with (
@@ -254,7 +254,7 @@ async def test_other_tasks_run_between_a_few_handshakes(
 
 async def test_slow_body_does_not_block_other_clients(solo: Solo) -> None:
     app = make_app(solo, development=False, clock=solo.clock)
-    async with open_port(app, connections_max=2) as runner:
+    async with open_port(app, connections_max=1) as runner:
         slow, writer = await connect(runner)
         writer.write(TOKEN_HEAD + b"ab")
         assert await asyncio.wait_for(slow.readline(), TIMEOUT_S) == b"HTTP/1.1 100 Continue\r\n"
@@ -279,6 +279,30 @@ async def test_anonymous_clients_cannot_evict_authenticated_ones(node: Node) -> 
         assert {each for pool in connections.values() for each, _ in pool} == before
         for _, each in silent:
             each.close()
+
+
+async def test_a_burst_of_requests_loses_no_connection(node: Node) -> None:
+    node.solo.registry = CollectorRegistry()
+    app = make_app(node.solo, development=True, clock=node.clock)
+    async with open_port(app, connections_max=16) as runner:
+        token = await replace(node, runner=runner, tokens={}).token(node.cast.clinician)
+        head = f"Host: x\r\nAuthorization: Bearer {token}\r\nContent-Length: 2\r\n"
+        request = (
+            f"POST /v1/transactions HTTP/1.1\r\n{head}Content-Type: application/json\r\n\r\n{{"
+        )
+        streams = [await connect(runner) for _ in range(14)]
+        try:
+            for _, writer in streams:
+                writer.write(request.encode())
+            answers = [asyncio.create_task(reader.readline()) for reader, _ in streams]
+            await async_until(lambda: sum(answer.done() for answer in answers) >= 10)
+            for _, writer in streams:
+                writer.write(b"}")
+            statuses = sorted(line[9:12] for line in await asyncio.gather(*answers))
+            assert statuses == [b"400"] * 4 + [b"429"] * 10
+        finally:
+            for _, writer in streams:
+                writer.close()
 
 
 async def connect(runner: Runner) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -358,7 +382,7 @@ async def test_only_a_trusted_proxy_may_use_the_proxy_protocol(
 
 async def test_many_idle_one_time_clients_do_not_lock_others_out(solo: Solo) -> None:
     app = make_app(solo, development=False, clock=solo.clock)
-    runner = await serve(app, "127.0.0.1:0", None, connections_max=4)
+    runner = await serve(app, "127.0.0.1:0", None, connections_max=2)
     serving = asyncio.create_task(runner.run())
     port, writers = runner.url.rpartition(":")[2], []
     try:
