@@ -35,11 +35,12 @@ class Segments:
     def open(self, bounds: tuple[int, ...]) -> None:
         """Opens the segments within `bounds`. Raises `StoreDamaged` if one is missing or short."""
         for start, end in pairwise(bounds):
+            path = self._path(start)
             if start not in self._present:
-                raise self._problem("store.tree_lost", start, "missing")
-            self._files[start] = self._disk.open(self._path(start))
+                raise StoreDamaged("store.tree_lost", f"the state tree's file {path} is missing")
+            self._files[start] = self._disk.open(path)
             if self._files[start].size() < end - start:
-                raise self._problem("store.tree_damaged", start, "truncated")
+                raise self._damaged_file(start, "truncated")
         self._starts = sorted(self._files)
 
     def read(self, position: int, size: int) -> bytes:
@@ -50,7 +51,7 @@ class Segments:
     def damaged(self, position: int) -> StoreDamaged:
         """Returns the error for wrong content at `position`, which names the file."""
         start = max(start for start in self._starts if start <= position)
-        return self._problem("store.tree_damaged", start, "corrupt")
+        return self._damaged_file(start, "corrupt")
 
     def begin(self, start: int) -> None:
         """Durably creates a segment at position `start`. Later writes go to this segment."""
@@ -80,10 +81,10 @@ class Segments:
         for file in self._files.values():
             file.close()
 
-    def _problem(self, code: str, start: int, condition: str) -> StoreDamaged:
+    def _damaged_file(self, start: int, condition: str) -> StoreDamaged:
         path = self._path(start)
         cause = f"the state tree's file {path} is {condition}"
-        return StoreDamaged(code, cause, file=f"{self._directory.name}/{path.name}")
+        return StoreDamaged("store.tree_damaged", cause, file=f"{self._directory.name}/{path.name}")
 
     def _path(self, start: int) -> Path:
         return self._directory / f"tree-{start:014x}"

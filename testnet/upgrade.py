@@ -99,7 +99,7 @@ def _import_chain(source: Directory, target: Directory) -> None:
         reader = ChainReader(chunks)
         job.add_blocks(reader, _ignore)
         job.add_state(reader, _ignore)
-        if not job.finish(_ignore):
+        if not job.finish(reader.head.rules_version, _ignore):
             raise VerificationFailed(f"the state of {source.path} does not match its blocks")
 
 

@@ -13,8 +13,6 @@ from typing import Any
 
 import pytest
 
-from node.operator.errors import store_error
-from storage.errors import StoreDamaged
 from storage.leveldb import LevelKeyValues
 from tests.cli.terminal import Outcome, Terminal
 from tests.compatibility.samples import VERSIONS, unpack
@@ -67,15 +65,6 @@ def test_truncated_table_is_named(
     assert error["number"] == "E051"
     assert f"{table} is truncated" in error["cause"]
     assert advised_commands(error["fix"]) == [move]
-
-
-@pytest.mark.parametrize(
-    "code", ["store.damaged", "store.tree_lost", "mark.missing", "attachments.pack_cut"]
-)
-def test_no_repair_deletes_anything(code: str) -> None:
-    fix = store_error(StoreDamaged(code, "")).fix
-    assert advised_commands(fix)[0].startswith("mv ")
-    assert not re.search(r"\b(rm|delete|remove)\b", fix)
 
 
 def test_single_node_reports_a_truncated_tree_and_is_repaired(medlock: Terminal, ids: Any) -> None:

@@ -36,9 +36,10 @@ def test_no_repair_command_touches_votes_or_keys() -> None:
         assert f"({code})" in error.cause
         if error.number != "E051":
             continue
-        for command in re.findall(r"\b(?:rm|mv) [^(]*", error.fix):
-            _, *paths = [word for word in shlex.split(command) if word != "-r"]
-            assert paths, code
+        assert not re.search(r"\b(rm|delete|remove)\b", error.fix), code
+        moves = re.findall(r"`mv -T (.*?)`", error.fix)
+        assert moves, code
+        for paths in map(shlex.split, moves):
             assert {Path(each).parent for each in paths} == {Path("/srv/my node")}, code
             assert not {Path(each).name for each in paths} & {"votes", "keys", "my node"}, code
         assert "/srv/my node" in error.fix, code
