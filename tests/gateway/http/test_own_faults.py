@@ -34,13 +34,9 @@ async def test_errors_name_the_fault_that_may_have_caused_them(
     async with served(hospitals, tmp_path) as harness:
         site = harness.a
         assert await told(404) == {(False, False)}
-        for code, is_told in (
-            ("chain.behind", True),
-            ("clock.differs", True),
-            ("votes.lost", False),
-        ):
+        for code, status in (("chain.behind", 503), ("clock.differs", 503), ("votes.lost", 404)):
             reasons[:] = [Reason(code, "the cause", "the fix")]
-            assert await told(404) == {(is_told, False)}
+            assert await told(status) == {(status == 503, status == 503)}
         for code, found, expected in (
             ("gateway.behind", [], (False, False)),
             ("gateway.behind", [Reason("gateway.stalled", "the cause", "the fix")], (True, True)),
