@@ -5,7 +5,7 @@ unless the organization is suspended.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from dataclasses import replace
 from decimal import Decimal
 from functools import partial
@@ -30,14 +30,22 @@ OPEN_BATCH_EVENTS: Final = 64
 SCANNED_EVENTS_MAX: Final = 10_000
 """The maximum number of events decrypted for one request. The page then ends early, or a query that
 needs all of its results at once fails."""
+PAGE_BYTES: Final = 16 << 20
+"""A page ends early once the documents of its events reach this size."""
+OPEN_BATCH_BYTES: Final = 1 << 20
+"""A query stops decrypting a batch of events at this size, and continues with a new batch."""
+PARSED_FACTOR: Final = 4
+"""Approximately how much more memory an event takes on a page than as a document."""
 RETRY_S: Final = 1.0
 
 
 class Page(NamedTuple):
-    """A page of matching events. `next` is where the next page starts, or None on the last page."""
+    """A page of matching events. `next` is where the next page starts, or None on the last page.
+    `is_large` says that it ended early at `PAGE_BYTES`."""
 
     events: tuple[ResultEvent, ...]
     next: Position | None
+    is_large: bool = False
 
 
 class _Item(NamedTuple):
@@ -98,6 +106,7 @@ class Events:
         events_max: int,
         *,
         complete: bool = False,
+        reserve: Callable[[int], None] = lambda _: None,
     ) -> Page:
         """Returns up to `events_max` matches of `query`, continuing after `position` (the end of
         the previous page) and ignoring sequence numbers above `bound`.
@@ -105,9 +114,10 @@ class Events:
         The page ends early once `SCANNED_EVENTS_MAX` events have been decrypted. Events that are
         not downloaded yet are skipped. If `complete` is set, they raise `Busy` instead, and the
         search has no time limit. The search counts toward `caller`'s share of the search threads.
+        `reserve` receives the page's memory as it grows, and raises an error to stop the search.
         """
         found: list[ResultEvent] = []
-        last = position
+        last, size = position, 0
         # Most candidates match, so the first few usually fill the page.
         few = min(max(events_max + 1, OPEN_BATCH_EVENTS), SCANNED_EVENTS_MAX)
         for maximum in (few, SCANNED_EVENTS_MAX - few):
@@ -115,16 +125,16 @@ class Events:
                 self._index.find, query, position, bound, maximum + 1, timed=not complete
             )
             candidates = await self._executor.run(caller, find)
-            for start in range(0, min(len(candidates), maximum), OPEN_BATCH_EVENTS):
-                part = candidates[start : min(start + OPEN_BATCH_EVENTS, maximum)]
-                for candidate, opened in await self._matching(query, part, complete=complete):
-                    if len(found) == events_max:
-                        return Page(tuple(found), last)
+            async for matches in self._matching(query, candidates[:maximum], complete=complete):
+                for candidate, opened in matches:
+                    if len(found) == events_max or size >= PAGE_BYTES:
+                        return Page(tuple(found), last, is_large=len(found) < events_max)
                     found.append(opened.as_result(differs=candidate.differs))
-                    last = candidate.position
-                position = part[-1].position
+                    last, size = candidate.position, size + len(opened.document)
+                reserve(PARSED_FACTOR * size)
             if len(candidates) <= maximum:
                 return Page(tuple(found), None)
+            position = candidates[:maximum][-1].position if maximum else position
         return Page(tuple(found), position)
 
     async def next_for_subscriber(
@@ -152,9 +162,10 @@ class Events:
                 return Page(page.events, page.next or (Position(0, end) if end < bound else None))
 
     async def ordered(
-        self, caller: bytes, query: Query, events_max: int
-    ) -> tuple[ResultEvent, ...]:
-        """Returns up to `events_max` matching events, sorted by a user-defined field.
+        self, caller: bytes, query: Query, skipped: int, reserve: Callable[[int], None]
+    ) -> tuple[list[ResultEvent], int | None]:
+        """Returns the page after the first `skipped` matches, sorted by a user-defined field, and
+        how many the next page must skip, if there is one. `reserve` is as in `page`.
 
         Raises `EpcisProblem` if that would take decrypting more than `SCANNED_EVENTS_MAX` events.
         """
@@ -163,19 +174,33 @@ class Events:
         candidates = await self._find(caller, query, None)
         if len(candidates) > SCANNED_EVENTS_MAX:
             raise too_complex()
-        found: list[tuple[Facets, ResultEvent]] = []
-        for start in range(0, len(candidates), OPEN_BATCH_EVENTS):
-            part = candidates[start : start + OPEN_BATCH_EVENTS]
-            for candidate, opened in await self._matching(query, part):
-                facets = facets_of(opened.event)
-                found.append((facets, opened.as_result(differs=candidate.differs)))
-        found.sort(key=lambda each: _rank(each[0], facet), reverse=query.descending)
-        return tuple(shown for _, shown in found[:events_max])
 
-    async def check_count(self, caller: bytes, query: Query, maximum: int) -> None:
+        # Keep only the sort keys, because the events may not fit into memory together.
+        ranks: dict[Candidate, tuple[int, Decimal, str]] = {}
+        async for matches in self._matching(query, candidates):
+            reserve(0)
+            ranks |= {match: _rank(facets_of(opened.event), facet) for match, opened in matches}
+        rest = sorted(ranks, key=ranks.__getitem__, reverse=query.descending)[skipped : query.limit]
+
+        found: list[ResultEvent] = []
+        size = 0
+        async for matches in self._matching(query, rest[: query.per_page], complete=True):
+            found += (opened.as_result(differs=match.differs) for match, opened in matches)
+            size += sum(len(opened.document) for _, opened in matches)
+            reserve(PARSED_FACTOR * size)
+            if size >= PAGE_BYTES:
+                break
+        return found, skipped + len(found) if len(found) < len(rest) else None
+
+    async def check_count(
+        self, caller: bytes, query: Query, maximum: int, reserve: Callable[[int], None]
+    ) -> None:
         """Raises `EpcisProblem` if more than `maximum` events match `query`. This enforces the
         query parameter `maxEventCount`."""
-        page = await self.page(caller, query, None, None, maximum)
+        page = await self.page(caller, query, None, None, maximum, reserve=reserve)
+        while page.is_large:
+            maximum -= len(page.events)
+            page = await self.page(caller, query, page.next, None, maximum, reserve=reserve)
         if page.next is None:
             return
         if len(page.events) < maximum:
@@ -229,9 +254,8 @@ class Events:
         candidates = await self._find(caller, Query(()), Position(0, number - 1))
         numbers = [each.position.number for each in candidates]
         found: list[_Item] = []
-        for start in range(0, min(len(numbers), SCANNED_EVENTS_MAX), OPEN_BATCH_EVENTS):
-            part = numbers[start : min(start + OPEN_BATCH_EVENTS, SCANNED_EVENTS_MAX)]
-            for each in await self.open(part):
+        async for batch in self._batches(numbers[:SCANNED_EVENTS_MAX]):
+            for each in batch:
                 new = await self._chain.in_thread(partial(self._new_items, each))
                 for at, item in enumerate(new):
                     if each.number == number and at < skipped:
@@ -256,14 +280,13 @@ class Events:
 
     async def _matching(
         self, query: Query, candidates: Sequence[Candidate], *, complete: bool = False
-    ) -> list[tuple[Candidate, Opened]]:
-        """Decrypts `candidates` and returns those that match `query`. An event that is not
-        downloaded yet is skipped, or raises `Busy` if `complete` is true."""
+    ) -> AsyncIterator[list[tuple[Candidate, Opened]]]:
+        """Decrypts `candidates` and yields those that match `query`, in batches. An event that is
+        not downloaded yet is skipped, or raises `Busy` if `complete` is true."""
         by_number = {each.position.number: each for each in candidates}
-        opened = await self._without_repeats(await self.open(list(by_number), complete=complete))
         criteria = query.criteria
 
-        def look() -> list[tuple[Candidate, Opened]]:
+        def look(opened: list[Opened]) -> list[tuple[Candidate, Opened]]:
             found = []
             for each in opened:
                 facets = facets_of(each.event) if criteria else None
@@ -271,7 +294,8 @@ class Events:
                     found.append((by_number[each.number], each))
             return found
 
-        return await self._chain.in_thread(look)
+        async for batch in self._batches(list(by_number), complete=complete):
+            yield await self._chain.in_thread(partial(look, await self._without_repeats(batch)))
 
     async def _without_repeats(self, events: list[Opened]) -> list[Opened]:
         """Omits the events that were recorded before they were accepted. The recording stands for
@@ -289,10 +313,35 @@ class Events:
         """Decrypts the events with these `numbers` that the organization can read. An event that
         is not downloaded yet is skipped, or raises `Busy` if `complete` is true."""
         found: list[Opened | Missing] = await self._documents.open(numbers, list)
-        opened = [each for each in found if isinstance(each, Opened)]
-        if complete and len(opened) < len(found):
-            raise Busy("epcis.not_readable_yet", "this node is still downloading events; try again")
-        return opened
+        return _downloaded(found, complete=complete)
+
+    async def _batches(
+        self, numbers: Sequence[int], *, complete: bool = False
+    ) -> AsyncIterator[list[Opened]]:
+        """Yields what `open` returns, in batches of limited size."""
+        start = 0
+        while part := numbers[start : start + OPEN_BATCH_EVENTS]:
+            found, is_cut = await self._documents.open(part, _first_batch)
+            start += part.index(found[-1].number) + 1 if is_cut else len(part)
+            yield _downloaded(found, complete=complete)
+
+
+def _first_batch(events: Iterable[Opened | Missing]) -> tuple[list[Opened | Missing], bool]:
+    """Returns `events` until they reach `OPEN_BATCH_BYTES`, and whether they did."""
+    found, size = [], 0
+    for event in events:
+        found.append(event)
+        size += len(event.document) if isinstance(event, Opened) else 0
+        if size >= OPEN_BATCH_BYTES:
+            return found, True
+    return found, False
+
+
+def _downloaded(found: Sequence[Opened | Missing], *, complete: bool) -> list[Opened]:
+    opened = [each for each in found if isinstance(each, Opened)]
+    if complete and len(opened) < len(found):
+        raise Busy("epcis.not_readable_yet", "this node is still downloading events; try again")
+    return opened
 
 
 class EpcPage(NamedTuple):

@@ -110,6 +110,10 @@ class RequestContext:
     def query(self) -> list[tuple[str, str]]:
         return list(self.request.query.items())
 
+    def reserve(self, size: int) -> None:
+        """Reserves memory for the response. Raises an error if there is none, or no caller."""
+        self.call.held_response.reserve(size)
+
     async def in_thread(self, work: Callable[[], T]) -> T:
         return await self.chain.in_thread(work)
 
@@ -208,7 +212,7 @@ def served(
         negotiated = _epc_format(request), _extensions(request)
         await request.app[SUPPLY].load()
         if request.method == "GET":
-            await request.app[EVENT_INDEX_STATUS].wait_until_complete()
+            await request.app[EVENT_INDEX_STATUS].wait_until_resumed()
         return await work(
             RequestContext(call, request.app[CHAIN], request.app[SUPPLY], *negotiated)
         )

@@ -10,7 +10,7 @@ from gateway.epcis.model.names import canonical_identifier
 from gateway.epcis.model.query import Query, from_url
 from gateway.epcis.problem import not_found, parameter_problem
 from gateway.epcis.service.event_index import Position
-from gateway.epcis.service.events import SCANNED_EVENTS_MAX
+from gateway.epcis.service.events import too_complex
 from gateway.http.epcis import tokens
 from gateway.http.epcis.context import XML, RequestContext, json_response
 from gateway.http.epcis.lists import Handler, TopLevel, check_no_parameters, known, per_page
@@ -44,7 +44,11 @@ async def one(context: RequestContext) -> web.Response:
     name = canonical_identifier(context.call.arguments["eventID"])
     query = Query((OneOf(("eventID",), frozenset({name})),))
     events = context.supply.events
-    page = await events.page(context.caller, query, None, None, query.per_page)
+    page = await events.page(
+        context.caller, query, None, None, query.per_page, reserve=context.reserve
+    )
+    if page.is_large:
+        raise too_complex("the events with this eventID do not fit into one response")
     if not page.events:
         raise not_found("event", "path.eventID")
     document = query_document(page.events, context.now_ms, context.epc_format)
@@ -72,7 +76,7 @@ async def found(
     as the name of the query."""
     events = context.supply.events
     if query.max_event_count is not None and query.token is None:
-        await events.check_count(context.caller, query, query.max_event_count)
+        await events.check_count(context.caller, query, query.max_event_count, context.reserve)
     if query.order_by not in {None, "eventTime", "recordTime"}:
         return await _ordered(context, query, name)
     if query.token is None:
@@ -80,7 +84,9 @@ async def found(
     else:
         cursor = _Cursor.of(tokens.read(context, query.token, 4))
     wanted = query.per_page if cursor.left is None else min(query.per_page, cursor.left)
-    page = await events.page(context.caller, query, cursor.position, cursor.bound, wanted)
+    page = await events.page(
+        context.caller, query, cursor.position, cursor.bound, wanted, reserve=context.reserve
+    )
     following = None if page.next is None else cursor.after(page.next, len(page.events))
     return _page(context, page.events, name, None if following is None else following.numbers())
 
@@ -91,11 +97,10 @@ async def _ordered(context: RequestContext, query: Query, name: str) -> web.Resp
     skipped = 0
     if query.token is not None:
         (skipped,) = tokens.read(context, query.token, 1)
-    maximum = query.limit or SCANNED_EVENTS_MAX
-    everything = await context.supply.events.ordered(context.caller, query, maximum)
-    end = skipped + query.per_page
-    following = (end,) if len(everything) > end else None
-    return _page(context, everything[skipped:end], name, following)
+    shown, end = await context.supply.events.ordered(
+        context.caller, query, skipped, context.reserve
+    )
+    return _page(context, tuple(shown), name, None if end is None else (end,))
 
 
 def _page(
