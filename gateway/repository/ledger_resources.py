@@ -46,11 +46,11 @@ from gateway.fhir.search.extract import Extractor
 from gateway.fhir.search.index import Position, SearchItem, SearchResult
 from gateway.fhir.search.parameters import ID
 from gateway.fhir.search.query import Query
-from gateway.fhir.search.ranges import OPEN_HIGH_MS
 from gateway.index.record_index_view import View
 from gateway.index.search.search import find_among
 from gateway.records.reading import Opened
-from gateway.repository import patient_searches
+from gateway.repository import access_pages, patient_searches
+from gateway.repository.access_pages import Access
 from gateway.repository.context import Context
 from gateway.repository.errors import ledger_only, unknown
 from gateway.repository.limits import LEDGER_SCAN_MAX
@@ -87,6 +87,8 @@ from ledger.state import DecodedState, EntryReader
 
 LEDGER_TYPES: Final = frozenset({"AuditEvent", "Consent", "Provenance"})
 _NO_OWNER: Final = bytes(16)
+_Listed = tuple[SearchResult, dict[bytes, Resource]]
+"""A page of keys, and the resources that were built from the ledger, by key."""
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -113,7 +115,7 @@ class _ResourceBuilder:
     def __init__(self, context: Context, state: DecodedState, view: View | None = None) -> None:
         self._state = state
         self._view = view
-        self._at_ms = context.store.chain.next_block_ms()
+        self.at_ms = context.store.chain.next_block_ms()
         parties = Parties(state)
         self.party, self.member = parties.party, parties.member
         self.our_member = context.store.chain.member
@@ -126,7 +128,7 @@ class _ResourceBuilder:
     def may_know_of(self, patient: bytes) -> bool:
         """Returns whether the requester may know that the ledger has data on this patient."""
         if patient not in self._known:
-            self._known[patient] = may_know_of(self._state, self._reader, patient, self._at_ms)
+            self._known[patient] = may_know_of(self._state, self._reader, patient, self.at_ms)
         return self._known[patient]
 
     def may_list_accesses(self, patient: bytes) -> bool:
@@ -168,7 +170,7 @@ class _ResourceBuilder:
 
     def consent(self, consent: bytes, entry: ConsentEntry) -> Resource:
         grantee, granted_by = self.party(grantee_of(consent)), self.party(entry.granted_by)
-        return consent_resource(consent, entry, grantee, granted_by, self._at_ms)
+        return consent_resource(consent, entry, grantee, granted_by, self.at_ms)
 
     def request(self, request: bytes, entry: RequestEntry) -> Resource:
         return request_resource(request, entry, self.member(entry.organization))
@@ -336,17 +338,13 @@ async def find(context: Context, query: Query, position: Position | None) -> Led
     _check_audit(context, query)
     query, tip_ms = await with_linked(context, query), context.store.chain.tip().timestamp_ms
     is_provenance = query.type == "Provenance"
-    candidates = await (_find_provenance if is_provenance else _find_others)(context, query)
-    candidates = [each for each in candidates if _has_id(query, each.resource["id"])]
-    _check_bounded(candidates)
-    built = {each.key: each.resource for each in candidates}
+    search = await _prepare(context, query, position, tip_ms)
     for _ in range(ATTEMPTS_MAX):
         opened, denials = await opened_for(context, scope_of(query))
         stored = await _stored(context, query)
-        if context.omitted.unconfirmed and not (candidates or stored or is_provenance):
+        found, built = await context.in_search_thread(partial(search, stored))
+        if context.omitted.unconfirmed and not (built or stored or is_provenance):
             raise context.store.chain.unanswered("confirm the consents")
-        listed = partial(_page, candidates, stored, query, position, tip_ms)
-        found = await context.in_search_thread(listed)
         records = [each[:-1] for each in found.matches if each not in built]
         if (page := await read_page(context, records, opened)) is not None:
             break
@@ -363,6 +361,48 @@ async def find(context: Context, query: Query, position: Position | None) -> Led
             resources.append(await context.in_thread(convert))
     # An empty list must not suggest that the patient has no advance directive.
     return LedgerFound(found, tuple(resources), denials if query.type == "Consent" else ())
+
+
+async def _prepare(
+    context: Context, query: Query, position: Position | None, tip_ms: int
+) -> Callable[[Sequence[SearchItem]], _Listed]:
+    """Returns a blocking function that finds the page after `position`, given the stored records
+    that match `query`."""
+    if query.type == "Provenance":
+        candidates = await _find_provenance(context, query)
+    else:
+        may_list = await _may_list(context, query)
+        if access_pages.follows_log(query):
+            return partial(_page_of_log, context, query, position, may_list=may_list)
+        candidates = await _find_others(context, query) if may_list else []
+    candidates = [each for each in candidates if _has_id(query, each.resource["id"])]
+    _check_bounded(candidates)
+    built = {each.key: each.resource for each in candidates}
+    return lambda stored: (_page(candidates, stored, query, position, tip_ms), built)
+
+
+def _page_of_log(
+    context: Context,
+    query: Query,
+    position: Position | None,
+    stored: Sequence[SearchItem],
+    *,
+    may_list: bool,
+) -> _Listed:
+    """Returns the page of AuditEvents after `position`, in the access log's order. Blocking."""
+    built: dict[bytes, Resource] = {}
+
+    def matching(accesses: list[Access]) -> set[bytes]:
+        candidates = [_Candidate(key, builder.access(key, entry)) for key, entry in accesses]
+        matches = set(_page(candidates, (), _unpaged(query), None, 0).matches)
+        built.update((each.key, each.resource) for each in candidates if each.key in matches)
+        return matches
+
+    with context.view(logged_only=False) as view:
+        builder = _ResourceBuilder(context, view.state, view)
+        period = access_pages.remaining(_time_of(query), query, position)
+        logs = _access_logs(builder, view, query, period) if may_list else []
+        return access_pages.page(logs, stored, query, position, matching), built
 
 
 async def _stored(context: Context, query: Query) -> list[SearchItem]:
@@ -405,19 +445,24 @@ def _unpaged(query: Query) -> Query:
     return Query(query.type, query.criteria, count=LEDGER_SCAN_MAX + 1, total="none")
 
 
-async def _find_others(context: Context, query: Query) -> list[_Candidate]:
-    """Returns the Consents or AuditEvents built from the ledger that `query` may match. If this
-    node may be out of date, returns an empty list and adds a warning. An error would also hide the
-    Consents that clients stored as ordinary records, such as advance directives."""
+async def _may_list(context: Context, query: Query) -> bool:
+    """Returns whether a search may show the ledger's Consents or AuditEvents. If this node may be
+    out of date, returns False and adds a warning. An error would also hide the Consents that
+    clients stored as ordinary records, such as advance directives."""
     if context.requester.is_app:
-        return []
+        return False
     if (query.type, context.requester.purpose) == ("Consent", EMERGENCY_PURPOSE):
         if not await context.store.chain.confirm_current():
             context.omitted.undecided = True
-            return []
+            return False
     elif not await _is_confirmed(context, query.type):
         context.omitted.unconfirmed = True
-        return []
+        return False
+    return True
+
+
+async def _find_others(context: Context, query: Query) -> list[_Candidate]:
+    """Returns the Consents or AuditEvents built from the ledger that `query` may match."""
 
     def fetch() -> list[_Candidate]:
         with context.view(logged_only=False) as view:
@@ -455,7 +500,8 @@ def _check_bounded(candidates: Sequence[object]) -> None:
             f"the search would examine more than {LEDGER_SCAN_MAX} resources",
             "http.patient",
             code="too-costly",
-            fix="name a patient, a target for Provenance, or a shorter date range for AuditEvent",
+            fix="name a patient, or a target for Provenance; for AuditEvent, name a shorter date "
+            "range, or sort by date and do not ask for a total",
         )
 
 
@@ -464,32 +510,34 @@ def _candidates(builder: _ResourceBuilder, view: View, query: Query) -> Iterator
         for fhir_id in dict.fromkeys(ids):
             yield from _named(builder, view.state, query.type, fhir_id)
         return
-    owners: tuple[bytes, ...] = scope_of(query).owners or (b"",)
-    if owners == (b"",) and query.type == "AuditEvent":
-        yield from _staff_accesses(builder, view, query)
+    if query.type == "AuditEvent":
+        for log in _access_logs(builder, view, query, _time_of(query)):
+            yield from (_Candidate(key, builder.access(key, entry)) for key, entry in log)
         return
-    for owner in owners:
-        if query.type == "AuditEvent":
-            yield from _accesses(builder, view, owner, query)
-        else:
-            yield from _consents(builder, view, owner)
+    for owner in scope_of(query).owners or (b"",):
+        yield from _consents(builder, view, owner)
 
 
-def _accesses(
-    builder: _ResourceBuilder, view: View, owner: bytes, query: Query
-) -> Iterator[_Candidate]:
-    """Yields an AuditEvent for each access to the records of `owner` that is in the query's date
-    range and that the requester may see. Hidden accesses do not count toward the limit on scanned
-    resources, so they can neither cut the list short nor be revealed by an error."""
-    from_ms, until_ms = _time_of(query)
-    period, after = Period(from_ms, ALWAYS.end_ms if until_ms is None else max(0, until_ms)), b""
-    while found := patient_queries.accesses_of(view.state, owner, LEDGER_SCAN_MAX, after, period):
-        for access, entry in found:
-            if builder.may_see_access(access, entry):
-                yield _Candidate(access, builder.access(access, entry))
-        after = found[-1][0]
-        if not builder.may_list_accesses(owner):
-            return
+def _access_logs(
+    builder: _ResourceBuilder, view: View, query: Query, period: Period
+) -> list[Iterator[Access]]:
+    """Returns the accesses in `period` that the requester may see, in the query's order: one list
+    for each patient that it names, or else the list of this organization's staff. Hidden accesses
+    do not count toward any limit, so they can neither cut a list short nor be revealed by it."""
+    period = Period(period.start_ms, min(period.end_ms, builder.at_ms))
+    newest_first = access_pages.is_newest_first(query)
+    read = patient_queries.newest_accesses_of if newest_first else patient_queries.accesses_of
+
+    def accesses(owner: bytes) -> Iterator[Access]:
+        limit, after = query.count + 1, b""
+        while found := read(view.state, owner, limit, after, period):
+            yield from (access for access in found if builder.may_see_access(*access))
+            limit, after = min(2 * limit, LEDGER_SCAN_MAX), found[-1][0]
+
+    if owners := scope_of(query).owners:
+        return [accesses(owner) for owner in owners if builder.may_list_accesses(owner)]
+    member = builder.our_member
+    return [task_queries.all_staff_accesses(view.state, member, period, newest_first=newest_first)]
 
 
 def _consents(builder: _ResourceBuilder, view: View, owner: bytes) -> Iterator[_Candidate]:
@@ -520,27 +568,9 @@ def _check_audit(context: Context, query: Query) -> None:
     )
 
 
-def _staff_accesses(builder: _ResourceBuilder, view: View, query: Query) -> Iterator[_Candidate]:
-    """Yields an AuditEvent for each access by this organization's staff in the query's dates."""
-    from_ms, until_ms = _time_of(query)
-    following: int | None = 0
-    while following is not None:
-        page = task_queries.staff_accesses(
-            view.state,
-            builder.our_member,
-            LEDGER_SCAN_MAX,
-            from_ms=from_ms,
-            until_ms=until_ms,
-            first=following,
-        )
-        for access, entry in page.accesses:
-            yield _Candidate(access, builder.access(access, entry))
-        following = page.following
-
-
-def _time_of(query: Query) -> tuple[int, int | None]:
+def _time_of(query: Query) -> Period:
     """Returns the half-open range of `AuditEvent.recorded` (UTC ms) that the query can match."""
-    from_ms, until_ms = 0, OPEN_HIGH_MS
+    from_ms, until_ms = ALWAYS.start_ms, ALWAYS.end_ms
     for each in query.criteria:
         if not isinstance(each, Filter) or each.parameter.name != "date" or len(each.operands) > 1:
             continue
@@ -550,7 +580,7 @@ def _time_of(query: Query) -> tuple[int, int | None]:
                 from_ms = max(from_ms, operand.range.low)
             if operand.prefix in {"eq", "ap", "le", "lt", "eb"}:
                 until_ms = min(until_ms, operand.range.high)
-    return from_ms, None if until_ms == OPEN_HIGH_MS else until_ms
+    return Period(from_ms, max(0, until_ms))
 
 
 def _page(

@@ -3,7 +3,6 @@
 Accesses are sorted by time, and everything else by id. Use a table's `page` method for other lists.
 """
 
-from collections import deque
 from collections.abc import Iterator
 from itertools import islice, takewhile
 from typing import Final, NamedTuple
@@ -62,6 +61,7 @@ from ledger.state import DecodedState, StateReader, decoded
 
 _EPOCH_BYTES: Final = 4
 _FIRST_WINDOW_MS: Final = 3_600_000
+_WINDOW_ENTRIES: Final = 32
 
 
 class GrantedKey(NamedTuple):
@@ -108,7 +108,7 @@ def accesses_of(
     `after` is the last access id of the previous page. Accesses to records that were filed under
     another patient by mistake are included, and keep their original access ids.
     """
-    low = max(time_bytes(period.start_ms), _position(after))
+    low = max(time_bytes(period.start_ms), access_order(after))
     high = time_bytes(period.end_ms)
     own = list(islice(_logged(state, patient, low, high), limit))
     return tuple(_with_moved(state, patient, own, low, high)[:limit])
@@ -118,22 +118,36 @@ def newest_accesses_of(
     state: StateReader, patient: bytes, limit: int, after: bytes, period: Period
 ) -> tuple[tuple[bytes, AccessEntry], ...]:
     """Returns up to `limit` of a patient's accesses in `period`, newest first. `after` is the last
-    access id of the previous page. The state can only be scanned forward, so this searches growing
-    intervals back from the end of `period`."""
+    access id of the previous page."""
     low, high = time_bytes(period.start_ms), time_bytes(period.end_ms)
     end_ms = period.end_ms
     if after:
-        high, end_ms = min(high, _position(after)), min(end_ms, logged_ms(after))
-    own: list[tuple[bytes, bytes]] = []
-    end, window_ms = high, _FIRST_WINDOW_MS
-    while len(own) < limit and end > low:
-        start = time_bytes(max(end_ms - window_ms, period.start_ms))
-        own += deque(_logged(state, patient, start, end), maxlen=limit - len(own))
-        end, window_ms = start, 4 * window_ms
+        high, end_ms = min(high, access_order(after)), min(end_ms, logged_ms(after) + 1)
+    own = list(islice(_logged_backward(state, patient, period.start_ms, end_ms, high), limit))
     return tuple(_with_moved(state, patient, own, low, high)[::-1][:limit])
 
 
-def _position(access: bytes) -> bytes:
+def _logged_backward(
+    state: StateReader, patient: bytes, first_ms: int, end_ms: int, high: bytes
+) -> Iterator[tuple[bytes, bytes]]:
+    """Yields what `_logged` does for [`first_ms`, `end_ms`) and below `high`, but newest first.
+
+    The state can only be scanned forward, so this reads one interval after another. An interval
+    grows while the log is sparse, and shrinks where it is dense.
+    """
+    window_ms = _FIRST_WINDOW_MS
+    while end_ms > first_ms:
+        start_ms = max(end_ms - window_ms, first_ms)
+        logged = _logged(state, patient, time_bytes(start_ms), min(high, time_bytes(end_ms)))
+        found = list(islice(logged, _WINDOW_ENTRIES))
+        if len(found) == _WINDOW_ENTRIES and (span_ms := end_ms - logged_ms(found[0][0])) > 1:
+            window_ms = span_ms // 2
+            continue
+        yield from reversed([*found, *logged])
+        end_ms, window_ms = start_ms, 2 * window_ms
+
+
+def access_order(access: bytes) -> bytes:
     """Returns a sort key that orders accesses by time, regardless of the patient."""
     return access[OWNER_BYTES:] + access[:OWNER_BYTES]
 
@@ -148,8 +162,8 @@ def _logged(
         (key.removeprefix(ACCESS.prefix), raw)
         for key, raw in state.scan(prefix, prefix + low[:TIME_BYTES])
     )
-    below = takewhile(lambda each: _position(each[0]) < high, found)
-    return (each for each in below if _position(each[0]) > low)
+    below = takewhile(lambda each: access_order(each[0]) < high, found)
+    return (each for each in below if access_order(each[0]) > low)
 
 
 def _with_moved(
@@ -158,9 +172,9 @@ def _with_moved(
     """Returns the accesses in `own`, plus those to the patient's records that were logged under
     another patient id and sort between `low` and `high`. The result is in time order."""
     moved = _moved_accesses(decoded(state), patient)
-    found = {access: entry for access, entry in moved if low < _position(access) < high}
+    found = {access: entry for access, entry in moved if low < access_order(access) < high}
     found |= {access: ACCESS.decode(raw) for access, raw in own}
-    return sorted(found.items(), key=lambda each: _position(each[0]))
+    return sorted(found.items(), key=lambda each: access_order(each[0]))
 
 
 def reader(state: StateReader, patient: bytes, reader: bytes) -> ReaderEntry | None:

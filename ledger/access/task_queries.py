@@ -3,11 +3,12 @@
 from collections import Counter
 from collections.abc import Iterator
 from heapq import merge
-from itertools import islice, takewhile
+from itertools import groupby, islice, takewhile
 from typing import Any, Final, NamedTuple, TypeVar
 
 from chain.codec import Record
 from chain.types import Unsigned
+from ledger.access.patient_queries import access_order
 from ledger.authority import OUTSIDERS, organization_of, reviewer_of, treats_patients
 from ledger.ids import TIME_BYTES, logged_ms, organization_owner
 from ledger.queries import former_members, predecessors
@@ -31,7 +32,7 @@ from ledger.schema.consent import (
     STAFF_ACCESSES,
     AccessEntry,
 )
-from ledger.schema.fields import BasisKind, Purpose
+from ledger.schema.fields import BasisKind, Period, Purpose
 from ledger.schema.identity_change import (
     CHANGE_HISTORY,
     CHANGE_OPEN,
@@ -284,6 +285,26 @@ def staff_accesses(
             assert entry is not None, "an indexed access is missing from the state"
             found.append((each.access, entry))
     return StaffAccesses(tuple(found), start if start < end else None)
+
+
+def all_staff_accesses(
+    state: StateReader, member: str, period: Period, *, newest_first: bool
+) -> Iterator[tuple[bytes, AccessEntry]]:
+    """Yields (access id, entry) for the reads by the staff of `member` in `period`, sorted by
+    `access_order`. It reads only as far as it is consumed."""
+    view, owner = decoded(state), organization_owner(member)
+    known = STAFF_ACCESSES.get(view, owner)
+    count = 0 if known is None else known.count
+    # Any time above zero skips the entries that the list has dropped.
+    first = _first_from(view, owner, count, max(1, period.start_ms))
+    end = _first_from(view, owner, count, period.end_ms)
+    numbers = range(first, end)[:: -1 if newest_first else 1]
+    listed = filter(None, (STAFF_ACCESS.get(view, owner, number) for number in numbers))
+    for _, block in groupby((line.access for line in listed), logged_ms):
+        for access in sorted(block, key=access_order, reverse=newest_first):
+            entry = ACCESS.get(view, access)
+            assert entry is not None, "an indexed access is missing from the state"
+            yield access, entry
 
 
 def access_counts(page: StaffAccesses) -> tuple[AccessCount, ...]:

@@ -40,7 +40,7 @@ from testnet.bench.measures import (
     throughput,
     under_load,
 )
-from testnet.bench.search import search_cpu_ms
+from testnet.bench.search import PAGE_EVENTS, audit_page_cpu_ms, search_cpu_ms
 from testnet.bench.startup import startup_ms
 from testnet.bench.stock import FOREIGN_LOTS, STOCK_LOTS, stock_reports_ms
 from testnet.bench.storage import bytes_per_record
@@ -96,6 +96,7 @@ TRUCKLOAD_V: Final = 577_500.0
 WITH_VIEW_MB: Final = 400.0
 """The target for the peak memory of a node together with its supply view's process."""
 PATIENT_RECORDS: Final = (100, 100_000)
+LOG_ENTRIES: Final = (500, 50_000)
 SEARCH_FACTOR: Final = 2.0
 STARTUP_V: Final = 30_000.0
 
@@ -179,6 +180,7 @@ async def measure(
         figures += await asyncio.to_thread(stock_reports, int(FOREIGN_LOTS * scale))
         figures += await truckload_figures(scale, progress)
         figures += await patient_search(Path(directory_name) / "search", scale, progress)
+        figures += await audit_page(Path(directory_name) / "audit", scale, progress)
     return {
         "machine": {"cores": cores(), "native_library": is_native},
         "scale": scale,
@@ -399,6 +401,20 @@ async def patient_search(path: Path, scale: float, progress: Progress) -> list[F
     return [
         Figure(f"CPU time of a search by patient, {few:,} records", short, "ms"),
         Figure(f"CPU time of a search by patient, {many:,} records", long, "ms"),
+        Figure(ratio, long / short, "×", SEARCH_FACTOR, at_most=True),
+    ]
+
+
+async def audit_page(path: Path, scale: float, progress: Progress) -> list[Figure]:
+    """Measures a page of one patient's AuditEvents, on a separate test network in `path`. `scale`
+    multiplies the length of the longer access log, and the number of searches."""
+    few, many = LOG_ENTRIES[0], max(LOG_ENTRIES[0], int(LOG_ENTRIES[1] * scale))
+    progress(f"measuring a page of AuditEvents at {few:,} and {many:,} log entries")
+    short, long = await audit_page_cpu_ms(path, (few, many), max(4, int(20 * scale)))
+    ratio = f"AuditEvent page cost at {many:,} entries relative to {few:,}"
+    return [
+        Figure(f"CPU time of {PAGE_EVENTS} AuditEvents, {few:,} log entries", short, "ms"),
+        Figure(f"CPU time of {PAGE_EVENTS} AuditEvents, {many:,} log entries", long, "ms"),
         Figure(ratio, long / short, "×", SEARCH_FACTOR, at_most=True),
     ]
 

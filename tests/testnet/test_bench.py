@@ -14,7 +14,7 @@ import pytest
 from ledger.access.decision import decide
 from testnet.bench.decision import decision_ms
 from testnet.bench.machine import VerificationMeter, peak_with_children_mb
-from testnet.bench.main import network_startup, patient_search, truckload_figures
+from testnet.bench.main import audit_page, network_startup, patient_search, truckload_figures
 from testnet.bench.plots import write_plots
 from testnet.bench.resources import measure_resources
 
@@ -41,6 +41,13 @@ def test_benchmark_searches_find_what_the_reader_may_see() -> None:
 async def test_search_by_patient_costs_the_same_for_a_longer_record(tmp_path: Path) -> None:
     *_, ratio = await patient_search(tmp_path / "search", 0.02, lambda _: None)
     assert ratio.name == "search cost at 2,000 records relative to 100"
+    assert ratio.document()["met"], ratio
+
+
+@pytest.mark.long
+async def test_a_page_of_audit_events_costs_the_same_for_a_longer_log(tmp_path: Path) -> None:
+    *_, ratio = await audit_page(tmp_path / "audit", 0.12, lambda _: None)
+    assert ratio.name == "AuditEvent page cost at 6,000 entries relative to 500"
     assert ratio.document()["met"], ratio
 
 

@@ -332,7 +332,7 @@ def test_few_places_use_the_index_without_logging() -> None:
         "http/fhir/binaries.py": 1,  # Checks the type after the read is logged.
         "repository/context.py": 1,
         # Logs a Provenance, hides types in AuditEvents, and decides whether to log a search.
-        "repository/ledger_resources.py": 6,
+        "repository/ledger_resources.py": 7,
         "repository/patient_searches.py": 1,  # Finds the patients to log.
         "repository/resolving.py": 1,  # Finds the Patient of a pseudonym.
         "repository/search_results.py": 2,  # Looks up Patients.

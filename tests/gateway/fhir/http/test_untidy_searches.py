@@ -95,7 +95,7 @@ async def test_hidden_accesses_do_not_cut_off_the_access_log(
         assert (await harness.a.get(f"/{each}")).status == 200
         await harness.commit_reads()
         harness.clock.now_s += 1
-    path = f"/AuditEvent?patient={liz}"
+    path = f"/AuditEvent?patient={liz}&_total=accurate"
     await harness.b.get(path)  # The first search opens the records, which is an access too.
     whole = (await harness.b.get(path)).resources
     monkeypatch.setattr(ledger_resources, "LEDGER_SCAN_MAX", len(whole))
