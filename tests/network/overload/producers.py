@@ -19,7 +19,7 @@ from gateway.epcis.service.captures import JOB_BYTES_MIN
 from ledger.ids import organization_owner
 from ledger.schema.record import CategoryOpen
 from tests.gateway.epcis.epcis_client import document, event
-from tests.gateway.http.harness import patient, transaction
+from tests.gateway.http.harness import observation, patient, transaction
 from tests.network.delays import health
 from tests.network.gateways import B, Gateways
 from tests.network.harness import in_half_an_hour_ms
@@ -40,6 +40,7 @@ UPLOAD_BYTES: Final = 64 << 20
 DOCUMENT_BYTES: Final = 8 << 20
 CHUNK_BYTES: Final = 1 << 18
 INLINE_BYTES: Final = 250_000
+NOTE_BYTES: Final = 1_000_000
 
 
 class Table(NamedTuple):
@@ -95,6 +96,11 @@ class Connection:
         head = (await self._reader.readuntil(b"\r\n\r\n")).decode().lower()
         await self._reader.readexactly(int(head.partition("content-length: ")[2].split()[0]))
         return int(head.split()[1])
+
+    async def request_unread(self, request: bytes) -> None:
+        """Sends a raw request, and reads only the first line of the response."""
+        self._writer.write(request)
+        await self._reader.readline()
 
 
 @asynccontextmanager
@@ -158,6 +164,18 @@ async def uploads(callers: Callers, table: Table) -> None:
 async def bodies(callers: Callers, table: Table) -> None:
     count = table.limit // DOCUMENT_BYTES + EXCESS
     await unfinished(callers, count, "POST", "/fhir/R4", FHIR, DOCUMENT_BYTES, DOCUMENT_BYTES - 1)
+
+
+async def responses(callers: Callers, table: Table) -> None:
+    """Asks for a large resource again and again, and reads none of the responses."""
+    large = observation(f"Patient/{callers.patients[0]}", note=[{"text": "x" * NOTE_BYTES}] * 2)
+    record = await callers.gateways.create(AT, large)
+    head = f"Host: localhost\r\nAuthorization: {await callers.token(GREEDY)}\r\n\r\n"
+    request = f"GET /fhir/R4/Observation/{record.hex()} HTTP/1.1\r\n{head}".encode()
+    async with connected(callers, table.share // (2 * NOTE_BYTES) + EXCESS) as held:
+        for each in held:
+            await each.request_unread(request)
+        await forever()
 
 
 async def streams(callers: Callers, table: Table) -> None:
@@ -369,6 +387,7 @@ class Producer(NamedTuple):
 PRODUCERS: Final = {
     "HTTP requests": Producer(requests, gets_status),
     "request bodies": Producer(bodies, sends_a_document),
+    "responses": Producer(responses, reads),
     "event streams": Producer(streams, listens),
     "connections with a token": Producer(connections, gets_status),
     "connections without a token": Producer(silent_connections, gets_health),

@@ -1,0 +1,55 @@
+"""A validator with 1 GiB of memory survives the largest requests that one caller may send."""
+
+import asyncio
+import resource
+from collections import Counter
+from pathlib import Path
+
+import aiohttp
+import pytest
+
+from tests.gateway.http.harness import observation, patient, transaction
+from tests.network.gateways import A, B, Gateways
+from tests.network.harness import running
+
+pytestmark = [pytest.mark.network, pytest.mark.long]
+MEMORY_BYTES = 1 << 30
+PAGE = 500
+NOTE = [{"text": "x" * 3_000}]
+"""Fills a response with few records, which keeps the test short."""
+ENTRIES, SEARCHES = 1_000, 900
+
+
+async def test_a_validator_survives_a_large_batch_and_a_burst_of_searches(tmp_path: Path) -> None:
+    with running(tmp_path / "testnet") as network:
+        gateways, pid = Gateways(network), network.pid(A)
+        (liz,) = await gateways.load(A, transaction(patient("Liz")))
+        for _ in range(PAGE // 250):
+            await gateways.load(A, transaction(*[observation(liz, note=NOTE)] * 250))
+        network.kill_and_wait(B)  # Every block now needs the vote of the node under test.
+        resource.prlimit(pid, resource.RLIMIT_DATA, (MEMORY_BYTES, MEMORY_BYTES))
+        search = f"Observation?patient={liz}&_count={PAGE}"
+
+        entries = [{"request": {"method": "GET", "url": search}}] * ENTRIES
+        batch = {"resourceType": "Bundle", "type": "batch", "entry": entries}
+        reply, _ = await asyncio.gather(gateways.post(A, "", batch), network.commit(A))
+        responses = [entry["response"] for entry in reply.document["entry"]]
+        assert {it["status"][:3] for it in responses} == {"200", "413"}
+        assert responses[-1]["outcome"]["issue"][0]["code"] == "too-costly"
+
+        headers = {"Authorization": f"Bearer {await gateways.token(A, A)}"}
+        unlimited = aiohttp.TCPConnector(limit=0)
+        async with aiohttp.ClientSession(connector=unlimited, headers=headers) as session:
+            session._retry_connection = False  # A repeat would hide a lost connection.
+
+            async def status() -> int:
+                async with session.get(f"{network.base(A)}/fhir/R4/{search}") as response:
+                    async for _ in response.content.iter_any():
+                        pass
+                    return response.status
+
+            searches = asyncio.gather(*(status() for _ in range(SEARCHES)))
+            statuses, _ = await asyncio.gather(searches, network.commit(A))
+        assert set(statuses) == {200, 429}, Counter(statuses)
+        await network.commit(A)
+        assert network.pid(A) == pid
