@@ -30,9 +30,10 @@ function Read({ session, patient, query }) {
   const resources = load.data && load.data.resources;
   const items = useMemo(() => resources?.map((each) => itemFor(session, each)), [resources]);
   const { allergies, medicines } = Object.groupBy(items?.filter(applies) ?? [], (it) => it.group);
+  // What is missing may be an allergy, so an incomplete record must not count them.
   const answer = () =>
     resources
-      ? t("clinician.read.answer", {
+      ? t(load.data?.isIncomplete ? "clinician.read.answer_incomplete" : "clinician.read.answer", {
           person: personOf(patient, resources),
           allergies: t("clinician.read.allergy_count", { count: allergies?.length ?? 0 }),
           medicines: t("clinician.read.medicine_count", { count: medicines?.length ?? 0 }),
