@@ -28,7 +28,7 @@ class Recovery:
     async def run(self, backend: Backend) -> None:
         """Returns once the node and its gateway have every block that they may have had."""
         health = self._node.health
-        while not await backend.confirm_current():
+        while not await backend.confirm_current() and not self._has_last_copy():
             if not health.is_recovering and self._has_late_sign():
                 self._begin()
             await asyncio.sleep(POLL_S)
@@ -45,6 +45,19 @@ class Recovery:
     def _begin(self) -> None:
         self._directory.mark_recovering()
         self._node.health.is_recovering = True
+
+    def _has_last_copy(self) -> bool:
+        """Returns whether no later block is to be expected, although no quorum can vouch for that.
+
+        Validators that have lost their vote records confirm nothing. Their heights are enough if
+        every validator reports one, or if this node's operator has just accepted the loss.
+        """
+        if self._node.health.is_behind():
+            return False
+        replica = self._node.engine.replica
+        if replica.validators_in_sync == len(replica.tip.validators.members):
+            return True
+        return replica.tip.header.timestamp_ms <= replica.unrecorded_ms
 
     def _is_older_than_other_parts(self) -> bool:
         """A chain without blocks counts too, because a deleted one looks the same."""

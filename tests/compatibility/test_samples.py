@@ -41,6 +41,7 @@ def running(medlock: Terminal, directory: str) -> Iterator[Callable[[str], Any]]
             wait_until(
                 lambda: node.poll() or (log.exists() and "node is up" in log.read_text()), 60
             )
+            wait_until(lambda: not Path(directory, "recovering").exists(), 60)
             token = ok(
                 medlock, f"wallet token --dir {directory} --as {directory}/keys/service.wallet"
             ).strip()

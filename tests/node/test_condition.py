@@ -65,6 +65,7 @@ TABLE: Final[dict[str, tuple[Facts, str, str]]] = {
         "get it from a",
     ),
     "behind": (replace(HEALTHY, behind_s=BEHIND_S), "chain.behind", "catching up"),
+    "recovering": (replace(HEALTHY, is_recovering=True), "chain.recovering", "was restored"),
     "stalled": (replace(HEALTHY, stalled_s=20.0), "transactions.stalled", "for 20 s"),
     "clock jumped": (replace(HEALTHY, clock_jumped=True), "clock.jumped", "jumped forward"),
     "clock behind": (replace(HEALTHY, clock_ms=10_001), "clock.differs", "10 s behind the others'"),

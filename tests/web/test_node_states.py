@@ -380,3 +380,23 @@ def test_an_imported_chain_is_not_served_until_a_quorum_has_confirmed_it(history
 
     enter(history, import_an_old_chain)
     assert REQUESTS["FHIR", "read"](history, None) == RETRY
+
+
+def test_three_restored_nodes_serve_nothing_until_their_operators_accept_the_loss(history):
+    restored = NODES[:3]
+
+    def restore_three(site):
+        for name in restored:
+            medlock_command("votes", "forget", "--dir", site.network.path / name)
+        site.network.local._start(restored)
+        until(lambda: site.command("status", "--json").out.count(b'"caught_up": true'), "a quorum")
+
+    enter(history, restore_three)
+    assert REQUESTS["FHIR", "read"](history, None) == RETRY
+    history.network.kill_and_wait(*restored)
+    for name in restored:
+        decision = ("--operator", "Ada", "--reason", "the fourth copy is lost", "--yes")
+        medlock_command("votes", "accept-loss", *decision, "--dir", history.network.path / name)
+    history.network.local.restart(*restored)
+    history.sign_in()
+    assert REQUESTS["FHIR", "write"](history, None) == CURRENT
