@@ -98,13 +98,17 @@ async def test_drops_the_secrets_of_unfinished_writes(
         raise NoQuorum(submitted=True)
 
     (patient, _, liz), store = await liz_of(harness), harness.a.gateway.resources
-    await store.fence.token()
     key = {"Idempotency-Key": "1"}
     raw = key | {"Content-Type": "text/plain", "X-Security-Context": liz["reference"]}
-    with monkeypatch.context() as outage:
-        outage.setattr(store.chain, "send", time_out)
-        await harness.a.post("/Condition", about("Condition", liz), headers=key)
-        await harness.a.ask("POST", "/Binary", data=b"letter", headers=raw)
+    requests: dict[str, Any] = {
+        "/Condition": {"resource": about("Condition", liz), "headers": key},
+        "/Binary": {"data": b"letter", "headers": raw},
+    }
+    for path, request in requests.items():
+        await store.fence.token()
+        with monkeypatch.context() as outage:
+            outage.setattr(store.chain, "send", time_out)
+            await harness.a.ask("POST", path, **request)
     assert (len(store.seeds._unfinished), len(store.uploads)) == (1, 1)
     await erase(harness, patient)
     await harness.settled()

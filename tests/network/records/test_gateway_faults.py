@@ -224,6 +224,10 @@ async def test_only_a_standing_consent_works_while_the_authors_node_is_down(
         assert (rejected.status, rejected.reason) == (503, "key.not_granted")
         assert rejected.issue["details"]["text"] == "waiting for hospital-a's node to grant the key"
         assert rejected.headers["Retry-After"]
+        logged = len(await gateways.accesses(ordinary.pseudonym, B))
+        listed = await gateways.get(B, f"/Condition?patient={ordinary.pseudonym.hex()}", "doctor-b")
+        assert (listed.status, b"search.incomplete" in listed.body) == (200, True)
+        assert len(await gateways.accesses(ordinary.pseudonym, B)) == logged
     finally:
         gateways.network.up()
     await gateways.network.wait_for_agreement()
