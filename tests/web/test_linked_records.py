@@ -214,3 +214,21 @@ def test_the_offline_card_includes_a_joined_id_until_the_join_is_undone(
     assert max(phone.evaluate(CACHED_SIZES)) < 50_000
     open_card_offline()
     expect(phone.get_by_role("main")).not_to_contain_text("Hemophilia")
+
+
+def test_a_card_whose_own_id_is_erased_still_blocks_readers_of_the_rest(
+    consortium: Consortium, devices: Devices, tmp_path: Path
+) -> None:
+    patient = Patient(consortium, devices)
+    guest = Guest(patient, tmp_path, "--no-demo-wallet")
+    guest.do(patient.name, "identity", "complete", guest.change, "--yes")
+    erasure = patient.do("erasure", "request")["erasure"]
+    approved = guest.do("hospital-a-administrator", "erasure", "approve", erasure)
+    assert approved["status"] == "partly erased"
+    phone = patient.open("record")
+    shows(phone, "Sprained ankle")
+    go(phone, "Permissions")
+    press(phone, "Block someone")
+    phone.get_by_label("Who should be blocked?").select_option("hospital-b")
+    press(phone, "Block")
+    shows(phone, "Hospital B is blocked")
