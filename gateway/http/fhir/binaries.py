@@ -109,8 +109,10 @@ async def _create_raw(context: RequestContext, media_type: str) -> web.Response:
             return await _repeated(
                 context, record, {"contentType": media_type, **rest}, await _body_hash(context)
             )
-        if use and await context.in_thread(partial(context.store.used_keys.is_stored, use)):
-            raise _key_reused()  # The key's Binary is another patient's.
+        if use is not None:
+            is_used = await context.in_thread(partial(context.store.used_keys.is_stored, use))
+            if is_used:  # The key's Binary is another patient's.
+                raise _key_reused()
         return await _store(context, record, destination, (media_type, size, rest), use)
 
 
