@@ -44,6 +44,10 @@ GROUPS_MAX: Final = 4_096
 _PATIENT: Final[PrincipalKind] = "patient"
 
 
+def _unlimited(_size: int) -> None:
+    """Accepts a read of any size, for work that no response waits for."""
+
+
 @dataclass(frozen=True, slots=True)
 class Requester:
     """A reader from the gateway's organization and the purpose of the read.
@@ -55,7 +59,7 @@ class Requester:
     principal: bytes
     purpose: Purpose
     consent: bytes | None = None
-    reserve: Callable[[int], None] = field(default=lambda _: None, compare=False, repr=False)
+    reserve: Callable[[int], None] = field(default=_unlimited, compare=False, repr=False)
     """Receives the size of a read before it is logged, and raises an error to refuse it."""
 
     @property

@@ -13,7 +13,7 @@ from ledger.access.decision import target_of
 from ledger.ids import restricted_category
 from ledger.state import decoded
 from tests.gateway.fhir.http.subjects import SENSITIVE, TAGGED, about, entry, owner, to, write
-from tests.gateway.http.harness import Harness, Hospital, observation, patient, transaction
+from tests.gateway.http.harness import Harness, Hospital, Reply, observation, patient, transaction
 from tests.gateway.http.sample_resources import LIZ, advance_directive, document, proposed
 
 RESTRICTED = {"security": [{"code": "R"}]}
@@ -46,15 +46,27 @@ def category(harness: Harness, reference: str) -> str:
 
 async def listed(hospital: Hospital, path: str) -> list[str]:
     """Returns the references of all results, page by page, and checks each page's total."""
-    found, totals = [], set()
+    found = await pages(hospital, f"{path}&_total=accurate")
+    counted = {page.document["total"] for page in found}
+    listing = references(found)
+    assert counted == {len(listing)} == {len(set(listing))}
+    # Without a total, AuditEvents are paged in another way.
+    assert sorted(references(await pages(hospital, path))) == sorted(listing)
+    return listing
+
+
+def references(found: list[Reply]) -> list[str]:
+    return [f"{each['resourceType']}/{each['id']}" for page in found for each in page.resources]
+
+
+async def pages(hospital: Hospital, path: str) -> list[Reply]:
+    found = []
     link: str | None = f"{path}&_count=2"
     while link is not None:
         page = await hospital.get(link)
         assert page.status == 200, page.body
-        found += [f"{each['resourceType']}/{each['id']}" for each in page.resources]
-        totals.add(page.document["total"])
+        found.append(page)
         link = page.link("next")
-    assert totals == {len(found)} == {len(set(found))}
     return found
 
 

@@ -6,6 +6,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import asynccontextmanager
 from hashlib import sha256
+from socket import SO_RCVBUF, SOL_SOCKET
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
 
@@ -99,8 +100,11 @@ class Connection:
 
     async def request_unread(self, request: bytes) -> None:
         """Sends a raw request, and reads only the first line of the response."""
+        # Otherwise the kernel may take the whole response.
+        self._writer.get_extra_info("socket").setsockopt(SOL_SOCKET, SO_RCVBUF, 1 << 16)
         self._writer.write(request)
-        await self._reader.readline()
+        line = await self._reader.readline()
+        assert line.split()[1] in {b"200", b"429"}, line
 
 
 @asynccontextmanager
