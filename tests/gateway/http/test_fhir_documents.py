@@ -46,6 +46,7 @@ def category(harness: Harness, reference: str) -> str:
 
 async def listed(hospital: Hospital, path: str) -> list[str]:
     """Returns the references of all results, page by page, and checks each page's total."""
+    await pages(hospital, path)  # Reading a stored AuditEvent can add one to the ledger's.
     found = await pages(hospital, f"{path}&_total=accurate")
     counted = {page.document["total"] for page in found}
     listing = references(found)
