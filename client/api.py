@@ -63,7 +63,7 @@ from client.transport import (
     unusable,
 )
 from client.verifier import NotVerified, verify_history, verify_state, verify_time, verify_tip
-from client.wire import CONTENT_TYPE, SUBMISSION, Submission
+from client.wire import BEHIND_HEADER, CONTENT_TYPE, SUBMISSION, Submission
 from ledger.codes import REJECTIONS
 from ledger.ids import organization_owner
 from ledger.schema.fields import Purpose
@@ -146,11 +146,22 @@ class Client:
         Positional arguments fill the placeholders in its path, and keyword arguments form the
         query. None values are omitted, and a name loses its trailing underscore (`from_`).
         """
-        template = re.sub(r"\{\w+\}", "{}", endpoint.path)
-        url = template.format(*(quote(_text(part), safe="") for part in path))
+        url = _url_of(endpoint, path)
         given = {name.rstrip("_"): _text(it) for name, it in query.items() if it is not None}
         request = Request("GET", url, given, has_proof=endpoint.has_proof)
         return decode(endpoint.response, (await self._transport.call(request)).document())
+
+    async def find(self, endpoint: Endpoint[T], *path: Argument) -> T | None:
+        """Works like `get`, but returns None for an entry that the node does not know, even if the
+        node may be behind. It is for lookups without which the caller can safely go on."""
+        request = Request("GET", _url_of(endpoint, path), headers={BEHIND_HEADER: "true"})
+        try:
+            response = await self._transport.call(request)
+        except ApiError as error:
+            if error.status != HTTPStatus.NOT_FOUND or not error.code.endswith(".unknown"):
+                raise
+            return None
+        return decode(endpoint.response, response.document())
 
     async def pages(
         self, endpoint: Endpoint[P], cursor: str, *path: Argument, **query: Argument | None
@@ -588,6 +599,11 @@ class Client:
         headers = {"Content-Type": "application/octet-stream", "Content-Length": str(size)}
         path = f"/v1/attachments/{digest.hex()}"
         await self._transport.call(Request("PUT", path, body=body, headers=headers))
+
+
+def _url_of(endpoint: Endpoint[Any], path: Sequence[Argument]) -> str:
+    template = re.sub(r"\{\w+\}", "{}", endpoint.path)
+    return template.format(*(quote(_text(part), safe="") for part in path))
 
 
 def http_session() -> aiohttp.ClientSession:

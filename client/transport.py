@@ -277,9 +277,9 @@ class Transport:
         is_success = HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES
         if is_success or response.status in call.expected:
             return response
-        if call.once:
-            raise _problem(response)
-        raise _failure(response, is_write=call.method != "GET")
+        if response.status in _RETRY_STATUSES and not call.once:
+            raise _Retry(_problem(response), response.retry_after_s)
+        raise _problem(response)
 
     async def _send(self, call: Request, deadline_s: float, token: Token | None = None) -> Response:
         policy = self.retry_policy
@@ -303,7 +303,7 @@ class Transport:
                 finally:
                     if upload:
                         upload.limit = None
-            if response.ok and BEHIND_HEADER in response.headers:
+            if response.status not in _RETRY_STATUSES and BEHIND_HEADER in response.headers:
                 self._warn_of_old_answers()
             if call.streamed and response.status == HTTPStatus.OK:
                 return Response(response.status, b"", unread=response)
@@ -385,8 +385,11 @@ class Transport:
             ),
             deadline_s,
         )
+        # A node that is behind does not know newer keys, and `medlock status` must not wait for it.
+        if response.status in _RETRY_STATUSES and _problem(response).code != BEHIND:
+            raise _Retry(_problem(response), response.retry_after_s)
         if response.status != HTTPStatus.OK:
-            raise _failure(response, is_write=False)
+            raise _problem(response)
         document = response.document()
         match document:
             case {
@@ -404,8 +407,10 @@ class Transport:
         node could name another node's endpoint, and use the resulting JWT to sign in there.
         """
         response = await self._send(Request("GET", DISCOVERY_PATH), deadline_s)
+        if response.status in _RETRY_STATUSES:
+            raise _Retry(_problem(response), response.retry_after_s)
         if response.status != HTTPStatus.OK:
-            raise _failure(response, is_write=False)
+            raise _problem(response)
         match response.document():
             case {"token_endpoint": str(endpoint)}:
                 pass
@@ -486,15 +491,6 @@ async def _read_response(
     retry_after = response.headers.get("Retry-After", "")
     retry_after_s = float(retry_after) if _SECONDS.match(retry_after) else 0.0
     return Response(response.status, body, retry_after_s=min(retry_after_s, RETRY_AFTER_S_MAX))
-
-
-def _failure(response: Response, *, is_write: bool) -> Exception:
-    """Returns what to raise for an error response. Only a write waits for a node that is behind,
-    because a reader can often do without what that node does not know."""
-    problem = _problem(response)
-    if response.status in _RETRY_STATUSES and (is_write or problem.code != BEHIND):
-        return _Retry(problem, response.retry_after_s)
-    return problem
 
 
 def _problem(response: Response) -> ApiError:

@@ -49,7 +49,6 @@ from client.supply.scanned import scan
 from client.transport import DOWNLOAD_BYTES_MAX, RetryPolicy, Transport
 from client.verifier import NotVerified, verify_receipt
 from client.wallets.wallet import Wallet
-from client.wire import BEHIND
 from client.writing import category_target
 from ledger.ids import RANDOM_BYTES, new_record_id
 from ledger.schema.consent import ConsentRevoke
@@ -227,12 +226,10 @@ class WalletClient(Client):
         staff, the IDs that `patient` governs. Passes each linked ID that it omits to `report`."""
         found = [(patient, each) async for each in self.items(listing, patient)]
         is_staff = self.wallet.organization is not None
-        try:
-            identity = await self.get(endpoints.IDENTITY, patient)
-        except ApiError as error:
-            if is_staff and (error.kind is Kind.MISSING or error.code == BEHIND):
-                return found  # An author may list its own records without knowing the patient.
-            raise
+        look_up = self.find if is_staff else self.get
+        identity = await look_up(endpoints.IDENTITY, patient)
+        if identity is None:
+            return found  # An author may list its own records without knowing the patient.
         for link in identity.linked:
             if link.status == "governed" and not is_staff:
                 found += [(link.id, each) async for each in self.items(listing, link.id)]

@@ -7,7 +7,6 @@ and seals it to those who may still read, who always include the owner and the a
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
-from http import HTTPStatus
 from typing import Protocol
 
 from chain.errors import InvalidMessage
@@ -16,7 +15,7 @@ from client import endpoints
 from client.api import Client
 from client.builder import TransactionBuilder
 from client.crypto.category import SEALS, CategoryKey, CategoryName, Recipient
-from client.errors import ApiError, NotARecipient, Tampered
+from client.errors import NotARecipient, Tampered
 from client.reading import RecordReader
 from client.wallets.wallet import Wallet, recipient
 from ledger.ids import organization_owner
@@ -130,12 +129,9 @@ async def _is_ours(
 
 
 async def _current(api: Client, name: CategoryName) -> CategoryName | None:
-    try:
-        found = await api.get(endpoints.CATEGORY, name.owner, name.category, name.author)
-    except ApiError as error:
-        if error.status == HTTPStatus.NOT_FOUND:
-            return None
-        raise
+    found = await api.find(endpoints.CATEGORY, name.owner, name.category, name.author)
+    if found is None:
+        return None
     return CategoryName(name.owner, name.category, name.author, found.entry.epoch)
 
 

@@ -81,12 +81,8 @@ async def ledger_name(session: Session, item: Scanned) -> str:
 
 async def registered(session: Session, gtin: str) -> ProductEntry | None:
     """Returns a product's registration, or None if it has none."""
-    try:
-        return (await session.api.get(endpoints.PRODUCT, gtin)).product
-    except ApiError as error:
-        if error.status != 404:
-            raise
-        return None
+    found = await session.api.find(endpoints.PRODUCT, gtin)
+    return None if found is None else found.product
 
 
 async def print_goods(session: Session, document: dict[str, Any], text: str) -> None:

@@ -9,7 +9,7 @@ from client.api import Client
 from client.crypto.product_key import open_product_key, sealed_to
 from client.epcis.events import Event
 from client.epcis.facts import hidden_name, serials_named
-from client.errors import ApiError, NotARecipient, Tampered
+from client.errors import NotARecipient, Tampered
 from client.supply.scanned import Scanned
 from client.wallets.wallet import Wallet
 
@@ -34,11 +34,8 @@ class ProductKeys:
         return self._found[gtin]
 
     async def _fetch(self, gtin: str) -> bytes | None:
-        try:
-            product = await self._api.get(endpoints.PRODUCT, gtin)
-        except ApiError as error:
-            if error.code != "product.unknown":
-                raise
+        product = await self._api.find(endpoints.PRODUCT, gtin)
+        if product is None:
             return None
         digest = sealed_to(product, self._wallet.organization)
         if digest is None:

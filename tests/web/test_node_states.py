@@ -4,6 +4,7 @@ After the snapshot that some states go back to, A has stopped a prescription, re
 and captured an event, and the patient has given a consent.
 """
 
+import json
 import shutil
 import socket
 import uuid
@@ -16,6 +17,7 @@ import requests
 from playwright.sync_api import expect
 
 import medlock
+from node.operator.directory import Directory
 from tests.network.harness import NODES, run
 from tests.network.harness import medlock as medlock_command
 from tests.support import zygote
@@ -167,7 +169,7 @@ STATES = {"current": be_current, "cut off": be_cut_off, **RECOVERING}
 
 
 def enter(site, state):
-    if running := list(filter(site.network.local._is_running, NODES)):
+    if running := [name for name in NODES if Directory(site.network.path / name).running()]:
         site.network.kill_and_wait(*running)
     for name in NODES:
         replace_with(site.network.path / name, site.copy_of(f"latest-{name}"))
@@ -400,3 +402,10 @@ def test_three_restored_nodes_serve_nothing_until_their_operators_accept_the_los
     history.network.local.restart(*restored)
     history.sign_in()
     assert REQUESTS["FHIR", "write"](history, None) == CURRENT
+
+
+def test_a_cut_off_node_still_scans_a_product_that_nobody_has_registered(history):
+    enter(history, be_cut_off)
+    scan = history.command("supply", "verify", f"(01){GTIN}(21)1", "--json")
+    verdict = json.loads(scan.out)
+    assert (verdict["dispensable"], verdict["current"]) == (False, False)

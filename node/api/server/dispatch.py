@@ -26,6 +26,7 @@ from node.api.server.problems import Problem
 from node.api.server.response_memory import RESPONSE, HeldResponse
 from node.api.server.routing import Route
 from node.backend import Recovering
+from node.health.condition import Freshness
 
 API: Final = web.AppKey("api", ApiState)
 _IS_BEHIND: Final = web.RequestKey("is behind", bool)
@@ -51,10 +52,8 @@ def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamRespon
         api = request.app[API]
         _check_url_length(request)
         freshness = api.backend.freshness() if is_judged else "current"
-        if is_for_data and freshness == "recovering":
-            raise Recovering
-        if is_for_data and freshness == "behind":
-            request[_IS_BEHIND] = True
+        if is_for_data and freshness != "current":
+            _refuse_or_mark(request, freshness)
         caller = await authentication.caller_of(api, request, access)
         client, requests_max = _admit(request, caller)
         with (
@@ -81,11 +80,21 @@ def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamRespon
             try:
                 return await _within_budget(route, call, client)
             except MedlockError as error:
-                if is_judged and (doubt := doubted(error, api.backend, freshness)) is not error:
-                    raise doubt from error
-                raise
+                if not is_judged or _takes_any_answer(request):
+                    raise
+                raise doubted(error, api.backend, freshness) from error.__cause__
 
     return respond
+
+
+def _refuse_or_mark(request: web.Request, freshness: Freshness) -> None:
+    if freshness == "recovering":
+        raise Recovering
+    request[_IS_BEHIND] = True
+
+
+def _takes_any_answer(request: web.Request) -> bool:
+    return request.method == "GET" and request.headers.get(BEHIND_HEADER) == "true"
 
 
 async def _within_budget(route: Route, call: Call, client: Party) -> web.StreamResponse:

@@ -442,7 +442,8 @@ async def test_jobs_belong_to_one_service_for_a_day(
         assert (second.status, second.reason) == (429, "export.running")
         status = second.headers["Content-Location"]
         assert (await b.get(status, **SERVICE)).status == 202
-        assert (await b.get(f"{status}/Patient", **SERVICE)).status == 404
+        as_it_is = {"headers": {"Medlock-Behind": "true"}}
+        assert (await b.get(f"{status}/Patient", **SERVICE | as_it_is)).status == 404
     (file,) = (await finished(b, started)).document["output"]
     for method, url in (("GET", status), ("GET", file["url"]), ("DELETE", status)):
         assert (await b.ask(method, url, who="other")).status == 404
