@@ -26,6 +26,7 @@ class Outage(NamedTuple):
     kind: str
     victims: int
     duration_s: float
+    repair_s: float
 
 
 def choose_victims(kind: str, hosts: list[Host], round_number: int, rng: Random) -> list[Host]:
@@ -59,11 +60,12 @@ def inject_faults(
                 names = " and ".join(host.member for host in victims)
                 log.info("%s (%s) of %s for %.0f s", kind, detail, names, fault_s)
                 time.sleep(fault_s)
+                ended_s = time.monotonic()
             history.faults.append(kind)
             log.info(
                 "  repaired; %d writes, %d reads", len(history.acknowledged), len(history.served)
             )
-            yield Outage(kind, len(victims), fault_s)
+            yield Outage(kind, len(victims), fault_s, time.monotonic() - ended_s)
 
 
 def figures(history: History, outages: list[Outage], violations: list[str]) -> str:
@@ -71,6 +73,7 @@ def figures(history: History, outages: list[Outage], violations: list[str]) -> s
     found = Counter(violation.partition(":")[0] for violation in violations)
     writes = Counter(write.protocol for write in history.acknowledged)
     durations = [outage.duration_s for outage in outages]
+    recoveries = [outage.repair_s for outage in outages if outage.kind in LOSSES]
     rows = {
         "Measure": "Result",
         "---": "---",
@@ -78,6 +81,9 @@ def figures(history: History, outages: list[Outage], violations: list[str]) -> s
             f"{len(outages)}, {len(outages) // len(FAULTS)} of each kind, of {min(durations):.0f} "
             f"to {max(durations):.0f} s each. {sum(outage.victims == 2 for outage in outages)} of "
             "them struck two hosts."
+        ),
+        "Time until a restored or wiped node was ready, once it reached its peers": (
+            f"{min(recoveries):.0f} to {max(recoveries):.0f} s"
         ),
         "Acknowledged writes": f"{writes.total():,}: "
         + ", ".join(f"{writes[protocol]:,} through {protocol}" for protocol in PROTOCOLS),

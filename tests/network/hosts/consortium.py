@@ -61,9 +61,9 @@ T = TypeVar("T")
 log = logging.getLogger(__name__)
 
 
-def patiently(attempt: Callable[[], T]) -> T:
-    """Repeats `attempt` while it raises OSError, for at most `PATIENCE_S`."""
-    deadline = time.monotonic() + PATIENCE_S
+def patiently(attempt: Callable[[], T], patience_s: float = PATIENCE_S) -> T:
+    """Repeats `attempt` while it raises OSError, for at most `patience_s`."""
+    deadline = time.monotonic() + patience_s
     while True:
         try:
             return attempt()
@@ -138,8 +138,8 @@ class Host:
         self.node.kill()
         self.node.wait()
 
-    def wait_until_ready(self) -> None:
-        patiently(partial(self.medlock, "status --wait --timeout 15"))
+    def wait_until_ready(self, patience_s: float = PATIENCE_S) -> None:
+        patiently(partial(self.medlock, "status --wait --timeout 15"), patience_s)
 
     def check_listening(self) -> None:
         """Raises OSError unless the node's API accepts connections."""

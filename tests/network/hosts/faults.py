@@ -9,6 +9,8 @@ from tests.network.faults.namespaces import address, limit_uplink
 from tests.network.harness import NODES
 from tests.network.hosts.consortium import Host, patiently
 
+RESYNC_S = 1_200
+"""How long a node may take to execute the campaign's whole chain, under load."""
 Fault = Callable[[list[Host], Random, ExitStack], str]
 """Returns a description for the log."""
 
@@ -79,7 +81,7 @@ def wipe(victims: list[Host], rng: Random, repairs: ExitStack) -> str:
 def _start_cut_off(host: Host, rng: Random, repairs: ExitStack) -> None:
     """Keeps the node from its peers, because it would catch up before most clients had asked it.
     The repair ends once it votes again, so no two nodes are without their vote records."""
-    repairs.callback(host.wait_until_ready)
+    repairs.callback(host.wait_until_ready, RESYNC_S)
     partition([host], rng, repairs)
     host.start()
     patiently(host.check_listening)
