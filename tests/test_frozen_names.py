@@ -95,6 +95,12 @@ def names_in(path: Path) -> Iterator[str]:
                 yield from (f"key {each}" for each in texts if re.fullmatch("[a-z_]+", each))
 
 
+def unknown_codes(path: Path) -> set[str]:
+    """Lists the codes that the API builds from the kind of thing that it did not find."""
+    calls = re.findall(r'(?:not_found\(|or_404\(.*, )"(\w+)", "', path.read_text("utf-8"))
+    return {f"name {kind}.unknown" for kind in calls}
+
+
 def migration_lines(schema: Primary) -> Iterator[str]:
     for number, statement in enumerate(schema.migrations, 1):
         yield f"migration {schema.name} {number}: {' '.join(statement.split())}"
@@ -103,6 +109,7 @@ def migration_lines(schema: Primary) -> Iterator[str]:
 def test_the_list_matches_the_code(request: pytest.FixtureRequest) -> None:
     paths = (path for each in PACKAGES for path in (ROOT / each).rglob("*.py"))
     found = {line for path in paths for line in names_in(path)}
+    found |= {line for path in (ROOT / "node/api").rglob("*.py") for line in unknown_codes(path)}
     found |= {f"python {name}" for name in medlock.__all__}
     found |= {f"setting {each.toml}" for each in SETTINGS.values()}
     found |= set(default_lines(Record))

@@ -15,8 +15,9 @@ import pytest
 
 from storage.leveldb import LevelKeyValues
 from tests.cli.terminal import Outcome, Terminal
+from tests.compatibility.commands import PATIENT, agree_to_switch, ok, running
 from tests.compatibility.samples import VERSIONS, unpack
-from tests.compatibility.test_samples import PATIENT, agree_to_switch, ok, running
+from tests.support.randomness import random_bytes
 
 
 @pytest.fixture(autouse=True)
@@ -49,7 +50,7 @@ def test_truncated_table_is_named(
 ) -> None:
     folder = Path("node", database)
     with closing(LevelKeyValues.open(folder)) as pairs:
-        pairs.write_batch([(b"zz", os.urandom(8_192))])
+        pairs.write_batch([(b"zz", random_bytes(8_192))])
     LevelKeyValues.open(folder).close()  # Opening moves the log into a table.
     table = max(folder.glob("*.ldb"))
     os.truncate(table, table.stat().st_size - cut_bytes if cut_bytes else 0)

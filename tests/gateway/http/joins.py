@@ -42,3 +42,21 @@ async def join(harness: Harness, guest: str, wallet: Wallet) -> bytes:
 async def undo(harness: Harness, guest: str, card: bytes) -> None:
     body = {"patient": card.hex(), "other": guest[:32], "records": []}
     assert (await repaired(harness, "separate", body, harness.b)).status == 200
+
+
+async def allergic(site: Hospital, owner: str, drug: str = "Penicillin") -> None:
+    system = "http://terminology.hl7.org/CodeSystem/allergyintolerance-clinical"
+    allergy = {
+        "resourceType": "AllergyIntolerance",
+        "patient": {"reference": f"Patient/{owner}"},
+        "clinicalStatus": {"coding": [{"system": system, "code": "active"}]},
+        "code": {"text": drug},
+    }
+    assert (await site.post("/AllergyIntolerance", allergy)).status == 201
+
+
+def wait_out(harness: Harness) -> None:
+    """Lets a waiting period pass without a block."""
+    harness.clock.now_s += harness.hospitals.genesis.parameters.recovery_wait_ms / 1_000 + 1
+    for each in (harness.a, harness.b):
+        each.tokens.clear()

@@ -14,8 +14,7 @@ from tests.gateway.http.apps import enroll_app
 from tests.gateway.http.decision_table import Person
 from tests.gateway.http.harness import Harness, Hospital
 from tests.gateway.http.helpers import save_wallets
-from tests.gateway.http.joins import admitted, join, result, written
-from tests.gateway.http.test_joins import allergic, wait_out
+from tests.gateway.http.joins import admitted, allergic, join, result, wait_out, written
 
 
 async def test_each_approver_is_told_about_their_own_part(

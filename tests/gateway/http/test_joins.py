@@ -18,7 +18,17 @@ from ledger.schema.fields import Period
 from ledger.schema.record import RECORD
 from tests.gateway.http.exports import allow, exported, manifest
 from tests.gateway.http.harness import Harness, Hospital, patient
-from tests.gateway.http.joins import BY_NUMBER, NO_KEYS, admitted, join, result, undo, written
+from tests.gateway.http.joins import (
+    BY_NUMBER,
+    NO_KEYS,
+    admitted,
+    allergic,
+    join,
+    result,
+    undo,
+    wait_out,
+    written,
+)
 from tests.gateway.http.patients import change_of, repair, repaired, rewrite
 
 NUMBERED = BY_NUMBER.replace("Patient?", "patient.")
@@ -30,17 +40,6 @@ async def results(site: Hospital, owner: bytes) -> list[str]:
     """Returns the names of the results that a search for the pseudonym `owner` finds."""
     found = (await site.get(f"/Observation?patient={owner.hex()}")).resources
     return sorted(each["note"][0]["text"] for each in found if "note" in each)
-
-
-async def allergic(site: Hospital, owner: str, drug: str = "Penicillin") -> None:
-    system = "http://terminology.hl7.org/CodeSystem/allergyintolerance-clinical"
-    allergy = {
-        "resourceType": "AllergyIntolerance",
-        "patient": {"reference": f"Patient/{owner}"},
-        "clinicalStatus": {"coding": [{"system": system, "code": "active"}]},
-        "code": {"text": drug},
-    }
-    assert (await site.post("/AllergyIntolerance", allergy)).status == 201
 
 
 async def shown(
@@ -65,13 +64,6 @@ async def permit_a(harness: Harness, wallet: Wallet, **provision: Any) -> None:
     builder = harness.builder(wallet)
     builder.grant_consent(wallet.principal, harness.a.gateway.chain.owner, Provision(**provision))
     await harness.finish(builder)
-
-
-def wait_out(harness: Harness) -> None:
-    """Lets a waiting period pass without a block."""
-    harness.clock.now_s += harness.hospitals.genesis.parameters.recovery_wait_ms / 1_000 + 1
-    for each in (harness.a, harness.b):
-        each.tokens.clear()
 
 
 async def test_every_list_covers_a_joined_person_until_the_join_is_undone(harness: Harness) -> None:

@@ -20,13 +20,13 @@ from ledger.state import decoded
 from node.backend import Busy
 from tests.cli.member_commands import settings
 from tests.cli.terminal import Outcome, Terminal
+from tests.gateway.fhir.bundles.repeats import KEY, time_out
 from tests.gateway.harness import Hospitals
 from tests.gateway.hl7v2.feeds import open_ward
 from tests.gateway.http.decision_table import Person
 from tests.gateway.http.harness import Harness, Reply, observation, patient, transaction
 from tests.gateway.http.helpers import save_wallets
 
-KEY = {"Idempotency-Key": "first"}
 NUMBERLESS = {"resourceType": "Patient", "name": [{"family": "Doe"}]}
 
 
@@ -39,15 +39,6 @@ def count(harness: Harness) -> tuple[int, ...]:
 def ids(reply: Reply) -> list[str]:
     assert reply.status == 200, reply.body
     return [each["response"]["location"].split("/")[1] for each in reply.document["entry"]]
-
-
-def time_out(harness: Harness, patch: pytest.MonkeyPatch) -> None:
-    """Makes hospital A's node stop waiting for every transaction, whatever becomes of it."""
-
-    async def unknown(*_: Any) -> None:
-        return None
-
-    patch.setattr(harness.a.solo, "committed", unknown)
 
 
 @pytest.mark.parametrize("person", [patient("Doe"), NUMBERLESS], ids=["number", "no number"])

@@ -11,7 +11,7 @@ import pytest
 
 from gateway.database.sqlite import DATABASE_FILE
 from ledger.schema.record import RECORD
-from tests.gateway.fhir.bundles.test_repeated_writes import KEY, time_out
+from tests.gateway.fhir.bundles.repeats import KEY, time_out
 from tests.gateway.harness import Hospitals
 from tests.gateway.hl7v2.feeds import open_ward
 from tests.gateway.http.harness import Harness, Reply, observation, transaction

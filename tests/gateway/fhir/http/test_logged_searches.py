@@ -327,7 +327,9 @@ def test_few_places_use_the_index_without_logging() -> None:
         if (count := len(unlogged.findall(path.read_text())))
     }
     assert found == {
-        "gateway.py": 1,  # Lists only real Binaries as the files that are erased with a document.
+        # Lists only real Binaries as the files that are erased with a document, and lets a join
+        # open only Patients.
+        "gateway.py": 2,
         "hl7v2/remapping.py": 1,  # Decides which records to skip when messages are mapped again.
         "http/fhir/binaries.py": 1,  # Checks the type after the read is logged.
         "repository/context.py": 1,
