@@ -35,6 +35,7 @@ from client.builder import Network
 from client.errors import ApiError
 from client.files import write_atomically
 from client.genesis_file import MemberList
+from client.wire import BEHIND
 from ledger.queries import organization, validators
 from ledger.schema.consortium import NodeAnnounce, StorageDeclare
 from ledger.schema.identity import OrganizationEntry
@@ -278,14 +279,16 @@ class _Announcer:
         async with via.connect() as (api, transport):
             session = Session.open(via, transport, network)
             try:
-                await session.api.organization_id(keys.member)
+                consortium = await api.get(endpoints.MEMBERS)
             except ApiError as error:
                 # A node that has not synced yet knows only the founders' wallets.
-                if error.code == "auth.not_verified" and via == self.own:
+                if error.code in {"auth.not_verified", BEHIND} and via == self.own:
                     raise _not_connected() from None
                 raise
-            consortium = await api.get(endpoints.MEMBERS)
-            member = next(each for each in consortium.members if each.id == keys.member)
+            members = {each.id: each for each in consortium.members}
+            if keys.member not in members:
+                await session.api.organization_id(keys.member)  # Its error says why.
+            member = members[keys.member]
             if member.node is None and via == self.own:
                 raise _not_connected()
             entry = self._entry(keys, member)
