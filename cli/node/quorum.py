@@ -19,6 +19,7 @@ from cli.connection import ConnectionOptions, base_url, connection_options, reso
 from cli.output import format_time, json_option, print_document, print_progress, wants_json
 from client.errors import ApiError
 from client.genesis_file import MemberList, load_draft, write_document
+from client.wire import BEHIND
 from node.maintenance.versions import open_chain
 from node.operator.directory import Directory, check_extends, describe_invalid, read_members
 from node.operator.errors import InvalidArgument, InvalidStatement
@@ -122,7 +123,7 @@ def _seen_by_node(options: ConnectionOptions, directory: Directory) -> dict[str,
     try:
         return resolve(options).call(lambda api: api.get_json("/v1/consensus"))
     except ApiError as error:
-        if error.code != "auth.not_verified":
+        if error.code not in {"auth.not_verified", BEHIND}:
             raise
         return None
 
