@@ -75,15 +75,15 @@ class _Fault(Exception):  # noqa: N818 - internal control flow
         self.steps: list[str | int] = []
 
 
-def parse(raw: bytes, field: str = "") -> Value:
+def parse(raw: bytes, field: str = "", bytes_max: int = DOCUMENT_BYTES_MAX) -> Value:
     """Parses JSON. Raises `InvalidMessage` (`json.*`) with the error's path, prefixed by `field`.
 
     Rejects invalid UTF-8, invalid JSON (RFC 8259), documents that are too large or too deeply
     nested, too many values, duplicate keys, and lone surrogates.
     """
-    if len(raw) > DOCUMENT_BYTES_MAX:
+    if len(raw) > bytes_max:
         raise InvalidMessage(
-            "json.too_large", field, f"{len(raw)} bytes exceeds the limit of {DOCUMENT_BYTES_MAX}"
+            "json.too_large", field, f"{len(raw)} bytes exceeds the limit of {bytes_max}"
         )
     check_values(raw, field)
     value, failure = _load(raw)

@@ -24,7 +24,7 @@ from client.crypto.category import CategoryKey, CategoryName
 from client.errors import Tampered
 from client.fhir_json import Value, parse
 from gateway.core.chain import Chain
-from gateway.core.contents import Contents, Sealed, ciphertexts, name_of
+from gateway.core.contents import WHOLE_BYTES_MAX, Contents, Sealed, ciphertexts, name_of
 from gateway.core.errors import ReadError, Unavailable
 from gateway.database import Rows, cursors
 from gateway.fhir.demographics import demographics_of
@@ -103,7 +103,7 @@ def index_item(record: bytes, entry: RecordEntry, content: bytes) -> IndexItem:
 
 def _resource(content: bytes) -> dict[str, Value] | None:
     try:
-        resource = parse(content)
+        resource = parse(content, bytes_max=WHOLE_BYTES_MAX)
     except InvalidMessage:
         return None
     if not isinstance(resource, dict):

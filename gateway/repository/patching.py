@@ -25,9 +25,13 @@ from gateway.repository.resolving import resolve_record
 from gateway.repository.resources import resource_of
 
 
-async def as_updates(context: Context, entries: Sequence[Entry]) -> Sequence[Entry]:
+async def as_updates(
+    context: Context, entries: Sequence[Entry], *, is_applied: bool
+) -> Sequence[Entry]:
     """Replaces each PATCH entry with a PUT of the patched resource. Raises `ReadError` if the
-    stored resource cannot be read, or `FhirProblem` if the patch fails."""
+    stored resource cannot be read, or `FhirProblem` if the patch fails. If an earlier attempt
+    `is_applied` already, each PUT has the stored resource, because a patch can fail a second time.
+    """
     patches = [
         (each, each.request) for each in entries if each.request and each.request.method == "PATCH"
     ]
@@ -46,7 +50,7 @@ async def as_updates(context: Context, entries: Sequence[Entry]) -> Sequence[Ent
     def apply() -> list[Entry]:
         updates, bytes_left = {}, DOCUMENT_BYTES_MAX
         for (entry, request), current in zip(patches, opened, strict=True):
-            updates[entry.index] = update = _update(entry, request, current)
+            updates[entry.index] = update = _update(entry, request, current, is_applied=is_applied)
             bytes_left -= max(len(current.content), len(canonical(update.resource)))
             if bytes_left < 0:
                 raise too_costly(f"one request may patch at most {DOCUMENT_BYTES_MAX} bytes")
@@ -68,13 +72,15 @@ def _target(entry: Entry, request: Request, found: Mapping[Lookup, Sequence[str]
     return ids[0]
 
 
-def _update(entry: Entry, request: Request, current: Opened) -> Entry:
+def _update(entry: Entry, request: Request, current: Opened, *, is_applied: bool) -> Entry:
     before = resource_of(current)
     if before["resourceType"] != request.type:
         raise unknown(entry.request_expression("url"))
     try:
         patch = entry.patch if entry.resource is None else patch_in(entry.resource)
-        after = patched({**before, "id": request.own_id or before["id"]}, patch)
+        after = {**before, "id": request.own_id or before["id"]}
+        if not is_applied:
+            after = patched(after, patch)
     except FhirProblem as error:
         raise error.inside(entry.resource_expression) from None
     if (invalid := validate(after)) is not None:

@@ -11,6 +11,7 @@ from chain.errors import InvalidMessage
 from client.bundle import objects_at
 from client.crypto.content import content_id_of, reference_of
 from client.fhir_json import Value, canonical, parse
+from gateway.core.contents import WHOLE_BYTES_MAX
 from gateway.core.errors import Unreadable
 from gateway.fhir.careplans import (
     citations,
@@ -97,7 +98,7 @@ def resource_of(opened: Opened, *, describes_drug: bool = False) -> Resource:
     """Parses a decrypted record and sanitizes its narrative. Raises `Unreadable` if not FHIR.
     `describes_drug` keeps the description of a shared Medication, which not every scope covers."""
     try:
-        value = parse(opened.content)
+        value = parse(opened.content, bytes_max=WHOLE_BYTES_MAX)
     except InvalidMessage as error:
         raise Unreadable(error.code) from None
     if not isinstance(value, dict) or not isinstance(value.get("resourceType"), str):

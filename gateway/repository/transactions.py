@@ -576,7 +576,8 @@ class Transaction:
             return None
         request = step.entry.request
         assert request is not None, "a validated bundle entry must have a request"
-        if request.if_match is not None and request.if_match != entry.version:
+        # A stored write has changed the version itself, and its repeat changes nothing.
+        if request.if_match not in {None, entry.version} and not self._is_stored:
             raise problem(
                 412,
                 "record.other_version",

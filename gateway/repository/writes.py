@@ -62,12 +62,18 @@ class EntryWrites:
             return Transaction(context, resolved, key_use=self._key_use(context))
 
         if any(each.request and each.request.method == "PATCH" for each in self._entries):
-            updates = await as_updates(context, await context.in_thread(targeted))
+            is_stored = await context.in_thread(partial(self._is_stored, context))
+            entries = await context.in_thread(targeted)
+            updates = await as_updates(context, entries, is_applied=is_stored)
             return await context.in_thread(partial(transaction, updates))
         return await context.in_thread(lambda: transaction(targeted()))
 
     async def lost_race(self, error: Exception) -> bool:
         return await _lost_race_on_ledger(error)
+
+    def _is_stored(self, context: Context) -> bool:
+        use = self._key_use(context)
+        return use is not None and context.store.used_keys.is_stored(use)
 
     def _key_use(self, context: Context) -> KeyUse | None:
         key, batch = context.caller.idempotency_key, context.caller.batch

@@ -51,6 +51,8 @@ def may_know_of(
     if staff.kind == "administrator":
         # Administrators read no records, but approve their patients' erasures and identity changes.
         return staff.organization == home and not is_suspended(view, actor)
+    if staff.kind == "clinician" and _has_open_emergency(view, actor, patient, at_ms):
+        return True  # Even if `patient` is an erased card, whose emergency covers its other IDs.
     record_times = dict.fromkeys(_record_times(view, actor, patient, at_ms))
     ignored = {None} if as_author or staff.organization == home else {None, "author"}
     return any(
@@ -64,6 +66,13 @@ def is_grantee(consent: bytes, reader: bytes, member: str) -> bool:
     """Returns True if the consent id `consent` names `reader` or their organization, `member`.
     Grantees may see even a denial, since access decisions already reveal it to them."""
     return grantee_of(consent) in {reader, organization_owner(member)}
+
+
+def _has_open_emergency(state: DecodedState, actor: Actor, patient: bytes, at_ms: int) -> bool:
+    assert actor.organization is not None, "a staff member must belong to an organization"
+    emergencies = latest_emergencies(state, patient, actor.organization)
+    is_open = any(entry.opened_ms <= at_ms < entry.ends_ms for _, entry in emergencies)
+    return is_open and scope_of(state, patient).erased and not is_suspended(state, actor)
 
 
 def _groups(

@@ -112,6 +112,11 @@ async def test_emergency_is_opened_for_the_card_while_it_governs_anything(harnes
     await harness.finish(builder)
     found = await harness.a.get(everything, headers={"Purpose-Of-Use": "ETREAT"})
     assert [each["resourceType"] for each in found.resources].count("AllergyIntolerance") == 1
+    opened = f"/v1/patients/{wallet.principal.hex()}/emergencies"
+    listed = await harness.a.get(harness.a.runner.url + opened)
+    assert listed.status == 200, listed.body
+    assert len(listed.document["items"]) == 1
+    assert (await harness.b.get(harness.b.runner.url + opened)).status == 404
 
 
 async def test_app_stays_connected_until_the_last_part_is_erased(

@@ -3,6 +3,7 @@
 import asyncio
 import resource
 from collections import Counter
+from io import BytesIO
 from pathlib import Path
 
 import aiohttp
@@ -53,3 +54,25 @@ async def test_a_validator_survives_a_large_batch_and_a_burst_of_searches(tmp_pa
         assert set(statuses) == {200, 429}, Counter(statuses)
         await network.commit(A)
         assert network.pid(A) == pid
+
+
+async def test_a_scan_larger_than_any_json_request_is_in_the_chart(network) -> None:
+    gateways = Gateways(network)
+    (liz,) = await gateways.load(A, transaction(patient("Liz")))
+    headers = {"Authorization": f"Bearer {await gateways.token(A, A)}"}
+    upload = {"Content-Type": "application/pdf", "X-Security-Context": liz}
+    async with aiohttp.ClientSession(network.base(A), headers=headers) as session:
+
+        async def binaries_in_chart() -> int:
+            async with session.get(f"/fhir/R4/{liz}/$everything?_count=1000") as response:
+                assert response.status == 200, await response.text()
+                entries = (await response.json())["entry"]
+            return [entry["resource"]["resourceType"] for entry in entries].count("Binary")
+
+        scan = BytesIO(bytes(13 << 20))
+        async with session.post("/fhir/R4/Binary", data=scan, headers=upload) as response:
+            assert response.status == 201
+        assert await binaries_in_chart() == 1
+        async with session.post("/v1/gateway/reindex") as response:
+            assert response.status == 200
+        assert await binaries_in_chart() == 1

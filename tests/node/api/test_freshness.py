@@ -26,6 +26,7 @@ OTHER_ERRORS = (
     InvalidMessage("codec.wrong_type"),
     Problem(401, "auth.token", ""),
     Problem(403, "auth.scope", ""),
+    Problem(403, "search.no_person", ""),
     Problem(410, "record.erased", ""),
     Problem(413, "http.body_too_large", ""),
     Busy("mempool.full", ""),

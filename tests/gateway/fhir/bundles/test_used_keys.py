@@ -1,6 +1,7 @@
 """A used `Idempotency-Key` stores nothing new: the request is a repeat, or it gets 422."""
 
 import asyncio
+import base64
 import json
 import uuid
 from itertools import product
@@ -17,6 +18,7 @@ from tests.gateway.hl7v2.feeds import open_ward
 from tests.gateway.http.harness import Harness, Reply, observation, transaction
 
 KINDS = ("create", "update", "transaction", "batch", "binary")
+JSON_PATCH = "application/json-patch+json"
 REUSED = {"fhir.key_reused", "binary.key_reused"}
 
 
@@ -148,3 +150,37 @@ async def test_rejected_request_does_not_use_its_key(harness: Harness) -> None:
     liz, _ = await harness.liz()
     assert (await send(harness, "create", bytes(16))).status == 422
     assert (await send(harness, "create", liz)).status == 201
+
+
+@pytest.mark.parametrize("method", ["PUT", "PATCH"])
+@pytest.mark.parametrize("in_transaction", [False, True])
+async def test_repeat_is_not_refused_for_the_change_that_it_made_itself(
+    harness: Harness, method: str, *, in_transaction: bool
+) -> None:
+    liz, _ = await harness.liz()
+    site, subject = harness.a, f"Patient/{liz.hex()}"
+    stored = (await site.post("/Observation", observation(subject, note=[{"text": "x"}]))).document
+    url = f"Observation/{stored['id']}"
+    patch = json.dumps([{"op": "remove", "path": "/note"}]).encode()
+    changed = stored | {"note": [{"text": "y"}]}
+    if method == "PATCH":
+        data = base64.b64encode(patch).decode()
+        changed = {"resourceType": "Binary", "contentType": JSON_PATCH, "data": data}
+
+    async def attempt() -> Reply:
+        if in_transaction:
+            bundle = transaction(observation(subject))
+            request = {"method": method, "url": url, "ifMatch": 'W/"1"'}
+            bundle["entry"].append({"resource": changed, "request": request})
+            return await site.post("", bundle, headers=KEY)
+        headers = KEY | {"If-Match": 'W/"1"'}
+        if method == "PUT":
+            return await site.put(f"/{url}", changed, headers=headers)
+        headers["Content-Type"] = JSON_PATCH
+        return await site.ask("PATCH", f"/{url}", data=patch, headers=headers)
+
+    assert (await attempt()).status == 200
+    after_first = versions(harness)
+    repeated = await attempt()
+    assert repeated.status == 200, repeated.body
+    assert versions(harness) == after_first
