@@ -35,7 +35,6 @@ from gateway.repository.conditions import with_ids
 from gateway.repository.resources import FoundVersion
 from gateway.repository.transactions import StepResult
 from gateway.repository.writes import EntryWrites
-from node.api.server.freshness import doubted
 from node.api.server.response_memory import CallerLeft, NoRoom
 
 _LEDGER_LIMITS: Final = (
@@ -208,8 +207,7 @@ class _Batch:
                 self._responses[entry.index] = await _execute_entry(self._context, entry)
             except Exception as error:  # noqa: BLE001 - every failure becomes a response
                 self._context.call.held_response.record(0, entry.index)
-                call = self._context.call
-                failure = errors.to_problem(doubted(error, call.backend, call.freshness))
+                failure = errors.to_problem(self._context.call.doubted(error))
                 if isinstance(error, NoRoom):
                     self._refusal = failure
                 elif self._is_atomic:

@@ -30,6 +30,7 @@ from node.api.auth.registered_keys import RegisteredKeys
 from node.api.auth.tokens import Tokens
 from node.api.server.addresses import Network
 from node.api.server.body_memory import BodyMemory
+from node.api.server.freshness import doubted
 from node.api.server.limits import (
     BODY_MEMORY_BYTES_MAX,
     CALLER_REQUESTS_MAX,
@@ -278,6 +279,10 @@ class Call:
     def next_block_ms(self, state: StateSnapshot) -> int:
         """Returns the earliest possible timestamp of the next block after the snapshot `state`."""
         return self.api.next_block_ms(state.header)
+
+    def doubted(self, error: Exception) -> Exception:
+        """Returns `error`, or one that asks for a retry if a missing block could change it."""
+        return doubted(error, self.backend, self.freshness)
 
     def may(self, scope: Scope) -> bool:
         return self.caller is not None and self.caller.may(scope)

@@ -15,7 +15,7 @@ from node.api.server.addresses import party
 from node.api.server.body_memory import HELD
 from node.api.server.calls import ApiState, Call, too_many_requests
 from node.api.server.connection_limits import LimitedConnection, Slot
-from node.api.server.freshness import doubted, serves_data
+from node.api.server.freshness import serves_data
 from node.api.server.limits import (
     ADDRESS_REQUESTS_MAX,
     CALLER_REQUESTS_MAX,
@@ -82,7 +82,7 @@ def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamRespon
             except MedlockError as error:
                 if not is_judged or _takes_any_answer(request):
                     raise
-                raise doubted(error, api.backend, freshness) from error.__cause__
+                raise call.doubted(error) from error.__cause__
 
     return respond
 

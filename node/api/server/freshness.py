@@ -42,7 +42,7 @@ _JUDGED_CODES: Final = frozenset(
     )
 )
 """The errors of other kinds that depend on the ledger's keys, or on the time."""
-_ABOUT_THE_REQUEST: Final = ("auth.", "http.", "search.")
+_ABOUT_THE_REQUEST: Final = ("auth.", "fhir.", "http.", "search.")
 
 
 def serves_data(path: str, access: Access) -> bool:

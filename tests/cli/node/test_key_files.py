@@ -150,7 +150,7 @@ def test_interrupted_gateway_key_change_can_be_repeated(medlock: Terminal, node:
     delete_database(node)
     assert medlock.run(*rotate).code == 0
     key_file.write_bytes(old)  # The first run ended just before it saved the new key.
-    assert "delete the database" in medlock.run(*rotate).err
+    assert "set the database aside" in medlock.run(*rotate).err
     delete_database(node)
     assert medlock.run(*rotate).code == 0
     assert key_file.read_bytes() != old
@@ -163,7 +163,7 @@ def test_gateway_key_stays_if_anything_would_be_lost(medlock: Terminal, node: Pa
         return outcome.err
 
     before = secrets_of(node)
-    assert "delete the database" in error()
+    assert "set the database aside" in error()
     delete_database(node)
     with closing(local_log(node)) as log:
         log.append([access("read", record_of("anna", "x-ray"))], 1)

@@ -27,6 +27,7 @@ OTHER_ERRORS = (
     Problem(401, "auth.token", ""),
     Problem(403, "auth.scope", ""),
     Problem(403, "search.no_person", ""),
+    Problem(422, "fhir.code_invalid", ""),
     Problem(410, "record.erased", ""),
     Problem(413, "http.body_too_large", ""),
     Busy("mempool.full", ""),
