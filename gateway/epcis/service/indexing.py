@@ -66,8 +66,12 @@ class EventIndexer(BlockConsumer):
         """Indexes the newly `committed` events right away, so that the caller can query them.
         Returns their numbers."""
         numbers = await self._chain.in_thread(lambda: self._documents.numbers(committed))
-        await self._add_absent(numbers, seen=())
+        await self.add_numbers(numbers)
         return numbers
+
+    async def add_numbers(self, numbers: Sequence[int]) -> None:
+        """Indexes the events with these `numbers` right away, unless they are indexed already."""
+        await self._add_absent(numbers, seen=())
 
     async def rebuild(self) -> int:
         """Reindexes every event and returns the number of indexed events. Nothing is deleted first,

@@ -101,11 +101,14 @@ class LocalLedger:
         return await self.in_thread(lambda: list(map(self._products.hidden_in, events)))
 
     async def find(self, event_id: str, names: Sequence[bytes]) -> list[Stored]:
-        return [
+        found = [
             Stored(opened.number, opened.entry, opened.document)
             for opened in await self._events.existing(event_id, names)
             if opened.entry.organization == self._chain.member
         ]
+        if found:  # A repeat is acknowledged, and its first attempt may have timed out unindexed.
+            await self._indexer.add_numbers([stored.number for stored in found])
+        return found
 
     async def exports(self, name: str) -> AsyncIterator[tuple[Event | None, Amount | None]]:
         def read(snapshot: Snapshot, _: StateSnapshot) -> list[tuple[int, Amount | None]]:

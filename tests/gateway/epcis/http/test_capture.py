@@ -182,6 +182,33 @@ async def test_repeated_event_is_captured_once(harness: Harness) -> None:
     assert await client.ids("") == [event_id(1), event_id(2)]
 
 
+async def test_a_query_finds_an_event_whose_repeat_was_acknowledged(
+    harness: Harness, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client, indexer = EpcisClient(harness.a), harness.a.gateway.supply.indexer
+    await client.captured(event(2))  # The first capture also commits a key.
+    assert await client.ids("") == [event_id(2)]
+    resumed, consume = asyncio.Event(), indexer.consume
+
+    async def consume_late(block: Any) -> None:
+        await resumed.wait()
+        await consume(block)
+
+    async def commit_unnoticed(transaction: bytes, timeout_s: float) -> None:
+        assert await committed(transaction, timeout_s)
+
+    committed = harness.a.solo.committed
+    monkeypatch.setattr(indexer, "consume", consume_late)
+    try:
+        with monkeypatch.context() as patch:
+            patch.setattr(harness.a.solo, "committed", commit_unnoticed)
+            assert (await client.post("/events", document(event(1)))).status == 503
+        assert (await client.post("/events", document(event(1)))).status == 201
+        assert event_id(1) in await client.ids("")
+    finally:
+        resumed.set()
+
+
 async def test_rejects_a_different_event_with_the_same_id(harness: Harness) -> None:
     client = EpcisClient(harness.a)
     await client.captured(event(1))
