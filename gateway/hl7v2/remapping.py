@@ -12,10 +12,11 @@ from client.bundle import objects_at
 from gateway.fhir.bundles import Entry
 from gateway.fhir.names import Resource
 from gateway.fhir.outcome import problem
+from gateway.hl7v2.comparison import Comparison
 from gateway.hl7v2.conversion import convert
 from gateway.hl7v2.history import without_future_time
 from gateway.hl7v2.identity import Known
-from gateway.hl7v2.intake import Comparison, Filing, Intake
+from gateway.hl7v2.intake import Filing, Intake
 from gateway.hl7v2.message import Rejected, parse
 from gateway.hl7v2.resources import RESTRICTED, Converted, labeled, resolved, stamped, without
 from gateway.records.sources import RejectedSource, Remapped, is_kept, sources_of
