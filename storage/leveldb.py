@@ -251,7 +251,7 @@ def _translate(path: Path, original: Path, error: Exception) -> StoreDamaged | O
             table = original / Path(filename).name
             file = f"{original.name}/{table.name}"
             return StoreDamaged("store.damaged", f"{table} is truncated", file=file)
-        number = next((each for each in _KNOWN_ERRNOS if os.strerror(each) == reason), errno.EIO)
+        number = next((known for known in _KNOWN_ERRNOS if os.strerror(known) == reason), errno.EIO)
         return OSError(number, reason or os.strerror(number), filename or None)
     cause = f"LevelDB cannot read {original}: {text.replace(str(path), str(original))}"
     return StoreDamaged("store.damaged", cause, file=original.name)

@@ -285,7 +285,7 @@ class _Announcer:
                 if error.code in {"auth.not_verified", BEHIND} and via == self.own:
                     raise _not_connected() from None
                 raise
-            members = {each.id: each for each in consortium.members}
+            members = {member.id: member for member in consortium.members}
             if keys.member not in members:
                 await session.api.organization_id(keys.member)  # Its error says why.
             member = members[keys.member]

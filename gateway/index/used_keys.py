@@ -80,11 +80,11 @@ class UsedKeys:
 
     def actions(self, use: KeyUse) -> list[GatewayMark]:
         """Returns the actions to commit with the write. Call `add` afterward."""
-        return [self.marks.of(each) for each in use.values]
+        return [self.marks.of(value) for value in use.values]
 
     def add(self, values: Iterable[bytes]) -> None:
         """Stores the `KeyUse.values` of committed writes. Idempotent."""
-        pairs = ((each[:_NAME_BYTES], each[_NAME_BYTES:]) for each in values)
+        pairs = ((value[:_NAME_BYTES], value[_NAME_BYTES:]) for value in values)
         if missing := [pair for pair in pairs if self._request_of(pair[0]) is None]:
             with self._database.writing() as rows:
                 insert = "INSERT INTO used_key (name, request) VALUES (?, ?) ON CONFLICT DO NOTHING"

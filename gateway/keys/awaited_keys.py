@@ -89,9 +89,9 @@ class AwaitedKeys:
     def _can_come(self, name: CategoryName) -> bool:
         """Returns whether the author, or else both key custodians, could grant a key now."""
         state = decoded(self._chain.state)
-        peers = (each["member"] for each in self._chain.peers() if each["connected"])
+        peers = (peer["member"] for peer in self._chain.peers() if peer["connected"])
         connected = (self._chain.member, *peers)
-        able = {each for each in connected if not is_organization_suspended(state, each)}
+        able = {member for member in connected if not is_organization_suspended(state, member)}
         member, _ = self._explain_wait(name)
         split = KEY_SPLIT.get(state, *name.parts)
         return member in able or (split is not None and able.issuperset(split.custodians))
@@ -102,7 +102,7 @@ class AwaitedKeys:
         height = self._chain.tip().height
         found: Found = {}
         awaited: dict[CategoryName, bytes] = {}
-        for name, access in {each.name: each.access for each in wanted}.items():
+        for name, access in {want.name: want.access for want in wanted}.items():
             key = await self._find(name)
             if key is not None:
                 found[name] = key

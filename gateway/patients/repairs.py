@@ -233,15 +233,15 @@ class PatientRepairs:
         Raises `ReadError`."""
         in_thread = self._chain.in_thread
         waiting = await in_thread(
-            lambda: [each for each in records if self._type_of(each.id) in {"Patient", None}]
+            lambda: [record for record in records if self._type_of(record.id) in {"Patient", None}]
         )
-        waiting.sort(key=lambda each: each.versions[0].timestamp_ms)
+        waiting.sort(key=lambda record: record.versions[0].timestamp_ms)
         while waiting:
-            entries = [each.versions[-1] for each in waiting[:_CHUNK_VERSIONS]]
+            entries = [record.versions[-1] for record in waiting[:_CHUNK_VERSIONS]]
             count = await in_thread(partial(self._reader.count_fitting, entries))
             chunk, waiting = waiting[:count], waiting[count:]
-            ids = {each.id: each for each in chunk}
-            last = [each.sealed()[-1] for each in chunk]
+            ids = {record.id: record for record in chunk}
+            last = [record.sealed()[-1] for record in chunk]
             opened = await self._read(actor, last, ids if required else (), skips_large=True)
             if found := await in_thread(partial(_patients_in, opened.values())):
                 yield [(ids[record], resource) for record, resource in found]

@@ -176,7 +176,9 @@ class AuditedReader:
         logged = await self._log(
             requester,
             owners,
-            lambda it: self._fit(requester, [_plan_or_error(it, each, None) for each in records]),
+            lambda state: self._fit(
+                requester, [_plan_or_error(state, record, None) for record in records]
+            ),
             may_repeat=await self._may_repeat(requester, owners),
             is_continued=True,
         )
@@ -312,7 +314,7 @@ class AuditedReader:
             return plans
         # One record stands for its whole group, in which others may have keys that are at hand.
         unlocked = self._without_locked(permissions.plans_of(patient))
-        return [each for each in unlocked if isinstance(each, ReadPlan)]
+        return [plan for plan in unlocked if isinstance(plan, ReadPlan)]
 
     async def log_export(
         self, requester: Requester, select: Callable[[Permissions], Sequence[tuple[ReadPlan, int]]]
@@ -377,10 +379,10 @@ class AuditedReader:
 
         plans = await self._evaluate(requester, decide)
         # The size of a record is known only once this node has its content.
-        await self._chain.obtain(ciphertexts(it.entry for it in plans if it), required=False)
+        await self._chain.obtain(ciphertexts(plan.entry for plan in plans if plan), required=False)
         chunk = await self._chain.in_thread(first_chunk)
         permitted = {
-            it: _Permitted(plan, None, listed=it.access) for it, plan in chunk.items() if plan
+            item: _Permitted(plan, None, listed=item.access) for item, plan in chunk.items() if plan
         }
         outcomes = await self._open(requester, list(permitted.values()), list)
         return len(chunk), dict(zip(permitted, outcomes, strict=True))
@@ -547,14 +549,17 @@ class AuditedReader:
             owners,
             [it for it in outcomes if isinstance(it, _Permitted) and it.plan.basis],
         )
-        return [_unsettled() if isinstance(each, ReadPlan) else each for each in outcomes]
+        return [_unsettled() if isinstance(outcome, ReadPlan) else outcome for outcome in outcomes]
 
     def _without_locked(self, plans: Sequence[ReadPlan | ReadError]) -> list[ReadPlan | ReadError]:
         """Replaces reads whose keys are out of reach with errors, so that they are not logged."""
-        names = (_key_name(each) for each in plans if isinstance(each, ReadPlan))
+        names = (_key_name(plan) for plan in plans if isinstance(plan, ReadPlan))
         if not (locked := self._awaited_keys.out_of_reach(names)):
             return list(plans)
-        return [locked.get(_key_name(it), it) if isinstance(it, ReadPlan) else it for it in plans]
+        return [
+            locked.get(_key_name(plan), plan) if isinstance(plan, ReadPlan) else plan
+            for plan in plans
+        ]
 
     async def _may_repeat(self, requester: Requester, owners: Iterable[bytes]) -> bool:
         """Returns whether reads may go to the local log as repeated reads: the requester recently

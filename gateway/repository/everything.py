@@ -156,7 +156,7 @@ async def open_patient(context: Context, patient: bytes, count: int) -> dict[byt
             denied.append(error)
     if len(denied) == len(persons):
         # A person counts as erased only if all of their pseudonyms are.
-        raise next((each for each in denied if isinstance(each, Denied)), denied[0])
+        raise next((error for error in denied if isinstance(error, Denied)), denied[0])
     await index_opened(context, opened)
     return {each.record: each for each in opened}
 

@@ -375,9 +375,9 @@ async def _prepare(
         if access_pages.follows_log(query):
             return partial(_page_of_log, context, query, position, may_list=may_list)
         candidates = await _find_others(context, query) if may_list else []
-    candidates = [each for each in candidates if _has_id(query, each.resource["id"])]
+    candidates = [candidate for candidate in candidates if _has_id(query, candidate.resource["id"])]
     _check_bounded(candidates)
-    built = {each.key: each.resource for each in candidates}
+    built = {candidate.key: candidate.resource for candidate in candidates}
     return lambda stored: (_page(candidates, stored, query, position, tip_ms), built)
 
 
@@ -395,7 +395,11 @@ def _page_of_log(
     def matching(accesses: list[Access]) -> set[bytes]:
         candidates = [_Candidate(key, builder.access(key, entry)) for key, entry in accesses]
         matches = set(_page(candidates, (), _unpaged(query), None, 0).matches)
-        built.update((each.key, each.resource) for each in candidates if each.key in matches)
+        built.update(
+            (candidate.key, candidate.resource)
+            for candidate in candidates
+            if candidate.key in matches
+        )
         return matches
 
     with context.view(logged_only=False) as view:

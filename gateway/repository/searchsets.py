@@ -105,7 +105,7 @@ async def of_ledger(
     page = Page(replace(found.found, truncated=includes.truncated), {}, found.denials)
 
     def make() -> Resource:
-        included = (to_response_resource(context.store, each) for each in includes.opened)
+        included = (to_response_resource(context.store, record) for record in includes.opened)
         entries = [
             search_entry(context, subset(each, query.summary, query.elements), mode)
             for mode, resources in (("match", found.resources), ("include", included))

@@ -400,7 +400,7 @@ class Transaction:
         later changes. Raises `FhirProblem` (422) if it would create anything now."""
         if not self._is_stored:
             return
-        if self._requests or any(each.step.action == "create" for each in self.changes):
+        if self._requests or any(change.step.action == "create" for change in self.changes):
             raise key_reused()
         self.changes = []
 

@@ -89,10 +89,10 @@ def digest_of(entries: Sequence[Entry]) -> bytes:
     """Returns a hash of the writes among `entries`, as the caller sent them. It leaves out what a
     retry may change without changing what is stored, such as an unused `fullUrl`. Blocking."""
     digest = sha256()
-    for each in entries:
-        if each.request is not None and not each.request.is_read:
-            contents = canonical(each.resource), canonical(each.patch)
-            digest.update(msgpack.encode((each.index, each.request, contents)))
+    for entry in entries:
+        if entry.request is not None and not entry.request.is_read:
+            contents = canonical(entry.resource), canonical(entry.patch)
+            digest.update(msgpack.encode((entry.index, entry.request, contents)))
     return digest.digest()
 
 

@@ -162,8 +162,8 @@ def _logged(
         (key.removeprefix(ACCESS.prefix), raw)
         for key, raw in state.scan(prefix, prefix + low[:TIME_BYTES])
     )
-    below = takewhile(lambda each: access_order(each[0]) < high, found)
-    return (each for each in below if access_order(each[0]) > low)
+    below = takewhile(lambda logged: access_order(logged[0]) < high, found)
+    return (logged for logged in below if access_order(logged[0]) > low)
 
 
 def _with_moved(
@@ -174,7 +174,7 @@ def _with_moved(
     moved = _moved_accesses(decoded(state), patient)
     found = {access: entry for access, entry in moved if low < access_order(access) < high}
     found |= {access: ACCESS.decode(raw) for access, raw in own}
-    return sorted(found.items(), key=lambda each: access_order(each[0]))
+    return sorted(found.items(), key=lambda logged: access_order(logged[0]))
 
 
 def reader(state: StateReader, patient: bytes, reader: bytes) -> ReaderEntry | None:

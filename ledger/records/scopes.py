@@ -78,7 +78,7 @@ def _first_unerased(state: EntryReader, patient: bytes) -> bytes | None:
     if not scope_of(state, patient).erased:  # This spares most actions the lookup of links.
         return patient
     covered = person_of(state, patient).covered(patient)
-    return next((each for each in covered if not scope_of(state, each).erased), None)
+    return next((linked for linked in covered if not scope_of(state, linked).erased), None)
 
 
 def is_key_erased(

@@ -38,7 +38,7 @@ def advised_commands(fix: str) -> list[str]:
 
 
 def hashes(folder: str) -> dict[str, int]:
-    return {each.name: hash(each.read_bytes()) for each in Path(folder).iterdir()}
+    return {file.name: hash(file.read_bytes()) for file in Path(folder).iterdir()}
 
 
 @pytest.mark.parametrize("cut_bytes", [4_096, None])

@@ -252,16 +252,16 @@ class Events:
     ) -> tuple[list[_Item], tuple[int, int] | None]:
         number, skipped = after
         candidates = await self._find(caller, Query(()), Position(0, number - 1))
-        numbers = [each.position.number for each in candidates]
+        numbers = [candidate.position.number for candidate in candidates]
         found: list[_Item] = []
         async for batch in self._batches(numbers[:SCANNED_EVENTS_MAX]):
-            for each in batch:
-                new = await self._chain.in_thread(partial(self._new_items, each))
+            for opened in batch:
+                new = await self._chain.in_thread(partial(self._new_items, opened))
                 for at, item in enumerate(new):
-                    if each.number == number and at < skipped:
+                    if opened.number == number and at < skipped:
                         continue
                     if len(found) == names_max:
-                        return found, (each.number, at)
+                        return found, (opened.number, at)
                     found.append(item)
         if len(numbers) > SCANNED_EVENTS_MAX:
             return found, (numbers[SCANNED_EVENTS_MAX], 0)
@@ -338,7 +338,7 @@ def _first_batch(events: Iterable[Opened | Missing]) -> tuple[list[Opened | Miss
 
 
 def _downloaded(found: Sequence[Opened | Missing], *, complete: bool) -> list[Opened]:
-    opened = [each for each in found if isinstance(each, Opened)]
+    opened = [outcome for outcome in found if isinstance(outcome, Opened)]
     if complete and len(opened) < len(found):
         raise Busy("epcis.not_readable_yet", "this node is still downloading events; try again")
     return opened

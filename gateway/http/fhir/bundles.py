@@ -195,7 +195,7 @@ class _Batch:
 
         # Reads in progress reserve more than they return, so the rest may fit one at a time.
         self._refusal = None
-        await self._work(each for each in entries if each.index not in self._responses)
+        await self._work(entry for entry in entries if entry.index not in self._responses)
         return self._finish(entries)
 
     async def _work(self, queue: Iterator[Entry]) -> None:
@@ -219,9 +219,9 @@ class _Batch:
         if self._is_atomic and (failure := self._failure or self._refusal):
             raise failure
         if self._refusal is not None:
-            indexes = (each.index for each in entries)
+            indexes = (entry.index for entry in entries)
             self._responses = dict.fromkeys(indexes, _failed(self._refusal)) | self._responses
-        return [self._responses[each.index] for each in entries]
+        return [self._responses[entry.index] for entry in entries]
 
 
 def _failed(failure: FhirProblem) -> EntryResponse:

@@ -141,9 +141,11 @@ class Connections:
         `owner` is erased. Does nothing if the erasure is limited to one `category` or `record`."""
         if category is None and record is None:
             with self._chain.snapshot() as state:
-                closed = [each for each in person_of(state, owner).ids if is_closed(state, each)]
+                closed = [
+                    patient for patient in person_of(state, owner).ids if is_closed(state, patient)
+                ]
             with self._database.writing() as rows:
-                tags = [(self._tag(each),) for each in closed]
+                tags = [(self._tag(patient),) for patient in closed]
                 rows.many("DELETE FROM app_connection WHERE owner = ?", tags)
 
     @contextmanager

@@ -184,21 +184,21 @@ async def _submit_arrived(call: Call, frames: Frames, output: _ResponseLines) ->
 async def _submit_group(call: Call, group: Sequence[bytes]) -> bytes:
     decoded = [_decode(frame) for frame in group]
     submissions = [
-        (each.transaction, each.attachments) for each in decoded if isinstance(each, Submission)
+        (item.transaction, item.attachments) for item in decoded if isinstance(item, Submission)
     ]
     freshness = call.backend.freshness()
     outcomes = iter(await call.backend.submit_many(submissions) if submissions else ())
     lines = []
-    for each in decoded:
-        if isinstance(each, InvalidMessage):
-            lines.append(_error_line(None, each))
+    for item in decoded:
+        if isinstance(item, InvalidMessage):
+            lines.append(_error_line(None, item))
             continue
         outcome = next(outcomes)
         if isinstance(outcome, bytes):
             lines.append(_ACCEPTED % outcome.hex().encode())
         else:
             error = doubted(outcome, call.backend, freshness)
-            lines.append(_error_line(_id_of(each.transaction), error))
+            lines.append(_error_line(_id_of(item.transaction), error))
     return b"".join(lines)
 
 

@@ -253,7 +253,7 @@ def test_backup_without_the_database_has_the_keys_and_never_passes_for_a_whole_o
         assert warnings(node)[0].startswith("backup.missing")
     assert backup(medlock, "restore", FILE, "--dir", NEW, "--gateway-only").code == 0
     with opened(NEW) as vault:
-        assert [len(EncryptedMap(vault.database, each)) for each in NAMESPACES] == [2, 2, 2]
+        assert [len(EncryptedMap(vault.database, name)) for name in NAMESPACES] == [2, 2, 2]
 
 
 def test_passphrase_outside_the_directory_is_restored_there(medlock: Terminal) -> None:

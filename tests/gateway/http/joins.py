@@ -58,5 +58,5 @@ async def allergic(site: Hospital, owner: str, drug: str = "Penicillin") -> None
 def wait_out(harness: Harness) -> None:
     """Lets a waiting period pass without a block."""
     harness.clock.now_s += harness.hospitals.genesis.parameters.recovery_wait_ms / 1_000 + 1
-    for each in (harness.a, harness.b):
-        each.tokens.clear()
+    for hospital in (harness.a, harness.b):
+        hospital.tokens.clear()

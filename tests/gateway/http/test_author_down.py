@@ -42,7 +42,11 @@ class Outage:
     def unreleased(self) -> list[AccessEntry]:
         author = self.harness.a.gateway.chain.owner
         entries = self.harness.accesses(self.liz)
-        return [each for each in entries if any(it.author == author for it in each.contents)]
+        return [
+            entry
+            for entry in entries
+            if any(content.author == author for content in entry.contents)
+        ]
 
 
 @pytest.fixture
@@ -58,12 +62,12 @@ async def test_lists_warn_and_only_the_first_waits_and_is_logged(outage: Outage)
     for who in ("clinician", "service"):
         replies = [await outage.search(kind, who) for kind in LISTS]
         everything = f"/Patient/{outage.liz.hex()}/$everything"
-        replies += [await b.get(everything + it, who=who) for it in ("", "?_type=Procedure")]
-        assert [each.status for each in replies] == [200] * 6
-        assert [len(each.resources) for each in replies] == [1, 0, 0, 0, 1, 0]
-        for each in replies:
-            assert b"search.incomplete" in each.body
-            assert b"awaited-member" in each.body
+        replies += [await b.get(everything + query, who=who) for query in ("", "?_type=Procedure")]
+        assert [reply.status for reply in replies] == [200] * 6
+        assert [len(reply.resources) for reply in replies] == [1, 0, 0, 0, 1, 0]
+        for reply in replies:
+            assert b"search.incomplete" in reply.body
+            assert b"awaited-member" in reply.body
     read = await b.get(f"/Patient/{outage.liz.hex()}")
     assert (read.status, read.reason) == (503, "key.not_granted")
     assert (outage.waits, outage.unreleased()) == (1, logged)
@@ -92,4 +96,4 @@ async def test_key_is_asked_for_again_if_the_logged_access_would_not_get_it(outa
     await outage.search("Condition")
     await outage.search("Condition")
     assert outage.waits == 2
-    assert any(each.cited == renewed for each in outage.unreleased())
+    assert any(entry.cited == renewed for entry in outage.unreleased())

@@ -57,7 +57,11 @@ async def listed(hospital: Hospital, path: str) -> list[str]:
 
 
 def references(found: list[Reply]) -> list[str]:
-    return [f"{each['resourceType']}/{each['id']}" for page in found for each in page.resources]
+    return [
+        f"{resource['resourceType']}/{resource['id']}"
+        for page in found
+        for resource in page.resources
+    ]
 
 
 async def pages(hospital: Hospital, path: str) -> list[Reply]:

@@ -66,7 +66,9 @@ async def request_erasure(harness: Harness, wallet: Wallet) -> None:
 
 async def approve(harness: Harness, site: Hospital, owner: bytes) -> None:
     state = decoded(harness.solo.store.state)
-    while parts := [it for it, entry in ERASURE.page(state, owner, 9) if entry.ended_ms is None]:
+    while parts := [
+        part for part, entry in ERASURE.page(state, owner, 9) if entry.ended_ms is None
+    ]:
         await harness.submit(site.staff["administrator"], ErasureApprove(parts[0]))
     await harness.settled()
 
@@ -111,7 +113,8 @@ async def test_emergency_is_opened_for_the_card_while_it_governs_anything(harnes
     builder.open_emergency(wallet.principal, note)
     await harness.finish(builder)
     found = await harness.a.get(everything, headers={"Purpose-Of-Use": "ETREAT"})
-    assert [each["resourceType"] for each in found.resources].count("AllergyIntolerance") == 1
+    types = [resource["resourceType"] for resource in found.resources]
+    assert types.count("AllergyIntolerance") == 1
     opened = f"/v1/patients/{wallet.principal.hex()}/emergencies"
     listed = await harness.a.get(harness.a.runner.url + opened)
     assert listed.status == 200, listed.body

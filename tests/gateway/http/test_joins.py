@@ -184,7 +184,11 @@ async def test_join_passes_over_records_that_are_too_large_to_be_a_patient(
         assert made.status == 201, made.body
     await join(harness, guest, wallet)
     # Hospital B knows which of its own records are no Patients, and so opens none of them.
-    read = {it for each in harness.accesses(bytes.fromhex(guest[:32])) for it in each.records}
+    read = {
+        record
+        for access in harness.accesses(bytes.fromhex(guest[:32]))
+        for record in access.records
+    }
     assert read == {bytes.fromhex(guest)}
 
 

@@ -177,8 +177,8 @@ async def responses(callers: Callers, table: Table) -> None:
     head = f"Host: localhost\r\nAuthorization: {await callers.token(GREEDY)}\r\n\r\n"
     request = f"GET /fhir/R4/Observation/{record.hex()} HTTP/1.1\r\n{head}".encode()
     async with connected(callers, table.share // (2 * NOTE_BYTES) + EXCESS) as held:
-        for each in held:
-            await each.request_unread(request)
+        for connection in held:
+            await connection.request_unread(request)
         await forever()
 
 

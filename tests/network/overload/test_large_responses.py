@@ -35,7 +35,7 @@ async def test_a_validator_survives_a_large_batch_and_a_burst_of_searches(tmp_pa
         batch = {"resourceType": "Bundle", "type": "batch", "entry": entries}
         reply, _ = await asyncio.gather(gateways.post(A, "", batch), network.commit(A))
         responses = [entry["response"] for entry in reply.document["entry"]]
-        assert {it["status"][:3] for it in responses} == {"200", "413"}
+        assert {response["status"][:3] for response in responses} == {"200", "413"}
         assert responses[-1]["outcome"]["issue"][0]["code"] == "too-costly"
 
         headers = {"Authorization": f"Bearer {await gateways.token(A, A)}"}

@@ -176,10 +176,13 @@ export async function nodeCondition() {
     return block_ms > clock_ms + 60_000 ? "chain.ahead" : null;
   } catch (error) {
     const { code, document } = /** @type {Problem} */ (error);
-    const codes = [code, ...(document.reasons ?? []).map((/** @type {any} */ each) => each.code)];
+    const codes = [
+      code,
+      ...(document.reasons ?? []).map((/** @type {any} */ reason) => reason.code),
+    ];
     return (
-      ["node.unreachable", "chain.recovering", "quorum.out_of_reach", "chain.behind"].find((each) =>
-        codes.includes(each),
+      ["node.unreachable", "chain.recovering", "quorum.out_of_reach", "chain.behind"].find(
+        (condition) => codes.includes(condition),
       ) ?? null
     );
   }

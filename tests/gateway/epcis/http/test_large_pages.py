@@ -14,7 +14,7 @@ RANKS = (3, 1, 5, 2, 4)
 async def capture_large(harness: Harness) -> EpcisClient:
     client = EpcisClient(harness.a)
     text = {"own:text": "x" * TEXT_BYTES}
-    await client.captured(*(event(n, **text, **{"own:rank": it}) for n, it in enumerate(RANKS)))
+    await client.captured(*(event(n, **text, **{"own:rank": rank}) for n, rank in enumerate(RANKS)))
     await harness.settled()
     return client
 

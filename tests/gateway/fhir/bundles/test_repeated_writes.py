@@ -168,8 +168,8 @@ async def test_key_covers_only_the_same_resource_from_the_same_caller(harness: H
         await harness.a.post("/Observation", height, headers={"Idempotency-Key": "second"}),
         await harness.a.post("/Observation", height),
     ]
-    assert [each.status for each in replies] == [201] * 4
-    assert len({each.document["id"] for each in replies}) == 4
+    assert [reply.status for reply in replies] == [201] * 4
+    assert len({reply.document["id"] for reply in replies}) == 4
     other = await harness.a.post("/Observation", height | {"status": "amended"}, headers=KEY)
     assert (other.status, other.reason) == (422, "fhir.key_reused")
     again = await harness.a.post("/Observation", height, headers=KEY)

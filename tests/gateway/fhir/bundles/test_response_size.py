@@ -66,10 +66,13 @@ async def test_every_kind_of_read_counts_toward_the_limit_of_a_batch(harness: Ha
         f"AuditEvent?patient={liz.hex()}",
     ):
         reply = await harness.a.post("", bundle("batch", [get(url)] * 100))
-        answered = [it for it in reply.document["entry"] if "resource" in it]
-        refused = [it["response"] for it in reply.document["entry"] if "resource" not in it]
+        answered = [entry for entry in reply.document["entry"] if "resource" in entry]
+        refused = [
+            entry["response"] for entry in reply.document["entry"] if "resource" not in entry
+        ]
         assert 1 < len(answered) < 100, url
-        assert {it["outcome"]["issue"][0]["code"] for it in refused} == {"too-costly"}, url
+        codes = {response["outcome"]["issue"][0]["code"] for response in refused}
+        assert codes == {"too-costly"}, url
         assert len(reply.body) < 1.5 * LIMIT_BYTES, url
     await async_until(lambda: memory_of(harness).budget.used == 0)
 
@@ -82,7 +85,7 @@ async def test_refused_reads_are_not_logged(harness: Harness) -> None:
     assert sorted(statuses(reply)) == [200] * 3 + [413] * 6
     await harness.commit_reads()
     logged = {record.hex() for access in harness.accesses(liz) for record in access.records}
-    returned = {it["resource"]["id"] for it in reply.document["entry"] if "resource" in it}
+    returned = {entry["resource"]["id"] for entry in reply.document["entry"] if "resource" in entry}
     assert logged == returned
 
 
@@ -110,8 +113,8 @@ async def test_a_write_beyond_the_limit_succeeds_without_its_resource(harness: H
     headers = {"Prefer": "return=representation"}
     reply = await harness.a.post("", bundle("batch", [post(large(liz))] * 6), headers=headers)
     assert statuses(reply) == [201] * 6
-    omitted = [it["response"] for it in reply.document["entry"] if "resource" not in it]
-    assert [it["outcome"]["issue"][0]["severity"] for it in omitted] == ["warning"] * 3
+    omitted = [entry["response"] for entry in reply.document["entry"] if "resource" not in entry]
+    assert [response["outcome"]["issue"][0]["severity"] for response in omitted] == ["warning"] * 3
     assert (await harness.a.get(f"/{omitted[0]['location']}")).status == 200
 
 
@@ -136,7 +139,9 @@ async def hang_up(harness: Harness, batch: dict[str, Any]) -> None:
     await async_until(lambda: request.done() or bool(harness.a.solo._pool))
     assert not request.done(), request.result().body
     request.cancel()
-    await async_until(lambda: any(it.transport is None for it in web_runner.server.connections))
+    await async_until(
+        lambda: any(handler.transport is None for handler in web_runner.server.connections)
+    )
     harness.a.solo.autocommit = True
     harness.a.solo.commit()
     await async_until(lambda: web_runner.app[API].requests.budget.used == 0)
@@ -149,7 +154,8 @@ async def test_reads_stop_when_the_caller_has_left(harness: Harness) -> None:
     found = await harness.a.get(f"/Observation?patient={liz.hex()}", who="service")
     before = len(harness.accesses(liz))
     await hang_up(
-        harness, bundle("batch", [get(f"Observation/{it['id']}") for it in found.resources])
+        harness,
+        bundle("batch", [get(f"Observation/{resource['id']}") for resource in found.resources]),
     )
     logged = {record for access in harness.accesses(liz)[before:] for record in access.records}
     assert 0 < len(logged) <= BATCH_CONCURRENCY

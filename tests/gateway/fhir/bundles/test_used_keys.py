@@ -55,17 +55,17 @@ def statuses(reply: Reply) -> list[int]:
     if reply.status != 200 or reply.document.get("type") != "batch-response":
         assert reply.status != 422 or reply.reason in REUSED, reply.body
         return [reply.status]
-    responses = [each["response"] for each in reply.document["entry"]]
-    for each in responses:
-        assert not each["status"].startswith("422") or "fhir.key_reused" in json.dumps(each)
-    return [int(each["status"][:3]) for each in responses]
+    responses = [entry["response"] for entry in reply.document["entry"]]
+    for response in responses:
+        assert not response["status"].startswith("422") or "fhir.key_reused" in json.dumps(response)
+    return [int(response["status"][:3]) for response in responses]
 
 
 async def test_bundle_that_is_built_anew_is_not_stored_twice(harness: Harness) -> None:
     liz, _ = await harness.liz()
     before = versions(harness)
     replies = [await harness.a.post("", visit(f"Patient/{liz.hex()}"), headers=KEY) for _ in "12"]
-    assert [statuses(each) for each in replies] == [[200], [422]]
+    assert [statuses(reply) for reply in replies] == [[200], [422]]
     assert versions(harness) == before + 2
 
 
@@ -89,8 +89,8 @@ async def test_one_request_is_stored_whatever_happens_between_the_attempts(
     hospitals: Hospitals, tmp_path: Path, kind: str, first: str, between: str
 ) -> None:
     def delete_database() -> None:
-        for each in tmp_path.glob(f"hospital-a/gateway/{DATABASE_FILE}*"):
-            each.unlink()
+        for file in tmp_path.glob(f"hospital-a/gateway/{DATABASE_FILE}*"):
+            file.unlink()
 
     async with open_ward(hospitals, tmp_path) as ward:
         harness = ward.harness
@@ -113,8 +113,8 @@ async def test_only_one_of_several_concurrent_requests_is_stored(harness: Harnes
     liz, _ = await harness.liz()
     before = versions(harness)
     attempts = (send(harness, kind, liz, text) for kind, text in product(KINDS, "ab"))
-    outcomes = [statuses(each) for each in await asyncio.gather(*attempts)]
-    (accepted,) = (each for each in outcomes if set(each) != {422})
+    outcomes = [statuses(reply) for reply in await asyncio.gather(*attempts)]
+    (accepted,) = (outcome for outcome in outcomes if set(outcome) != {422})
     assert max(accepted) <= 201
     assert versions(harness) - before in {1, 2}
 
@@ -141,9 +141,9 @@ async def test_repeated_change_is_not_applied_again(harness: Harness) -> None:
         await harness.a.ask("PATCH", "/Observation/own", data=add, headers=headers) for _ in "12"
     ]
     replies.append(await send(harness, "update", liz))
-    for each in replies:
-        assert (each.status, each.headers["ETag"]) == (200, 'W/"2"'), each.body
-        assert [it["text"] for it in each.document["note"]] == ["first", "more"]
+    for reply in replies:
+        assert (reply.status, reply.headers["ETag"]) == (200, 'W/"2"'), reply.body
+        assert [note["text"] for note in reply.document["note"]] == ["first", "more"]
 
 
 async def test_rejected_request_does_not_use_its_key(harness: Harness) -> None:
