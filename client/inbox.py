@@ -1,0 +1,72 @@
+"""The endpoints of the inbox, which lists the writes that a gateway did not store."""
+
+from typing import Final, Literal
+
+from chain.types import Milliseconds, PrincipalId
+from client.endpoints import Endpoint, Listing
+from client.redacted import Redacted
+from client.supply.recall_records import MessageId
+
+Format = Literal["hl7v2", "fhir", "epcis", "unknown"]
+Content = Literal["kept", "expired", "erased", "missing"]
+
+
+class InboxEntry(Redacted, frozen=True):
+    """A write that was not stored, or not all of it. `code` says why.
+
+    `sender` is the name of an HL7 v2 sender, or else the caller's principal ID. Only an entry whose
+    `content` is `kept` can be opened or retried. Content is `missing` if it was never kept, or was
+    lost with the gateway's database. `sender` and `code` may then be empty.
+    """
+
+    id: MessageId
+    time_ms: Milliseconds
+    sender: str
+    code: str
+    format: Format
+    content: Content
+
+
+class OpenedEntry(Redacted, frozen=True):
+    """An entry with its content. `data` has the rejected bytes in Base64, and `text` has them
+    decoded, or is null if they cannot be decoded.
+
+    `error` explains the entry's code. `label` is an HL7 v2 control ID (MSH-10), or an HTTP
+    request's method and URL. `patients` are the registered patients whom the write names.
+    """
+
+    entry: InboxEntry
+    label: str
+    error: str
+    patients: tuple[PrincipalId, ...]
+    text: str | None
+    data: str
+
+
+class Retry(Redacted, frozen=True):
+    """A request to store an HL7 v2 message again. With `patient`, which must be one of the opened
+    entry's `patients`, a clinician confirms that the message is about that person, even though its
+    details differ. Such a message never changes the Patient."""
+
+    patient: PrincipalId | None = None
+
+
+class Retried(Redacted, frozen=True):
+    """The outcome of a retry. If the entry `is_closed`, the whole message is stored. Otherwise,
+    `code` says why it stays in the inbox. `warnings` has the codes of any warnings."""
+
+    is_closed: bool
+    code: str
+    warnings: tuple[str, ...]
+
+
+class Dismissal(Redacted, frozen=True):
+    """The ID of an entry that the inbox and recalls no longer list."""
+
+    dismissed: MessageId
+
+
+INBOX: Final = Listing("/v1/rejected-messages", InboxEntry)
+INBOX_ENTRY: Final = Endpoint("/v1/rejected-messages/{id}", OpenedEntry)
+DISMISS_PATH: Final = "/v1/rejected-messages/{id}/dismiss"
+RETRY_PATH: Final = "/v1/rejected-messages/{id}/retry"
