@@ -31,6 +31,7 @@ from node.api.server.listener import open_port
 from node.api.server.routing import Extension
 from node.backend import Busy
 from node.clock import Clock
+from node.health.warnings import NodeWarning
 from node.node_backend import NodeBackend
 from node.operator.config import NodeConfig, split_address
 from node.operator.descriptors import mllp_connections, raise_limit
@@ -195,6 +196,7 @@ def open_plugin(
         backend.health.warning_sources.append(
             lambda: gateway.splitter.warnings(in_production=not config.development)
         )
+        backend.health.warning_sources.append(partial(_time_zone_warnings, config))
         plugin = GatewayPlugin(gateway, config.workers)
         with ExitStack() as opened:
             opened.callback(plugin.close)
@@ -209,6 +211,15 @@ def open_plugin(
     if config.hl7v2_listen is not None:
         _LOG.warning("the HL7 v2 port stays closed, because only a gateway can store messages")
     return GatewayPlugin(None, config.workers)
+
+
+def _time_zone_warnings(config: NodeConfig) -> list[NodeWarning]:
+    names = [name for name, sender in config.hl7v2_senders.items() if sender.time_zone is None]
+    if not names:
+        return []
+    cause = f"HL7 v2 times without a UTC offset are rejected from {', '.join(names)}"
+    fix = "set time_zone in node.toml, for the node or for each sender, and restart the node"
+    return [NodeWarning("gateway.time_zone", cause, fix)]
 
 
 def time_zone_of(config: NodeConfig) -> tzinfo:

@@ -9,6 +9,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
+import tzlocal
+
 from chain.genesis import TESTNET_PARAMETERS
 from client.crypto.sealing import Random
 from client.files import write_atomically
@@ -186,6 +188,11 @@ def _create_directory(
     return directory
 
 
+def local_time_zone() -> str:
+    """Returns the name of this machine's zone, in which a test network's senders are."""
+    return tzlocal.get_localzone_name() or "UTC"
+
+
 def _node_settings(node: TestnetNode, settings: Settings) -> dict[str, object]:
     made: dict[str, object] = {
         "development": True,
@@ -205,6 +212,7 @@ def _node_settings(node: TestnetNode, settings: Settings) -> dict[str, object]:
         system = f"urn:example:{node.org}:mrn"
         made["gateway.patient_systems"] = tuple(dict.fromkeys((*PATIENT_SYSTEMS, system)))
         made["hl7v2.listen"] = node.mllp
+        made["time_zone"] = local_time_zone()
         for name, master in (("admissions", True), ("laboratory", False)):
             made[f"hl7v2.senders.{name}.application"] = name.upper()
             made[f"hl7v2.senders.{name}.master"] = master

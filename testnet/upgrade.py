@@ -12,6 +12,7 @@ from node.maintenance.switch import has_old_vote
 from node.maintenance.versions import open_chain, retired_tip
 from node.operator.directory import Directory
 from node.operator.errors import SwitchRefused, VerificationFailed
+from testnet.creation import local_time_zone
 from testnet.network import stop_all
 from testnet.state import Testnet
 
@@ -46,7 +47,7 @@ def upgrade(testnet: Testnet) -> Header:
         for name in tips:
             _check_votes(testnet, name, last)
         for name in tips:
-            _set_switch_after(testnet.directory(name), last)
+            _update_settings(testnet.directory(name), last)
         for name, tip in tips.items():
             if tip.height < last.height:
                 _replace_chain(testnet.directory(leader), testnet.directory(name))
@@ -69,12 +70,16 @@ def _switch_after(directory: Directory) -> str | None:
     return directory.load_config({}, {}).config.switch_after
 
 
-def _set_switch_after(directory: Directory, last: Header) -> None:
+def _update_settings(directory: Directory, last: Header) -> None:
     path = directory.config_path
     lines = path.read_text("utf-8").splitlines(keepends=True)
     kept = [line for line in lines if line.partition("=")[0].strip() != "switch_after"]
-    # It comes first, because a key below a table's heading would belong to that table.
-    text = f'switch_after = "{last.hash.hex()}"\n' + "".join(kept)
+    added = [f'switch_after = "{last.hash.hex()}"\n']
+    config = directory.load_config({}, {}).config
+    if config.hl7v2_senders and config.time_zone is None:
+        added.append(f'time_zone = "{local_time_zone()}"\n')
+    # They come first, because a key below a table's heading would belong to that table.
+    text = "".join(added + kept)
     write_atomically(path, text.encode(), path.stat().st_mode & 0o777)
 
 

@@ -14,7 +14,6 @@ from client.fhir_json import Value, canonical
 from gateway.hl7v2 import conversion
 from gateway.hl7v2.message import MESSAGE_BYTES_MAX, Rejected, parse
 from gateway.hl7v2.resources import apply
-from gateway.plugin import time_zone_of
 from node.operator.config import load
 from node.operator.errors import InvalidArgument, MalformedFile
 
@@ -36,7 +35,7 @@ def convert(file: Path, name: str, path: Path) -> None:
         raise InvalidArgument(f"unknown sender {name!r}", fix=f"pass a sender of the node: {names}")
     data = read_input(file, MESSAGE_BYTES_MAX)
     try:
-        result = conversion.convert(parse(data, sender.charset), sender, time_zone_of(config))
+        result = conversion.convert(parse(data, sender.charset), sender)
     except Rejected as error:
         cause = f"the node would answer {error.kind.acknowledgment} ({error.problem.code})"
         raise MalformedFile(

@@ -1,7 +1,6 @@
 """Converts an HL7 v2 message to FHIR resources, without looking at what is stored."""
 
 import re
-from datetime import tzinfo
 from typing import Final
 
 from chain.errors import Kind
@@ -44,9 +43,9 @@ _COMMANDS: Final = {
 `medlock` command that the error message suggests. The default is `patient merge`."""
 
 
-def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
+def convert(message: Message, sender: Sender, _zone: object = None) -> Conversion:
     """Converts an HL7 v2 message to FHIR resources. A time without an offset has that of MSH-7,
-    or else is in `time_zone`.
+    or else is in the sender's time zone.
 
     Raises `Rejected` with the acknowledgment code AR (rejected) for an unsupported message type or
     version, and AE (error) for faulty content.
@@ -77,7 +76,7 @@ def convert(message: Message, sender: Sender, time_zone: tzinfo) -> Conversion:
         for position, known in codes.STATUS_FIELDS.get(segment.name, {}).items():
             known_code(segment, position, known)
     message = with_joined_files(message)
-    builder = Builder(message, sender, time_zone)
+    builder = Builder(message, sender)
     persons = _persons(builder, message, event)
     if event in _MAPPERS:
         builder.patient = {"reference": persons[0].patient.placeholder}

@@ -39,6 +39,7 @@ WarningCode = Literal[
     "gateway.custodians",
     "gateway.key_shares",
     "gateway.superseded",
+    "gateway.time_zone",
 ]
 WARNING_CODES: Final[tuple[WarningCode, ...]] = get_args(WarningCode)
 

@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated, Any, Final, get_type_hints
 from urllib.parse import urlsplit
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from chain.errors import InvalidMessage
 from chain.transport import check_address
@@ -27,7 +26,13 @@ from node.operator.errors import (
     UnknownSetting,
     UnreadableConfig,
 )
-from node.operator.hl7_senders import Sender, check_senders, parse_senders
+from node.operator.hl7_senders import (
+    Sender,
+    check_senders,
+    parse_senders,
+    parse_time_zone,
+    with_time_zone,
+)
 
 CONFIG_BYTES_MAX: Final = 1 << 20
 ENVIRONMENT_PREFIX: Final = "MEDLOCK_"
@@ -163,13 +168,6 @@ def _texts(value: Any) -> tuple[str, ...]:
     return tuple(map(_text, value if isinstance(value, list | tuple) else [value]))
 
 
-def _time_zone(value: Any) -> str:
-    try:
-        return ZoneInfo(_text(value)).key
-    except (ZoneInfoNotFoundError, ValueError, OSError, TypeError):
-        raise ValueError("the name of a time zone, such as America/Los_Angeles") from None
-
-
 def _networks(value: Any) -> tuple[str, ...]:
     if isinstance(value, str):
         value = [part.strip() for part in value.split(",") if part.strip()]
@@ -303,7 +301,7 @@ class NodeConfig:
     ] = 2
     time_zone: Annotated[
         str | None,
-        Setting("time_zone", _time_zone, "zone for FHIR dates without one (default: the system's)"),
+        Setting("time_zone", parse_time_zone, "zone for FHIR dates and HL7 v2 times without one"),
     ] = None
     api_listen: Annotated[str, Setting("api.listen", _address, "address of the HTTP API")] = (
         "127.0.0.1:7070"
@@ -655,6 +653,8 @@ def load_file(path: Path, flags: Mapping[str, object], environ: Mapping[str, str
             flag = "--" + name.replace("_", "-")
             values[name] = _checked(name, given, flag)
             origins[name] = f"flag {flag}"
+    senders = values.get("hl7v2_senders", {})
+    values["hl7v2_senders"] = with_time_zone(senders, values.get("time_zone"))
     config = NodeConfig(**values)
     _check_together(config, origins)
     return Loaded(config, origins)

@@ -3,8 +3,9 @@
 import difflib
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from typing import Any, Final, Literal
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import msgspec
 
@@ -44,6 +45,8 @@ class Sender:
     """The URI for each of the sender's local coding systems."""
     charset: str = "UNICODE UTF-8"
     """The character set of messages whose MSH-18 is empty, as named in HL7 table 0211."""
+    time_zone: str | None = None
+    """The zone of the times that have no UTC offset. Without it, such times are rejected."""
     result_category: Literal["laboratory", "imaging", "procedure", "vital-signs"] | None = None
     """The category of the results whose report names no known department (OBR-24)."""
     placeholder_names: tuple[str, ...] = ()
@@ -63,6 +66,22 @@ def parse_senders(value: Any) -> dict[str, Sender]:
     return {name: _sender(name, table) for name, table in value.items()}
 
 
+def with_time_zone(senders: Mapping[str, Sender], default: str | None) -> dict[str, Sender]:
+    """Returns `senders`, with the node's zone as the `default` for those that have none."""
+    return {
+        name: replace(sender, time_zone=sender.time_zone or default)
+        for name, sender in senders.items()
+    }
+
+
+def parse_time_zone(value: Any) -> str:
+    """Returns the name of an IANA time zone. Raises `ValueError`, which says what is expected."""
+    try:
+        return ZoneInfo(value).key
+    except (ZoneInfoNotFoundError, ValueError, OSError, TypeError):
+        raise ValueError("the name of a time zone, such as America/Los_Angeles") from None
+
+
 def _sender(name: str, table: dict[str, Any]) -> Sender:
     where = f"hl7v2.senders.{name}"
     if not re.fullmatch(r"[a-z0-9][a-z0-9_-]{0,63}", name):
@@ -75,8 +94,18 @@ def _sender(name: str, table: dict[str, Any]) -> Sender:
         sender = msgspec.convert(table | {"name": name}, Sender)
     except msgspec.ValidationError as error:
         raise InvalidSetting(f"invalid {where}: {error}") from None
+    _check_values(sender, where)
+    return sender
+
+
+def _check_values(sender: Sender, where: str) -> None:
     if sender.charset.upper() not in CHARSETS:
         raise InvalidSetting(f"invalid {where}.charset: expected one of {', '.join(CHARSETS)}")
+    if sender.time_zone is not None:
+        try:
+            parse_time_zone(sender.time_zone)
+        except ValueError as expected:
+            raise InvalidSetting(f"invalid {where}.time_zone: expected {expected}") from None
     if (sender.certificate or "").startswith("sha256:"):
         raise InvalidSetting(f"invalid {where}.certificate: expected a PEM file, not its hash")
     if sender.principal is not None and not re.fullmatch(r"[0-9a-f]{32}", sender.principal):
@@ -87,7 +116,6 @@ def _sender(name: str, table: dict[str, Any]) -> Sender:
                 f"{where}.ignore cannot contain {entry!r}",
                 fix='list types such as "SIU" or "ADT^A20", but none that moves or deletes data',
             )
-    return sender
 
 
 def check_senders(senders: Mapping[str, Sender], systems: tuple[str, ...], *, tls: bool) -> None:

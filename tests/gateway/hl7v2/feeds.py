@@ -31,8 +31,10 @@ from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import Harness, Reply, hospital, patient, served
 
 MRN = "urn:hospital-a"
-ADT = Sender("admissions", master=True, numbers={"": MRN}, placeholder_names=("Trauma",))
-LAB = Sender("laboratory", numbers={"": MRN})
+ADT = Sender(
+    "admissions", master=True, numbers={"": MRN}, placeholder_names=("Trauma",), time_zone="UTC"
+)
+LAB = Sender("laboratory", numbers={"": MRN}, time_zone="UTC")
 
 
 def pid(number: str = "1", name: str = "Ames^Anna", born: str = "19700517", sex: str = "F") -> str:

@@ -2,7 +2,6 @@
 
 from dataclasses import replace
 from typing import Any
-from zoneinfo import ZoneInfo
 
 from gateway.fhir.validation import validate
 from gateway.hl7v2.conversion import convert
@@ -11,7 +10,13 @@ from gateway.hl7v2.resources import Conversion, apply
 from node.operator.hl7_senders import Sender
 
 MRN = "urn:example:mrn"
-SENDER = Sender("lab", numbers={"HOSP": MRN}, placeholder_names=("Trauma",), ignore=("SIU",))
+SENDER = Sender(
+    "lab",
+    numbers={"HOSP": MRN},
+    placeholder_names=("Trauma",),
+    ignore=("SIU",),
+    time_zone="Europe/Berlin",
+)
 PID = "PID|1||7^^^HOSP^MR||Doe^Ann||19800101|F"
 OBR = "OBR|1||F1|CBC^Blood count"
 TXA = "TXA|1|DS||||||||||D1"
@@ -29,7 +34,7 @@ def frame(event: str, *segments: str, at: str = "20240301100000", pid: str = PID
 
 
 def converted(data: bytes, sender: Sender = SENDER) -> Conversion:
-    return convert(parse(data, sender.charset), sender, ZoneInfo("Europe/Berlin"))
+    return convert(parse(data, sender.charset), sender)
 
 
 class Store:

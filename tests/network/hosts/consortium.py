@@ -42,6 +42,7 @@ storage.reserve_bytes = 0
 gateway.patient_systems = ["urn:example:mrn"]
 hl7v2.listen = "0.0.0.0:{mllp_port}"
 hl7v2.senders.admissions.certificate = "{sender}"
+hl7v2.senders.admissions.time_zone = "UTC"
 hl7v2.senders.admissions.numbers.HOSP = "urn:example:mrn"
 """
 NGINX = """
