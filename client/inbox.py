@@ -7,6 +7,8 @@ from client.endpoints import Endpoint, Listing
 from client.redacted import Redacted
 from client.supply.recall_records import MessageId
 
+WARNING_PLACE: Final = "inbox"
+"""The `expression` of the `search.incomplete` warning about a patient's entries."""
 Format = Literal["hl7v2", "fhir", "epcis", "unknown"]
 Content = Literal["kept", "expired", "erased", "missing"]
 
@@ -27,18 +29,30 @@ class InboxEntry(Redacted, frozen=True):
     content: Content
 
 
+class StatedPatient(Redacted, frozen=True):
+    """The details in a PID segment, as they were sent. `numbers` is all of PID-3."""
+
+    family: str
+    given: str
+    birth_date: str
+    sex: str
+    numbers: str
+
+
 class OpenedEntry(Redacted, frozen=True):
     """An entry with its content. `data` has the rejected bytes in Base64, and `text` has them
     decoded, or is null if they cannot be decoded.
 
     `error` explains the entry's code. `label` is an HL7 v2 control ID (MSH-10), or an HTTP
-    request's method and URL. `patients` are the registered patients whom the write names.
+    request's method and URL. `patients` are the registered patients whom the write names, and
+    `stated` is what an HL7 v2 message says about them.
     """
 
     entry: InboxEntry
     label: str
     error: str
     patients: tuple[PrincipalId, ...]
+    stated: tuple[StatedPatient, ...]
     text: str | None
     data: str
 
