@@ -41,6 +41,7 @@ export const SECTIONS = {
     pages: {
       find: {},
       desk: {},
+      inbox: {},
       read: { unlisted: true },
       emergency: { unlisted: true },
       plan: { unlisted: true },

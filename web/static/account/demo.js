@@ -23,6 +23,7 @@ const suggestions = ({ patient, duplicate, packs, recall, scarce, app_request })
     start: ["clinician/find"],
     read: ["clinician/read", { patient }],
     ...(duplicate && { repair: ["clinician/repair", { patient: duplicate }] }),
+    inbox: ["clinician/inbox"],
     desk: ["clinician/desk"],
   },
   pharmacist: {

@@ -19,6 +19,7 @@ import { all } from "../record/values.js";
 /** The limit is low because every match appears in that patient's access log. */
 const FOUND_MAX = 10;
 const PAGE_SIZE = 1000;
+const INBOX_ENTRY = "urn:medlock:extension:inbox-entry";
 
 /**
  * Wraps a page that requires `patient` in its URL.
@@ -50,6 +51,17 @@ export function awaitedMembers(outcomes, role) {
   return [...new Set(named.map((each) => each.valueIdentifier.value))];
 }
 
+/**
+ * Returns the IDs of the inbox entries that the issues of an OperationOutcome warn of.
+ * @param {any[]} issues @returns {string[]}
+ */
+export function unstoredEntries(issues) {
+  const named = issues
+    .flatMap((issue) => all(issue, "extension"))
+    .filter(({ url }) => url === INBOX_ENTRY);
+  return [...new Set(named.map(({ valueString }) => valueString))];
+}
+
 /** @param {{entry?: any[]}} bundle */
 const resourcesOf = ({ entry = [] }) =>
   entry.filter(({ search }) => search.mode === "match").map(({ resource }) => resource);
@@ -75,8 +87,12 @@ export async function everything(session, patient, purpose = "TREAT", show = () 
     firstTotal ??= total;
     const reported = all(bundle, "entry").filter(({ search }) => search.mode === "outcome");
     outcomes.push(...reported.map(({ resource }) => resource));
-    // The page has its own wording for the warning that every emergency result carries.
-    const warnings = reported.flatMap((each) => all(each, "resource.issue.details.coding.code"));
+    // The page has its own wording for writes that were not stored, and for the warning that every
+    // emergency result carries.
+    const issues = reported.flatMap((entry) => all(entry, "resource.issue"));
+    const warnings = issues
+      .filter((issue) => !unstoredEntries([issue]).length)
+      .flatMap((issue) => all(issue, "details.coding.code"));
     // An entry that is written between two pages may belong on a page that was already read.
     isIncomplete ||=
       warnings.some((code) => code !== "search.emergency") ||

@@ -9,9 +9,10 @@ import { Button, Details, Failure, Field, Form, Page, href, html, useLoad } from
 import { t } from "../lib/i18n.js";
 import { Files } from "../record/files.js";
 import { applies, itemOf } from "../record/summary.js";
-import { text } from "../record/values.js";
+import { all, text } from "../record/values.js";
 import { RecordView } from "../record/view.js";
-import { aboutPatient, awaitedMembers, everything, personOf } from "./patients.js";
+import { aboutPatient, awaitedMembers, everything, personOf, unstoredEntries } from "./patients.js";
+import { EntryLinks } from "./inbox-links.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {FileProps} from "../record/files.js" */
 /** @import {Item} from "../record/summary.js" */
@@ -30,10 +31,13 @@ function Read({ session, patient, query }) {
   const resources = load.data && load.data.resources;
   const items = useMemo(() => resources?.map((each) => itemFor(session, each)), [resources]);
   const { allergies, medicines } = Object.groupBy(items?.filter(applies) ?? [], (it) => it.group);
+  const issues = load.data?.outcomes.flatMap((outcome) => all(outcome, "issue")) ?? [];
+  const unstored = unstoredEntries(issues);
   // What is missing may be an allergy, so an incomplete record must not count them.
+  const isIncomplete = load.data?.isIncomplete || unstored.length > 0;
   const answer = () =>
     resources
-      ? t(load.data?.isIncomplete ? "clinician.read.answer_incomplete" : "clinician.read.answer", {
+      ? t(isIncomplete ? "clinician.read.answer_incomplete" : "clinician.read.answer", {
           person: personOf(patient, resources),
           allergies: t("clinician.read.allergy_count", { count: allergies?.length ?? 0 }),
           medicines: t("clinician.read.medicine_count", { count: medicines?.length ?? 0 }),
@@ -59,6 +63,13 @@ function Read({ session, patient, query }) {
   return html`
     <${Page} title=${t("clinician.read.title")} answer=${answer} load=${load}>
       ${load.data?.isIncomplete && html`<p class="notice bad">${t("clinician.read.missing")}</p>`}
+      ${
+        unstored.length > 0 &&
+        html`<div class="notice bad">
+          <p>${t("clinician.read.unstored")}</p>
+          <${EntryLinks} ids=${unstored} />
+        </div>`
+      }
       ${query.card === "old" && html`<p class="notice warning">${t("clinician.read.old_card")}</p>`}
       ${load.data?.isPartial && !isEmergency && html`<p class="notice warning">${t("clinician.read.partial")}</p>`}
       ${

@@ -1,17 +1,25 @@
 /** Lists the patients who received recalled goods according to the organization's own records. */
 
+import { EntryLinks } from "../clinician/inbox-links.js";
+import { pagesFor } from "../sections.js";
 import { Table, html } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
 /** @import {Session} from "../lib/session.js" */
-/** @typedef {{patients: any[], unread: number, gaps: string[]}} Recorded */
+/**
+ * @typedef {{patients: any[], unread: number, gaps: string[], rejected: string[]}} Recorded
+ *   `rejected` has the inbox entries that may name the goods, if the user has an inbox.
+ */
 
 /** Searches the records, which logs a read of each. @param {Session} session @param {string} id */
 export async function recordedPatients(session, id) {
   const pages = await session.pages(`/v1/recalls/${id}/records`);
+  const hasInbox = pagesFor(session).some(({ path }) => path === "clinician/inbox");
+  const rejected = pages.flatMap((page) => page.rejected).map((message) => message.id);
   return {
     patients: pages.flatMap((page) => page.items),
     unread: pages.reduce((sum, page) => sum + page.unread, 0),
     gaps: pages.flatMap((page) => page.gaps),
+    rejected: hasInbox ? rejected : [],
   };
 }
 
@@ -33,7 +41,7 @@ function row({ name, numbers, patient }, record) {
 }
 
 /** @param {Recorded} props */
-export function RecordedPatients({ patients, unread, gaps }) {
+export function RecordedPatients({ patients, unread, gaps, rejected }) {
   const rows = patients.flatMap((person) =>
     person.records.map((/** @type {any} */ record) => row(person, record)),
   );
@@ -46,6 +54,7 @@ export function RecordedPatients({ patients, unread, gaps }) {
     <p class="notice">${t("goods.patients.recorded", { count: patients.length })}</p>
     ${unread > 0 && html`<p class="notice warning">${t("goods.patients.unread", { count: unread })}</p>`}
     <${Gaps} gaps=${gaps} />
+    ${rejected.length > 0 && html`<${EntryLinks} ids=${rejected} />`}
     ${rows.length > 0 && html`<${Table} rows=${rows} titles=${titles} />`}
   `;
 }

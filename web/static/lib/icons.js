@@ -22,6 +22,7 @@ const PATHS = {
   erase: "M4 7h16M9 7V4h6v3M6 7l1 14h10l1-14",
   find: "M4 10a6 6 0 1 0 12 0 6 6 0 0 0-12 0m11 5 5 5",
   home: "m3 11 9-8 9 8M5 10v11h5v-6h4v6h5V10",
+  inbox: "m3 13 3-8h12l3 8v6H3zm0 0h5l1 3h6l1-3h5",
   members: PEOPLE,
   switch: "M4 8h15m-4-4 4 4-4 4M20 16H5m4-4-4 4 4 4",
   more: "M4 6h16M4 12h16M4 18h16",
