@@ -15,7 +15,9 @@ from client.fhir_json import Value, parse
 RESOURCE_BYTES_MAX: Final = 8 << 20
 """The largest line or Bundle entry that is read, which is also the gateway's limit."""
 CHUNK_BYTES: Final = 1 << 16
-_DATA: Final = re.compile(r"(?!\.|log\.ndjson|manifest\.json).*\.(ndjson|jsonl|json)(\.gz)?")
+_DATA: Final = re.compile(r".*\.(ndjson|jsonl|json)(\.gz)?", re.IGNORECASE)
+_NEVER_DATA: Final = (".", "log.ndjson", "manifest.json")
+"""How the names of hidden files and of a download tool's own files start."""
 _BUNDLE_TYPES: Final = ("transaction", "batch", "collection", "searchset")
 _TO_BRACKET: Final = re.compile(
     # Each `|(?!)` never matches. Without it, Python before 3.11.5 does not move back to the start
@@ -49,22 +51,35 @@ def data_files(root: Path) -> dict[Path, str]:
     if not (root := root.resolve()).is_dir():
         return {root: root.name}
     # Download tools link to files in subfolders, which must not be read twice.
-    found = {it.resolve() for it in root.rglob("*") if _DATA.fullmatch(it.name) and not it.is_dir()}
+    found = {file.resolve() for file in _files_below(root) if _DATA.fullmatch(file.name)}
     return {
         it: str(it.relative_to(root)) if root in it.parents else it.name for it in sorted(found)
     }
 
 
+def unread_files(root: Path) -> list[str]:
+    """Returns the files in the folder `root` that are not imported because of their extension."""
+    unread = (file for file in _files_below(root) if not _DATA.fullmatch(file.name))
+    return sorted(str(file.relative_to(root)) for file in unread)
+
+
+def _files_below(root: Path) -> Iterator[Path]:
+    for file in root.rglob("*"):
+        if not file.name.lower().startswith(_NEVER_DATA) and not file.is_dir():
+            yield file
+
+
 def items(path: Path, name: str) -> Iterator[Item]:
     """Yields an `Item` for each resource in the import file at `path`, which reports call `name`.
     For content that cannot be parsed, the item's `entry` is an `InvalidMessage` error."""
+    is_gzipped = name.lower().endswith(".gz")
+    is_json = name.lower().removesuffix(".gz").endswith(".json")
     try:
-        with gzip.open(path) if name.endswith(".gz") else path.open("rb") as stream:
+        with gzip.open(path) if is_gzipped else path.open("rb") as stream:
             # A damaged stream can yield wrong values, and its checksum comes last.
-            while name.endswith(".gz") and stream.read(CHUNK_BYTES):
+            while is_gzipped and stream.read(CHUNK_BYTES):
                 pass
             stream.seek(0)
-            is_json = name.removesuffix(".gz").endswith(".json")
             yield from _of_json(stream, name) if is_json else _of_lines(stream, name)
     except (OSError, EOFError, zlib.error):
         cause = "the file is unreadable, truncated or corrupt"

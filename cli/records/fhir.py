@@ -13,7 +13,7 @@ import click
 
 from chain.errors import InvalidMessage
 from cli.error_mapping import explain
-from cli.importing.files import data_files
+from cli.importing.files import data_files, unread_files
 from cli.importing.sending import KEY_BYTES, Sender
 from cli.importing.spool import Spool
 from cli.output import Bar, one_line, print_document, print_progress, wants_json
@@ -55,7 +55,8 @@ async def import_command(session: Session, path: Path, source: str) -> None:
     except* (apsw.FullError, apsw.IOError):
         raise NoTemporarySpace from None
     counts = {**spool.counts, "rejected": spool.counts["rejected"], "unresolved": unresolved}
-    print_document({**counts, "skipped": dict(sorted(spool.skipped.items()))})
+    skipped = dict(sorted(spool.skipped.items()))
+    print_document({**counts, "skipped": skipped, "unread": unread_files(path)})
     if not wants_json():
         for place in spool.kept:
             print_progress(f"{place} was not imported, because it could undo a later change.")

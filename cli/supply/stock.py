@@ -3,6 +3,7 @@
 import csv
 import datetime as dt
 import io
+import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any, Final, get_args
@@ -17,6 +18,7 @@ from cli.output import (
     column_table,
     format_time,
     one_line,
+    print_content,
     print_document,
     print_progress,
     table,
@@ -53,12 +55,19 @@ def _figures(row: StockRow) -> tuple[str, ...]:
     return name, unit, *map(_number, (row.usable, row.held, row.on_the_way, *rounded))
 
 
+def _expiry(expires_ms: int | None) -> str:
+    """Formats an expiry as on the label: the last good day, unless it has a time of day."""
+    if expires_ms is None or expires_ms % DAY_MS:
+        return format_time(expires_ms)
+    return format_time(expires_ms - DAY_MS).partition("T")[0]
+
+
 def _lot_lines(rows: Sequence[StockRow]) -> Iterator[tuple[str, ...]]:
     for row in rows:
         name, unit, *_ = _figures(row)
         for lot in row.lots:
             figures = map(_number, (lot.in_hand, lot.usable, round(lot.will_expire, 1)))
-            yield lot.id, name, unit, format_time(lot.expires_ms), *figures
+            yield lot.id, name, unit, _expiry(lot.expires_ms), *figures
 
 
 def _csv(rows: Sequence[Sequence[str]]) -> str:
@@ -72,7 +81,7 @@ def _csv(rows: Sequence[Sequence[str]]) -> str:
         ]
         for row in rows
     )
-    return text.getvalue().rstrip("\n")
+    return text.getvalue()
 
 
 @click.command()
@@ -98,8 +107,12 @@ async def stock(session: Session, *, expiring: int | None, lot: str | None, as_c
     rows = [(row.id, *_figures(row)) for row in found.rows]
     if expiring is not None or lot:
         titles, rows = _LOTS, list(_lot_lines(found.rows))
-    text = _csv([titles, *rows]) if as_csv else table(titles, rows, empty="no such stock")
-    print_document(to_document(found), text)
+    if not as_csv or wants_json():
+        print_document(to_document(found), table(titles, rows, empty="no such stock"))
+    elif sys.stdout.isatty():
+        print_document(to_document(found), _csv([titles, *rows]).rstrip("\n"))
+    else:  # Without a byte order mark, Excel on Windows does not read the file as UTF-8.
+        print_content(_csv([titles, *rows]).encode("utf-8-sig"))
     if not (found.current or wants_json()):
         print_progress(NOT_CURRENT)  # Standard output may be CSV.
 

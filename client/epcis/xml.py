@@ -12,6 +12,8 @@ from types import MappingProxyType
 from typing import Final, NoReturn
 from xml.parsers import expat
 
+from chain.errors import InvalidMessage
+from client import charsets
 from client.epcis.faults import TOO_MANY_EVENTS, Fault, InvalidDocument, child_pointer
 from client.epcis.sensors import DECIMAL_FIELDS
 from client.epcis.vocabulary import (
@@ -35,10 +37,11 @@ VENDOR: Final = "urn:medlock:vendor:"
 """The namespace for a vendor's extension that has none, such as `SAPExtension`."""
 
 _START: Final = re.compile(rb"(?:\xef\xbb\xbf|\xff\xfe|\xfe\xff)?[\s\0]*+<")
-_ENCODING: Final = re.compile(
-    r"(utf-?8|utf-16(le|be)?|(us-)?ascii|latin-?1|iso-8859-(1|2|15)|windows-125[0-2])\Z",
-    re.IGNORECASE,
+_UTF_16_STARTS: Final = MappingProxyType(
+    {b"\xff\xfe": "UTF-16", b"\xfe\xff": "UTF-16", b"<\0": "UTF-16LE", b"\0<": "UTF-16BE"}
 )
+"""How a document declares UTF-16 by its first bytes (XML 1.0, appendix F)."""
+_DECLARATION: Final = re.compile(rb"""<\?xml\s[^>]*?encoding\s*+=\s*+["']([\w.-]*+)""")
 _EPCIS: Final = re.compile(r"urn:epcglobal:epcis(-query)?:xsd:[12]\Z")
 _NUMBER: Final = re.compile(r"(?=.{1,48}\Z)[+-]?([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]{1,3})?\Z")
 _UUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\Z", re.IGNORECASE)
@@ -128,6 +131,17 @@ def _refuse(code: str, place: str, cause: str) -> NoReturn:
     raise InvalidDocument((Fault(code, place, cause),))
 
 
+def _decoded(raw: bytes) -> str:
+    """Decodes a document as its first bytes or its declaration say, or else as UTF-8."""
+    declaration = _DECLARATION.match(raw)
+    charset = declaration[1].decode() if declaration else _UTF_16_STARTS.get(raw[:2], "UTF-8")
+    try:
+        return charsets.decode(raw, charset)
+    except InvalidMessage as error:
+        cause = f"{error.cause}; correct the encoding in the XML declaration, or use UTF-8"
+    _refuse("xml.encoding", "line 1", cause)
+
+
 class _Parser:
     """Parses XML into a tree, resolving namespace prefixes itself. Otherwise, expat would copy a
     huge namespace into every attribute's name, using up memory before it could be refused."""
@@ -145,13 +159,12 @@ class _Parser:
         self._check_size()
         parser = expat.ParserCreate()
         parser.buffer_text = True
-        parser.XmlDeclHandler = self._check_encoding
         parser.StartDoctypeDeclHandler = self._check_doctype
         parser.StartElementHandler = lambda *tag: self._start(parser.CurrentLineNumber, *tag)
         parser.CharacterDataHandler = self._text
         parser.EndElementHandler = self._end
         try:
-            parser.Parse(raw, True)
+            parser.Parse(_decoded(raw), True)  # Given text, expat ignores the declared encoding.
         except expat.ExpatError as error:
             cause = f"invalid XML: {expat.ErrorString(error.code)}"
             _refuse("xml.malformed", f"line {error.lineno}", cause)
@@ -166,10 +179,6 @@ class _Parser:
         if self._left < 0:
             cause = f"the document has over {NODES_MAX:,} elements and attributes; split it"
             self._refuse("xml.too_many_elements", cause)
-
-    def _check_encoding(self, _version: str, encoding: str | None, _standalone: int) -> None:
-        if encoding and not _ENCODING.match(encoding):
-            self._refuse("xml.encoding", "the encoding is not supported; use UTF-8")
 
     def _check_doctype(self, _name: str, *ids_and_subset: object) -> None:
         if any(ids_and_subset):

@@ -53,7 +53,7 @@ def by_principal(raw: bytes) -> dict[bytes, Any]:
     if len(raw) > BYTES_MAX:
         raise ValueError(f"the file is larger than {BYTES_MAX} bytes")
     try:
-        document = tomllib.loads(raw.decode())
+        document = tomllib.loads(raw.decode("utf-8-sig"))
     except (tomllib.TOMLDecodeError, UnicodeDecodeError, RecursionError):
         raise ValueError("the file is not valid UTF-8 TOML") from None
     if not all(map(_ID.match, document)):

@@ -13,9 +13,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from chain.errors import Kind, MedlockError
+from chain.errors import InvalidMessage, Kind, MedlockError
+from client import charsets
 from client.supply.scanned import SPELLED_SEPARATOR
-from node.operator.hl7_senders import CHARSETS
 
 MESSAGE_BYTES_MAX: Final = 8 << 20
 SEGMENTS_MAX: Final = 10_000
@@ -264,12 +264,12 @@ def parse(data: bytes, charset: str = "UTF-8") -> Message:
         text = f"the message has over {DELIMITERS_MAX} delimiters or {SEGMENTS_MAX} "
         text += "repetitions; send it in parts"
         raise Rejected(Problem("hl7v2.too_large", text))
-    codec = CHARSETS.get((header.value(18) or charset).upper(), "")
-    content = _decoded(data, codec)
-    if content is None:
-        text = "the character set is unsupported or does not contain a byte of the message; "
-        text += "correct MSH-18 or the sender's charset setting, and remove control characters"
+    content = decoded(data, charset)
+    if _CONTROL.search(content):
+        text = "the message contains a control character; remove it, or correct MSH-18"
         raise Rejected(header.problem("hl7v2.charset", text, 18))
+    codec = charsets.codec_of(header.value(18) or charset)
+    assert codec is not None, "the message has been decoded"
     if _BATCH.match(content):
         text = "batches are not supported; send each message in its own frame, without FHS and BHS"
         raise Rejected(header.problem("hl7v2.malformed", text), Kind.UNSUPPORTED)
@@ -283,7 +283,7 @@ def parse(data: bytes, charset: str = "UTF-8") -> Message:
 def salvage(data: bytes, charset: str) -> Iterator[Segment]:
     """Yields whatever looks like a segment, even if `parse` rejects the message."""
     header = read_header(data)
-    codec = CHARSETS.get((header.value(18) or charset).upper(), "latin-1")
+    codec = charsets.codec_of(header.value(18) or charset) or "latin-1"
     encoding = Encoding(header.encoding.delimiters, codec)
     separator = re.escape(encoding.field)
     content = re.sub(rf"[\r\n]{{1,2}}ADD{separator}", "", _narrowed(data).decode(codec, "replace"))
@@ -302,13 +302,20 @@ def _narrowed(data: bytes) -> bytes:
     return data.decode(json.detect_encoding(data), "replace").encode()
 
 
-def _decoded(data: bytes, codec: str) -> str | None:
-    with suppress(UnicodeDecodeError, LookupError):
-        # FHIR does not allow the form feeds that separate the pages of a report.
-        text = data.removeprefix(codecs.BOM_UTF8).decode(codec).replace("\f", "\n")
-        if not _CONTROL.search(text):
-            return text.lstrip()
-    return None
+def decoded(data: bytes, charset: str) -> str:
+    """Returns the text of a message, in the character set of MSH-18 or else in `charset`. Raises
+    `Rejected` if it is not in that set."""
+    header = read_header(data)
+    declared = header.value(18)
+    try:
+        content = charsets.decode(data, declared or charset)
+    except InvalidMessage as error:
+        fix = (
+            "correct MSH-18" if declared else "send MSH-18, or correct the sender's charset setting"
+        )
+        raise Rejected(header.problem("hl7v2.charset", f"{error.cause}; {fix}", 18)) from None
+    # FHIR does not allow the form feeds that separate the pages of a report.
+    return content.replace("\f", "\n").lstrip()
 
 
 def _lines(content: str, separator: str) -> list[str]:

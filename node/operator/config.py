@@ -668,7 +668,7 @@ def _parse(path: Path) -> dict[str, Any]:
     if len(raw) > CONFIG_BYTES_MAX:
         raise UnreadableConfig(f"{path} is larger than {CONFIG_BYTES_MAX} bytes")
     try:
-        return tomllib.loads(raw.decode())
+        return tomllib.loads(raw.decode("utf-8-sig"))
     except tomllib.TOMLDecodeError as error:
         raise UnreadableConfig(f"{path} is not valid TOML: {error}") from None
     except UnicodeDecodeError:

@@ -9,18 +9,9 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import msgspec
 
+from client.charsets import codec_of
 from node.operator.errors import InvalidSetting, UnknownSetting
 
-CHARSETS: Final = {
-    "ASCII": "ascii",
-    "UNICODE UTF-8": "utf-8",
-    "UTF-8": "utf-8",
-    **{f"8859/{part}": f"iso8859-{part}" for part in (*range(2, 9), 15)},
-    # Windows sends its own punctuation under these names, in place of unused control characters.
-    "8859/1": "cp1252",
-    "8859/9": "cp1254",
-}
-"""The Python codec for each supported character set of HL7 table 0211."""
 NEVER_IGNORED: Final = frozenset(
     f"ADT^A{each}" for each in (18, 23, 24, 29, 30, *range(34, 38), *range(39, 52))
 )
@@ -44,7 +35,7 @@ class Sender:
     code_systems: Mapping[str, str] = field(default_factory=dict)
     """The URI for each of the sender's local coding systems."""
     charset: str = "UNICODE UTF-8"
-    """The character set of messages whose MSH-18 is empty, as named in HL7 table 0211."""
+    """The character set of messages whose MSH-18 is empty."""
     time_zone: str | None = None
     """The zone of the times that have no UTC offset. Without it, such times are rejected."""
     result_category: Literal["laboratory", "imaging", "procedure", "vital-signs"] | None = None
@@ -99,8 +90,12 @@ def _sender(name: str, table: dict[str, Any]) -> Sender:
 
 
 def _check_values(sender: Sender, where: str) -> None:
-    if sender.charset.upper() not in CHARSETS:
-        raise InvalidSetting(f"invalid {where}.charset: expected one of {', '.join(CHARSETS)}")
+    codec = codec_of(sender.charset)
+    if codec is None or codec.startswith(
+        "utf-16"
+    ):  # UTF-16 can contain the bytes that end a frame.
+        examples = "UNICODE UTF-8, ASCII, 8859/1 or Windows-1252"
+        raise InvalidSetting(f"invalid {where}.charset: expected a name such as {examples}")
     if sender.time_zone is not None:
         try:
             parse_time_zone(sender.time_zone)

@@ -23,7 +23,7 @@ from gateway.http.epcis import tokens
 from gateway.http.epcis.context import JSON_TYPES, RequestContext, json_response
 from gateway.http.epcis.lists import per_page
 from gateway.http.epcis.rejections import note_invalid
-from node.api.server.bodies import read_bounded
+from node.api.server.bodies import in_utf8, read_bounded
 from node.api.server.body_memory import HELD
 from node.api.server.problems import Problem
 
@@ -126,8 +126,9 @@ async def _document(context: RequestContext) -> AsyncIterator[bytes]:
             error.fix = "send fewer events per request"
         raise
     try:
-        _check_format(context.request, raw)
-        yield raw
+        document = in_utf8(context.request, raw)
+        _check_format(context.request, document)
+        yield document
     except (InvalidMessage, CaptureTooLarge, EpcisProblem):
         await note_invalid(context, raw)
         raise

@@ -64,7 +64,8 @@ _BASE64_GROUP_BYTES: Final = 3 << 14
 
 async def create(context: RequestContext) -> web.Response:
     """Handles `POST Binary`, which stores raw bytes or a FHIR Binary resource as a record."""
-    check_query(context)
+    # Medplum's client sends a file name, which a Binary cannot hold and its Attachment repeats.
+    check_query(context, "_filename")
     media_type = context.request.headers.get("Content-Type", "").strip()
     if media_type.partition(";")[0].strip().lower() in JSON_TYPES:
         return await commit_body(context, Request("POST", "Binary"))

@@ -138,6 +138,22 @@ def if_none_match(request: web.Request) -> tuple[int, ...]:
     return (bare,) if bare else _versions(request, "If-None-Match") or ()
 
 
+def if_none_exist(request: web.Request) -> str | None:
+    """Returns the `If-None-Exist` header. Raises `FhirProblem` (400) if it is not UTF-8."""
+    condition = request.headers.get("If-None-Exist")
+    # aiohttp turns each byte that is not UTF-8 into a lone surrogate.
+    if condition is not None and re.search("[\udc80-\udcff]", condition):
+        raise problem(
+            400,
+            "search.not_utf8",
+            "If-None-Exist is not valid UTF-8",
+            "http.if-none-exist",
+            code="value",
+            fix="percent-encode the condition as UTF-8, as in a URL",
+        )
+    return condition
+
+
 def version_in(text: str, expression: str) -> int:
     """Returns the version in the ETag `text`. Raises `FhirProblem` (400) if it is malformed."""
     found = to_etag(text.strip())

@@ -21,7 +21,7 @@ from gateway.http.fhir.context import (
     resource_response,
     version_headers,
 )
-from gateway.http.fhir.negotiation import JSON_TYPES, if_match
+from gateway.http.fhir.negotiation import JSON_TYPES, if_match, if_none_exist
 from gateway.http.fhir.reads import type_and_id
 from gateway.repository.transactions import StepResult
 from gateway.repository.writes import EntryWrites
@@ -33,7 +33,7 @@ async def create(context: RequestContext) -> web.Response:
     """Handles `POST Type`. A condition may be in If-None-Exist or, as fhirpy sends it, the URL."""
     resource_type = known_type(context.call.arguments["type"])
     check_interaction(resource_type, "create", "http.type")
-    condition = condition_in(context.request.headers.get("If-None-Exist"), resource_type)
+    condition = condition_in(if_none_exist(context.request), resource_type)
     if condition is None and SUPPORTED[resource_type].conditional:
         condition = urlencode(context.query) or None
     else:
@@ -79,9 +79,9 @@ def _request(context: RequestContext, method: Method, interaction: Interaction) 
     return Request(method, resource_type, query=urlencode(context.query), if_match=version)
 
 
-def check_query(context: RequestContext) -> None:
-    """Raises `FhirProblem` if the request has query parameters."""
-    if context.query:
+def check_query(context: RequestContext, *ignored: str) -> None:
+    """Raises `FhirProblem` if the request has query parameters other than the `ignored` ones."""
+    if any(name not in ignored for name, _ in context.query):
         raise reads.unknown_parameter()
 
 

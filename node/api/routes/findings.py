@@ -28,7 +28,7 @@ from ledger.supply.naming import names_in
 from ledger.wellformed import check_action
 from node.api.auth.access import COMMON_DATA, SUBMITTERS
 from node.api.routes.supply_parameters import actions_of
-from node.api.server.bodies import parse_json, read_bounded
+from node.api.server.bodies import json_text, parse_json, read_bounded
 from node.api.server.calls import JSON, MSGPACK, Call
 from node.api.server.limits import SUBMISSION_BODY_BYTES_MAX
 from node.api.server.paging import read_state
@@ -86,16 +86,15 @@ async def check_events(call: Call) -> web.Response:
     Nothing is recorded. The check does not include the rules of consensus, such as roles.
     """
     raw = await read_bounded(call.request, (MSGPACK, JSON), SUBMISSION_BODY_BYTES_MAX)
-    media_type = call.request.content_type
-    actions = await call.backend.in_thread(lambda: _actions_in(raw, media_type))
+    actions = await call.backend.in_thread(lambda: _actions_in(call.request, raw))
     found = await findings_of_check(call.backend, call.authenticated.principal, actions)
     return call.reply(CheckResult(tuple(found)))
 
 
-def _actions_in(raw: bytes, media_type: str) -> Sequence[SupplyCapture]:
-    if media_type == MSGPACK:
+def _actions_in(request: web.Request, raw: bytes) -> Sequence[SupplyCapture]:
+    if request.content_type == MSGPACK:
         return CHECK.decode(raw).actions
-    return from_document(Check, parse_json(raw)).actions
+    return from_document(Check, parse_json(json_text(request, raw))).actions
 
 
 async def findings_of(

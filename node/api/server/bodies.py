@@ -1,5 +1,6 @@
 """Reads request bodies, with limits on size and time. Compressed bodies are not accepted."""
 
+from codecs import BOM_UTF8
 from collections.abc import AsyncIterator
 from typing import Final
 from urllib.parse import parse_qsl
@@ -9,6 +10,7 @@ from aiohttp import web
 
 from chain.document import from_document
 from chain.errors import InvalidMessage
+from client import charsets
 from client.fhir_json import VALUES_MAX, check_values, values_at_most
 from client.transfers import arriving
 from client.wire import SUBMISSION, Submission
@@ -34,13 +36,14 @@ async def read_submission(request: web.Request) -> Submission:
     raw = await _read(request, SUBMISSION_BODY_BYTES_MAX, is_json=media_type == JSON)
     if media_type == MSGPACK:
         return SUBMISSION.decode(raw)
-    return from_document(Submission, parse_json(raw))
+    return from_document(Submission, parse_json(json_text(request, raw)))
 
 
 async def read_document(request: web.Request) -> object:
     """Reads a small JSON body."""
     _media_type(request, (JSON,))
-    return parse_json(await _read(request, DOCUMENT_BODY_BYTES_MAX, is_json=True))
+    raw = await _read(request, DOCUMENT_BODY_BYTES_MAX, is_json=True)
+    return parse_json(json_text(request, raw))
 
 
 async def read_bounded(
@@ -56,18 +59,24 @@ async def read_pairs(request: web.Request, bytes_max: int) -> list[tuple[str, st
     """Returns the (name, value) pairs of a URL-encoded form body, in order."""
     _media_type(request, (FORM,))
     raw = await _read(request, bytes_max)
+
+    def decoded(field: str) -> str:
+        return charsets.decode(field.encode("latin-1"), request.charset or charsets.UTF_8)
+
     try:
-        return parse_qsl(
-            raw.decode("ascii"), keep_blank_values=True, errors="strict", max_num_fields=FIELDS_MAX
+        # Latin-1 keeps each escaped byte as it is, for `decoded`.
+        pairs = parse_qsl(
+            raw.decode("ascii"),
+            keep_blank_values=True,
+            encoding="latin-1",
+            max_num_fields=FIELDS_MAX,
         )
+        return [(decoded(name), decoded(value)) for name, value in pairs]
+    except InvalidMessage as error:
+        cause = error.cause
     except ValueError:
-        raise Problem(
-            400,
-            "http.malformed_form",
-            f"the body is not a valid UTF-8 form, or has more than {FIELDS_MAX} fields",
-            field="body",
-            extra=_OAUTH_ERROR,
-        ) from None
+        cause = f"the body is not a percent-encoded form, or has more than {FIELDS_MAX} fields"
+    raise Problem(400, "http.malformed_form", cause, field="body", extra=_OAUTH_ERROR)
 
 
 async def read_form(request: web.Request) -> dict[str, str]:
@@ -82,6 +91,27 @@ async def read_form(request: web.Request) -> dict[str, str]:
 
 
 _OAUTH_ERROR: Final = {"error": "invalid_request"}
+
+
+def in_utf8(request: web.Request, raw: bytes) -> bytes:
+    """Converts the body `raw` to UTF-8 if `Content-Type` declares another character set. It then
+    gets a byte order mark, which overrules the declaration in an XML document (RFC 7303 §3.2).
+
+    Raises `InvalidMessage` if the body is not in the declared set.
+    """
+    charset = request.charset
+    if not charset or charsets.codec_of(charset) == charsets.UTF_8:
+        return raw
+    try:
+        return BOM_UTF8 + charsets.decode(raw, charset).encode()
+    except InvalidMessage as error:
+        cause = f"{error.cause}; correct the charset in Content-Type"
+        raise InvalidMessage(error.code, "body", cause) from None
+
+
+def json_text(request: web.Request, raw: bytes) -> bytes:
+    """Returns the JSON body `raw` as its parsers expect it: UTF-8 without a byte order mark."""
+    return in_utf8(request, raw).removeprefix(BOM_UTF8)
 
 
 def parse_json(raw: bytes) -> object:

@@ -62,7 +62,11 @@ def test_a_hospital_counts_its_stock_and_offers_it(
 
         lines = cli.run("supply", "stock", "--csv", *own).out.splitlines()
         assert list(csv.reader(lines))[1][:4] == [f"01/{SALINE}", f"'{NAME}", "packs", "95"]
-        assert LOT in cli.run("supply", "stock", "--expiring", 9_000, *own).out
+        assert lines[0].startswith('\N{BYTE ORDER MARK}"product or group",')
+        table = cli.run("supply", "stock", "--expiring", 9_000, *own).out
+        assert LOT in table
+        assert f" {EXPIRY} " in table
+        assert f',"{EXPIRY}",' in cli.run("supply", "stock", "--lot", "S1", "--csv", *own).out
         assert cli.ok("supply", "stock", "--expiring", 30, *own)["rows"] == []
 
         assert NAME in cli.run("supply", "notice", "post", "need", SALINE, 40, *other).out

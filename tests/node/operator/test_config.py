@@ -257,7 +257,8 @@ numbers = { "" = "urn:mrn" }
         ('" }', '" }\n[hl7v2.senders.b]\ncertificate = "b.pem"', "lab has no certificate"),
         ('= "urn:mrn"', '= "urn:other"', "gateway.patient_systems lacks"),
         ('"LAB"', '"LAB"\nmaster = "yes"', "master"),
-        ('"LAB"', '"LAB"\ncharset = "latin1"', "8859/1"),
+        ('"LAB"', '"LAB"\ncharset = "EBCDIC"', "8859/1"),
+        ('"LAB"', '"LAB"\ncharset = "UTF-16"', "8859/1"),
         ('"LAB"', '"LAB"\ncertificate = "sha256:00"', "PEM file"),
         ('"LAB"', '"LAB"\nignore = ["ADT^A43"]', "cannot contain 'ADT^A43'"),
         ('"LAB"', '"LAB"\nignore = ["ADT_A20"]', "cannot contain 'ADT_A20'"),
@@ -269,3 +270,8 @@ def test_hl7v2_mistakes_are_explained(tmp_path: Path, old: str, new: str, explan
     assert load(write(tmp_path, HL7V2), {}, {}).config.hl7v2_senders["lab"].application == "LAB"
     error = refused(tmp_path, HL7V2.replace(old, new))
     assert explanation in f"{error.cause} {error.fix}"
+
+
+def test_a_byte_order_mark_is_skipped(tmp_path: Path) -> None:
+    (tmp_path / "node.toml").write_text("workers = 3", "utf-8-sig")
+    assert load(tmp_path, {}, {}).config.workers == 3

@@ -596,3 +596,14 @@ async def test_import_shares_nothing_that_may_describe_a_patient(importer: Impor
     owners = Counter(each[:16] for each in importer.versions())
     assert owners[importer.harness.a.gateway.chain.owner] == len(shared)
     assert len((await importer.harness.b.get("/Location", who="service")).resources) == 2
+
+
+async def test_reads_files_in_any_case_and_names_the_others(importer: Importer) -> None:
+    importer.write("Patient.NDJSON", [patient("Liz", id="1")])
+    importer.write("o.ndjson", [observation("Patient/1", id="o")])
+    importer.write("More.JSON.gz", [patient("Ann", id="2")])
+    for name in ("Condition.xml", ".DS_Store", "manifest.json"):
+        importer.write(name, [b"<Condition/>"])
+    outcome = await importer.run()
+    assert (outcome.code, outcome.document["created"]) == (0, 3)
+    assert outcome.document["unread"] == ["Condition.xml"]

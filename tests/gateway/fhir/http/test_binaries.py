@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from gateway.http.fhir.binary_parts import BinaryParts
-from tests.gateway.http.harness import Harness
+from tests.gateway.http.harness import Harness, patient
 from tests.support.randomness import random_bytes
 
 
@@ -127,3 +127,11 @@ async def test_non_fhir_accept_header_returns_sandboxed_content(
                 assert (reply.headers["Content-Type"], reply.body) == ("application/pdf", body)
                 assert reply.headers["Content-Security-Policy"].startswith("sandbox;")
         assert (await harness.a.get(path, headers={"Accept": "application/fhir+xml"})).status == 406
+
+
+async def test_an_upload_may_name_its_file(harness: Harness) -> None:
+    subject = (await harness.a.post("/Patient", patient("Ames"))).document["id"]
+    headers = {"Content-Type": "text/plain", "X-Security-Context": f"Patient/{subject}"}
+    for query, status in (("_filename=letter.txt", 201), ("_filename=letter.txt&other=1", 400)):
+        reply = await harness.a.ask("POST", f"/Binary?{query}", data=b"Hello", headers=headers)
+        assert reply.status == status
