@@ -5,6 +5,7 @@ configured, or one of type MR or PI (HL7 v2-0203) from a configured assigner. Bi
 names can only rule out a match. Other identifiers, such as a family's policy number, prove nothing.
 """
 
+import unicodedata
 from collections.abc import Collection, Iterable, Iterator
 from typing import Annotated, Final
 
@@ -27,6 +28,8 @@ _NUMBER_TYPES: Final = frozenset({"MR", "PI"})
 _NUMBER_TYPE_SYSTEM: Final = "http://terminology.hl7.org/CodeSystem/v2-0203"
 _SEXES: Final = frozenset({"female", "male", "other"})
 """The `gender` codes that are compared. "unknown" is left out, since it could be any of them."""
+_SPELLED_OUT: Final = str.maketrans({"ä": "ae", "ö": "oe", "ü": "ue", "ø": "oe", "å": "aa"})
+"""How systems without these letters write them, unless they just drop the accent."""
 
 _Number = Annotated[str, Meta(max_length=NUMBER_CHARACTERS_MAX)]
 
@@ -35,6 +38,7 @@ class Demographics(Redacted, frozen=True):
     """The details that distinguish one person from another. Missing details are empty.
 
     `numbers` are the current patient numbers and `former` the past ones, each as `issuer|value`.
+    A name with two spellings has both, as in `muller|mueller`.
     `elements` names the Patient's top-level elements that describe the person.
     """
 
@@ -56,7 +60,7 @@ class Demographics(Redacted, frozen=True):
         be the same person. The result is empty if the full birth date is unknown."""
         if len(self.birth_date) < len("1970-01-01"):
             return ()
-        return tuple(f"{each}|{self.birth_date}" for each in self.families)
+        return tuple(f"{family}|{self.birth_date}" for family in _spellings(self.families))
 
 
 def demographics_of(resource: dict[str, Value], at_ms: int) -> Demographics | None:
@@ -136,9 +140,19 @@ def says_less(current: Demographics, new: Demographics, systems: Collection[str]
 def _implies(detail: str, precise: Collection[str], vague: Collection[str]) -> bool:
     """Returns whether a value in `precise` equals one in `vague`, for a Patient `detail` such as
     `gender`. For a birth date or given name, it may also extend it, as `1980-05` does `1980`."""
+    precise, vague = _spellings(precise), _spellings(vague)
     if detail in {"birthDate", "name.given"}:
-        return any(each.startswith(tuple(vague)) for each in precise)
+        return any(value.startswith(vague) for value in precise)
     return not set(precise).isdisjoint(vague)
+
+
+def _spellings(values: Collection[str]) -> tuple[str, ...]:
+    return tuple("|".join(values).split("|")) if values else ()
+
+
+def is_unnamed(person: Demographics, placeholders: Iterable[str]) -> bool:
+    """Returns whether the first given name of `person` is one of `placeholders`."""
+    return bool(person.givens) and person.givens[0] in map(_comparable, placeholders)
 
 
 def proof_of(resource: dict[str, Value]) -> tuple[frozenset[tuple[str, str]], str]:
@@ -251,8 +265,18 @@ def _names(patient: dict[str, Value], part: str) -> tuple[str, ...]:
     """Returns the distinct family or given names of `patient`, reduced to their letters."""
     parts = (each.get(part) for each in _objects(patient.get("name")))
     written = (name for each in parts for name in (each if isinstance(each, list) else (each,)))
-    letters = (_letters(_text(each)) for each in written)
+    letters = (_comparable(_text(name)) for name in written)
     return tuple(dict.fromkeys(filter(None, letters)))
+
+
+def _comparable(name: str) -> str:
+    """Returns the letters of `name`, in both spellings if it has umlauts. Reading every "ae" as "a"
+    instead would confuse Michaela with Michala."""
+    plain = _letters(name)
+    if name.isascii():
+        return plain
+    spelled_out = _letters(unicodedata.normalize("NFC", name.lower()).translate(_SPELLED_OUT))
+    return plain if spelled_out == plain else f"{plain}|{spelled_out}"
 
 
 def _letters(name: str) -> str:

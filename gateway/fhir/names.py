@@ -22,6 +22,9 @@ RECORD: Final = "urn:medlock:record"
 """The identifier system for record ids (64 hex digits), in references without a resource type."""
 SENDER_TAG: Final = "urn:medlock:hl7v2-sender"
 """The system of the `meta.tag` that names the HL7 v2 sender who last changed a resource."""
+NAMED_TAG: Final = "urn:medlock:hl7v2-patient"
+"""The system of the `meta.tag` that a message gives a merged patient's resource. Its code is the id
+of the Patient whose number the message had, in case the merge is undone."""
 IMPORTED: Final = "urn:medlock:import:"
 """With the name of an import's source, the identifier system for its unresolved references."""
 CATEGORY: Final = CATEGORY_SYSTEM

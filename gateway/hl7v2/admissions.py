@@ -12,6 +12,7 @@ from gateway.hl7v2.results import add_observations
 
 _NUMBERS_MAX: Final = 16
 _NUMBER_LENGTH_MAX: Final = 128
+_NATIONAL_TYPES: Final = ("NH", "NI")
 _WITHOUT_VISIT: Final = ("A28", "A31", "A60")
 
 
@@ -21,9 +22,9 @@ def person(builder: Builder, group: Message, *, is_merge: bool) -> Person:
     converts the fields and collects warnings."""
     pid = group.header
     numbers = _numbers(builder, pid, 3)
-    prior = _numbers(builder, group.first("MRG"), 1) if is_merge else ()
+    prior = _numbers(builder, group.first("MRG"), 1) if is_merge else {}
     elements = {
-        "identifier": [{"type": coded("v2-0203", "MR"), **each._asdict()} for each in numbers],
+        "identifier": [{"type": kind, **number._asdict()} for number, kind in numbers.items()],
         "gender": builder.code(pid, 8, codes.SEXES),
         "address": builder.each(pid, 11, datatypes.address),
         "telecom:home": builder.each(pid, 13, partial(datatypes.contact_point, use="home")),
@@ -46,25 +47,40 @@ def person(builder: Builder, group: Message, *, is_merge: bool) -> Person:
         elements["birthDate"] = builder.one(pid, 7, datatypes.date)
     patient = builder.converted("Patient", key_of(str(pid.sequence)), elements, defaults=defaults)
     check_valid(patient, pid)
-    return Person(numbers, prior, patient)
+    return Person(tuple(numbers), tuple(prior), patient)
 
 
-def _numbers(builder: Builder, segment: Segment, position: int) -> tuple[PatientNumber, ...]:
+def _numbers(
+    builder: Builder, segment: Segment, position: int
+) -> dict[PatientNumber, Element | None]:
+    """Returns the patient numbers in a field, each with its type if it is a record number."""
     systems = builder.sender.numbers
-    numbers: dict[PatientNumber, None] = {}
-    for each in segment.repetitions(position):
-        name, universal_id = each.component(4, 1), each.component(4, 2)
-        system = systems.get(name or universal_id) or systems.get(universal_id or name)
-        if system and each.component(1) and each.component(5).upper() in codes.NUMBER_TYPES:
-            numbers[PatientNumber(system, each.component(1))] = None
+    numbers: dict[PatientNumber, Element | None] = {}
+    others: list[PatientNumber] = []
+    for number in segment.repetitions(position):
+        value, kind = number.component(1), number.component(5).upper()
+        name, universal_id = number.component(4, 1), number.component(4, 2)
+        authority = name or universal_id
+        system = systems.get(authority) or systems.get(universal_id or name)
+        if not value:
+            continue
+        if system and kind in codes.NUMBER_TYPES:
+            numbers[PatientNumber(system, value)] = coded("v2-0203", "MR")
+        elif system and authority and kind in _NATIONAL_TYPES:
+            others.append(PatientNumber(system, value))
+        elif typed_system := systems.get(f"{authority}^{number.component(5)}"):
+            others.append(PatientNumber(typed_system, value))
+    # A system has one kind of number, but some senders put their own authority on all of them.
+    used = {number.system for number in numbers}
+    numbers |= {number: None for number in others if number.system not in used}
     if not numbers:
-        text = "no number has the type MR, PI or MRN and an authority in the sender's settings; "
-        text += "send one, or add its authority to the numbers setting"
+        text = "no number has the type MR, PI, MRN, NH or NI and an authority in the sender's "
+        text += "settings; send one, or add AUTHORITY or AUTHORITY^TYPE to the numbers setting"
         raise Rejected(segment.problem("hl7v2.no_patient_number", text, position))
     if len(numbers) > _NUMBERS_MAX or any(len(it.value) > _NUMBER_LENGTH_MAX for it in numbers):
         text = f"send at most {_NUMBERS_MAX} numbers of up to {_NUMBER_LENGTH_MAX} characters"
         raise Rejected(segment.problem("hl7v2.too_large", text, position))
-    return tuple(numbers)
+    return numbers
 
 
 def add_admission(builder: Builder, message: Message) -> None:

@@ -1,7 +1,7 @@
 """Describes an HL7 v2 message that is about to be stored."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from gateway.hl7v2.history import MessageHistory
@@ -23,7 +23,8 @@ class Services(Protocol):
 @dataclass(repr=False)
 class Arrival:
     """What a message says about one `person`. `digest` is the whole message's hash, and `data` is
-    the part of it that concerns that person."""
+    the part of it that concerns that person. `confirmed` is the pseudonym of the patient whom staff
+    have confirmed the message to be about, whatever its details."""
 
     intake: Services
     sender: Sender
@@ -31,3 +32,4 @@ class Arrival:
     data: bytes
     conversion: Conversion
     person: Person
+    confirmed: bytes | None = field(default=None, kw_only=True)

@@ -6,13 +6,10 @@ Patients are compared by the same rules as in FHIR writes (see docs/hl7v2.md). F
 
 from collections.abc import Sequence
 from dataclasses import replace
-from itertools import combinations
 from typing import Final, NamedTuple
 
-from msgspec import structs
-
 from client.bundle import objects_at
-from gateway.fhir.demographics import Demographics, changes, demographics_of, format_number
+from gateway.fhir.demographics import Demographics, demographics_of, format_number
 from gateway.fhir.identity import to_record
 from gateway.fhir.names import PARENT, Resource
 from gateway.hl7v2.message import Problem, Rejected
@@ -22,27 +19,25 @@ from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
 from gateway.repository.store import ResourceStore
 from ledger.access.decision import target_of
 from ledger.identity.links import person_of
-from ledger.identity.persons import are_separated, survivor
+from ledger.identity.persons import survivor
 from ledger.ids import emergency_summary, owner_of
 from ledger.records.scopes import is_record_erased
 from ledger.state import DecodedState, decoded
 from node.backend import Busy
 
-OTHER_FAMILY_NAME: Final = Problem(
-    "hl7v2.other_family_name",
-    "the message was filed, but the Patient has another family name; check which one is right",
-    "PID",
-    5,
-)
 _FIELDS: Final = {"birthDate": 7, "gender": 8, "name": 5, "name.given": 5}
 
 
 class Known(NamedTuple):
     """A stored patient whom a message names. `record` is the id of their Patient resource.
-    `is_retired` means that they were found by a patient number that they no longer use."""
+    `is_retired` means that they were found by a patient number that they no longer use. `named`
+    is the Patient resource with that number, which can differ from `record` if they
+    have several pseudonyms (`is_merged`)."""
 
     record: bytes
     is_retired: bool
+    named: bytes
+    is_merged: bool
 
 
 def another_person(elements: Sequence[str]) -> Rejected:
@@ -55,41 +50,32 @@ def another_person(elements: Sequence[str]) -> Rejected:
 
 
 def find_patient(
-    store: ResourceStore, numbers: Sequence[PatientNumber], pid: Converted
+    store: ResourceStore,
+    numbers: Sequence[PatientNumber],
+    pid: Converted,
+    confirmed: bytes | None = None,
 ) -> Known | None:
     """Returns the patient who has or had the patient `numbers`, or None. If several share a number,
-    the details in `pid`, the message's Patient, select one. Raises `Rejected` if that fails, or if
-    the numbers belong to different people."""
-    state = decoded(store.chain.state)
-    found: dict[bytes, Known] = {}
-    for number in numbers:
-        holders = {each.record: each for each in _holders(store, state, number)}
-        if len(holders) > 1:
-            holders = {it: holders[it] for it in holders if not differences(store, it, pid)}
-            pairs = combinations(map(owner_of, holders), 2)
-            if not holders or any(are_separated(state, *pair) for pair in pairs):
-                raise another_person(("identifier",))
-        if holders and (min(holders) not in found or not holders[min(holders)].is_retired):
-            found[min(holders)] = holders[min(holders)]
-    if len(found) > 1:
+    the pseudonym `confirmed` or the details in `pid`, the message's Patient, select one. Raises
+    `Rejected` if that fails, or if the numbers belong to different people."""
+    state, person = decoded(store.chain.state), details(pid.resource)
+    found: list[Known] = []
+    for system, value in numbers:
+        number = format_number(system, value)
+        try:
+            holder = store.known_patients.record_with(number, person, confirmed)
+        except AnotherPerson as other:
+            raise another_person(other.elements) from None
+        if holder is not None:
+            _check_own(store, holder.record)
+            record = _patient_in_use(store, state, holder.record)
+            patient = owner_of(record)
+            is_retired = patient != owner_of(holder.record) or number not in holder.person.numbers
+            is_merged = len(person_of(state, patient).merged(patient)) > 1
+            found.append(Known(record, is_retired, holder.record, is_merged))
+    if len({known.record for known in found}) > 1:
         raise another_person(("identifier",))
-    return next(iter(found.values()), None)
-
-
-def _holders(store: ResourceStore, state: DecodedState, number: PatientNumber) -> list[Known]:
-    """Returns the patients who have `number` or, if there are none, those who had it."""
-    current, former = [], []
-    for record in own_records(store, ("Patient", *number), (b"",)):
-        if (entry := store.persons.entry(record)) is None:
-            continue
-        if format_number(*number) in entry.person.numbers:
-            current.append(record)
-        elif format_number(*number) in entry.person.former:
-            former.append(record)
-    # The Patient in use comes last, so that a merged one with the same number does not replace it.
-    used = {each: _patient_in_use(store, state, each) for each in current or former}
-    found = [Known(to, not current or owner_of(to) != owner_of(it)) for it, to in used.items()]
-    return sorted(found, key=lambda each: not each.is_retired)
+    return min(found, key=lambda known: known.is_retired, default=None)
 
 
 def _patient_in_use(store: ResourceStore, state: DecodedState, record: bytes) -> bytes:
@@ -179,27 +165,13 @@ def own_records(
     identifier system, identifier value). An empty ID in `owners` stands for all patients."""
     found = store.names.with_identifier(Identifier(*key), owners)
     for record in found:
-        if not is_own(store, record):
-            raise Busy("gateway.behind", "the gateway is still erasing or moving these records")
+        _check_own(store, record)
     return found
 
 
-def differences(store: ResourceStore, record: bytes, pid: Converted) -> tuple[str, ...]:
-    """Returns the details, such as `birthDate`, in which a message's Patient (`pid`) contradicts
-    the person whom the stored Patient `record` describes."""
-    said = structs.replace(_details(pid.resource), numbers=())
-    try:
-        store.known_patients.check_matches_record(record, said)
-    except AnotherPerson as other:
-        return other.elements
-    return ()
-
-
-def check_correction(before: Resource, after: Resource) -> None:
-    """Raises `Rejected` if the Patient `after` changes or omits more than one personal detail of
-    `before`, such as the birth date, because it may then describe another person."""
-    if len(changed := changes(_details(before), _details(after))) > 1:
-        raise another_person(changed)
+def _check_own(store: ResourceStore, record: bytes) -> None:
+    if not is_own(store, record):
+        raise Busy("gateway.behind", "the gateway is still erasing or moving these records")
 
 
 def renumbering(
@@ -212,8 +184,8 @@ def renumbering(
     A number is never taken from another Patient. An outdated message (`is_late`) applies only if it
     has a number that no Patient has yet.
     """
-    details = _details(patient)
-    held = (*details.numbers, *details.former)
+    stored = details(patient)
+    held = (*stored.numbers, *stored.former)
     new = {each for each in (*person.numbers, *person.prior) if format_number(*each) not in held}
     taken = {each for each in new if find_patient(store, [each], person.patient)}
     if not person.prior or not taken.isdisjoint(person.numbers) or (is_late and new == taken):
@@ -240,7 +212,7 @@ def renumbered(patient: Resource, person: Person) -> Resource:
     return patient if is_same else {**patient, "identifier": list(found.values())}
 
 
-def _details(patient: Resource) -> Demographics:
-    details = demographics_of(patient, 0)
-    assert details is not None, "the resource must be a Patient"
-    return details
+def details(patient: Resource) -> Demographics:
+    person = demographics_of(patient, 0)
+    assert person is not None, "the resource must be a Patient"
+    return person

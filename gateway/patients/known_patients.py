@@ -10,6 +10,8 @@ from contextlib import AbstractAsyncContextManager
 from itertools import combinations
 from typing import Final, NamedTuple
 
+from msgspec import structs
+
 from gateway.core.chain import Chain
 from gateway.core.turns import Claims
 from gateway.fhir.demographics import (
@@ -108,6 +110,34 @@ class KnownPatients:
         # Several matches are duplicates that staff can merge. Always pick the same one.
         return same[0]
 
+    def record_with(
+        self, number: str, person: Demographics, confirmed: bytes | None = None
+    ) -> PatientEntry | None:
+        """Returns the Patient that has the patient number `number` or else had it, whatever its
+        details. Among several patients, it picks the one that staff have `confirmed`, or whom
+        `recognize` takes `person` for. Raises `AnotherPerson` if that is none of them."""
+        state = self._state()
+        entries = self._persons.patients_who_have(number) or self._persons.patients_who_had(number)
+        patients = {entry.record: survivor(state, owner_of(entry.record)) for entry in entries}
+        if len(set(patients.values())) > 1:
+            patient = confirmed or self.recognize(structs.replace(person, numbers=(number,)))
+            entries = [entry for entry in entries if patients[entry.record] == patient]
+            if not entries:
+                raise AnotherPerson(("identifier",))
+
+        def rank(entry: PatientEntry) -> tuple[bool, bool]:
+            is_merged = owner_of(entry.record) != patients[entry.record]
+            return is_merged, bool(contradictions(person, entry.person))
+
+        return min(entries, key=rank, default=None)
+
+    def fits_another(self, patient: bytes, person: Demographics) -> bool:
+        """Returns whether a known patient other than `patient` has the details of `person`."""
+        state = self._state()
+        alike = {survivor(state, owner) for owner in self._persons.patients_like(person)}
+        alike.discard(survivor(state, patient))
+        return any(not contradictions(person, *self._details(state, other)) for other in alike)
+
     def records_of(self, person: Demographics) -> list[bytes]:
         """Returns the IDs of the Patient records of the known patient who matches `person`.
 
@@ -142,12 +172,17 @@ class KnownPatients:
             raise AnotherPerson(differing)
 
     def check_matches_record(
-        self, record: bytes, person: Demographics, changes_max: int | None = None
+        self,
+        record: bytes,
+        person: Demographics,
+        changes_max: int | None = None,
+        *,
+        current: Demographics | None = None,
     ) -> None:
         """Raises `AnotherPerson` if the demographics in `person` do not match the Patient in
         `record`. For an update of that Patient, `changes_max` is how many personal details the
-        update may change or remove."""
-        current = self._stored(record)
+        update may change or remove. A caller who has read the Patient passes it as `current`."""
+        current = current or self._stored(record)
         if changes_max is not None:
             elements = identity_conflicts(current, person, self._systems, changes_max=changes_max)
         else:
@@ -190,11 +225,10 @@ class KnownPatients:
                 raise AnotherPerson(("identifier",))
         if not changed:
             return
-        alike = {survivor(state, each) for each in self._persons.patients_like(person)} - {own}
-        others = [self._details(state, each) for each in alike]
         keys = set(person.similarity_keys())
-        others += [[each] for each in more if keys.intersection(each.similarity_keys())]
-        if not all(contradictions(person, *each) for each in others):
+        alike = [other for other in more if keys.intersection(other.similarity_keys())]
+        fits_bundle = any(not contradictions(person, other) for other in alike)
+        if fits_bundle or self.fits_another(own, person):
             raise AnotherPerson(changed)
 
     def corrections(self, patient: bytes | None = None) -> list[Correction]:

@@ -131,13 +131,13 @@ class Persons:
     def patients_with_number(self, number: str) -> tuple[tuple[bytes, Demographics], ...]:
         """Returns (record ID, demographics) for each of this organization's Patient records that
         has the identifier `number`."""
+        return tuple((entry.record, entry.person) for entry in self.patients_who_have(number))
+
+    def patients_who_have(self, number: str) -> list[PatientEntry]:
+        """Returns this organization's Patient records that have the identifier `number`."""
         found = self._with_term(_NUMBER, number)
         # Recheck the decrypted entry, because the database server could alter the other columns.
-        return tuple(
-            (each.record, each.person)
-            for each in found
-            if each.is_ours and number in each.person.numbers
-        )
+        return [entry for entry in found if entry.is_ours and number in entry.person.numbers]
 
     def patients_who_had(self, number: str) -> list[PatientEntry]:
         """Returns this organization's Patient records that list `number` as a former patient
