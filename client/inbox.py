@@ -7,8 +7,6 @@ from client.endpoints import Endpoint, Listing
 from client.redacted import Redacted
 from client.supply.recall_records import MessageId
 
-WARNING_PLACE: Final = "inbox"
-"""The `expression` of the `search.incomplete` warning about a patient's entries."""
 Format = Literal["hl7v2", "fhir", "epcis", "unknown"]
 Content = Literal["kept", "expired", "erased", "missing"]
 
@@ -29,14 +27,14 @@ class InboxEntry(Redacted, frozen=True):
     content: Content
 
 
-class StatedPatient(Redacted, frozen=True):
-    """The details in a PID segment, as they were sent. `numbers` is all of PID-3."""
+class Details(Redacted, frozen=True):
+    """What tells a person from others. A detail that is not stated is empty."""
 
-    family: str
-    given: str
-    birth_date: str
-    sex: str
-    numbers: str
+    numbers: tuple[str, ...] = ()
+    family: str = ""
+    given: str = ""
+    birth_date: str = ""
+    sex: str = ""
 
 
 class OpenedEntry(Redacted, frozen=True):
@@ -45,14 +43,15 @@ class OpenedEntry(Redacted, frozen=True):
 
     `error` explains the entry's code. `label` is an HL7 v2 control ID (MSH-10), or an HTTP
     request's method and URL. `patients` are the registered patients whom the write names, and
-    `stated` is what an HL7 v2 message says about them.
+    `registered` has the stored details of each. `written` has those in an HL7 v2 message.
     """
 
     entry: InboxEntry
     label: str
     error: str
     patients: tuple[PrincipalId, ...]
-    stated: tuple[StatedPatient, ...]
+    registered: tuple[Details, ...]
+    written: tuple[Details, ...]
     text: str | None
     data: str
 
