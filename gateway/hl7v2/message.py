@@ -32,6 +32,9 @@ _SEGMENT_NAME: Final = re.compile(r"[A-Z][A-Z0-9]{2}")
 _MAPPED: Final = (
     "MSH|EVN|PID|PD1|MRG|ARV|PV[12]|AL1|IAM|DG1|ORC|OB[RX]|NTE|PRT|TXA|RX[ACDEOR]|SPM|TQ1"
 )
+_FORMATTING: Final = re.compile(r"\.([a-z]{2}) ?([+-]?[0-9]{1,3})?", re.IGNORECASE)
+_ESCAPED: Final = r"[FSRETHNP]|[CMX][0-9A-Fa-f]{2,}+|Z\w++|\.[A-Za-z]{2} ?[+-]?[0-9]*+"
+"""Every well-formed escape sequence. If one were skipped, its end would start a false one."""
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
 
 
@@ -77,11 +80,11 @@ class Encoding:
         )
         self.codec = codec
         self._meanings = dict(zip("FSRET", delimiters, strict=True))
-        self._meanings |= {".br": "\n", ".sp": "\n", "H": "", "N": ""}
+        self._meanings |= {"H": "", "N": "", "P": "#"}
         # FHIR text cannot hold the control character that separates the fields of a barcode.
         self._meanings |= dict.fromkeys(("X1D", "X1d"), SPELLED_SEPARATOR)
         escape = re.escape(self.escape)
-        self._sequence = re.compile(rf"{escape}([FSRETHN]|\.br|\.sp|X[0-9A-Fa-f]{{2,64}}){escape}")
+        self._sequence = re.compile(rf"{escape}({_ESCAPED}){escape}")
         # The mapping reads a field several times, and a long one can be full of escapes.
         self._unescaped: dict[str, str] = {}
 
@@ -94,10 +97,21 @@ class Encoding:
     def _meaning(self, sequence: re.Match[str]) -> str:
         if sequence[1] in self._meanings:
             return self._meanings[sequence[1]]
-        with suppress(ValueError):  # Bytes that are not text stay an escape sequence.
-            text = bytes.fromhex(sequence[1][1:]).decode(self.codec)
-            if not _CONTROL.search(text):
-                return text
+        if command := _FORMATTING.fullmatch(sequence[1]):
+            # A short message must not grow into a huge text.
+            count = min(int(command[2] or 1), len(sequence[0]))
+            match command[1].lower():
+                case "br" | "ce" | "sp":
+                    return "\n" * max(count, 1)
+                case "sk" | "in" | "ti":
+                    return " " * count
+                case "fi" | "nf":
+                    return ""
+        elif sequence[1].startswith("X"):
+            with suppress(ValueError):  # Bytes that are not text stay an escape sequence.
+                text = bytes.fromhex(sequence[1][1:]).decode(self.codec)
+                if not _CONTROL.search(text):
+                    return text
         return sequence[0]
 
 
