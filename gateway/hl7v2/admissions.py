@@ -104,8 +104,10 @@ def add_admission(builder: Builder, message: Message) -> None:
 
 def _add_encounter(builder: Builder, pv1: Segment, trigger: str, visit: str) -> Element:
     period = builder.period(pv1, 44, 45)
+    disposition = builder.concept(pv1, 36)
+    destination = builder.one(pv1, 37, datatypes.destination)
     if trigger == "A13":
-        period["end"] = DELETED
+        period["end"] = disposition = destination = DELETED
     has_ended = isinstance(period.get("end"), str) and trigger not in ("A11", "A38")
     doctors = builder.each(pv1, 7, datatypes.staff)
     elements = {
@@ -115,6 +117,10 @@ def _add_encounter(builder: Builder, pv1: Segment, trigger: str, visit: str) -> 
         "subject": builder.patient,
         "participant": [{"individual": each} for each in doctors],
         "location": [{"location": {"display": builder.one(pv1, 3, datatypes.place)}}],
+        "serviceType": builder.concept(pv1, 10),
+        "hospitalization.admitSource": builder.concept(pv1, 14),
+        "hospitalization.dischargeDisposition": disposition,
+        "hospitalization.destination": destination,
         **{f"period.{name}": value for name, value in period.items()},
     }
     unknown = {"system": f"{codes.TERMINOLOGY}v3-NullFlavor", "code": "UNK"}

@@ -7,7 +7,7 @@ from gateway.hl7v2.message import Message, Problem, Segment
 
 _PLACES_MAX: Final = 100
 _CLINICAL_FIELDS: Final[dict[str, tuple[int, ...]]] = {
-    **dict.fromkeys(("MSH", "SFT", "UAC", "EVN", "PID", "PD1", "MRG", "ARV", "PV1"), ()),
+    **dict.fromkeys(("MSH", "SFT", "UAC", "EVN", "PID", "PD1", "MRG", "ARV"), ()),
     "AL1": (3, 4, 5),
     "DG1": (3, 4),
     "IAM": (3, 4, 5, 8, 9, 10, 12),
@@ -16,6 +16,7 @@ _CLINICAL_FIELDS: Final[dict[str, tuple[int, ...]]] = {
     "OBX": (3, 5, 6, 7, 8, 17, 18, 20),
     "ORC": (7, 16),
     "PRT": tuple(range(1, 25)),
+    "PV1": (4, 8, 9, 10, 13, 14, 15, 17, 36, 37, 38),
     "PV2": (3, 4, 12, 40, 41, 42, 43, 44, 45),
     "RXA": (5, 6, 8, 12, 13, 19, 25),
     "RXC": (2, 3, 4, 5, 6, 7, 8, 9),

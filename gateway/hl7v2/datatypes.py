@@ -178,6 +178,11 @@ def place(field: Field) -> str:
     return ward or field.component(4, 1)
 
 
+def destination(field: Field) -> Element:
+    """Converts the place to which a patient was discharged (DLD) to a Reference with its name."""
+    return {"display": field.component(1, 2) or field.component(1, 1)}
+
+
 def patient_class(field: Field) -> Element:
     if code := codes.PATIENT_CLASSES.get(field.component()):
         return {"system": f"{codes.TERMINOLOGY}v3-ActCode", "code": code}
