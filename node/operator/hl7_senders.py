@@ -41,7 +41,7 @@ class Sender:
     result_category: Literal["laboratory", "imaging", "procedure", "vital-signs"] | None = None
     """The category of the results whose report names no known department (OBR-24)."""
     placeholder_names: tuple[str, ...] = ()
-    """The family names that the sender gives to unidentified patients."""
+    """The family names of unidentified patients, and the given names of unnamed newborns."""
     ignore: tuple[str, ...] = ()
     """The message types, such as "SIU" or "ADT^A20", that are acknowledged but not stored."""
     principal: str | None = None
