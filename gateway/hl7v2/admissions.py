@@ -90,7 +90,7 @@ def add_admission(builder: Builder, message: Message) -> None:
     visit = message.first("PV1").value(19) or message.first("PID").value(18)
     encounter = None
     if trigger not in _WITHOUT_VISIT and visit:
-        encounter = _add_encounter(builder, message.first("PV1"), trigger, visit)
+        encounter = _add_encounter(builder, message, visit)
     elif trigger not in _WITHOUT_VISIT:
         text = "the visit was left out because it has no number; send PV1-19 or PID-18"
         builder.warn(message.first("PV1"), 19, "hl7v2.left_out", text)
@@ -102,7 +102,8 @@ def add_admission(builder: Builder, message: Message) -> None:
     add_observations(builder, message, visit_key, {"encounter": encounter}, per_patient=True)
 
 
-def _add_encounter(builder: Builder, pv1: Segment, trigger: str, visit: str) -> Element:
+def _add_encounter(builder: Builder, message: Message, visit: str) -> Element:
+    pv1, trigger = message.first("PV1"), message.trigger
     period = builder.period(pv1, 44, 45)
     disposition = builder.concept(pv1, 36)
     destination = builder.one(pv1, 37, datatypes.destination)
@@ -125,8 +126,18 @@ def _add_encounter(builder: Builder, pv1: Segment, trigger: str, visit: str) -> 
     }
     unknown = {"system": f"{codes.TERMINOLOGY}v3-NullFlavor", "code": "UNK"}
     defaults = {"status": "unknown", "class": unknown}
-    fact = Fact({"VN": visit})
+    fact = Fact({"VN": visit}, is_whole_list=_lists_all_diagnoses(message))
     return builder.add(Message([pv1]), "Encounter", visit, elements, fact=fact, defaults=defaults)
+
+
+def _lists_all_diagnoses(message: Message) -> bool:
+    """Diagnoses without an action code (DG1-21) are a snapshot, which replaces the earlier one."""
+    diagnoses = message.all("DG1")
+    return bool(diagnoses) and all(_diagnosis(dg1) and not dg1.value(21) for dg1 in diagnoses)
+
+
+def _diagnosis(dg1: Segment) -> str:
+    return datatypes.qualified_identity(dg1.field(3)) or dg1.text(4).strip()
 
 
 def _add_allergy(builder: Builder, segment: Segment, trigger: str) -> None:
@@ -158,12 +169,14 @@ def _add_allergy(builder: Builder, segment: Segment, trigger: str) -> None:
     else:
         elements["recordedDate"] = builder.time(segment, 13 if segment.name == "IAM" else 6)
     source = Message([segment])
-    fact = Fact(by_code=action in ("D", "U") or status in ("E", "I"))
+    fact = Fact(
+        by_code=action in ("D", "U") or status in ("E", "I"), is_whole_list=segment.name == "AL1"
+    )
     builder.add(source, "AllergyIntolerance", allergen, elements, fact=fact, per_patient=True)
 
 
 def _add_condition(builder: Builder, dg1: Segment, visit: str, encounter: Element | None) -> None:
-    name = datatypes.qualified_identity(dg1.field(3)) or dg1.text(4).strip()
+    name = _diagnosis(dg1)
     if not name:
         builder.warn(dg1, 3, "hl7v2.left_out", "the diagnosis was left out; send its code or text")
         return

@@ -15,32 +15,35 @@ from client import fhir_json
 from client.builder import TransactionBuilder
 from client.bundle import objects_at
 from gateway.core.errors import Denied, ReadError, Retracted
-from gateway.fhir import allergy_lists
 from gateway.fhir.bundles import Entry, Request
 from gateway.fhir.current import is_current
+from gateway.fhir.demographics import Demographics
 from gateway.fhir.identity import record_id, to_record
-from gateway.fhir.names import SENDER_TAG, Resource, coding
+from gateway.fhir.names import NAMED_TAG, SENDER_TAG, Resource, coding
 from gateway.fhir.outcome import FhirProblem
 from gateway.fhir.validation import validate
 from gateway.hl7v2 import identity
 from gateway.hl7v2.arrival import Arrival
-from gateway.hl7v2.datatypes import coded
-from gateway.hl7v2.doses import divide, with_doses
+from gateway.hl7v2.doses import divide
 from gateway.hl7v2.history import without_future_time
 from gateway.hl7v2.identity import Known
+from gateway.hl7v2.implied import is_canceled
 from gateway.hl7v2.matching import KEPT_BOTH, KEPT_DOSE, Matcher, is_same_fact
 from gateway.hl7v2.message import Problem, Rejected
-from gateway.hl7v2.patient_update import update_patient
+from gateway.hl7v2.patient_update import former_details, update_patient
+from gateway.hl7v2.record_update import RecordUpdate, Target
+from gateway.hl7v2.replay import Statement
 from gateway.hl7v2.resources import (
     Converted,
     apply,
     is_older,
+    is_withdrawn,
     labeled,
     stamped,
     with_event_time,
     without,
 )
-from gateway.hl7v2.withdrawals import is_entered_in_error
+from gateway.hl7v2.statements import Histories, Outdated, filed_under
 from gateway.index.outside_names import Extent, Identifier
 from gateway.patients.known_patients import AnotherPerson
 from gateway.records.reading import Opened
@@ -73,11 +76,6 @@ ERASED: Final = Problem(
     "what the patient has had erased was left out; remove it from the sending system, or send new "
     "care under a new visit or order number, and an allergy with a new date (AL1-6 or IAM-13)",
 )
-NOT_APPLIED: Final = Problem(
-    "hl7v2.not_applied",
-    "the message is older than a record whose history cannot be replayed, so that record was left "
-    "as it is; have staff compare the two in the inbox",
-)
 
 
 @dataclass
@@ -86,6 +84,13 @@ class _Unmoved(Exception):  # noqa: N818 - not an error
 
     records: set[bytes]
     patient: bytes
+
+
+@dataclass
+class _TooOld(Exception):  # noqa: N818 - not an error
+    """A message is older than the latest event about each of `records`."""
+
+    records: dict[bytes, Outdated]
 
 
 class _Stored(NamedTuple):
@@ -117,6 +122,7 @@ class Comparison:
         self._sender, self._conversion = filing.sender, filing.conversion
         self._person = filing.person
         self._is_repeat = False
+        self._former: list[Demographics] = []
         self._state = decoded(self._store.chain.state)
         self._found: _Found | None = None
         self._stored: dict[str, _Stored] = {}
@@ -128,13 +134,16 @@ class Comparison:
         self._inheriting: set[str] = set()
         """The temporary URNs or references of the documents whose original is restricted."""
         self._omitted: defaultdict[str, list[str]] = defaultdict(list)
-        """The references of each canceled or restricted report's results that the message omits."""
+        """The references of the members that the message omits, by the temporary URN of their
+        visit, report or listed allergy."""
         self.warnings: list[Problem] = []
         self._duplicates: dict[str, tuple[Sequence[str], bool]] = {}
         """The vaccinations that have further Immunizations with their key, each with the references
         of those and whether one was erased."""
         self._with_neighbors: set[str] = set()
         self._latest: list[Converted] = []
+        self._histories: Mapping[bytes, Sequence[Statement]] | None = None
+        """The statements that made the records for which the message is too old, once read."""
 
     async def transaction(self) -> Transaction:
         """Returns the transaction that stores the changes. It is empty for a repeated message."""
@@ -175,16 +184,22 @@ class Comparison:
                 return Transaction(self._context, ())
             self._conversion = without(self._conversion, erased)
         await self._open(records)
+        pid = self._person.patient
+        if (patient := self._stored.get(pid.placeholder)) and patient.version > 1:
+            self._former = await former_details(
+                self._context, pid, patient.record, patient.resource
+            )
         if self._duplicates:
             await self._context.in_thread(self._divide_doses)
+        if any(self._may_affect_others(sent) for sent in self._conversion.resources):
+            await self._open(await self._querying(partial(self._others, known)))
         await self._open_edited()
-        if any("result" in each.resource for each in self._stored.values()):
-            await self._open(await self._querying(partial(self._omitted_results, known)))
-        if any(each.type == "DocumentReference" for each in self._conversion.resources):
-            await self._open(await self._querying(lambda: self._addenda(known)))
-        if known and any(each.type == "AllergyIntolerance" for each in self._conversion.resources):
-            await self._open(await self._querying(partial(self._omitted_allergies, known)))
-        transaction = await self._querying(lambda: self._changes(known))
+        try:
+            transaction = await self._querying(partial(self._changes, known))
+        except _TooOld as too_old:
+            histories = Histories(self._store, self._state, self._filing)
+            self._histories = await histories.of(too_old.records)
+            transaction = await self._querying(partial(self._changes, known))
         if known is not None and other is not None and not self._is_repeat:
             await self._merge(owner_of(other.record), owner_of(known.record))
         return transaction
@@ -215,9 +230,10 @@ class Comparison:
         known, other, _, erased = self._found
         after = {name: each.resource for name, each in self._stored.items()}
         after |= {str(each.full_url): each.resource or {} for each in entries}
-        stated = [after.get(it.placeholder, it.changes) for it in self._conversion.resources]
-        is_kept = not erased and not any(map(is_entered_in_error, stated))
-        names = {each.placeholder for each in self._conversion.resources}
+        statements = (*self._conversion.resources, *self._latest)
+        stated = [after.get(said.placeholder, said.changes) for said in statements]
+        is_kept = not erased and not any(map(is_withdrawn, stated))
+        names = {said.placeholder for said in statements}
         records = [each.record for each in (known, other) if each] + [*written]
         records += [each.record for name, each in self._stored.items() if name in names]
         # A message that repeats a stored file contains it without writing it.
@@ -254,7 +270,7 @@ class Comparison:
         `erased` has the URNs of those that must not be stored, even the Patient's.
         With `may_move`, raises `_Unmoved` if a separation may have yet to move some records."""
         person, store = self._person, self._store
-        known = identity.find_patient(store, person.numbers, person.patient)
+        known = identity.find_patient(store, person.numbers, person.patient, self._filing.confirmed)
         other = identity.find_patient(store, person.prior, person.patient)
         if other is not None and (known is None or known.record == other.record):
             known, other = known or other, None
@@ -408,8 +424,9 @@ class Comparison:
                 stamped(converted, it) == stamped(converted, replaced) for it in after.values()
             )
 
+        is_timeless = is_ended or converted.fact.is_implied
         if any(
-            (is_ended or event_ms <= edited_ms or stamped(converted, replaced) == replaced)
+            (is_timeless or event_ms <= edited_ms or stamped(converted, replaced) == replaced)
             and repeats(replaced)
             for replaced, edited_ms in self._edits[converted.placeholder]
         ):
@@ -451,12 +468,56 @@ class Comparison:
     def _is_hidden(self, name: str) -> bool:
         return name in self._stored and is_restricted(self._state, self._stored[name].record)
 
+    def _may_affect_others(self, sent: Converted) -> bool:
+        """Returns whether `sent` may change or restrict records that the message does not name."""
+        stored = self._stored.get(sent.placeholder)
+        if sent.type == "Encounter":
+            return stored is not None and (sent.fact.is_whole_list or is_canceled(sent.changes))
+        has_results = stored is not None and "result" in stored.resource
+        return has_results or sent.type in ("DocumentReference", "AllergyIntolerance")
+
+    def _others(self, known: Known | None) -> dict[str, bytes]:
+        """Finds the records that the message may affect without naming them, by FHIR reference."""
+        found = self._omitted_results(known) | self._addenda(known)
+        allergies = [
+            sent for sent in self._conversion.resources if sent.type == "AllergyIntolerance"
+        ]
+        if known is not None and allergies:
+            listed = next((sent for sent in allergies if sent.fact.is_whole_list), allergies[0])
+            found |= self._omit(listed, listed.type, identity.allergies(self._store, known))
+        for visit in self._conversion.resources:
+            if visit.type == "Encounter" and self._may_affect_others(visit):
+                record = self._stored[visit.placeholder].record
+                kinds = (
+                    ("Condition", "Observation") if is_canceled(visit.changes) else ("Condition",)
+                )
+                for kind in kinds:
+                    members = self._store.record_index.own_referring_to(
+                        record, kind, visit.key_system
+                    )
+                    found |= self._omit(visit, kind, members)
+        return found
+
+    def _omit(self, holder: Converted, kind: str, members: Sequence[bytes]) -> dict[str, bytes]:
+        """Notes which readable `members` of `holder` the message omits, and returns them."""
+        taken = {stored.record for stored in self._stored.values()}
+        decide = self._context.permissions(self._state).decision
+        omitted = {}
+        for record in members:
+            if record in taken or not identity.is_own(self._store, record):
+                continue
+            if (decision := decide(record)) and decision.permit:
+                omitted[f"{kind}/{record_id(record)}"] = record
+        self._omitted[holder.placeholder] += omitted
+        return omitted
+
     def _omitted_results(self, known: Known | None) -> dict[str, bytes]:
         """Finds the stored Observations of this message's canceled or confidential reports,
         including reports that were already confidential. Returns the Observations that are not in
         the message, as record ids by FHIR reference."""
         store, found = self._store, dict[str, bytes]()
-        canceled = {it.placeholder for it in self._conversion.resources if _is_canceled(it.changes)}
+        reports = [sent for sent in self._conversion.resources if sent.type == "DiagnosticReport"]
+        canceled = {report.placeholder for report in reports if is_canceled(report.changes)}
         restricted = {each.placeholder for each in self._restricted_reports()}
         taken = {each.record for each in self._stored.values()}
         for name in sorted((canceled | restricted) & self._stored.keys()):
@@ -473,94 +534,67 @@ class Comparison:
         return found
 
     def _entries(self, known: Known | None) -> tuple[list[Entry], list[Converted]]:
-        """Returns (the FHIR bundle entries that store the message, those of its resources that no
-        newer message has updated). `known` is the stored patient, or None for a new one."""
-        pid, stored = self._person.patient, self._stored
-        references = {
-            name: f"{each.resource['resourceType']}/{record_id(each.record)}"
-            for name, each in stored.items()
-        }
+        """Returns (the FHIR bundle entries that store the message, those of its statements that no
+        newer message has followed). `known` is the stored patient, or None for a new one."""
+        targets = self._targets()
         writes, latest = self._patient_writes(known)
-        for each in self._conversion.resources:
-            before = self._before(each)
-            # A record from before a merge keeps the Patient that it was filed under.
-            subjects = objects_at(before or {}, ("subject", "patient"))
-            named = next((it["reference"] for _, it in subjects if "reference" in it), None)
-            own = {pid.placeholder: str(named)} if named else {}
-            if self._is_overruled(each, references | own):
-                continue
-            writes |= apply(each, before, references | own)
-            if not is_older(each, before or {}):
-                latest.append(each)
-                if each.fact.doses and with_doses({}, each.fact.doses, before or {})[1]:
-                    self.warnings += [] if KEPT_DOSE in self.warnings else [KEPT_DOSE]
-        for each in self._conversion.resources:
-            if each.placeholder in stored and each.type == "DiagnosticReport":
-                writes |= self._canceled_results(each, writes)
-        self._end_denials(writes)
+        update = RecordUpdate(
+            targets, lambda said: self._is_overruled(said.converted, said.references)
+        )
+        update.apply(self._statements(), self._omitted)
+        writes |= update.writes
+        if not self._is_repeat:
+            self.warnings += update.warnings
         # Even a late message can restrict records, so that message order does not decide access.
         reports = self._restricted_reports()
         hidden = {each.placeholder for each in reports}
         hidden |= {name for each in reports for name in _results(each.changes)}
-        omitted = {name for each in reports for name in self._omitted[each.placeholder]}
-        hidden |= (omitted | self._inheriting) & stored.keys()
+        for report in reports:
+            if report.type == "DiagnosticReport":
+                hidden |= self._stored.keys() & self._omitted[report.placeholder]
+        hidden |= self._inheriting & self._stored.keys()
         for name in sorted(hidden):
             if not self._is_hidden(name):
-                writes[name] = labeled(writes.get(name) or stored[name].resource)
-        return [self._entry(index, *each) for index, each in enumerate(writes.items())], latest
+                writes[name] = labeled(writes.get(name) or self._stored[name].resource)
+        entries = [self._entry(index, *write) for index, write in enumerate(writes.items())]
+        return entries, latest + update.latest
 
-    def _omitted_allergies(self, known: Known) -> dict[str, bytes]:
-        """Returns the stored allergies that are not in the message, as record ids by reference."""
-        taken = {each.record for each in self._stored.values()}
-        decide = self._context.permissions(self._state).decision
-        return {
-            f"AllergyIntolerance/{record_id(record)}": record
-            for record in identity.allergies(self._store, known)
-            if record not in taken and (decision := decide(record)) and decision.permit
+    def _statements(self) -> list[Statement]:
+        references = {
+            name: f"{stored.resource['resourceType']}/{record_id(stored.record)}"
+            for name, stored in self._stored.items()
         }
+        now_ms = self._store.chain.clock.wall_ms()
+        statements = []
+        for sent in self._conversion.resources:
+            stored = self._stored.get(sent.placeholder)
+            own = filed_under(stored.resource, self._person.patient.placeholder) if stored else {}
+            statements.append(Statement(sent, references | own, now_ms))
+        return statements
 
-    def _end_denials(self, writes: dict[str, Resource]) -> None:
-        """Changes `writes` to end each "no known allergies" entry that a real allergy contradicts,
-        or that its sender's newer list omits."""
-        kind = "AllergyIntolerance"
-        sent = {it.placeholder: it for it in self._conversion.resources if it.type == kind}
-        before = {name: each.resource for name, each in self._stored.items()}
-        after = {name: it for name, it in (before | writes).items() if it["resourceType"] == kind}
-        contradicted = allergy_lists.contradicted_categories(after.values())
-        for name, each in after.items():
-            category = allergy_lists.denied_category(each)
-            if category is None or not allergy_lists.is_active(each):
+    def _targets(self) -> dict[str, Target]:
+        """Returns the stored resources that the message may change. Raises `_TooOld` if it needs
+        histories that have not been read yet."""
+        targets, outdated = {}, {}
+        for sent in self._conversion.resources:
+            name = sent.placeholder
+            for member in self._omitted.get(name, ()):
+                if before := self._before(replace(sent, placeholder=member, changes={})):
+                    targets[member] = Target(before)
+            if (before := self._before(sent)) is None:
                 continue
-            event = replace(next(iter(sent.values())), placeholder=name)
-            systems = [it.get("system") for _, it in objects_at(each, ("identifier",))]
-            is_omitted = self._conversion.has_allergy_list and name not in sent
-            is_replaced = is_omitted and event.key_system in systems
-            is_late = is_older(event, self._before(event) or {})
-            if category in contradicted or (is_replaced and not is_late):
-                ended = each | {"clinicalStatus": coded("allergyintolerance-clinical", "inactive")}
-                writes[name] = ended if is_late else stamped(event, ended)
-                if writes[name] == stamped(event, before.get(name, {})):
-                    del writes[name]
+            stored = self._stored[name]
+            targets[name] = Target(before, self._history_of(stored.record))
+            # The doses of a merged patient were divided by what their other records had then.
+            is_divided = sent.fact.doses and self._duplicates
+            if is_older(sent, before) and not is_divided:
+                outdated[stored.record] = Outdated(stored.version, stored.resource, sent)
+        if outdated and self._histories is None and not self._is_repeat:
+            raise _TooOld(outdated)
+        return targets
 
-    def _canceled_results(
-        self, report: Converted, writes: Mapping[str, Resource]
-    ) -> dict[str, Resource]:
-        """Returns the Observations to mark as canceled along with `report`. If this message cancels
-        the report, these are its stored results. If a newer message has already canceled it, they
-        are this message's results, taken from `writes`, the resources about to be stored."""
-        before = self._before(report) or {}
-        if is_older(report, before):
-            names = _results(report.changes) if _is_canceled(before) else []
-            results = {it: writes[it] for it in names if it in writes}
-        else:
-            names = self._omitted[report.placeholder] if _is_canceled(report.changes) else []
-            stored = self._stored
-            results = {it: stamped(report, stored[it].resource) for it in names if it in stored}
-        return {
-            name: {**each, "status": "cancelled"}
-            for name, each in results.items()
-            if each.get("status") not in ("cancelled", "entered-in-error")
-        }
+    def _history_of(self, record: bytes) -> Sequence[Statement]:
+        return (self._histories or {}).get(record, ())
 
     def _before(self, converted: Converted) -> Resource | None:
         if (stored := self._stored.get(converted.placeholder)) is None:
@@ -579,6 +613,7 @@ class Comparison:
             known,
             self._before(pid),
             is_overruled=lambda details: self._is_overruled(details, {}),
+            former=self._former,
         )
         self.warnings += update.warnings
         writes = {} if update.patient is None else {pid.placeholder: update.patient}
@@ -586,10 +621,13 @@ class Comparison:
         return writes, latest
 
     def _entry(self, index: int, name: str, resource: Resource) -> Entry:
-        stored, ours = self._stored.get(name), (SENDER_TAG, VERSION_TAG)
+        stored, ours = self._stored.get(name), (SENDER_TAG, VERSION_TAG, NAMED_TAG)
         tags = [it for _, it in objects_at(resource, ("meta.tag",)) if it.get("system") not in ours]
         meta = next((it for _, it in objects_at(resource, ("meta",))), {})
         tags.append(coding(SENDER_TAG, self._sender.name))
+        known = self._found[0] if self._found else None
+        if known is not None and known.is_merged:
+            tags.append(coding(NAMED_TAG, record_id(known.named)))
         if stored is not None:
             tags.append(coding(VERSION_TAG, str(stored.version + 1)))
         resource = {**resource, "meta": {**meta, "tag": [*tags]}}
@@ -621,10 +659,6 @@ class Comparison:
         await self._filing.intake.repairs.merge(patient, into, None, token)
         if survivor(decoded(store.chain.state), patient) == patient:
             self.warnings.append(MERGE_PROPOSED)
-
-
-def _is_canceled(report: Resource) -> bool:
-    return report.get("status") == "cancelled"
 
 
 def _results(report: Resource) -> list[str]:

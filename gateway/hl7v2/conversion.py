@@ -43,7 +43,7 @@ _COMMANDS: Final = {
 `medlock` command that the error message suggests. The default is `patient merge`."""
 
 
-def convert(message: Message, sender: Sender, _zone: object = None) -> Conversion:
+def convert(message: Message, sender: Sender) -> Conversion:
     """Converts an HL7 v2 message to FHIR resources. A time without an offset has that of MSH-7,
     or else is in the sender's time zone.
 
@@ -88,7 +88,6 @@ def convert(message: Message, sender: Sender, _zone: object = None) -> Conversio
         persons,
         builder.resources(),
         (*unmapped(message), *builder.warnings),
-        has_allergy_list=bool(message.all("AL1")),
     )
 
 

@@ -35,10 +35,6 @@ class Dose(NamedTuple):
     def is_addition(self) -> bool:
         return self.is_given and self.action != "U"
 
-    @property
-    def names_goods(self) -> bool:
-        return bool(self.lots or self.goods or self.code)
-
     def includes(self, other: "Dose") -> bool:
         has_code = not self.code or other.code in ("", self.code)  # Senders omit it at times.
         has_lots = has_code and set(other.lots) <= set(self.lots)
@@ -87,25 +83,14 @@ def divide(
     return shares, is_unclear
 
 
-def with_doses(
-    changes: Resource, sent: Sequence[Dose], stored: Resource, *, is_late: bool = False
-) -> tuple[Resource, bool]:
+def with_doses(changes: Resource, sent: Sequence[Dose], stored: Resource) -> tuple[Resource, bool]:
     """Returns the `changes` that the RXAs `sent` make to the Immunization `stored`, and whether one
-    of them may have meant a dose that stays. A late message can only add doses."""
+    of them may have meant a dose that stays."""
     doses = _stored_doses(stored)
-    if is_late:
-        changes = {}
-        sent = [it._replace(action="") for it in sent if it.is_given and it.names_goods]
-        if not sent:
-            return {}, False
-        if stored.get("status") != _GIVEN:  # What overtook the message may have corrected it.
-            doses, sent = [], [*sent, *doses]
     is_unclear = False
     for each in sent:
         is_unclear |= not _add(doses, each, sent)
     is_given = any(each.is_given for each in doses)
-    if is_late and not is_given:
-        return {}, False
     if is_given and not any(each.is_given for each in sent):
         changes = {name: each for name, each in changes.items() if name == "identifier"}
     after = _summary(doses, goods_code((stored | changes).get("vaccineCode")))

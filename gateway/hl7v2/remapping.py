@@ -1,9 +1,10 @@
 """Maps a patient's source messages again, with the current mapping and settings.
 
-The messages are replayed in memory in the order of their arrival. A record is written only with
+The messages are applied in memory as they were on their arrival. A record is written only with
 the last message that states it, so that readers never see an earlier value come back.
 """
 
+from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -18,11 +19,20 @@ from gateway.hl7v2.history import without_future_time
 from gateway.hl7v2.identity import Known
 from gateway.hl7v2.intake import Filing, Intake
 from gateway.hl7v2.message import Rejected, parse
-from gateway.hl7v2.resources import RESTRICTED, Converted, labeled, resolved, stamped, without
+from gateway.hl7v2.replay import Statement
+from gateway.hl7v2.resources import (
+    RESTRICTED,
+    Converted,
+    is_same_but_for_times,
+    labeled,
+    resolved,
+    stamped,
+    without,
+)
+from gateway.hl7v2.statements import versions_of
 from gateway.records.sources import RejectedSource, Remapped, is_kept, sources_of
 from gateway.repository.context import Context
 from gateway.repository.transactions import Transaction
-from ledger import queries
 from ledger.identity.links import person_of
 from ledger.schema.record import SourceEntry
 from ledger.state import DecodedState
@@ -42,12 +52,13 @@ class _Progress:
         self.transactions = {each for it in self.kept.values() for each in it.transactions}
         self.skipped = {record for it in self.missing for record in it.records}
         self.replayed: dict[bytes, Resource] = {}
+        self.statements: defaultdict[bytes, list[Statement]] = defaultdict(list)
         self.written: set[tuple[bytes, int | None]] = set()
         self.left_out: set[str] = set()
 
     def explains(self, state: DecodedState, record: bytes, latest: int) -> bool:
         """Returns whether the kept messages wrote every version of `record` up to `latest`."""
-        versions = (queries.record_version(state, record, it + 1) for it in range(latest))
+        versions = versions_of(state, record, latest)
         return record not in self.skipped and all(
             it and (it.transaction in self.transactions or (record, it.version) in self.written)
             for it in versions
@@ -88,9 +99,7 @@ async def _replay(intake: Intake, progress: _Progress, source: bytes, entry: Sou
     if (sender := intake.senders.get(name)) is None:
         text = f"the sender {name} of a stored message is not configured"
         raise problem(409, "hl7v2.unknown_sender", text, fix="add the sender to node.toml")
-    conversion = await store.chain.in_thread(
-        lambda: convert(parse(data, sender.charset), sender, store.time_zone)
-    )
+    conversion = await store.chain.in_thread(lambda: convert(parse(data, sender.charset), sender))
     if not conversion.resources:
         progress.skipped.update(entry.records)
         return
@@ -102,6 +111,10 @@ async def _replay(intake: Intake, progress: _Progress, source: bytes, entry: Sou
     created = {str(it.step.entry.full_url): f"{it.step.type}/{it.fhir_id}" for it in results}
     ids = replay.records(results)
     progress.replayed |= {ids[it]: resolved(each, created) for it, each in replay.after.items()}
+    for sent, references, _ in replay.sent:
+        if sent.placeholder in ids:
+            statement = Statement(sent, {**references, **created}, entry.stored_ms)
+            progress.statements[ids[sent.placeholder]].append(statement)
     progress.written |= {(bytes.fromhex(str(it.fhir_id)), it.version) for it in results}
 
 
@@ -121,6 +134,8 @@ class _Replay(Comparison):
     def __init__(self, context: Context, filing: _Refiling) -> None:
         super().__init__(context, filing)
         self._progress, self._source = filing.progress, filing.progress.kept[filing.digest]
+        self._histories = self._progress.statements
+        self.sent: list[Statement] = []
         self.after: dict[str, Resource] = {}
         """The message's resources after it was applied, by temporary URN."""
 
@@ -140,6 +155,7 @@ class _Replay(Comparison):
             self._progress.skipped.update(self._source.records)
             return Transaction(self._context, ())
         self._leave_out_uncertain(known)
+        self.sent = self._statements()
         entries = self._writes(*self._entries(known))
         stated = {each.record for name, each in self._stored.items() if name in self.after}
         if not entries and stated <= set(self._source.records):
@@ -186,15 +202,15 @@ class _Replay(Comparison):
             elif progress.last_ms.get(stored.record, 0) <= self._source.stored_ms:
                 if not progress.explains(self._state, stored.record, stored.version):
                     progress.skipped.add(stored.record)
-                elif update := _update(each, stored.resource, self.after[name]):
+                elif update := _update(stored.resource, self.after[name]):
                     writes[name] = update
         return [self._entry(index, *each) for index, each in enumerate(writes.items())]
 
 
-def _update(converted: Converted, stored: Resource, replayed: Resource) -> Resource | None:
+def _update(stored: Resource, replayed: Resource) -> Resource | None:
     """Returns the next version of `stored`, or None if `replayed` differs only in its times."""
     after = {name: each for name, each in replayed.items() if name not in _UNCHANGED}
     after |= {name: stored[name] for name in (*_UNCHANGED, "id", "meta") if name in stored}
     if RESTRICTED in (each for _, each in objects_at(replayed, ("meta.security",))):
         after = labeled(after)
-    return None if stamped(converted, after) == stamped(converted, stored) else after
+    return None if is_same_but_for_times(after, stored) else after

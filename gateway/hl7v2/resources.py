@@ -4,7 +4,7 @@ import uuid
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from client.bundle import objects_at
 from client.fhir_json import Value, canonical
@@ -23,6 +23,8 @@ NO_CONTENT: Final[list[Value]] = [{"attachment": {"title": "The content was not 
 """The placeholder content of a document that messages have referred to, but never sent."""
 ADDENDUM: Final = "addendum-"
 """The `id` prefix of a DocumentReference's content item that an addendum added to the document."""
+NOT_LISTED: Final = "not-listed"
+"""The `id` of the note on an allergy or diagnosis that its sender's latest list omits."""
 SERIES: Final = ":series"
 """The suffix of the identifier system for `Fact.series`."""
 LISTED_MAX: Final = 50
@@ -53,8 +55,7 @@ _STAGES: Final = {
 }
 """Ranks the statuses of a test result or document, to tell which of two messages is the later one.
 Only a correction changes a final result (HL7 table 0085)."""
-_PRESCRIPTION: Final = {"medicationCodeableConcept", "dosageInstruction"}
-_ATTACHMENTS: Final = ("content.attachment", "presentedForm")
+ATTACHMENTS: Final = ("content.attachment", "presentedForm")
 
 
 class Moment(NamedTuple):
@@ -82,6 +83,15 @@ class Fact:
     """Whether the code identifies the record, as for an allergy that is withdrawn."""
     amends: bool = False
     """Whether the segment changes an earlier statement, as a correction or cancellation does."""
+    corrects: bool = False
+    """Whether a result or report says that its earlier content was wrong."""
+    text: Literal["whole", "part", "single"] | None = None
+    """How a text relates to its report's other texts with the same code. It is the `whole` text,
+    or may be only a `part` of it, or is a `single` result, such as one of several organisms."""
+    is_whole_list: bool = False
+    """Whether the message lists all allergies (AL1), or all diagnoses of this visit (DG1)."""
+    is_implied: bool = False
+    """Whether the message does not name the record, but omits it or cancels what holds it."""
     changes_drug: bool = False
     doses: tuple[Dose, ...] = ()
     """The segments (RXA) of a vaccination."""
@@ -165,8 +175,6 @@ class Conversion:
     persons: tuple[Person, ...] = ()
     resources: tuple[Converted, ...] = ()
     warnings: tuple[Problem, ...] = ()
-    has_allergy_list: bool = False
-    """Whether the message lists all allergies (AL1), as opposed to changing single ones (IAM)."""
 
 
 def without(conversion: Conversion, dropped: Collection[str]) -> Conversion:
@@ -203,51 +211,30 @@ def apply(
     """Applies a message's changes (`converted`) to the `stored` version of a resource, if any.
 
     Returns the updated resource and any new Binaries, keyed by their temporary URNs. The result is
-    empty if nothing changes. An outdated message can only add what is missing. `references`
-    maps the temporary URNs of stored resources to references such as `Observation/ID`.
+    empty if nothing changes. It does not compare times: see `replay` for an older message.
+    `references` maps the temporary URNs of stored resources to references such as `Observation/ID`.
     """
     before = stored or {}
-    urls = {each.get("id"): each.get("url") for _, each in objects_at(before, _ATTACHMENTS)}
+    urls = {each.get("id"): each.get("url") for _, each in objects_at(before, ATTACHMENTS)}
     known = {name: str(urls[name[-36:]]) for name in converted.binaries if name[-36:] in urls}
     changes = resolved(converted.changes, {**references, **known})
     if converted.readings and len(listed := _list(before.get("result"))) >= LISTED_MAX:
         changes["result"] = _bounded(converted, listed, _list(changes.get("result")), references)
-    is_late = is_older(converted, before)
-    additions: Resource = {"result": changes["result"]} if "result" in changes else {}
     # Only a correction removes a device that a recall may have to find.
     has_devices = converted.type == "Observation" and goods_used(changes)
-    latest = before if is_late else changes
-    if has_devices and not (latest.get("status") in CORRECTED and goods_used(latest)):
+    if has_devices and changes.get("status") not in CORRECTED:
         changes["extension"] = _union([*goods_used(before)], changes["extension"])
-        additions["extension"] = changes["extension"]
     if converted.fact.doses:
-        changes, _ = with_doses(changes, converted.fact.doses, before, is_late=is_late)
-        if is_late and changes and (after := _merged(converted, before, changes)) != before:
-            return {converted.placeholder: after}
-    if is_late and converted.type == "MedicationRequest":
-        after = _with_late_order(before, replace(converted, changes=changes))
-        return {converted.placeholder: after} if after != before else {}
-    lacks_content = "content" in before and not _body(before["content"])
-    if is_late and not lacks_content and not _addenda(changes.get("content")):
-        after = _with_additions(before, additions)
-        return {converted.placeholder: after} if after != before else {}
+        changes, _ = with_doses(changes, converted.fact.doses, before)
     after = _merged(converted, before, changes)
-    if is_late:  # A late message supplies the content, but not its outdated status.
-        after |= {name: each for name, each in before.items() if name not in ("content", "meta")}
     if after == before:
-        if converted.fact.amends and _order_parts(converted):
-            after = stamped(converted, after)  # A release may have overtaken its hold.
-        return {converted.placeholder: after} if after != before else {}
+        return {}
     after.pop("text", None)  # A FHIR client's narrative describes the earlier content.
-    new = {name: each for name, each in converted.binaries.items() if name not in known}
-    binaries = {name: resolved(each, references) for name, each in new.items()}
-    return {converted.placeholder: after if is_late else stamped(converted, after), **binaries}
-
-
-def _with_additions(stored: Resource, additions: Resource) -> Resource:
-    """Returns `stored` with the results and devices of a late message that no other one had."""
-    found = {name: _union(stored.get(name), each) for name, each in additions.items()}
-    return stored | {name: each for name, each in found.items() if each}
+    writes = {converted.placeholder: stamped(converted, after)}
+    for name, binary in converted.binaries.items():
+        if name not in known:
+            writes[name] = resolved(binary, references)
+    return writes
 
 
 def _bounded(
@@ -265,33 +252,6 @@ def _bounded(
         "display": "More readings, which are not listed here",
     }
     return _union(listed, kept if kept == new else [*kept, rest])
-
-
-def _with_late_order(stored: Resource, sent: Converted) -> Resource:
-    """Returns the order `stored` with what it learns from `sent`, which it has overtaken."""
-    times = {it.get("url"): it.get("valueInstant") for _, it in objects_at(stored, ("extension",))}
-    for url, changes in _order_parts(sent).items() if sent.fact.amends else ():
-        if not isinstance(at := times.get(url), str) or _instant(at) < sent.event_time.earliest:
-            stored = _with_times(_merged(sent, stored, changes), {url: sent.event_time})
-            stored.pop("text", None)
-    late = _merged(sent, stored, sent.changes)
-    drug, keys = "medicationCodeableConcept", {"identifier": late["identifier"]}
-    if stored.get(drug) == {"text": UNNAMED}:
-        return late | stored | keys | {drug: late[drug]}
-    return stored | keys if sent.fact.unplaced_key in keys_of(stored) else stored
-
-
-def _order_parts(sent: Converted) -> dict[str, Resource]:
-    """Divides a message about an order into its status and its prescription, by the URL of the
-    extension that says when each last changed. A message may have only one of them, so a hold must
-    not make an earlier change of the dose outdated."""
-    rest = dict(sent.changes)
-    parts: dict[str, Resource] = {}
-    if sent.type == "MedicationRequest" and (status := rest.pop("status", None)):
-        parts[f"{EXTENSION}status-time"] = {"status": status}
-    if sent.type == "MedicationRequest" and rest.keys() & _PRESCRIPTION:
-        parts[f"{EXTENSION}prescription-time"] = rest
-    return parts
 
 
 def is_older(converted: Converted, stored: Resource) -> bool:
@@ -361,15 +321,58 @@ def labeled(resource: Resource) -> Resource:
 def stamped(converted: Converted, resource: Resource) -> Resource:
     """Returns `resource` with extensions that record the event time and sending time of the message
     that `converted` came from, so that older messages can be recognized later."""
-    parts = dict.fromkeys(_order_parts(converted), converted.event_time)
-    return _with_times(resource, parts | _times(converted))
-
-
-def _with_times(resource: Resource, times: Mapping[str, Moment]) -> Resource:
+    times = _times(converted)
     extensions = objects_at(resource, ("extension",))
     kept: list[Value] = [each for _, each in extensions if each.get("url") not in times]
     kept += [{"url": url, "valueInstant": at.earliest.isoformat()} for url, at in times.items()]
     return {**resource, "extension": kept}
+
+
+def times_of(resource: Resource) -> list[datetime]:
+    """Returns the event time and sending time with which `resource` is stamped, if any."""
+    extensions = objects_at(resource, ("extension",))
+    texts = {extension.get("url"): extension.get("valueInstant") for _, extension in extensions}
+    stamps = (texts.get(EVENT_TIME), texts.get(MESSAGE_TIME))
+    return [_instant(text) for text in stamps if isinstance(text, str)]
+
+
+def is_same_but_for_times(first: Resource, second: Resource) -> bool:
+    return _without_times(first) == _without_times(second)
+
+
+def _without_times(resource: Resource) -> Resource:
+    extensions = map(_object, _list(resource.get("extension")))
+    stamps = (EVENT_TIME, MESSAGE_TIME)
+    kept: list[Value] = [other for other in extensions if other.get("url") not in stamps]
+    return resource | {"extension": kept}
+
+
+def is_withdrawn(resource: Resource) -> bool:
+    """Returns whether `resource` should never have existed, so it may describe another person. That
+    is not so for a diagnosis that a later list has only replaced."""
+    return "entered-in-error" in _statuses(resource) and not _not_listed_notes(resource)
+
+
+def _statuses(resource: Resource) -> list[Value]:
+    codings = objects_at(resource, ("verificationStatus.coding",))
+    codes = (coding.get("code") for _, coding in codings)
+    return [resource.get("status"), resource.get("docStatus"), *codes]
+
+
+def _not_listed_notes(resource: Resource) -> list[Value]:
+    return [note for note in _list(resource.get("note")) if _object(note).get("id") == NOT_LISTED]
+
+
+def _relisted(stored: Resource, changes: Resource) -> tuple[Resource, Resource]:
+    """Moves the note that an entry is no longer listed: any statement removes the stored one, and
+    a new one is added to the other notes. Returns both arguments with that done."""
+    old, new = _not_listed_notes(stored), _not_listed_notes(changes)
+    if not old and not new:
+        return stored, changes
+    others = [note for note in _list(stored.get("note")) if note not in old]
+    if new:
+        return stored, changes | {"note": others + new}
+    return stored | {"note": others}, changes
 
 
 def _merged(converted: Converted, stored: Resource, changes: Resource) -> Resource:
@@ -378,9 +381,11 @@ def _merged(converted: Converted, stored: Resource, changes: Resource) -> Resour
         stored = {name: each for name, each in stored.items() if name.startswith(_FILING)}
         kept = (GOODS_USED, *_times(converted))
         stored["extension"] = [it for _, it in extensions if it.get("url") in kept]
+    stored, changes = _relisted(stored, changes)
     merged = {"resourceType": converted.type, **converted.defaults, **stored}
     statuses = objects_at(stored, ("verificationStatus.coding",))
-    if any(each.get("code") in ("entered-in-error", "refuted") for _, each in statuses):
+    is_invalid = any(code.get("code") in ("entered-in-error", "refuted") for _, code in statuses)
+    if is_invalid and not converted.fact.is_implied:
         del merged["verificationStatus"]  # An allergy or diagnosis that is sent again is valid.
     if changes.get("deceasedBoolean") and "deceasedDateTime" in stored.keys() - changes.keys():
         changes = {name: each for name, each in changes.items() if name != "deceasedBoolean"}
@@ -431,7 +436,9 @@ def _change(resource: Resource, path: str, value: Value) -> None:
         others = [it for it in _list(old) if _object(it)["url"] not in (GOODS_USED, DOSE)]
         value = [*goods.values(), *others]
     elif name == "result":
-        value = _union(value, old)
+        # Only a message that lists every result says in which order they are.
+        is_complete = all(result in _list(value) for result in _list(old))
+        value = _list(value) if is_complete else _union(old, value)
     elif name == "content":
         body = _body(value) or _body(old)
         files = {_file_id(each): each for each in _addenda(old) + _addenda(value)}

@@ -4,9 +4,8 @@ from functools import partial
 
 from chain.errors import InvalidMessage
 from client import fhir_json
-from client.bundle import objects_at
 from gateway.core.follower import BlockConsumer, FollowedBlock
-from gateway.fhir.names import Resource
+from gateway.hl7v2.resources import is_withdrawn
 from gateway.hl7v2.unlogged import read_unlogged
 from gateway.records.reading import Opened
 from gateway.records.sources import erase_sources
@@ -18,12 +17,6 @@ from ledger.schema.care import HoldLift
 from ledger.schema.person import RecordMove
 from ledger.schema.record import RECORD, SOURCE, RecordAmend, RecordRetract
 from ledger.state import decoded
-
-
-def is_entered_in_error(resource: Resource) -> bool:
-    """Returns whether one of the statuses of `resource` says that it should never have existed."""
-    codes = [each.get("code") for _, each in objects_at(resource, ("verificationStatus.coding",))]
-    return "entered-in-error" in (resource.get("status"), resource.get("docStatus"), *codes)
 
 
 class Withdrawals(BlockConsumer):
@@ -70,6 +63,6 @@ def _withdrawn(versions: list[Opened]) -> set[bytes]:
             resource = fhir_json.parse(each.content)
         except InvalidMessage:  # A record can have any format.
             continue
-        if isinstance(resource, dict) and is_entered_in_error(resource):
+        if isinstance(resource, dict) and is_withdrawn(resource):
             found.add(each.record)
     return found

@@ -227,6 +227,12 @@ class RecordIndex:
         with self._database.reading() as rows:
             yield from self._index.with_terms(rows, [self._index.keys.target(record.hex())])
 
+    def own_referring_to(self, record: bytes, resource_type: str, system: str) -> list[bytes]:
+        """Returns this organization's records of one type that refer to `record`, and have an
+        identifier of `system`. Does not check permissions."""
+        with self._database.reading() as rows:
+            return self._index.own_referring_to(rows, record, resource_type, system)
+
     def naming(self, entry: Entry) -> Iterator[tuple[bytes, Entry]]:
         """Yields the own and shared records that refer to the drug or device `entry` by one of its
         identifiers. A missing system matches any. Does not check permissions."""

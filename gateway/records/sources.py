@@ -26,6 +26,8 @@ from ledger.schema.record import RECORD, SOURCE, SourceEntry, SourceErase, Sourc
 from ledger.state import DecodedState, decoded
 
 _ERASED_AT_ONCE: Final = 32
+_MAPPING: Final = b"id2"
+"""Part of each source's ID, so that a replay can tell which sources today's rules have mapped."""
 
 
 class SourceMessage(NamedTuple):
@@ -65,7 +67,8 @@ class Sources:
 
     def id_of(self, patient: bytes, digest: bytes) -> bytes:
         """Returns the source ID for the message about `patient` that has the hash `digest`."""
-        return patient + hmac.digest(self._secret, b"id" + patient + digest, "sha256")[:16]
+        named = _MAPPING + patient + digest
+        return patient + hmac.digest(self._secret, named, "sha256")[:16]
 
     def add(
         self,

@@ -135,6 +135,20 @@ class Index:
         )
         return [record for (record,) in found]
 
+    def own_referring_to(
+        self, rows: Rows, record: bytes, resource_type: str, system: str
+    ) -> list[bytes]:
+        """Returns this organization's records of one type that refer to `record`, and have an
+        identifier of `system`."""
+        target = self.keys.target(record.hex())
+        identified = self.keys.any_code(resource_type, "identifier", system)
+        found = rows.all(
+            "SELECT r.record FROM terms t CROSS JOIN terms u CROSS JOIN resource r WHERE t.key = ?"
+            " AND u.key = ? AND u.system = 0 AND u.id = t.id AND r.id = t.id AND r.author = ?",
+            (target, identified, self._organization),
+        )
+        return sorted(referring for (referring,) in found)
+
     def with_terms(self, rows: Rows, keys: Sequence[int]) -> Iterator[tuple[bytes, Entry]]:
         """Yields (record, search values) for the resources with one of the index hashes `keys`
         that this organization wrote or that no patient owns. A resource can appear repeatedly."""

@@ -1,12 +1,15 @@
 """Builds HL7 v2 messages and maps them to FHIR resources."""
 
+from collections import defaultdict
 from dataclasses import replace
 from typing import Any
 
 from gateway.fhir.validation import validate
 from gateway.hl7v2.conversion import convert
 from gateway.hl7v2.message import parse
-from gateway.hl7v2.resources import Conversion, apply
+from gateway.hl7v2.record_update import RecordUpdate, Target
+from gateway.hl7v2.replay import Statement
+from gateway.hl7v2.resources import Conversion, stamped
 from node.operator.hl7_senders import Sender
 
 MRN = "urn:example:mrn"
@@ -17,6 +20,7 @@ SENDER = Sender(
     ignore=("SIU",),
     time_zone="Europe/Berlin",
 )
+ARRIVED_MS = 1_900_000_000_000
 PID = "PID|1||7^^^HOSP^MR||Doe^Ann||19800101|F"
 OBR = "OBR|1||F1|CBC^Blood count"
 TXA = "TXA|1|DS||||||||||D1"
@@ -42,6 +46,9 @@ class Store:
 
     def __init__(self, *messages: bytes, sender: Sender = SENDER) -> None:
         self.resources: dict[str, Any] = {}
+        self.marked: dict[str, Any] = {}
+        """The resources, each with the time of its latest event, even if that changed nothing."""
+        self.histories: defaultdict[str, list[Statement]] = defaultdict(list)
         self.sender = sender
         for each in messages:
             self.send(each)
@@ -49,13 +56,23 @@ class Store:
     def send(self, data: bytes) -> list[str]:
         """Returns the types of the resources that the message writes."""
         conversion = converted(data, self.sender)
-        written = []
-        for each in (*(it.patient for it in conversion.persons), *conversion.resources):
-            for name, resource in apply(each, self.resources.get(each.placeholder), {}).items():
-                assert validate(resource) is None
-                self.resources[name] = resource
-                written.append(str(resource["resourceType"]))
-        return written
+        stated = (*(person.patient for person in conversion.persons), *conversion.resources)
+        statements = [Statement(said, {}, ARRIVED_MS) for said in stated]
+        targets = {
+            name: Target(self.marked[name], self.histories[name])
+            for name in self.marked.keys() & {said.placeholder for said in stated}
+        }
+        update = RecordUpdate(targets, lambda _: False)
+        update.apply(statements, {})
+        for resource in update.writes.values():
+            assert validate(resource) is None
+        self.resources |= update.writes
+        self.marked |= update.writes
+        for said in update.latest:
+            self.marked[said.placeholder] = stamped(said, self.marked[said.placeholder])
+        for statement in statements:
+            self.histories[statement.converted.placeholder].append(statement)
+        return [str(resource["resourceType"]) for resource in update.writes.values()]
 
     def all(self, kind: str) -> list[Any]:
         return [each for each in self.resources.values() if each["resourceType"] == kind]

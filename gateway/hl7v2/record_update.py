@@ -1,0 +1,150 @@
+"""Applies what an HL7 v2 message says to the records that it is about."""
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from gateway.fhir import allergy_lists
+from gateway.fhir.names import Resource
+from gateway.hl7v2.doses import with_doses
+from gateway.hl7v2.implied import ENDED_DENIAL, HOLDERS, holds, implied, is_canceled
+from gateway.hl7v2.matching import KEPT_DOSE
+from gateway.hl7v2.message import Problem
+from gateway.hl7v2.replay import Statement, replay, without_history
+from gateway.hl7v2.resources import (
+    Converted,
+    apply,
+    is_older,
+    is_same_but_for_times,
+    stamped,
+    times_of,
+)
+
+NOT_APPLIED: Final = Problem(
+    "hl7v2.not_applied",
+    "the message is older than a record whose history cannot be replayed, so that record was left "
+    "as it is; have staff compare the two in the inbox",
+)
+
+
+class Target(NamedTuple):
+    """A stored resource, marked with the time of the latest event about it. `history` has the
+    statements that made it, if they are known and the message is too old to apply directly."""
+
+    resource: Resource
+    history: Sequence[Statement] = ()
+
+
+class RecordUpdate:
+    """Collects the changes that one message makes to its `targets`, which are keyed by temporary
+    URN or, if the message omits them, by reference. `is_overruled` tells whether a statement would
+    only undo a FHIR update."""
+
+    def __init__(
+        self, targets: Mapping[str, Target], is_overruled: Callable[[Statement], bool]
+    ) -> None:
+        self._targets, self._is_overruled = targets, is_overruled
+        self._later: dict[str, Sequence[Statement]] = {}
+        """The statements that follow the message, if known, for each record that has any."""
+        self.writes: dict[str, Resource] = {}
+        self.latest: list[Converted] = []
+        """The statements, named or implied, that no later event has followed."""
+        self.warnings: list[Problem] = []
+
+    def apply(self, sent: Sequence[Statement], omitted: Mapping[str, Collection[str]]) -> None:
+        """Applies the statements of the message. `omitted` has the references of the stored members
+        that it does not name, by the temporary URN of their visit, report or listed allergy."""
+        for statement in sent:
+            self._apply(statement)
+        for holder in sent:
+            if holder.converted.type in HOLDERS:
+                self._apply_to_members(holder, sent, omitted.get(holder.converted.placeholder, ()))
+        self._end_denials(sent)
+
+    def _apply(self, statement: Statement) -> None:
+        converted = statement.converted
+        if self._is_overruled(statement):
+            return
+        target = self._targets.get(converted.placeholder, Target({}))
+        if not is_older(converted, target.resource):
+            self.writes |= apply(converted, target.resource, statement.references)
+            self.latest.append(converted)
+            self._check_doses(converted, target.resource)
+        elif replayed := replay(target.history, statement, target.resource):
+            self.writes |= replayed.writes
+            self._later[converted.placeholder] = replayed.later
+            self._check_doses(converted, replayed.preceding)
+        else:
+            writes, is_left_out = without_history(statement, target.resource)
+            self.writes |= writes
+            self._later[converted.placeholder] = ()
+            if is_left_out:
+                self._warn(NOT_APPLIED)
+
+    def _check_doses(self, converted: Converted, before: Resource) -> None:
+        if converted.fact.doses:
+            _, is_unclear = with_doses({}, converted.fact.doses, before)
+            if is_unclear:
+                self._warn(KEPT_DOSE)
+
+    def _warn(self, warning: Problem) -> None:
+        if warning not in self.warnings:
+            self.warnings.append(warning)
+
+    def _apply_to_members(
+        self, holder: Statement, sent: Sequence[Statement], omitted: Collection[str]
+    ) -> None:
+        for member in omitted:
+            if not is_older(replace(holder.converted, changes={}), self._current(member)):
+                self.latest += self._imply(holder, member)
+        name = holder.converted.placeholder
+        visit_or_report = self._current(name)
+        is_late = name in self._later
+        is_canceled_visit = holder.converted.type == "Encounter" and is_canceled(visit_or_report)
+        if holder.converted.type == "AllergyIntolerance" or not (is_late or is_canceled_visit):
+            return
+        # Later messages could not say anything about the members that arrive only now.
+        named = [other.converted for other in sent if holds(holder.converted, other.converted)]
+        canceled = replace(holder.converted, changes={"status": "cancelled"})
+        for member in (*(converted.placeholder for converted in named), *omitted):
+            stated_at = times_of(self._current(member))
+            for later in self._later.get(name, ()):
+                if stated_at < times_of(stamped(later.converted, {})):
+                    self._imply(later, member)
+            is_overtaken = is_canceled(visit_or_report) and stated_at < times_of(visit_or_report)
+            if is_overtaken or is_canceled_visit:
+                self._imply(holder._replace(converted=canceled), member)
+
+    def _imply(self, holder: Statement, member: str) -> list[Converted]:
+        """Applies and returns what `holder` says about `member`, if anything."""
+        resource = self._current(member)
+        said = implied(holder.converted, member, resource) if resource else None
+        if said is None or self._is_overruled(holder._replace(converted=said)):
+            return []
+        self._write(member, apply(said, resource, {}).get(member, resource))
+        return [said]
+
+    def _end_denials(self, sent: Sequence[Statement]) -> None:
+        """Ends each "no known allergies" entry that a real allergy contradicts."""
+        kind = "AllergyIntolerance"
+        if not any(statement.converted.type == kind for statement in sent):
+            return
+        resources = {name: self._current(name) for name in (*self._targets, *self.writes)}
+        allergies = {
+            name: found for name, found in resources.items() if found["resourceType"] == kind
+        }
+        contradicted = allergy_lists.contradicted_categories(allergies.values())
+        for name, allergy in allergies.items():
+            is_contradicted = allergy_lists.denied_category(allergy) in contradicted
+            if is_contradicted and allergy_lists.is_active(allergy):
+                self._write(name, allergy | ENDED_DENIAL)
+
+    def _current(self, name: str) -> Resource:
+        return self.writes.get(name) or self._targets.get(name, Target({})).resource
+
+    def _write(self, name: str, resource: Resource) -> None:
+        target = self._targets.get(name)
+        if target is not None and is_same_but_for_times(resource, target.resource):
+            self.writes.pop(name, None)
+        else:
+            self.writes[name] = resource
