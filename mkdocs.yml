@@ -43,6 +43,7 @@ nav:
       - Integrators:
           - FHIR: [fhir.md, fhir-search.md, fhir-patients.md, fhir-apps.md, fhir-bulk.md]
           - hl7v2.md
+          - hl7v2-mapping.md
           - hl7v2-sources.md
           - epcis.md
           - outside-partners.md
