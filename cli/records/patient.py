@@ -116,6 +116,9 @@ async def separate(
     records listed with --record move to the other person's pseudonym (--other). If one of them is a
     Patient resource, the records about that Patient move too.
 
+    To undo a merge, pass the merged pseudonym as --other. The command then lists what was written
+    under each number, for you to decide.
+
     To undo a join, pass the ID on the card as PATIENT and your own as --other, without --record.
     """
     request = {
@@ -128,4 +131,55 @@ async def separate(
     if made["unclear"]:
         listed = "\n".join(made["unclear"])
         text += f"These records could belong to either person; move them with --record:\n{listed}\n"
+    other = bytes.fromhex(made["other"])
+    found = await _doubtful(session, patient, other)
+    made["doubtful"] = [record for record in found if record["record"] not in made["moved"]]
+    if made["doubtful"]:
+        text += f"{_describe_doubtful(made['doubtful'], patient, other)}\n"
     print_proposal(made, text)
+
+
+@patient.command()
+@click.argument("patient", type=PRINCIPAL_ID)
+@click.option("--other", type=PRINCIPAL_ID, required=True, help="The other person's pseudonym.")
+@personal_command
+async def doubtful(session: Session, patient: bytes, other: bytes) -> None:
+    """List what was written while two people were merged or were being separated.
+
+    Run this once a separation is complete, because feeds keep writing until then. Each record is
+    shown with the patient numbers that its writes named. Move those that are filed with the wrong
+    person with `medlock patient separate`. The others need nothing.
+    """
+    records = await _doubtful(session, patient, other)
+    text = _describe_doubtful(records, patient, other) if records else "no doubtful records"
+    print_document({"records": records}, text)
+
+
+async def _doubtful(session: Session, patient: bytes, other: bytes) -> list[dict[str, Any]]:
+    found = await session.api.get_json(f"{_ROUTES}/{patient.hex()}/doubtful/{other.hex()}")
+    return list(found["records"])
+
+
+def _describe_doubtful(records: list[dict[str, Any]], patient: bytes, other: bytes) -> str:
+    """Returns a table of `records`, and the commands that move those that name only the person
+    with whom they are not filed."""
+    rows = []
+    for record in records:
+        people = [", ".join(named["numbers"]) or named["patient"] for named in record["named"]]
+        written = format_time(record["written_ms"])
+        rows.append((record["record"], record["type"] or "-", written, " and ".join(people) or "?"))
+    lines = ["These records were written while the two were taken for one person:"]
+    lines.append(table(("record", "type", "written", "under"), rows))
+    for source, target in ((patient.hex(), other.hex()), (other.hex(), patient.hex())):
+        options = [
+            f"--record {record['record']}"
+            for record in records
+            if record["record"].startswith(source)
+            and [named["patient"] for named in record["named"]] == [target]
+        ]
+        if options:
+            lines.append(f"Check those that were written only for {target}, and move them with:")
+            lines.append(
+                f"  medlock patient separate {source} --other {target} {' '.join(options)}"
+            )
+    return "\n".join(lines)

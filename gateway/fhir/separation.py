@@ -5,9 +5,10 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass
 from typing import Final
 
-from client.fhir_json import Value
+from chain.errors import InvalidMessage
+from client.fhir_json import Value, canonical, parse
 from gateway.fhir.identity import record_id
-from gateway.fhir.ownership import subjects
+from gateway.fhir.ownership import mentions, subjects
 from gateway.fhir.references import references
 from gateway.fhir.rewriting import split_suffix
 
@@ -99,6 +100,30 @@ def with_new_ids(content: bytes, moved: Mapping[bytes, bytes]) -> bytes:
         return moved.get(old, old).hex().encode()
 
     return _ID.sub(replaced, content)
+
+
+def with_new_subject(content: bytes, former: bytes, subject: bytes) -> bytes:
+    """Makes a moved resource about the Patient or pseudonym `subject`, if it is still about a
+    Patient who stays under the pseudonym `former`."""
+    staying = f"Patient/{former.hex()}"
+    if staying.encode() not in content:
+        return content
+    resource = resource_in(content)
+    found = [mention for _, mention, _ in mentions(resource)]
+    outdated = [mention for mention in found if str(mention.get("reference")).startswith(staying)]
+    for mention in outdated:
+        mention.clear()  # Its display and identifier describe the other person too.
+        mention["reference"] = f"Patient/{subject.hex()}"
+    return canonical(resource) if outdated else content
+
+
+def resource_in(content: bytes) -> dict[str, Value]:
+    """Parses a record's content. The result is empty if that is not a JSON object."""
+    try:
+        value = parse(content)
+    except InvalidMessage:
+        return {}
+    return value if isinstance(value, dict) else {}
 
 
 def _is_patient(records: StoredRecord) -> bool:

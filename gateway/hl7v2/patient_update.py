@@ -166,13 +166,14 @@ def _tolerated(
     if differing == ("name",):
         return OTHER_FAMILY_NAME
     stated = details(arrival.person.patient.resource)
-    had_them = any(
-        all(map(earlier.values, differing)) and not contradictions(stated, earlier)
-        for earlier in former
-    )
-    # A given name may have been corrected because it was a twin's.
-    may_be_twin = "name.given" in differing and not _is_unnamed(arrival, stated)
-    if not had_them or may_be_twin:
+    if "name.given" in differing:
+        # A real name may have been corrected because it was a twin's, and twins' placeholders
+        # differ only at the end.
+        if not _is_unnamed(arrival, stated):
+            raise another_person(differing)
+        former = [earlier for earlier in former if earlier.givens == stated.givens]
+    complete = [earlier for earlier in former if all(map(earlier.values, differing))]
+    if all(contradictions(stated, earlier) for earlier in complete):
         raise another_person(differing)
     if store.known_patients.fits_another(owner_of(known.record), stated):
         raise another_person(differing)

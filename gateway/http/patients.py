@@ -14,6 +14,7 @@ from chain.types import PrincipalId, RecordId
 from gateway.core.errors import ReadError
 from gateway.http.app_keys import CHAIN, IDENTITY_FEEDS, REPAIRS, RESOURCES
 from gateway.http.records import read_problem
+from gateway.patients.doubtful import DoubtfulRecord, Doubts
 from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
 from gateway.records.permissions import Requester
 from gateway.repository.writes import retry_lost_races
@@ -24,7 +25,7 @@ from ledger.state import decoded
 from node.api.auth.access import fhir
 from node.api.server.bodies import read_document
 from node.api.server.calls import JSON, Call
-from node.api.server.parameters import cursor
+from node.api.server.parameters import cursor, identifier
 from node.api.server.problems import Problem
 from node.api.server.routing import Media, Router, responds_with
 
@@ -97,6 +98,10 @@ class ProposedSeparation(Record, frozen=True):
     other: PrincipalId
     moved: tuple[RecordId, ...]
     unclear: tuple[RecordId, ...]
+
+
+class DoubtfulRecords(Record, frozen=True):
+    records: tuple[DoubtfulRecord, ...]
 
 
 def _identity_conflict(other: AnotherPerson) -> Problem:
@@ -232,6 +237,31 @@ async def separate_patients(call: Call) -> web.Response:
     )
     proposed = await _propose(call, separate)
     return call.reply(ProposedSeparation(*proposed))
+
+
+@PATIENT_ROUTES.route(
+    "GET /v1/gateway/patients/{patient}/doubtful/{other}",
+    fhir("rs", "*"),
+    responds_with(DoubtfulRecords),
+    identifier("patient", 16, "the pseudonym of one of the two people"),
+    identifier("other", 16, "the pseudonym of the other"),
+    problems=(400, 410, 503),
+)
+async def list_doubtful(call: Call) -> web.Response:
+    """Lists what this hospital wrote while two people were merged or were being separated.
+
+    Each record comes with the patients and numbers that its writes named. A further separation
+    moves those that are filed with the wrong person. The records are read, and that is logged.
+    """
+    store = call.request.app[RESOURCES]
+    await store.index_status.wait_until_current()
+    requester = Requester(call.authenticated.principal, "TREAT")
+    doubts = Doubts(store.chain, store.persons, store.known_patients, store.reader, requester)
+    try:
+        records = await doubts.between(call.arguments["patient"], call.arguments["other"])
+    except ReadError as error:
+        raise read_problem(error, "path.patient") from None
+    return call.reply(DoubtfulRecords(tuple(records)))
 
 
 def _readable_patients(call: Call, *patients: bytes) -> list[bytes] | None:

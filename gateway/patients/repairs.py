@@ -18,15 +18,21 @@ from functools import partial
 from itertools import accumulate, pairwise
 from typing import Final, NamedTuple, TypeAlias
 
-from chain.errors import InvalidMessage, Rejected
-from client.fhir_json import Value, parse
+from chain.errors import Rejected
+from client.fhir_json import Value
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.contents import WHOLE_BYTES_MAX
 from gateway.core.errors import Denied, TooLarge, Unavailable
 from gateway.core.follower import FollowedBlock
 from gateway.core.turns import Turns
 from gateway.fhir.demographics import proof_of, unproven
-from gateway.fhir.separation import StoredRecord, separate_records, with_new_ids
+from gateway.fhir.separation import (
+    StoredRecord,
+    resource_in,
+    separate_records,
+    with_new_ids,
+    with_new_subject,
+)
 from gateway.keys.rights import IDENTITY_ACTIONS, changes_in
 from gateway.keys.vault import Vault
 from gateway.patients.known_patients import AnotherPerson
@@ -106,11 +112,13 @@ class _Record:
 
 class _Move(NamedTuple):
     """A completed separation. `actor` proposed it. `ids` maps the old IDs of records and of the
-    patient to new ones, for all separations between the same two people."""
+    patient to new ones, for all separations between the same two people. `subject` is the Patient
+    or pseudonym that the records are about once they have moved."""
 
     change: bytes
     actor: bytes
     ids: Mapping[bytes, bytes]
+    subject: bytes
 
 
 class PatientRepairs:
@@ -254,7 +262,7 @@ class PatientRepairs:
         return tuple(
             Signer(after.entry.actor, after.entry.timestamp_ms)
             for before, after in pairwise(versions)
-            if proof_of(_resource(before.content)) != proof_of(_resource(after.content))
+            if proof_of(resource_in(before.content)) != proof_of(resource_in(after.content))
         )[-CORRECTIONS_MAX:]
 
     async def separate(
@@ -283,7 +291,9 @@ class PatientRepairs:
             await self._chain.in_thread(lambda: self._check_not_held(patient))
         opened = await self._read(actor, [each.sealed()[-1] for each in records], chosen)
         first = {each.id: each.versions[0].transaction for each in records}
-        stored = (StoredRecord(it, first[it], _resource(opened[it, n].content)) for it, n in opened)
+        stored = (
+            StoredRecord(it, first[it], resource_in(opened[it, n].content)) for it, n in opened
+        )
         division = await self._chain.in_thread(lambda: separate_records([*stored], chosen))
         moved, changes = sorted(division.moved), []
         async with self._proposing:
@@ -292,7 +302,12 @@ class PatientRepairs:
                 change, other = await self._propose(patient, other, part, actor, token)
                 changes.append(change)
         assert other is not None, "a proposed separation names the other patient"
-        unclear = (*division.unclear, *(each.id for each in unexamined))
+        if not patients.keys().isdisjoint(moved):
+            # `Doubts` lists what is written after the proposal, but not during the selection.
+            seen = {record.id for record in (*records, *unexamined)}
+            current = await self._chain.in_thread(lambda: self._records(patient))
+            unexamined += [record for record in current if record.id not in seen]
+        unclear = (*division.unclear, *(record.id for record in unexamined))
         return Separation(changes[0], other, division.moved, unclear)
 
     async def _propose(
@@ -365,7 +380,9 @@ class PatientRepairs:
             if each.patients[1] == other and each.status != "withdrawn"
             for record in each.records
         }
-        return _Move(change, entry.proposer.principal, ids | {patient: other})
+        theirs = [record for record, _ in self._persons.patients_of(other)]
+        subject = theirs[0] if len(theirs) == 1 else other
+        return _Move(change, entry.proposer.principal, ids | {patient: other}, subject)
 
     def _in_order(self, entry: IdentityChangeEntry) -> list[bytes]:
         """Returns the records of a separation with the Patients first, so that new data for their
@@ -503,7 +520,7 @@ class PatientRepairs:
     async def _copy(self, move: _Move, records: Sequence[_Record]) -> list[bytes]:
         """Reads the given versions of `records` on behalf of the proposer, and copies them. Returns
         the IDs of the records that could be read."""
-        change, actor, ids = move
+        change, actor, ids, subject = move
         # A move cites a read even if only a retraction is left to copy.
         reads = {it.id: it.sealed() or [(it.id, it.versions[0].version - 1)] for it in records}
         opened = await self._read(actor, [one for each in reads.values() for one in each])
@@ -525,6 +542,7 @@ class PatientRepairs:
                 for version in (opened[each] for each in record.sealed()):
                     destination = destinations[version.name]
                     content = with_new_ids(version.content, ids)
+                    content = with_new_subject(content, owner_of(record.id), subject)
                     if version.entry.version == 1:
                         draft.put(destination, content, new)
                     else:
@@ -550,13 +568,5 @@ class PatientRepairs:
 
 
 def _patients_in(opened: Iterable[Opened]) -> list[tuple[bytes, dict[str, Value]]]:
-    resources = ((each.record, _resource(each.content)) for each in opened)
+    resources = ((each.record, resource_in(each.content)) for each in opened)
     return [(record, it) for record, it in resources if it.get("resourceType") == "Patient"]
-
-
-def _resource(content: bytes) -> dict[str, Value]:
-    try:
-        value = parse(content)
-    except InvalidMessage:
-        return {}
-    return value if isinstance(value, dict) else {}

@@ -18,6 +18,8 @@ import {
 /** @import {PatientProps} from "./patients.js" */
 
 /** @typedef {{patient: string, person: string}} Person */
+/** @typedef {{patient: string, numbers: string[]}} Named */
+/** @typedef {{record: string, type: string | null, written_ms: number, named: Named[]}} Doubtful */
 /** @typedef {Awaited<ReturnType<typeof loadRecord>>} Loaded */
 /** @typedef {Loaded & {session: Session, other: Person, finish: (text: string) => unknown}} RepairProps */
 
@@ -32,8 +34,11 @@ function Repair({ session, patient }) {
   /** @param {string} text */
   const finish = (text) =>
     succeed(`${text} ${t("clinician.repair.next")}`).then(() => setOther(null));
+  const [doubtful, setDoubtful] = useState(/** @type {Doubtful[]} */ ([]));
   /** @param {Person} one */
-  function choose(one) {
+  async function choose(one) {
+    const found = await session.get(`/v1/gateway/patients/${patient}/doubtful/${one.patient}`);
+    setDoubtful(found.records);
     setOther(one);
     return chosen.succeed(t("clinician.repair.chosen", one));
   }
@@ -54,7 +59,7 @@ function Repair({ session, patient }) {
                 >${t("clinician.repair.another")}<//
               >
               <${Merge} ...${{ ...loaded, session, other, finish }} />
-              <${Separate} ...${{ ...loaded, session, other, finish }} />`
+              <${Separate} ...${{ ...loaded, session, other, finish, doubtful }} />`
           : html`${notice}
               ${loaded.corrections.map(
                 (each) =>
@@ -123,8 +128,21 @@ function Merge({ session, own, other, finish }) {
   </section>`;
 }
 
-/** @param {RepairProps} props */
-function Separate({ session, own, other, movable, finish }) {
+/**
+ * Describes an entry from the time of a mix-up, with the numbers that its writes named.
+ * @param {Doubtful} doubtful @param {any} resource
+ */
+function describeDoubtful({ record, type, written_ms, named }, resource) {
+  const title = resource ? describe(resource).title : (type ?? record);
+  const entry = `${title} (${dateTime(written_ms)})`;
+  if (!named.length) return t("clinician.repair.written_unknown", { entry });
+  const people = named.flatMap(({ patient, numbers }) => (numbers.length ? numbers : [patient]));
+  const numbers = people.map((number) => number.split("|").at(-1)).join(", ");
+  return t("clinician.repair.written_under", { entry, numbers });
+}
+
+/** @param {RepairProps & {doubtful: Doubtful[]}} props */
+function Separate({ session, own, other, movable, doubtful, finish }) {
   /** @param {unknown} _ @param {FormData} all */
   async function separate(_, all) {
     const records = all.getAll("records");
@@ -139,19 +157,31 @@ function Separate({ session, own, other, movable, finish }) {
       : "";
     await finish(t("clinician.repair.moved", { count: moved.length }) + left);
   }
-  const options = movable.map((each) => [
-    each.id,
-    `${describe(each).title} (${dateTime(Date.parse(each.meta.lastUpdated))})`,
+  const resources = new Map(movable.map((resource) => [resource.id, resource]));
+  const here = doubtful.filter(({ record }) => record.startsWith(own.patient));
+  const doubts = here.map((doubt) => [
+    doubt.record,
+    describeDoubtful(doubt, resources.get(doubt.record)),
   ]);
+  const inDoubt = new Set(here.map(({ record }) => record));
+  const options = movable
+    .filter(({ id }) => !inDoubt.has(id))
+    .map((resource) => [
+      resource.id,
+      `${describe(resource).title} (${dateTime(Date.parse(resource.meta.lastUpdated))})`,
+    ]);
+  const elsewhere = doubtful.length - here.length;
   return html`<section class="card">
     <h2>${t("clinician.repair.two_people")}</h2>
     <p>${t("clinician.repair.separate_effect")}</p>
     <${Form} kind="danger" submit=${t("clinician.repair.separate")} action=${separate}>
+      ${doubts.length > 0 && html`<p>${t("clinician.repair.doubtful")}</p>`}
+      ${elsewhere > 0 && html`<p>${t("clinician.repair.elsewhere", { count: elsewhere })}</p>`}
       <${Choices}
         several
         name="records"
         legend=${t("clinician.repair.which", other)}
-        options=${options}
+        options=${[...doubts, ...options]}
       />
       <${Choice} name="sure" required label=${t("clinician.repair.sure")} />
     <//>
