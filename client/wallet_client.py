@@ -15,13 +15,14 @@ from typing import Any, Final, TypeVar
 
 import msgspec
 
+from chain.document import to_document
 from chain.errors import InvalidMessage, Kind
 from chain.genesis import Genesis
 from chain.lineage import Checkpoint
 from chain.ownership import owned
 from chain.receipt import Verified
 from client import endpoints
-from client.api import Client, Submitted, http_session
+from client.api import Client, Submitted, decode, http_session
 from client.builder import Network, Provision, TransactionBuilder
 from client.bundle import read_entries
 from client.categories import GENERAL, category_tag, find_category
@@ -32,6 +33,16 @@ from client.errors import ApiError, CommitRejected, OutcomeUnknown, UsageError
 from client.fhir_json import canonical, parse
 from client.fhir_writing import Destination, Written, WrittenRecord, put_bundle, written
 from client.genesis_file import load_genesis
+from client.inbox import (
+    DISMISS_PATH,
+    INBOX,
+    INBOX_ENTRY,
+    RETRY_PATH,
+    InboxEntry,
+    OpenedEntry,
+    Retried,
+    Retry,
+)
 from client.labels import is_labeled
 from client.logged_reading import (
     KEY_GRANT_S,
@@ -312,6 +323,30 @@ class WalletClient(Client):
             await complete_recall(self, self.builder, recall, scope)
         return recall
 
+    def inbox(self) -> AsyncIterator[InboxEntry]:
+        """Yields the writes that this organization's gateway did not store, newest first."""
+        return self.items(INBOX)
+
+    async def open_inbox_entry(self, entry: bytes) -> OpenedEntry:
+        """Returns an entry with its content. The gateway logs this as a clinician's read."""
+        _check_entry(entry)
+        return await self.get(INBOX_ENTRY, entry)
+
+    async def retry_inbox_entry(self, entry: bytes, *, patient: bytes | None = None) -> Retried:
+        """Tries again to store an HL7 v2 message, and returns whether that closed its entry.
+
+        With `patient`, a clinician confirms that the message is about that person.
+        """
+        _check_entry(entry)
+        _check_patient(patient)
+        path = RETRY_PATH.format(id=entry.hex())
+        return decode(Retried, await self.post_json(path, to_document(Retry(patient))))
+
+    async def dismiss_inbox_entry(self, entry: bytes) -> None:
+        """Removes an entry from the inbox, so that searches and recalls no longer warn of it."""
+        _check_entry(entry)
+        await self.post_json(DISMISS_PATH.format(id=entry.hex()))
+
     async def _write_own(self, raw: bytes, patient: bytes, category: str, write: Write) -> Written:
         """Stores records that the patient wrote, under the patient's own category key. Their IDs
         derive from the idempotency key, so the ledger accepts them only once."""
@@ -462,3 +497,7 @@ def _check_id(value: object, name: str, source: str) -> None:
 def _check_patient(patient: object) -> None:
     if patient is not None:
         _check_id(patient, "patient", "the patient's pseudonym")
+
+
+def _check_entry(entry: object) -> None:
+    _check_id(entry, "entry", "the `id` of an item of inbox()")

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from chain.document import to_document
 from chain.errors import InvalidMessage
 from cli.arguments import EXISTING_FILE, hex_id
-from cli.output import format_time, one_line, print_document, table
+from cli.output import format_time, one_line, table
 from cli.session import Session, member_command
 from cli.supply.formatting import format_amount, format_totals, print_goods
 from client import endpoints
@@ -34,12 +34,7 @@ from client.files import read_bounded
 from client.models.recalls import Dispensing
 from client.reading import RecordReader
 from client.supply.dispensing import patients_of, tag_keys
-from client.supply.recall_records import (
-    MESSAGE_ID_BYTES,
-    RECALL_RECORDS,
-    REJECTED_MAX,
-    RejectedMessage,
-)
+from client.supply.recall_records import RECALL_RECORDS, REJECTED_MAX, RejectedMessage
 from client.wallets.wallet import Wallet
 from ledger.schema.goods import EventEntry
 from ledger.supply.events.steps import ADMINISTERING, PARTIALLY_DISPENSED
@@ -70,7 +65,7 @@ GAPS: Final = {
     "inherited": "a former member also dispensed the goods; run `medlock supply recall patients`",
     "predecessor": "a former member's records were not searched; search the systems you took over",
     "product_key": "serial numbers were not compared; ask the manufacturer for the product's key",
-    "rejected": "messages that were not stored may name the goods; search the sending systems",
+    "rejected": "messages that were not stored may name the goods; see `medlock inbox show`",
     "undecrypted": "some records cannot be decrypted; search the systems that sent them",
     "unindexed": "some records failed to be indexed; see `medlock status`",
 }
@@ -219,23 +214,8 @@ async def _recorded(
             "again, or ask a clinician to search in the web app"
         )
     if len(rejected) == REJECTED_MAX:
-        gaps.append("only the newest rejected messages are listed; search the senders' archives")
+        gaps.append("only the newest rejected messages are listed; see `medlock inbox list`")
     return found, [to_document(each) for each in rejected], gaps
-
-
-@click.command()
-@click.argument("messages", type=hex_id(MESSAGE_ID_BYTES), nargs=-1, required=True)
-@member_command
-async def dismiss(session: Session, messages: tuple[bytes, ...]) -> None:
-    """Stop all recalls from listing rejected HL7 v2 messages, FHIR writes or EPCIS requests.
-
-    MESSAGES are IDs that `medlock supply recall patients` prints. Dismiss a message only if its
-    correction has been stored, or if no patient received any of its goods.
-    """
-    ids = [each.hex() for each in dict.fromkeys(messages)]
-    for each in ids:
-        await session.api.post_json(f"/v1/rejected-messages/{each}/dismiss")
-    print_document({"dismissed": ids}, f"dismissed {len(ids)} message(s)")
 
 
 def read_patients(file: Path) -> tuple[str, ...]:

@@ -2,9 +2,10 @@
 
 import click
 
+from cli.records.inbox import dismiss
 from cli.supply.capture import capture, waiting
 from cli.supply.customers import customers
-from cli.supply.patients import dismiss, patients
+from cli.supply.patients import patients
 from cli.supply.quality import claim, excursion, quarantine, recall, strike, suspect, verification
 from cli.supply.reads import alerts, locate, trace, verify
 from cli.supply.registers import lot, party, product
