@@ -12,6 +12,7 @@ from typing import Final
 
 from chain.types import DAY_MS
 from client.bundle import objects_at
+from gateway.fhir.current import NOT_CURRENT
 from gateway.fhir.goods import goods_in, is_placeholder
 from gateway.fhir.identity import to_record
 from gateway.fhir.names import KEY_SYSTEM, Resource
@@ -22,6 +23,7 @@ from gateway.hl7v2.identity import Known, is_own, own_records, pseudonyms
 from gateway.hl7v2.message import Problem, Rejected
 from gateway.hl7v2.resources import (
     CORRECTED,
+    LISTED_MAX,
     PENDING,
     SERIES,
     UNNAMED,
@@ -45,6 +47,16 @@ OTHER_DRUG: Final = Problem(
     "the stored order with this number has another drug, which may have replaced this one; if the "
     "patient takes both, send this one with its own order number",
 )
+OTHER_TEXT: Final = Problem(
+    UNCLEAR.code,
+    "the stored report has other text with this code, which the message may or may not replace; "
+    "send all of it from its first line, or have staff cancel the results that it replaces",
+)
+CORRECTED_SINCE: Final = Problem(
+    UNCLEAR.code,
+    "a later message has corrected or withdrawn this result, or one with another collection time; "
+    "have staff compare the message with the chart",
+)
 OTHER_GOODS: Final = Problem(
     UNCLEAR.code,
     "the stored result has another lot, barcode or serial number; if that is wrong, send this one "
@@ -62,6 +74,7 @@ KEPT_DOSE: Final = Problem(
 )
 _RESULTS: Final = ("Observation", "DiagnosticReport")
 _WITHDRAWN: Final = frozenset({"cancelled", "entered-in-error"})
+_CORRECTIONS: Final = frozenset(CORRECTED) - {"cancelled"}
 _CODES: Final = {"Immunization": "vaccine-code", "DocumentReference": "type"}
 """The search parameter that says what a resource is about, if it is not `code`."""
 _Entries = dict[bytes, Entry]
@@ -78,7 +91,7 @@ class Matcher:
         self.with_neighbors: set[str] = set()
         """The URNs of the orders and amendments that resemble a stored record without its key."""
         self._with = cache(self._with_token)
-        self._entry = cache(lambda record: store.record_index.entries([record]).get(record))
+        self._known_entries: dict[bytes, Entry | None] = {}
 
     def find(self, resources: Sequence[Converted]) -> dict[str, bytes]:
         """Maps the temporary URN of each of `resources` that is already stored to its record ID.
@@ -87,8 +100,8 @@ class Matcher:
         for each in resources if self._ids else ():
             if (record := self.with_key(each, each.key)) is None:
                 continue
-            if each.fact.next_key not in keys and self.with_key(each, each.fact.next_key):
-                raise Rejected(UNCLEAR)  # Only their position tells these results apart.
+            if each.fact.next_key not in keys:
+                self._check_last(each)
             if each.key != each.fact.bare_key or self._has_only_bare_keys(each):
                 self._found[each.placeholder] = record
         taken = set(self._found.values())
@@ -100,26 +113,105 @@ class Matcher:
                     raise Busy("gateway.behind", "the gateway is still erasing or moving a record")
                 self._found[each.placeholder] = fits[0]
         self._find_in_reports(resources)
+        for sent in resources:
+            if sent.type == "AllergyIntolerance" and sent.placeholder not in self._found:
+                self._adopt_allergy(sent)
         if len(set(self._found.values())) < len(self._found):
             raise Rejected(UNCLEAR)
         return self._found
 
+    def _adopt_allergy(self, sent: Converted) -> None:
+        """Matches a report of an allergy with a current entry that has its code and no sender's
+        key. Of several, any will do, because the report only adds to it."""
+        by_code = replace(sent, fact=replace(sent.fact, by_code=True))
+        free = self._candidates(by_code) - set(self._found.values())
+        for record, entry in self._entries(free).items():
+            if _is_current_allergy(entry) and not _has_sender_key(entry):
+                self._found[sent.placeholder] = record
+                return
+
+    def _check_last(self, sent: Converted) -> None:
+        """Raises `Rejected` if the message has only some of the results that nothing but their
+        position tells apart."""
+        if (following := self.with_key(sent, sent.fact.next_key)) is None:
+            return
+        if not sent.fact.text:
+            raise Rejected(UNCLEAR)
+        if _current(self._entries([following])):
+            raise Rejected(OTHER_TEXT)
+
     def _find_in_reports(self, resources: Sequence[Converted]) -> None:
-        """Matches the corrections that have only their report's time, and so could be about any
-        result with their code in that report."""
-        vague = {it.placeholder: it for it in resources if it.fact.amends and it.fact.is_untimed}
-        for report in resources if vague else ():
+        """Compares the results of each stored report with those that the message omits."""
+        reports = (sent for sent in resources if "result" in sent.changes)
+        for report in reports:
             record = self._found.get(report.placeholder)
-            if not (entry := record and self._entry(record)):
+            if record is None or not (entry := self._entries([record]).get(record)):
                 continue
-            # A long report does not list all of its readings, but they have its key.
-            results = _targets(entry, "result") | self._with("Observation", report.key)
-            omitted = self._entries(results - set(self._found.values()))
-            for name in _references(report, "result") & vague.keys():
-                for fit in self._of_same_test(vague[name], omitted):
-                    if name in self._found or not is_own(self._store, fit):
-                        raise Rejected(UNCLEAR)
-                    self._found[name] = fit
+            stored, names = _targets(entry, "result"), _references(report, "result")
+            results = [sent for sent in resources if sent.placeholder in names]
+            if any(sent.fact.amends for sent in results):
+                # A long report does not list all of its readings, but they have its key.
+                stored |= self._with("Observation", report.key)
+            for sent in results:
+                # A monitor's next reading does not need the earlier ones.
+                is_new = sent.placeholder not in self._found and not sent.fact.amends
+                if not is_new or sent.fact.text == "whole" or len(stored) < LISTED_MAX:
+                    self._find_in_report(sent, stored)
+
+    def _find_in_report(self, sent: Converted, stored: set[bytes]) -> None:
+        """Matches `sent` with the only one of its report's `stored` results that it can replace."""
+        is_found = sent.placeholder in self._found
+        if is_found and not (sent.fact.text or (sent.fact.amends and sent.fact.is_untimed)):
+            return
+        omitted = self._entries(stored - set(self._found.values()))
+        if sent.fact.text:
+            omitted = _current(omitted) if is_found else omitted
+        if not omitted:
+            return
+        targets = self._at_other_time(sent, stored, self._of_same_test(sent, omitted))
+        texts = self._other_texts(sent, _current(omitted))
+        if sent.fact.text == "whole":
+            targets = texts or targets
+        elif texts.keys() - targets.keys() and (is_found or sent.fact.amends):
+            raise Rejected(OTHER_TEXT)
+        for target in targets:
+            if sent.placeholder in self._found or not is_own(self._store, target):
+                raise Rejected(OTHER_TEXT if sent.fact.text == "whole" else UNCLEAR)
+            self._found[sent.placeholder] = target
+
+    def _at_other_time(self, sent: Converted, stored: set[bytes], omitted: _Entries) -> _Entries:
+        """Returns those of the `omitted` results of the same test that `sent` may be about,
+        although their times differ. `stored` are all results of the report."""
+        if sent.fact.amends and sent.fact.is_untimed:
+            return omitted
+        if sent.placeholder in self._found:
+            return {}
+        if sent.fact.corrects:
+            repeated = (stored & self._with(sent.type, sent.fact.series)) - omitted.keys()
+            if repeated and _current(omitted):
+                raise Rejected(UNCLEAR)
+            return _current(omitted)
+        # This may be the result that such a correction was about, which `is_same_fact` decides.
+        is_corrected = all(_status(entry) in _CORRECTIONS for entry in omitted.values())
+        is_original = not sent.fact.amends and sent.key != sent.fact.bare_key
+        return omitted if is_original and is_corrected and len(omitted) == 1 else {}
+
+    def _other_texts(self, sent: Converted, omitted: _Entries) -> _Entries:
+        """Returns those of the `omitted` results that may be lines of the text `sent`."""
+        if sent.fact.text not in ("whole", "part"):
+            return {}
+        new, series = self._extractor.entry(sent.resource), self._with(sent.type, sent.fact.series)
+        texts = {}
+        for record, entry in omitted.items():
+            is_text = "value-string" in entry.present() and "value-concept" not in entry.present()
+            has_code = record in series or _has_same_code(new, entry)
+            is_known_draw = record in series or sent.placeholder in self._found
+            is_other_note = (
+                sent.fact.text == "part" and is_known_draw and _is_other_draw(new, entry)
+            )
+            if owner_of(record) in self._ids and is_text and has_code and not is_other_note:
+                texts[record] = entry
+        return texts
 
     def _of_same_test(self, sent: Converted, stored: _Entries) -> _Entries:
         new, series = self._extractor.entry(sent.resource), self._with(sent.type, sent.fact.series)
@@ -231,6 +323,9 @@ class Matcher:
         if "result" in sent.changes and _status(new) != "cancelled":
             if len(listing) == 1:
                 return listing
+            # Unlike the number of a standing order, a filler number stands for one collection.
+            if sent.fact.corrects and "FILL" in sent.fact.numbers and len(stored) == 1:
+                return list(stored)
         elif sent.fact.amends:
             self.with_neighbors |= {sent.placeholder} if stored else set()
             return [it for it, each in stored.items() if not _is_other_draw(new, each)]
@@ -246,7 +341,14 @@ class Matcher:
         return index.own_with_token(kind, parameter, value, self._ids) if value else set()
 
     def _entries(self, records: Iterable[bytes]) -> _Entries:
-        return {each: entry for each in sorted(records) if (entry := self._entry(each))}
+        wanted, known = sorted(records), self._known_entries
+        if missing := [record for record in wanted if record not in known]:
+            known |= dict.fromkeys(missing) | self._store.record_index.entries(missing)
+        return {record: entry for record in wanted if (entry := known[record])}
+
+
+def _current(results: _Entries) -> _Entries:
+    return {record: entry for record, entry in results.items() if _status(entry) not in _WITHDRAWN}
 
 
 def _references(sent: Converted, element: str) -> set[str]:
@@ -260,7 +362,7 @@ def _may_adopt(sent: Converted, entry: Entry) -> bool:
         return False
     if sent.type == "DocumentReference" and not sent.fact.amends:
         # Two systems can give the same number to their own documents.
-        return not any(each.startswith(KEY_SYSTEM) for each in systems)
+        return not _has_sender_key(entry)
     return sent.type == "DiagnosticReport" or sent.key_system not in systems
 
 
@@ -297,15 +399,11 @@ def is_same_fact(sent: Converted, stored: Resource, zone: tzinfo) -> bool:
     if not has_key and _has_other_number(sent, stored):
         return False
     if sent.type == "MedicationRequest":
-        new, old = map(Extractor(zone).entry, (sent.resource, stored))
-        if _is_other_drug(new, old) and not fact.changes_drug:
-            # An order keeps the keys of its former drugs, which only a late message may name.
-            # Without the key, a late message may or may not name a former drug.
-            if has_key != is_earlier:
-                raise Rejected(OTHER_DRUG)
-            return has_key
-        is_open = is_earlier or stored.get("status") == "active"
-        return has_key or fact.amends or is_open or not _is_bare(old)
+        return _is_same_order(sent, stored, zone, is_earlier=is_earlier)
+    if _is_corrected_at_other_time(sent, stored):
+        if is_earlier:
+            raise Rejected(CORRECTED_SINCE)
+        return has_key
     is_timed = any(name.startswith("effective") for name in stored)
     if value_of(changes) and _loses_goods(sent, stored):
         raise Rejected(OTHER_GOODS)
@@ -318,6 +416,31 @@ def is_same_fact(sent: Converted, stored: Resource, zone: tzinfo) -> bool:
     if is_bare and is_timed and changes.get("status") == "registered":
         return is_earlier or stored.get("status") == "registered"
     return True
+
+
+def _is_same_order(sent: Converted, stored: Resource, zone: tzinfo, *, is_earlier: bool) -> bool:
+    has_key = sent.key in keys_of(stored)
+    new, old = map(Extractor(zone).entry, (sent.resource, stored))
+    if _is_other_drug(new, old) and not sent.fact.changes_drug:
+        # An order keeps the keys of its former drugs, which only a late message may name.
+        # Without the key, a late message may or may not name a former drug.
+        if has_key != is_earlier:
+            raise Rejected(OTHER_DRUG)
+        return has_key
+    is_open = is_earlier or stored.get("status") == "active"
+    return has_key or sent.fact.amends or is_open or not _is_bare(old)
+
+
+def _is_corrected_at_other_time(sent: Converted, stored: Resource) -> bool:
+    """Returns whether `sent` is a plain result, and `stored` a corrected or withdrawn one that was
+    first sent with another collection time."""
+    fact = sent.fact
+    is_plain = not fact.amends and fact.text != "whole" and sent.key != fact.bare_key
+    if sent.type != "Observation" or not is_plain or stored.get("status") not in _CORRECTIONS:
+        return False
+    numbers = (number for _, number in objects_at(stored, ("identifier",)))
+    keys = (number.get("value") for number in numbers if number.get("system") == sent.key_system)
+    return next((key for key in keys if key != fact.bare_key), sent.key) != sent.key
 
 
 def _loses_goods(sent: Converted, stored: Resource) -> bool:
@@ -363,6 +486,15 @@ def _overlaps(first: Entry, second: Entry) -> bool:
 
 def _targets(entry: Entry, parameter: str) -> set[bytes]:
     return {it for _, name in entry.references.get(parameter, ()) if (it := to_record(name))}
+
+
+def _is_current_allergy(entry: Entry) -> bool:
+    tokens = entry.tokens.get("clinical-status", ()) + entry.tokens.get("verification-status", ())
+    return NOT_CURRENT.isdisjoint(code for _, code in tokens)
+
+
+def _has_sender_key(entry: Entry) -> bool:
+    return any(system.startswith(KEY_SYSTEM) for system, _ in entry.tokens.get("identifier", ()))
 
 
 def _has_series(entry: Entry) -> bool:

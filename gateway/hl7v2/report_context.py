@@ -1,15 +1,17 @@
 """Reads what a report (OBR) says about all its results: their category, specimen and organism."""
 
 from collections import defaultdict
-from typing import Final
+from typing import Final, Literal
 
 from gateway.fhir.names import coding
 from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import Builder
 from gateway.hl7v2.datatypes import Element, coded
 from gateway.hl7v2.message import Field, Message, Rejected, Segment
+from gateway.hl7v2.report_text import ReportText
 
 _NAME_LENGTH_MAX: Final = 1_024
+_PATHOLOGY: Final = ("CP", "SP")
 
 
 class ReportContext:
@@ -19,6 +21,7 @@ class ReportContext:
         self._builder = builder
         self._results: defaultdict[tuple[str, str, str], list[Segment]] = defaultdict(list)
         """The possible parent results by order number ("" for any), code and sub-ID."""
+        self._parent_codes = {obr.field(26).component(1, 1) for obr in message.all("OBR")} - {""}
         for report in message.groups("OBR"):
             if not report.header.value(26):
                 orders = {"", report.header.value(2), report.header.value(3)}
@@ -29,8 +32,7 @@ class ReportContext:
     def elements(self, report: Message) -> tuple[Element, Element]:
         """Returns the FHIR elements for the DiagnosticReport, and those for each Observation."""
         obr, specimens = report.header, _specimens(report)
-        category = codes.RESULT_CATEGORIES.get(obr.value(24).upper())
-        category = category or self._builder.sender.result_category
+        category = self._category(obr)
         section = self._builder.one(obr, 24, _section)
         is_laboratory = category == "laboratory" and obr.value(24).upper() != "LAB"
         of_report = {
@@ -45,6 +47,19 @@ class ReportContext:
         if obr.value(26) or obr.value(26, 3):
             of_results["focus"] = [{"display": _limited(self._parent(obr), obr)}]
         return of_report, of_results
+
+    def text(self, report: Message) -> ReportText:
+        category = self._category(report.header)
+        style: Literal["prose", "values"] | None = None
+        if category in ("imaging", "procedure") or report.header.value(24).upper() in _PATHOLOGY:
+            style = "prose"
+        elif category:
+            style = "values"
+        return ReportText(report, style, self._parent_codes)
+
+    def _category(self, obr: Segment) -> str | None:
+        category = codes.RESULT_CATEGORIES.get(obr.value(24).upper())
+        return category or self._builder.sender.result_category
 
     def _parent(self, obr: Segment) -> str:
         """Returns the name of the result that a report follows up, such as a culture's organism."""

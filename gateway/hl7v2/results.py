@@ -4,7 +4,6 @@ import base64
 import hashlib
 import re
 from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from itertools import groupby
@@ -14,7 +13,7 @@ from client.fhir_json import Number
 from gateway.fhir.goods import goods_in
 from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import DELETED, Builder, comment, is_restricted, key_of, required
-from gateway.hl7v2.datatypes import Element, coded, identity, quantity
+from gateway.hl7v2.datatypes import Element, coded, identity
 from gateway.hl7v2.devices import (
     BARCODE_FIELDS,
     DRUG_FIELDS,
@@ -27,14 +26,15 @@ from gateway.hl7v2.devices import (
 )
 from gateway.hl7v2.message import SEGMENTS_MAX, Field, Message, Rejected, Segment
 from gateway.hl7v2.report_context import ReportContext
+from gateway.hl7v2.report_text import LINES, line_with_status
 from gateway.hl7v2.resources import ADDENDUM, NO_CONTENT, UNNAMED, Fact, placeholder_of
+from gateway.hl7v2.values import CODED, reference_range, result_text, result_value
 
 _NUMBER_LENGTH_MAX: Final = 256
-_LINES: Final = ("TX", "FT")
-_COMPARATORS: Final = ("", "=", "<", "<=", ">", ">=")
 _WITHDRAWN: Final = ("D", "W")
 _AMENDING: Final = frozenset("ABCDMNUWX")
 """The statuses (OBR-25, OBX-11) that refer to an earlier report or result."""
+_CORRECTING: Final = frozenset("ABCDMW")
 _DOCUMENT_CHANGES: Final = ("T03", "T04", "T07", "T08", "T11")
 _DEFAULTS: Final = {"status": "unknown", "code": {"text": UNNAMED}}
 _DOCUMENT_DEFAULTS: Final = {"status": "current", "content": NO_CONTENT}
@@ -49,7 +49,7 @@ def with_joined_files(message: Message) -> Message:
     segments: list[Segment] = []
     parts: dict[int, list[str]] = {}
     start, first = None, message.header
-    for each in message.segments:
+    for each in map(_with_file_type, message.segments):
         if start is not None and (part := _next_part(first, parts[start][-1], each)):
             parts[start].append(part)
             continue
@@ -63,6 +63,14 @@ def with_joined_files(message: Message) -> Message:
     for index, texts in parts.items():
         segments[index] = _with_value(segments[index], "".join(texts))
     return Message(segments)
+
+
+def _with_file_type(segment: Segment) -> Segment:
+    """Returns `segment` with the data type of a file (ED) if it has one, but declares a code."""
+    is_coded = segment.name == "OBX" and segment.value(2) in CODED
+    if is_coded and segment.value(5, 4).lower() == "base64":
+        return replace(segment, fields=[*segment.fields[:2], "ED", *segment.fields[3:]])
+    return segment
 
 
 def _with_value(obx: Segment, value: str) -> Segment:
@@ -134,15 +142,17 @@ def _add_report(
     of_report, of_results = context.elements(group)
     statuses = {obr.value(25).upper(), *(each.value(11).upper() for each in group.all("OBX"))}
     plain = {kind: each[0] for kind, each in numbers.items()}
-    fact = Fact(plain, amends=bool(statuses & _AMENDING), series=series)
+    amends, corrects = bool(statuses & _AMENDING), bool(statuses & _CORRECTING)
+    fact = Fact(plain, amends=amends, corrects=corrects, series=series)
     key, fact = builder.in_series("DiagnosticReport", fact, _collected(shared))
     files = _Files(builder, key)
     results, readings = [], set()
-    for each in _results(group):
-        if not files.add(each.header):
-            is_reading = each.header.value(14) not in ("", obr.value(7))
+    for result, text in context.text(group).results():
+        if not files.add(result.header):
+            is_reading = result.header.value(14) not in ("", obr.value(7))
             own = options | {"parent": key_of("DiagnosticReport", key) if is_reading else ""}
-            results.append(_add_observation(builder, each, fact, shared | of_results, own))
+            parent_fact = replace(fact, text=text)
+            results.append(_add_observation(builder, result, parent_fact, shared | of_results, own))
             if is_reading:
                 readings.add(results[-1]["reference"])
     comments = [each for part in group.split("OBX") if files.covers(part) for each in part.segments]
@@ -178,7 +188,7 @@ def add_observations(
         if not files.add(obx):
             # Another lot or device must not replace the one that a recall may have to find.
             is_goods = bool(goods_part(obx))
-            series = key_of(parent, _text(each)) if is_goods else parent
+            series = key_of(parent, result_text(each)) if is_goods else parent
             status = obx.value(11).upper()
             if is_goods and (status == "C" or (status in _WITHDRAWN and not obx.value(5))):
                 text = "an earlier lot or barcode stays; to withdraw it, repeat it with status W"
@@ -250,12 +260,12 @@ def _may_be_given(segment: Segment) -> bool:
 
 
 def _results(group: Message) -> Iterator[Message]:
-    """Yields each observation segment (OBX) in `group` with its comments and participants.
+    """Yields each observation segment (OBX) outside a report, with its comments and participants.
     Consecutive segments that hold the lines of one text are yielded together."""
 
     def same_text(result: Message) -> object:
         obx = result.header
-        if obx.value(2) not in _LINES:
+        if obx.value(2) not in LINES:
             return obx.sequence
         return identity(obx.field(3)), obx.value(4), obx.value(11), obx.value(14)
 
@@ -267,17 +277,18 @@ def _add_observation(
     builder: Builder, result: Message, parent: Fact, shared: Element, options: Element
 ) -> Element:
     obx = result.header
-    value = _value(builder, result)
+    value = result_value(builder, result)
+    status_line = line_with_status(result)
     unit = datatypes.unit_name(obx.field(6)) if isinstance(value.get("valueString"), str) else ""
     elements = {
         **shared,
         **value,
-        "status": builder.code(obx, 11, codes.RESULT_STATUSES),
+        "status": builder.code(status_line, 11, codes.RESULT_STATUSES),
         "code": builder.concept(obx, 3),
         "subject": builder.patient,
         "effectiveDateTime": builder.time(obx, 14) or shared.get("effectiveDateTime"),
-        "referenceRange": [{"text": builder.one(obx, 7, lambda _: obx.text(7))}],
-        "interpretation": builder.each(obx, 8, _interpretation),
+        "referenceRange": [reference_range(builder, obx, value)],
+        "interpretation": _flags(builder, result),
         "extension": list(unread_goods(result.segments)),
         "performer": builder.each(obx, 16, datatypes.staff),
         "note": [{"text": comment(result)}, {"text": unit and f"Unit: {unit}"}],
@@ -286,10 +297,12 @@ def _add_observation(
         name, parent_name = datatypes.label(obx.field(3)), shared["focus"][0]["display"]
         elements["code"]["text"] = f"{elements['code']['text'] or name} ({parent_name})"
     series = key_of(parent.series, identity(obx.field(3)), obx.value(4))
-    amends = obx.value(11).upper() in _AMENDING if obx.value(11) else parent.amends
+    status = status_line.value(11).upper()
     fact = Fact(
         parent.numbers,
-        amends=amends,
+        amends=status in _AMENDING if status else parent.amends,
+        corrects=status in _CORRECTING if status else parent.corrects,
+        text=parent.text,
         is_untimed=not obx.value(14),
         series=series,
         report=parent.series,
@@ -308,52 +321,16 @@ def _collected(elements: Element) -> str:
     return datetime.fromisoformat(time).astimezone(UTC).isoformat() if "T" in time else time
 
 
+def _flags(builder: Builder, result: Message) -> list[Any]:
+    """Returns the different flags (OBX-8) on all lines of `result`."""
+    flags = (flag for obx in result.all("OBX") for flag in builder.each(obx, 8, _interpretation))
+    return list({repr(flag): flag for flag in flags}.values())
+
+
 def _interpretation(field: Field) -> Element:
     if field.component() in codes.INTERPRETATIONS:
         return coded("v3-ObservationInterpretation", field.component())
     return {"text": datatypes.label(field)}
-
-
-def _value(builder: Builder, result: Message) -> Element:
-    obx = result.header
-    kind, text = obx.value(2), _text(result)
-    if not text.strip():
-        return {"valueString": DELETED} if obx.is_null(5) else {}
-    if kind not in (*_LINES, "ST"):
-        if obx.encoding.repetition not in obx.raw(5):
-            with suppress(ValueError):
-                return _typed_value(builder, obx, kind)
-        warning = "the value does not fit its type or has an unsupported one, so it is kept as text"
-        builder.warn(obx, 5, "hl7v2.kept_as_text", warning)
-    return {"valueString": text}
-
-
-def _text(group: Message) -> str:
-    return "\n".join(each.text(5, lines=each.value(2) in _LINES) for each in group.all("OBX"))
-
-
-def _typed_value(builder: Builder, obx: Segment, kind: str) -> Element:
-    """Converts an observation's value (OBX-5) of the HL7 v2 data type `kind` to a FHIR `value[x]`
-    element. Raises `ValueError` if that would lose any part of the value."""
-    field = obx.field(5)
-    count = field.raw.rstrip(field.encoding.component).count(field.encoding.component) + 1
-    if kind == "NM":
-        return {"valueQuantity": quantity(field.text(), obx.field(6))}
-    if kind in ("CE", "CWE", "CNE") and identity(field):
-        return {"valueCodeableConcept": builder.to_concept(field)}
-    if kind in ("DT", "DTM", "TS") and count == 1 and isinstance(at := builder.time(obx, 5), str):
-        return {"valueDateTime": at}
-    unit = obx.field(6)
-    match [field.component(each + 1) for each in range(min(count, 5))] if kind == "SN" else []:
-        case [sign, amount] if sign in _COMPARATORS:
-            comparator = "" if sign == "=" else sign
-            return {"valueQuantity": quantity(amount, unit) | {"comparator": comparator}}
-        case ["" | "=", low, "-", high]:
-            return {"valueRange": datatypes.quantity_range(low, high, unit)}
-        case ["" | "=", first, ":" | "/", second] if not identity(unit):
-            ratio = {"numerator": quantity(first, unit), "denominator": quantity(second, unit)}
-            return {"valueRatio": ratio}
-    raise ValueError
 
 
 def add_document(builder: Builder, message: Message) -> None:
@@ -368,7 +345,7 @@ def add_document(builder: Builder, message: Message) -> None:
         if not files.add(result.header) and result.header.value(11) not in _WITHDRAWN:
             unit = datatypes.unit_name(result.header.field(6))
             names.append(datatypes.label(result.header.field(3)))
-            line = f"{_text(result)} {unit}" if unit else _text(result)
+            line = f"{result_text(result)} {unit}" if unit else result_text(result)
             lines.append(f"{names[-1]}: {line}" if result.header.value(2) in ("NM", "SN") else line)
         lines += [each.text(3, lines=True) for each in result.all("NTE")]
     if (text := "\n".join(lines)).strip():

@@ -21,7 +21,7 @@ from gateway.repository.everything import open_patient, patient_of
 from gateway.repository.resources import Parties, resource_of
 from gateway.repository.search_results import ATTEMPTS_MAX, Scope, find, opened_for, read_page
 from gateway.repository.summary.document import PROFILES, SECTIONS, Section, Summary
-from gateway.repository.summary.selection import candidates, ranked
+from gateway.repository.summary.selection import candidates, in_report_order, ranked
 from ledger import queries
 from ledger.identity.links import person_of
 from ledger.identity.persons import survivor
@@ -142,14 +142,15 @@ def _select(context: Context, searched: _Searched, read: Mapping[bytes, Opened])
     selected: _Selection = {}
     for section, (searches, notes) in searched.items():
         first, last, omissions = [], [], []
+        resources: dict[bytes, Resource] = {}
         for kind, codes, is_cut in searches:
-            resources = {each: resource_of(read[each]) for each in codes if each in read}
+            resources |= {record: resource_of(read[record]) for record in codes if record in read}
             current, past = ranked(codes, resources, now_ms)
             first += current[:MATCHES_MAX]
             last += past[:MATCHES_MAX]
             if is_cut or max(len(current), len(past)) > MATCHES_MAX:
                 omissions.append(f"some older {kind} resources are not listed here")
-        selected[section] = first + last, notes + omissions
+        selected[section] = in_report_order(first + last, resources), notes + omissions
     return selected
 
 

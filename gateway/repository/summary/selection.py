@@ -11,7 +11,9 @@ from typing import Final
 from client.bundle import objects_at
 from gateway.fhir.allergy_lists import denied_category
 from gateway.fhir.current import NOT_CURRENT, WITHDRAWN, is_current, statuses
+from gateway.fhir.identity import to_record
 from gateway.fhir.names import Resource
+from gateway.fhir.references import relative
 from gateway.fhir.search.entry import Entry
 from gateway.repository.context import Context
 from gateway.repository.summary.text import texts
@@ -68,6 +70,20 @@ def ranked(
         elif not denied_category(resource):  # An outdated "no known allergies" only misleads.
             past[record] = key
     return _latest_of_each_first(current), _latest_of_each_first(past)
+
+
+def in_report_order(records: Sequence[bytes], resources: Mapping[bytes, Resource]) -> list[bytes]:
+    """Returns `records` with the results of each report among them together, in its order."""
+    places: dict[bytes | None, tuple[bytes, int]] = {}
+    for report in records:
+        for position, (_, link) in enumerate(objects_at(resources[report], ("result",))):
+            _, result, _ = relative(str(link.get("reference"))) or ("", "", None)
+            places.setdefault(to_record(result), (report, position))
+    groups: dict[tuple[bytes, bool], list[tuple[int, bytes]]] = {}
+    for record in records:
+        report, position = places.get(record, (record, 0))
+        groups.setdefault((report, record in places), []).append((position, record))
+    return [record for group in groups.values() for _, record in sorted(group)]
 
 
 def _is_omitted(kind: str, found: set[str]) -> bool:

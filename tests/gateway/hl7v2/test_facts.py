@@ -30,6 +30,11 @@ def obx(value: str, hour: int = 0, status: str = "F") -> str:
     return f"OBX|1|ST|K^^LN||{value}||||||{status}|||{at(60 * hour) if hour else ''}"
 
 
+def twin(value: str, status: str = "F") -> str:
+    """Returns a result whose unit shows that it is no line of a text."""
+    return f"OBX|1|ST|K^^LN||{value}|mmol/L|||||{status}"
+
+
 def lot(hour: int, value: str, status: str = "F") -> bytes:
     return report(hour, obr(8), obx(value, 0, status).replace("K^^LN", "30959-1^^LN"))
 
@@ -55,7 +60,9 @@ async def chart(ward: Ward) -> str:
 
 CURVE = report(11, obr(8), obx("a", 8), obx("b", 9), obx("c", 10))
 SINGLE = report(11, obr(8), obx("a"))
-TWINS = report(11, obr(8), obx("a"), obx("b"))
+TIMED = report(11, obr(8), obx("a", 9))
+RETIMED = report(12, obr(8), obx("d", 10, "C"))
+TWINS = report(11, obr(8), twin("a"), twin("b"))
 DRAWS = [report(it + 1, obr(it, numbers="P1|"), obx(f"k{it}")) for it in (1, 3, 5)]
 REUSED = [order(1, "NW", "a"), order(2, "NW", "b")]
 CHANGED = [REUSED[0], order(2, "XO", "b")]
@@ -63,7 +70,29 @@ CASES: dict[str, tuple[Any, ...]] = {
     "standing order": (DRAWS, "k1 k3 k5"),
     "monitor": ([report(it, obr(1), obx(f"r{it}", it)) for it in (1, 3, 2)], "r1 r2 r3"),
     "one of three": ([CURVE, report(12, obr(8), obx("d", 10, "C"))], "a b d:corrected"),
-    "none of three": ([CURVE, report(12, obr(8), obx("d", 7, "C"))], "a b c d:corrected", BOTH),
+    "none of three": ([CURVE, report(12, obr(8), obx("d", 7, "C"))], UNCLEAR),
+    "only result, corrected": ([TIMED, RETIMED], "d:corrected"),
+    "only result, withdrawn": (
+        [TIMED, report(12, obr(8), obx("a", 10, "W"))],
+        "a:entered-in-error",
+    ),
+    "only result, corrected first": ([RETIMED, TIMED], UNCLEAR),
+    "only result, repeated": ([TIMED, RETIMED, TIMED + b"|"], "d:corrected"),
+    "only result, next reading": ([RETIMED, report(13, obr(8), obx("e", 11))], "d:corrected e"),
+    "only result, next one failed": (
+        [TIMED, report(12, obr(8), obx("b", 10, "X"))],
+        "a b:cancelled",
+        BOTH,
+    ),
+    "only omitted result": (
+        [CURVE, report(12, obr(8), obx("a", 8), obx("b", 9), obx("d", 7, "C"))],
+        UNCLEAR,
+    ),
+    "another draw of a standing order": (
+        [DRAWS[0], report(9, obr(3, "C", "P1|"), obx("d", 0, "C"))],
+        "d:corrected k1",
+        BOTH,
+    ),
     "report's time, three results": ([CURVE, report(12, obr(8), obx("d", 0, "C"))], UNCLEAR),
     "report's time, one result": (
         [report(11, obr(8), obx("a", 9)), report(12, obr(8), obx("d", 0, "C"))],
@@ -79,15 +108,15 @@ CASES: dict[str, tuple[Any, ...]] = {
     ),
     "any time": ([CURVE, report(12, obr(), obx("d", 0, "C"))], UNCLEAR),
     "one twin": ([TWINS, report(12, obr(8), obx("d", 0, "C"))], UNCLEAR),
-    "both twins": ([TWINS, report(12, obr(8), obx("a"), obx("d", 0, "C"))], "a d:corrected"),
-    "new time": ([SINGLE, report(12, obr(9), obx("d", 0, "C"))], "a d:corrected", BOTH),
+    "both twins": ([TWINS, report(12, obr(8), twin("a"), twin("d", "C"))], "a d:corrected"),
+    "new time": ([SINGLE, report(12, obr(9), obx("d", 0, "C"))], "d:corrected"),
     "overtaking correction": (
         [SINGLE, report(13, obr(9), obx("d", 0, "C")), report(12, obr(9), obx("b"))],
-        "a d:corrected",
+        UNCLEAR,
     ),
     "overtaking withdrawal": (
         [SINGLE, report(13, obr(8), obx("b", 9, "W")), report(12, obr(8), obx("b", 9))],
-        "a b:entered-in-error",
+        UNCLEAR,
     ),
     "untimed correction": ([DRAWS[0], report(9, obr(0, "C", "P1|"), obx("d", 0, "C"))], UNCLEAR),
     "two for one": (

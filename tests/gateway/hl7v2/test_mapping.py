@@ -95,8 +95,8 @@ def amount(text: str) -> dict[str, Any]:
         ("SN", "^1^:^128", {"numerator": amount("1"), "denominator": amount("128")}),
         ("DTM", "202407011200", "2024-07-01T12:00:00+02:00"),
         ("TX", "a\\F\\b\\.br\\ c~d\\X41\\\\E\\F\\E\\", "a|b\n c\ndA\\F\\"),
-        *(("NM", each, each) for each in ("1,5", "1e3", "<5", "1~2", "1^2", ".", "٣", "9" * 70)),
-        *(("SN", each, each) for each in ("<>^1", "^2^+", "^2^-^1", ">^1^:^8", "^1^-^2^3")),
+        *(("NM", each, each) for each in ("1,5", "1e3", "<5,1", "1~2", "1^2", ".", "٣", "9" * 70)),
+        *(("SN", each, each) for each in ("<>^x", "^2^+^1", "^2^-^1", ">^1^-^8", "^1^-^2^3")),
         *(("DT", each, each) for each in ("20240230", "2024010125", "20240101^x")),
         *(
             ("ST", each, each)

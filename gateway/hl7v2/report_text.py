@@ -1,0 +1,98 @@
+"""Tells the lines of a text from separate results. Senders put one line in each segment (OBX), and
+use the sub-ID (OBX-4) to number either these lines or results such as the organisms of a culture.
+"""
+
+from collections.abc import Collection
+from dataclasses import dataclass
+from typing import Final, Literal, TypeAlias
+
+from gateway.hl7v2 import codes
+from gateway.hl7v2.datatypes import identity
+from gateway.hl7v2.devices import goods_part
+from gateway.hl7v2.message import Message, Segment
+from gateway.hl7v2.resources import CORRECTED, PENDING
+
+LINES: Final = ("TX", "FT")
+"""The data types of a text that can have several lines."""
+_FIRST_SUB_IDS: Final = ("", "0", "1")
+_SECTIONS: Final = ("GDT", "IMP", "ADT")
+"""The suffixes of a code (OBX-3) for a description, an impression and an addendum."""
+_WITHOUT_RESULT: Final = ("cancelled", "entered-in-error")
+_Extent: TypeAlias = Literal["whole", "part", "single"] | None
+
+
+@dataclass(frozen=True, slots=True)
+class ReportText:
+    """Reads the texts of one report."""
+
+    report: Message
+    style: Literal["prose", "values"] | None
+    """What the report's department writes, if it is known."""
+    parents: Collection[str]
+    """The codes of the results that other reports in the message follow up."""
+
+    def results(self) -> list[tuple[Message, _Extent]]:
+        """Returns the segments of each result, and its `Fact.text`."""
+        results: list[Message] = []
+        for group in self.report.groups("OBX"):
+            segments = group.all("OBX", "NTE", "PRT")
+            if results and self._continues(results[-1].header, group.header):
+                results[-1].segments.extend(segments)
+            else:
+                results.append(Message(segments))
+        # Some senders number the lines through all sections, so only the first one starts at 1.
+        sub_ids = (result.header.value(4) for result in results if self._is_prose(result.header))
+        from_start = next(sub_ids, "") in _FIRST_SUB_IDS
+        return [(result, self._extent(result.header, from_start=from_start)) for result in results]
+
+    def _continues(self, first: Segment, obx: Segment) -> bool:
+        if identity(first.field(3)) != identity(obx.field(3)) or not _is_text(first):
+            return False
+        if not obx.value(2) and not obx.raw(5):
+            return obx.value(11) in ("", first.value(11))  # A blank line needs no type.
+        if not _is_text(obx) or first.value(14) != obx.value(14):
+            return False
+        if (_status(first) in _WITHOUT_RESULT) != (_status(obx) in _WITHOUT_RESULT):
+            return False
+        return first.value(4) == obx.value(4) or self._is_prose(first)
+
+    def _is_prose(self, obx: Segment) -> bool:
+        """Returns whether the sub-ID of `obx` numbers the lines of a text."""
+        if not _is_text(obx) or obx.value(3) in self.parents or goods_part(obx):
+            return False
+        return self._is_known_prose(obx) or (self.style is None and obx.value(2) in LINES)
+
+    def _is_known_prose(self, obx: Segment) -> bool:
+        return self.style == "prose" or obx.field(3).component(1, 2) in _SECTIONS
+
+    def _extent(self, obx: Segment, *, from_start: bool) -> _Extent:
+        if not _is_text(obx):
+            return None
+        if self._is_prose(obx):
+            # A text with a time of its own may be one of several notes under one order.
+            is_reading = obx.value(14) not in ("", self.report.header.value(7))
+            may_be_note = is_reading and not self._is_known_prose(obx)
+            return "whole" if from_start and not may_be_note else "part"
+        is_value = self.style == "values" and obx.value(2) not in LINES
+        return "part" if obx.value(4) in _FIRST_SUB_IDS and not is_value else "single"
+
+
+def line_with_status(result: Message) -> Segment:
+    """Returns the segment whose status (OBX-11) holds for all lines of `result`. A text is pending
+    while any line is, and some senders mark only the changed line as corrected."""
+    lines = result.all("OBX")
+    pending = [line for line in lines if _status(line) in PENDING]
+    corrected = [line for line in lines if _status(line) in CORRECTED]
+    return (pending or corrected or lines)[0]
+
+
+def _status(obx: Segment) -> str | None:
+    return codes.RESULT_STATUSES.get(obx.value(11))
+
+
+def _is_text(obx: Segment) -> bool:
+    if obx.value(2) != "ST":
+        return obx.value(2) in LINES
+    # Reading the unit or range here would keep it from being reported as unmapped.
+    is_measured = any(field.strip() for field in obx.fields[6:8])
+    return not is_measured and not goods_part(obx)

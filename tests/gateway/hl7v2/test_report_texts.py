@@ -1,0 +1,155 @@
+"""A report's text is one value that later messages replace whole, and results keep their order."""
+
+import re
+from collections.abc import AsyncIterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from tests.gateway.harness import Hospitals
+from tests.gateway.hl7v2.feeds import Ward, at, message, open_ward, pid, with_keys
+from tests.gateway.hl7v2.messages import SENDER, Store, frame, segment
+
+UNCLEAR = "AE hl7v2.unclear_target"
+CHEST = (
+    "IMPRESSION: There is no evidence of",
+    "pulmonary embolism. There is a new",
+    "mass in the left upper lobe. No",
+    "pleural effusion.",
+)
+
+
+@pytest.fixture
+async def ward(hospitals: Hospitals, tmp_path: Path) -> AsyncIterator[Ward]:
+    async with open_ward(hospitals, tmp_path) as ward:
+        yield ward
+
+
+def obr(department: str = "") -> str:
+    return segment("OBR", f3="F1", f4="CT", f7=at(0), f24=department)
+
+
+def lines(kind: str, texts: str, status: str = "F", code: str = "T", time: str = "") -> list[str]:
+    """Returns an OBX for each word of `texts`, such as `2:b` for the text b with the sub-ID 2."""
+    parts = (word.rpartition(":") for word in texts.split())
+    return [
+        segment("OBX", f2=kind, f3=code, f4=sub_id, f5=text, f11=status, f14=time)
+        for sub_id, _, text in parts
+    ]
+
+
+@pytest.mark.parametrize(
+    ("department", "segments", "values"),
+    [
+        ("", lines("ST", "1:a 1:b"), ["a\nb"]),
+        ("MB", lines("ST", "1:a 1:b 2:c"), ["a\nb", "c"]),
+        ("", lines("TX", "1:a 2:b 3:c"), ["a\nb\nc"]),
+        ("", lines("ST", "1:a 2:b", code="&GDT"), ["a\nb"]),
+        *((department, lines("ST", "1:a 2:b"), ["a\nb"]) for department in ("RAD", "SP", "EC")),
+        ("", [*lines("ST", "a"), "OBX|||T", *lines("FT", "b")], ["a\n\nb"]),
+        ("", lines("ST", "1:a 2:b"), ["a", "b"]),
+        ("MB", lines("TX", "1:a 2:b"), ["a", "b"]),
+        ("", [*lines("TX", "1:a 2:b"), segment("OBR", f3="F2", f26="T^2")], ["a", "b"]),
+        ("RAD", [*lines("TX", "a"), *lines("TX", "b", code="U")], ["a", "b"]),
+        ("RAD", [*lines("TX", "a"), *lines("TX", "b", "D")], ["a", "b"]),
+        ("RAD", ["OBX||ST|T||1|cm", "OBX||ST|T||2|mm"], ["1", "2"]),
+        ("RAD", lines("ST", "L1 L2", code="30959-1^^LN"), ["L1", "L2"]),
+    ],
+)
+def test_lines_are_joined_and_results_are_not(
+    department: str, segments: list[str], values: list[str]
+) -> None:
+    results = Store(frame("ORU^R01", obr(department), *segments)).all("Observation")
+    assert [result.get("valueString") for result in results] == values
+
+
+@pytest.mark.parametrize(
+    ("category", "kind", "count"), [("imaging", "ST", 1), ("laboratory", "TX", 2)]
+)
+def test_the_category_of_a_sender_stands_for_a_missing_department(
+    category: str, kind: str, count: int
+) -> None:
+    sender = replace(SENDER, result_category=category)  # type: ignore[arg-type]
+    store = Store(frame("ORU^R01", obr(), *lines(kind, "1:a 2:b")), sender=sender)
+    assert len(store.all("Observation")) == count
+
+
+@pytest.mark.parametrize(("statuses", "expected"), [("FCF", "corrected"), ("FCP", "preliminary")])
+def test_a_text_has_the_status_and_flags_of_all_its_lines(statuses: str, expected: str) -> None:
+    segments = [
+        segment("OBX", f2="ST", f3="T", f5="a", f8=flag, f11=status)
+        for status, flag in zip(statuses, ("", "A", "A"), strict=True)
+    ]
+    result = Store(frame("ORU^R01", obr(), *segments)).one("Observation")
+    flags = [flag["coding"][0]["code"] for flag in result["interpretation"]]
+    assert (result["status"], flags) == (expected, ["A"])
+
+
+NUMBERED, ORGANISMS = lines("TX", "1:a 2:b 3:c"), lines("ST", "1:a 2:b")
+STORIES: dict[str, tuple[str, list[str], list[str], list[str] | str]] = {
+    "shorter final": ("", lines("ST", "1:a 1:b 1:c", "P"), lines("ST", "1:d 1:e"), ["d\ne"]),
+    "one line for three": ("", NUMBERED, lines("TX", "1:d", "C"), ["d"]),
+    "no sub-ID": ("", NUMBERED, lines("TX", "d", "C"), ["d"]),
+    "only a later line": ("", NUMBERED, lines("TX", "2:d", "C"), UNCLEAR),
+    "signed later": (
+        "RAD",
+        lines("ST", "1:a 2:b", "P", time=at(1)),
+        lines("ST", "1:d", time=at(2)),
+        ["d"],
+    ),
+    "sections move up": (
+        "RAD",
+        [*lines("TX", "1:a 2:b", "P"), *lines("TX", "3:c", "P", "U")],
+        [*lines("TX", "1:d"), *lines("TX", "2:e", code="U")],
+        ["d", "e"],
+    ),
+    "next note": ("", lines("TX", "a", time=at(1)), lines("TX", "b", time=at(2)), ["a", "b"]),
+    "comment on a number": ("", lines("NM", "1:5"), lines("TX", "b"), ["", "b"]),
+    "second organism found": ("", ORGANISMS[:1], ORGANISMS[1:], ["a", "b"]),
+    "second organism corrected": ("", ORGANISMS, lines("ST", "2:d", "C"), ["a", "d"]),
+    "first organism corrected": ("MB", ORGANISMS, lines("ST", "1:d", "C"), ["b", "d"]),
+    "first organism or whole text": ("", ORGANISMS, lines("ST", "1:d", "C"), UNCLEAR),
+    "laboratory's text": ("LAB", NUMBERED, lines("TX", "1:d", "C"), UNCLEAR),
+}
+
+
+def report(minute: int, department: str, *segments: str) -> bytes:
+    return message("ORU^R01", minute, pid(), obr(department), *segments)
+
+
+async def current_values(ward: Ward) -> list[str]:
+    results = await ward.stored("Observation")
+    current = (result for result in results if result["status"] != "cancelled")
+    return sorted(result.get("valueString", "") for result in current)
+
+
+@pytest.mark.parametrize("story", STORIES)
+async def test_a_later_text_replaces_the_whole_or_nothing(ward: Ward, story: str) -> None:
+    department, first, second, expected = STORIES[story]
+    await ward.accept(report(10, department, *first))
+    outcome = (UNCLEAR, await current_values(ward)) if expected == UNCLEAR else ("AA", expected)
+    reply = await ward.send(report(11, department, *second))
+    assert (reply, await current_values(ward)) == outcome
+
+
+async def results_in_summary(ward: Ward, patient: bytes) -> list[str]:
+    await ward.harness.settled()
+    summary = await ward.harness.a.get(f"/Patient/{patient.hex()}/$summary")
+    narrative = summary.document["entry"][0]["resource"]["section"][-1]["text"]["div"]
+    return re.findall("<tr><td>[^<]*</td><td>([^<]+)", narrative)
+
+
+async def test_the_summary_has_a_report_as_one_text(ward: Ward) -> None:
+    patient = await with_keys(ward)
+    segments = (f"OBX|1|ST|&GDT|1|{line}||||||F" for line in CHEST)
+    assert (await ward.deliver(report(1, "RAD", *segments))).startswith("AA")
+    assert await results_in_summary(ward, patient) == [" ".join(CHEST)]
+
+
+async def test_results_keep_their_order_when_one_is_corrected(ward: Ward) -> None:
+    patient, values = await with_keys(ward), list("abcdefgh")
+    codes = zip("TTUVTWXY", values, strict=True)
+    segments = [f"OBX||CE|{code}|{value}|{value}||||||F" for code, value in codes]
+    await ward.accept(report(1, "", *segments), report(2, "", segments[5].replace("|F", "|C")))
+    assert await results_in_summary(ward, patient) == values
