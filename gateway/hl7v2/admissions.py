@@ -14,6 +14,7 @@ _NUMBERS_MAX: Final = 16
 _NUMBER_LENGTH_MAX: Final = 128
 _NATIONAL_TYPES: Final = ("NH", "NI")
 _WITHOUT_VISIT: Final = ("A28", "A31", "A60")
+_CLASS_CHANGES: Final = ("A06", "A07")
 
 
 def person(builder: Builder, group: Message, *, is_merge: bool) -> Person:
@@ -91,6 +92,8 @@ def add_admission(builder: Builder, message: Message) -> None:
     encounter = None
     if trigger not in _WITHOUT_VISIT and visit:
         encounter = _add_encounter(builder, message, visit)
+        if trigger in _CLASS_CHANGES:
+            _finish_prior_visit(builder, message, visit)
     elif trigger not in _WITHOUT_VISIT:
         text = "the visit was left out because it has no number; send PV1-19 or PID-18"
         builder.warn(message.first("PV1"), 19, "hl7v2.left_out", text)
@@ -112,10 +115,8 @@ def _add_encounter(builder: Builder, message: Message, visit: str) -> Element:
     has_ended = isinstance(period.get("end"), str) and trigger not in ("A11", "A38")
     doctors = builder.each(pv1, 7, datatypes.staff)
     elements = {
-        "identifier": [{"type": coded("v2-0203", "VN"), "value": visit}],
         "status": "finished" if has_ended else codes.VISIT_STATUSES.get(trigger),
         "class": builder.one(pv1, 2, datatypes.patient_class),
-        "subject": builder.patient,
         "participant": [{"individual": each} for each in doctors],
         "location": [{"location": {"display": builder.one(pv1, 3, datatypes.place)}}],
         "serviceType": builder.concept(pv1, 10),
@@ -124,10 +125,29 @@ def _add_encounter(builder: Builder, message: Message, visit: str) -> Element:
         "hospitalization.destination": destination,
         **{f"period.{name}": value for name, value in period.items()},
     }
+    return _add_visit(builder, pv1, visit, elements, is_whole_list=_lists_all_diagnoses(message))
+
+
+def _finish_prior_visit(builder: Builder, message: Message, visit: str) -> None:
+    """Finishes the visit that continues under the number `visit`, if it had another number."""
+    mrg = message.first("MRG")
+    # An account can outlast a visit, so its number counts only if it is the visit's key.
+    prior = mrg.value(5) if message.first("PV1").value(19) else mrg.value(3)
+    if prior and prior != visit:
+        _add_visit(builder, mrg, prior, {"status": "finished"}, is_whole_list=False)
+
+
+def _add_visit(
+    builder: Builder, source: Segment, visit: str, details: Element, *, is_whole_list: bool
+) -> Element:
+    number = {"type": coded("v2-0203", "VN"), "value": visit}
+    elements = {"identifier": [number], "subject": builder.patient, **details}
     unknown = {"system": f"{codes.TERMINOLOGY}v3-NullFlavor", "code": "UNK"}
     defaults = {"status": "unknown", "class": unknown}
-    fact = Fact({"VN": visit}, is_whole_list=_lists_all_diagnoses(message))
-    return builder.add(Message([pv1]), "Encounter", visit, elements, fact=fact, defaults=defaults)
+    fact = Fact({"VN": visit}, is_whole_list=is_whole_list)
+    return builder.add(
+        Message([source]), "Encounter", visit, elements, fact=fact, defaults=defaults
+    )
 
 
 def _lists_all_diagnoses(message: Message) -> bool:
