@@ -62,6 +62,10 @@ class Stored(Protocol):
         """Returns the codes of a Medication, as `system|code`."""
         ...
 
+    def addenda(self, steps: Mapping[bytes, Step]) -> set[bytes]:
+        """Returns the stored addenda and replacements of the notes that `steps` write."""
+        ...
+
 
 def tagged_category(owner: bytes, resource: Resource) -> bytes | None:
     """Returns the id of the category of `owner` that a `meta.tag` of `resource` selects by name or
@@ -100,9 +104,16 @@ def categories(
     new Binary takes the category of its securityContext or, failing that, of the resources that
     attach it (422 if they differ). A Medication goes into the emergency summary if a resource there
     refers to it. Any other new Medication takes the category of the resources that refer to it, if
-    they all have the same one.
+    they all have the same one. The addenda of a restricted note are restricted.
     """
     found = {record: _own_category(record, written, rules, stored, now_ms) for record in written}
+    hidden = {
+        record: written[record]
+        for record, category in found.items()
+        if category is not None and category == restricted_category(owner_of(record))
+    }
+    for addendum in stored.addenda(hidden):
+        found[addendum] = restricted_category(owner_of(addendum))
     parts = [
         record
         for record, step in written.items()

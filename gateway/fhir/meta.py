@@ -14,6 +14,10 @@ from gateway.fhir.provenance import RECEIPT_FORMAT
 
 Resource = dict[str, Value]
 
+RESTRICTED: Final[Resource] = {
+    "system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality",
+    "code": "R",
+}
 _LEDGER_MARKS: Final = {
     "AuditEvent": [("source.observer.identifier", "system", MEMBER)],
     "Consent": [("policy", "uri", LEDGER_POLICY)],
@@ -32,6 +36,15 @@ _SERVER_MANAGED: Final = (
     "_lastUpdated",
     "_source",
 )
+
+
+def labeled(resource: Resource) -> Resource:
+    """Returns `resource` with the security label that puts it in the restricted category."""
+    meta = next((meta for _, meta in objects_at(resource, ("meta",))), {})
+    labels: list[Value] = [label for _, label in objects_at(meta, ("security",))]
+    if RESTRICTED not in labels:
+        labels.append(RESTRICTED)
+    return {**resource, "meta": {**meta, "security": labels}}
 
 
 def without_server_elements(resource: Resource) -> Resource:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
+from chain import errors
 from chain.types import DAY_MS
 from client import fhir_json
 from client.builder import TransactionBuilder
@@ -19,6 +20,7 @@ from gateway.fhir.bundles import Entry, Request
 from gateway.fhir.current import is_current
 from gateway.fhir.demographics import Demographics
 from gateway.fhir.identity import record_id, to_record
+from gateway.fhir.meta import labeled
 from gateway.fhir.names import NAMED_TAG, SENDER_TAG, Resource, coding
 from gateway.fhir.outcome import FhirProblem
 from gateway.fhir.validation import validate
@@ -38,7 +40,6 @@ from gateway.hl7v2.resources import (
     apply,
     is_older,
     is_withdrawn,
-    labeled,
     stamped,
     with_event_time,
     without,
@@ -48,6 +49,7 @@ from gateway.index.outside_names import Extent, Identifier
 from gateway.patients.known_patients import AnotherPerson
 from gateway.records.reading import Opened
 from gateway.records.sources import SourceMessage, files_of, is_gone
+from gateway.repository.client_ids import VERSION_CONFLICT
 from gateway.repository.context import Context
 from gateway.repository.erased_care import ErasedCare
 from gateway.repository.resources import with_drug_description
@@ -132,7 +134,8 @@ class Comparison:
         self._unexamined_ms: dict[str, int] = {}
         """The time of the newest FHIR update that `_edits` has no room for."""
         self._inheriting: set[str] = set()
-        """The temporary URNs or references of the documents whose original is restricted."""
+        """The temporary URNs of the documents whose original is restricted."""
+        self._unrestricted_originals: set[bytes] = set()
         self._omitted: defaultdict[str, list[str]] = defaultdict(list)
         """The references of the members that the message omits, by the temporary URN of their
         visit, report or listed allergy."""
@@ -223,6 +226,7 @@ class Comparison:
         self, entries: Sequence[Entry], builder: TransactionBuilder, written: Sequence[bytes]
     ) -> None:
         """Adds the actions that record the message's acceptance and keep it as a source."""
+        self._check_originals()
         filing, intake = self._filing, self._filing.intake
         if self._person is self._conversion.persons[-1]:
             builder.add(intake.history.marks.of(filing.digest))
@@ -247,6 +251,13 @@ class Comparison:
         source = intake.sources.id_of(owner_of(records[0]), digest)
         message = SourceMessage(self._sender.name, filing.data) if is_kept and not gone else None
         intake.sources.add(builder, source, records, message)
+
+    def _check_originals(self) -> None:
+        """Makes the message start over if an addendum's original has become restricted. The
+        transaction's locks keep that from happening after this check."""
+        state = decoded(self._store.chain.state)
+        if any(is_restricted(state, original) for original in self._unrestricted_originals):
+            raise errors.Rejected(VERSION_CONFLICT, "version")
 
     async def _querying(self, work: Callable[[], T]) -> T:
         """Runs `work` in a thread, with one database transaction for all its queries."""
@@ -309,17 +320,21 @@ class Comparison:
                         raise Denied(decision)
                 records |= {each.placeholder: record, **duplicates}
             if each.parent and each.type == "DocumentReference":
-                parent = matcher.original_of(each)
-                # An erased original may have been restricted.
-                was_erased = care.names([Identifier(each.type, each.key_system, each.parent)])
-                if was_erased or (parent is not None and is_restricted(self._state, parent)):
-                    self._inheriting.add(each.placeholder)
+                self._note_original(each, matcher.original_of(each), care)
         erased = self._erased(care, records)
         for each in resources:
             if each.placeholder not in records and each.placeholder not in erased:
                 matcher.check_unused(each)
         self._with_neighbors = matcher.with_neighbors - erased
         return records, erased
+
+    def _note_original(self, addendum: Converted, original: bytes | None, care: ErasedCare) -> None:
+        # An erased original may have been restricted.
+        was_erased = care.names([Identifier(addendum.type, addendum.key_system, addendum.parent)])
+        if was_erased or (original is not None and is_restricted(self._state, original)):
+            self._inheriting.add(addendum.placeholder)
+        elif original is not None:
+            self._unrestricted_originals.add(original)
 
     def _erased(self, care: ErasedCare, stored: Mapping[str, bytes]) -> set[str]:
         """Returns the temporary URNs of the erased care in the message, given those that are
@@ -442,20 +457,6 @@ class Comparison:
                 raise Rejected(Problem("hl7v2.too_many_edits", text))
         return False
 
-    def _addenda(self, known: Known | None) -> dict[str, bytes]:
-        """Finds the stored addenda and replacements of this message's confidential documents, and
-        notes that they must be restricted too. Returns those that are not in the message, as record
-        ids by FHIR reference. `known` is the stored patient, or None for a new one."""
-        documents = [it for it in self._restricted_reports() if it.type == "DocumentReference"]
-        names = {each.record: name for name, each in self._stored.items()}
-        found = {
-            names.get(record, f"DocumentReference/{record_id(record)}"): record
-            for each in documents
-            for record in identity.descendants(self._store, each, known)
-        }
-        self._inheriting |= found.keys()
-        return {name: record for name, record in found.items() if record not in names}
-
     def _restricted_reports(self) -> list[Converted]:
         return [
             it
@@ -474,11 +475,11 @@ class Comparison:
         if sent.type == "Encounter":
             return stored is not None and (sent.fact.is_whole_list or is_canceled(sent.changes))
         has_results = stored is not None and "result" in stored.resource
-        return has_results or sent.type in ("DocumentReference", "AllergyIntolerance")
+        return has_results or sent.type == "AllergyIntolerance"
 
     def _others(self, known: Known | None) -> dict[str, bytes]:
         """Finds the records that the message may affect without naming them, by FHIR reference."""
-        found = self._omitted_results(known) | self._addenda(known)
+        found = self._omitted_results(known)
         allergies = [
             sent for sent in self._conversion.resources if sent.type == "AllergyIntolerance"
         ]
@@ -552,7 +553,6 @@ class Comparison:
         for report in reports:
             if report.type == "DiagnosticReport":
                 hidden |= self._stored.keys() & self._omitted[report.placeholder]
-        hidden |= self._inheriting & self._stored.keys()
         for name in sorted(hidden):
             if not self._is_hidden(name):
                 writes[name] = labeled(writes.get(name) or self._stored[name].resource)

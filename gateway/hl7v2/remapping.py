@@ -11,6 +11,7 @@ from typing import Final
 
 from client.bundle import objects_at
 from gateway.fhir.bundles import Entry
+from gateway.fhir.meta import RESTRICTED, labeled
 from gateway.fhir.names import Resource
 from gateway.fhir.outcome import problem
 from gateway.hl7v2.comparison import Comparison
@@ -21,10 +22,8 @@ from gateway.hl7v2.intake import Filing, Intake
 from gateway.hl7v2.message import Rejected, parse
 from gateway.hl7v2.replay import Statement
 from gateway.hl7v2.resources import (
-    RESTRICTED,
     Converted,
     is_same_but_for_times,
-    labeled,
     resolved,
     stamped,
     without,

@@ -8,14 +8,17 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from client.fhir_json import canonical, parse
 from gateway.core.errors import Erased
 from gateway.fhir.categories import parts_of
 from gateway.fhir.identity import record_id
+from gateway.fhir.meta import labeled
 from gateway.fhir.planning import Step
 from gateway.fhir.search.extract import SECURITY_CONTEXT
 from gateway.index.outside_names import ClientId
 from gateway.records.reading import Opened
 from gateway.records.writing import Destination, Draft
+from gateway.repository.addenda import NOTE, descendants
 from gateway.repository.context import Context
 from gateway.repository.resources import still_cited
 from gateway.repository.store import ResourceStore
@@ -63,6 +66,10 @@ class StoredRecords:
         entries = self.store.record_index.entries([record], "Medication").values()
         return {"|".join(code) for each in entries for code in each.tokens.get("code", ())}
 
+    def addenda(self, steps: Mapping[bytes, Step]) -> set[bytes]:
+        notes = {record: step.resource or {} for record, step in steps.items() if step.type == NOTE}
+        return descendants(self.store, self.state, notes) if notes else set()
+
     def versions(self, records: Iterable[bytes]) -> Iterator[tuple[bytes, int]]:
         """Yields (record, version) for each unrestricted version of each of `records`."""
         for record in records:
@@ -108,12 +115,14 @@ class Moves:
         self._context, self._written = context, written
         self._stored = StoredRecords(context.store, decoded(context.store.chain.state))
         self.moving: list[tuple[Destination, Opened]] = []
+        self._addenda: set[bytes] = set()
 
-    async def prepare(self) -> None:
+    async def prepare(self, steps: Mapping[bytes, Step]) -> None:
         """Decrypts the stored record versions that must be encrypted again for another category.
-        This is authorized and logged like any other read, and can raise `ReadError`."""
-        if hidden := dict(self._written_to(restricted_category)):
-            await self._read(restricted_category, self._stored.versions(hidden))
+        This is authorized and logged like any other read, and can raise `ReadError`. `steps` has
+        the step that writes each record."""
+        if hidden := {record: steps[record] for record, _ in self._written_to(restricted_category)}:
+            await self._read(restricted_category, self._with_addenda(hidden))
             await self._read(restricted_category, self._restricted_parts())
         if any(self._written_to(emergency_summary)):
             await self._read(emergency_summary, self._summary_drugs())
@@ -125,13 +134,25 @@ class Moves:
         for to, each in self.moving:
             current = queries.record(state, each.record)
             if each.record not in self._written and current == each.entry:
-                draft.amend(to, each.record, each.entry.version + 1, each.content)
+                draft.amend(to, each.record, each.entry.version + 1, self._next_content(each))
         for to, each in self.moving:
             is_hidden = to.category == restricted_category(to.owner)
             author = self._context.store.chain.member
             if is_hidden and not is_held(state, to.owner, each.name.category, author):
                 content = still_cited(self._context.store, each, each.content)
                 draft.builder.reseal(each.record, each.entry, content, draft.key(to))
+
+    def _next_content(self, current: Opened) -> bytes:
+        if current.record not in self._addenda:
+            return current.content
+        # An addendum can be exported without its note, so it needs a label of its own.
+        addendum = parse(current.content)
+        assert isinstance(addendum, dict), "an indexed record must be a resource"
+        return canonical(labeled(addendum))
+
+    def _with_addenda(self, hidden: Mapping[bytes, Step]) -> Iterator[tuple[bytes, int]]:
+        self._addenda = self._stored.addenda(hidden)
+        yield from self._stored.versions([*hidden, *sorted(self._addenda)])
 
     def _written_to(self, category: Callable[[bytes], bytes]) -> Iterator[tuple[bytes, bytes]]:
         for record, (to, content) in self._written.items():

@@ -36,7 +36,7 @@ from gateway.index.record_index import IndexItem
 from gateway.index.used_keys import KeyUse, key_reused
 from gateway.records.reading import Opened
 from gateway.records.writing import Destination, Draft
-from gateway.repository import client_ids, ledger_resources, naming
+from gateway.repository import addenda, client_ids, ledger_resources, naming
 from gateway.repository.client_ids import VERSION_CONFLICT
 from gateway.repository.conditional_lock import StepAside, changed_topics, searched_topics
 from gateway.repository.conditions import match_entries
@@ -117,6 +117,8 @@ class Transaction:
         self._patients = PatientEntries(context, self._entries, self._random_for)
         self._conditions = lookups(self._entries)
         self._names = naming.new_ids(self._entries)
+        note_patients = map(self._patients.person, addenda.patients_to_lock(self._entries))
+        self._note_locks = {(addenda.NOTE, patient) for patient in note_patients}
         self._is_repeatable = context.caller.idempotency_key is not None
         self._repeat = self._repeat_name()
         self._seed: bytes | None = None
@@ -146,7 +148,7 @@ class Transaction:
                 await hold(store.claims.claimed([self._repeat]))
                 caller = self._context.requester.principal
                 self._seed = held.enter_context(store.seeds.attempt(caller, self._repeat))
-            await hold(store.claims.claimed(naming.with_aliases(self._names)))
+            await hold(store.claims.claimed([*naming.with_aliases(self._names), *self._note_locks]))
             await hold(store.known_patients.claimed(self._patients.people))
             if self._conditions:  # This lock comes last, so its holder waits for no other.
                 self._step_aside = await hold(store.conditional.held(self._searched))
@@ -195,7 +197,7 @@ class Transaction:
                 it.record: (it.destination, it.content) for it in self.changes if it.destination
             }
             self._moves = Moves(context, sealed)
-            await self._moves.prepare()
+            await self._moves.prepare({change.record: change.step for change in self.changes})
 
     @property
     def may_be_erased(self) -> bool:

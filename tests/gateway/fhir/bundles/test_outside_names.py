@@ -12,8 +12,8 @@ import pytest
 
 from chain.types import DAY_MS
 from cli.importing import sending
+from gateway.fhir.meta import RESTRICTED
 from gateway.hl7v2.datatypes import coded
-from gateway.hl7v2.resources import RESTRICTED
 from ledger.access.task_queries import identity_changes_open
 from ledger.ids import restricted_category
 from ledger.schema.care import ERASURE, ErasureApprove
