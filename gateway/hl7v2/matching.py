@@ -113,22 +113,27 @@ class Matcher:
                     raise Busy("gateway.behind", "the gateway is still erasing or moving a record")
                 self._found[each.placeholder] = fits[0]
         self._find_in_reports(resources)
-        for sent in resources:
-            if sent.type == "AllergyIntolerance" and sent.placeholder not in self._found:
-                self._adopt_allergy(sent)
+        self._adopt_allergies(resources)
         if len(set(self._found.values())) < len(self._found):
             raise Rejected(UNCLEAR)
         return self._found
 
-    def _adopt_allergy(self, sent: Converted) -> None:
-        """Matches a report of an allergy with a current entry that has its code and no sender's
-        key. Of several, any will do, because the report only adds to it."""
-        by_code = replace(sent, fact=replace(sent.fact, by_code=True))
-        free = self._candidates(by_code) - set(self._found.values())
-        for record, entry in self._entries(free).items():
-            if _is_current_allergy(entry) and not _has_sender_key(entry):
-                self._found[sent.placeholder] = record
-                return
+    def _adopt_allergies(self, resources: Sequence[Converted]) -> None:
+        """Matches each new report of an allergy with a current entry that has its code and no
+        sender's key. Of several, any will do, because the report only adds to it."""
+        for sent in resources:
+            if (
+                not self._ids
+                or sent.type != "AllergyIntolerance"
+                or sent.placeholder in self._found
+            ):
+                continue
+            by_code = replace(sent, fact=replace(sent.fact, by_code=True))
+            free = self._candidates(by_code) - set(self._found.values())
+            for record, entry in self._entries(free).items():
+                if _is_current_allergy(entry) and not _has_sender_key(entry):
+                    self._found[sent.placeholder] = record
+                    break
 
     def _check_last(self, sent: Converted) -> None:
         """Raises `Rejected` if the message has only some of the results that nothing but their

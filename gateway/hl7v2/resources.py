@@ -10,15 +10,13 @@ from client.bundle import objects_at
 from client.fhir_json import Value, canonical
 from gateway.fhir.goods import goods_used
 from gateway.fhir.invariants import violations
+from gateway.fhir.meta import labeled
 from gateway.fhir.names import EVENT_TIME, EXTENSION, GOODS_USED, KEY_SYSTEM, PARENT, Resource
+from gateway.hl7v2.allergies import without_loss
 from gateway.hl7v2.doses import DOSE, Dose, with_doses
 from gateway.hl7v2.message import Problem
 
 MESSAGE_TIME: Final = f"{EXTENSION}message-time"
-RESTRICTED: Final[Resource] = {
-    "system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality",
-    "code": "R",
-}
 NO_CONTENT: Final[list[Value]] = [{"attachment": {"title": "The content was not received"}}]
 """The placeholder content of a document that messages have referred to, but never sent."""
 ADDENDUM: Final = "addendum-"
@@ -226,6 +224,8 @@ def apply(
         changes["extension"] = _union([*goods_used(before)], changes["extension"])
     if converted.fact.doses:
         changes, _ = with_doses(changes, converted.fact.doses, before)
+    if converted.type == "AllergyIntolerance" and before and not converted.fact.is_implied:
+        changes = without_loss(before, changes)
     after = _merged(converted, before, changes)
     if after == before:
         return {}
@@ -310,12 +310,6 @@ def _instant(text: str) -> datetime:
 
 def _times(converted: Converted) -> dict[str, Moment]:
     return {EVENT_TIME: converted.event_time, MESSAGE_TIME: converted.message_time}
-
-
-def labeled(resource: Resource) -> Resource:
-    """Returns `resource` with the security label that puts it in the restricted category."""
-    meta = _object(resource.get("meta"))
-    return {**resource, "meta": {**meta, "security": _union(meta.get("security"), [RESTRICTED])}}
 
 
 def stamped(converted: Converted, resource: Resource) -> Resource:
