@@ -134,6 +134,7 @@ def extension_of(gateway: Gateway) -> Extension:
         app[app_keys.SOURCES] = gateway.intake.sources
         remapper: Callable[[bytes], Awaitable[Remapped]] = partial(remap, gateway.intake)
         app[app_keys.REMAP] = remapper
+        app[app_keys.RETRY] = gateway.intake.retry
         app[app_keys.SUPPLY] = gateway.supply
         app[app_keys.EVENT_INDEX_STATUS] = gateway.event_index_status
         app[app_keys.SERVICE_KEYS] = gateway.service_keys

@@ -112,6 +112,8 @@ class Issue:
     severity: Severity = "error"
     members: tuple[tuple[str, str], ...] = ()
     """The members that the issue is about, each as an extension's name and the member's ID."""
+    inbox_entries: tuple[bytes, ...] = ()
+    """The IDs of the inbox's entries that the issue is about."""
 
     def document(self) -> dict[str, Value]:
         coding: dict[str, Value] = {"system": CODES_URI, "code": self.reason}
@@ -124,6 +126,11 @@ class Issue:
             issue["extension"] = [
                 {"url": EXTENSION + name, "valueIdentifier": {"system": MEMBER, "value": member}}
                 for name, member in self.members
+            ]
+        if self.inbox_entries:
+            issue["extension"] = [
+                {"url": f"{EXTENSION}inbox-entry", "valueString": entry.hex()}
+                for entry in self.inbox_entries
             ]
         if self.fix:
             issue["diagnostics"] = self.fix

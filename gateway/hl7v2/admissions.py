@@ -9,6 +9,7 @@ from gateway.hl7v2.datatypes import Element, coded
 from gateway.hl7v2.message import Message, Rejected, Segment
 from gateway.hl7v2.resources import Fact, PatientNumber, Person
 from gateway.hl7v2.results import add_observations
+from node.operator.hl7_senders import Sender
 
 _NUMBERS_MAX: Final = 16
 _NUMBER_LENGTH_MAX: Final = 128
@@ -22,8 +23,8 @@ def person(builder: Builder, group: Message, *, is_merge: bool) -> Person:
     patient identification (PID). With `is_merge`, also reads the patient's prior numbers. `builder`
     converts the fields and collects warnings."""
     pid = group.header
-    numbers = _numbers(builder, pid, 3)
-    prior = _numbers(builder, group.first("MRG"), 1) if is_merge else {}
+    numbers = patient_numbers(builder.sender, pid, 3)
+    prior = patient_numbers(builder.sender, group.first("MRG"), 1) if is_merge else {}
     elements = {
         "identifier": [{"type": kind, **number._asdict()} for number, kind in numbers.items()],
         "gender": builder.code(pid, 8, codes.SEXES),
@@ -51,11 +52,11 @@ def person(builder: Builder, group: Message, *, is_merge: bool) -> Person:
     return Person(tuple(numbers), tuple(prior), patient)
 
 
-def _numbers(
-    builder: Builder, segment: Segment, position: int
+def patient_numbers(
+    sender: Sender, segment: Segment, position: int
 ) -> dict[PatientNumber, Element | None]:
     """Returns the patient numbers in a field, each with its type if it is a record number."""
-    systems = builder.sender.numbers
+    systems = sender.numbers
     numbers: dict[PatientNumber, Element | None] = {}
     others: list[PatientNumber] = []
     for number in segment.repetitions(position):

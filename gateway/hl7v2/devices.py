@@ -5,25 +5,19 @@ A message rarely says whether a device is an implant or an analyzer, so none bec
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from itertools import islice
 from typing import Final
 
-from chain.transaction import ACTIONS_MAX
-from gateway.fhir.goods import goods_named, is_scanned, result_part
+from gateway.fhir.goods import is_scanned, result_part
 from gateway.fhir.names import GOODS_USED
-from gateway.fhir.search.extract import has_long_lots, recall_tokens
-from gateway.fhir.search.parameters import MATCH_ANY
 from gateway.hl7v2.datatypes import Element, identity, words
-from gateway.hl7v2.message import SEGMENTS_MAX, Rejected, Segment
+from gateway.hl7v2.message import Message, Rejected, Segment
 
 BARCODE_FIELDS: Final = {"OBX": 18, "PRT": 10, "RXA": 25, "RXG": 25}
 LOT_FIELDS: Final = {"RXA": 15, "RXD": 18, "RXG": 19}
 DRUG_FIELDS: Final = {"RXA": 5, "RXC": 2, "RXD": 2, "RXG": 4}
-_REJECTED_CHARACTERS_MAX: Final = 100_000
-"""Limits the work on a rejected message, whose sender would otherwise time out and repeat it."""
 _DETAILS: Final = {
     "PRT": {"identifier": 16, "lot": 19, "serial": 20},
-    # Messages about blood products (BPX, BTX) are rejected, but recalls must know their lots.
+    # Messages about blood products (BPX, BTX) are not stored, but recalls must know their lots.
     **{name: {"lot": at} for name, at in {**LOT_FIELDS, "BPX": 10, "BTX": 7}.items()},
 }
 
@@ -72,20 +66,13 @@ def coded_goods(segment: Segment) -> Iterator[Element]:
         yield {"url": GOODS_USED, "extension": [{"url": name, "valueString": text}]}
 
 
-def recall_terms(segments: Iterator[Segment]) -> set[tuple[str, str]]:
-    """Returns the search terms of all goods in a rejected message. A dose counts whatever its
-    status, which may be the mistake. If the goods are too many, the terms match any recall."""
-    read = islice(segments, 10 * SEGMENTS_MAX)
-    # In this order, a drug's GTIN counts even beside a lot, which the ledger may not know.
-    used = (it for each in read for it in (*unread_goods([each]), *coded_goods(each)))
-    with suppress(Rejected):
-        distinct = {repr(it): it for it in islice(used, SEGMENTS_MAX)}
-        if sum(map(len, distinct)) <= _REJECTED_CHARACTERS_MAX:
-            named = (it for each in distinct.values() for it in goods_named(each))
-            goods = set(islice(named, ACTIONS_MAX))
-            if not (has_long_lots(goods) or any(next(it, None) for it in (named, used, segments))):
-                return {(name, it) for name, each in recall_tokens(goods).items() for _, it in each}
-    return set(MATCH_ANY)
+def names_goods(message: Message) -> bool:
+    """Returns whether a message that is not converted has a lot, barcode or device."""
+    with suppress(Rejected):  # A field has too many values.
+        return any(
+            has_unread_goods(segment) or any(coded_goods(segment)) for segment in message.segments
+        )
+    return True
 
 
 def unread_goods(segments: Iterable[Segment]) -> Iterator[Element]:

@@ -6,7 +6,6 @@ escape. Positions start at 1, as in the standard.
 
 import codecs
 import dataclasses
-import json
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -22,7 +21,7 @@ SEGMENTS_MAX: Final = 10_000
 DELIMITERS_MAX: Final = 500_000
 REPETITIONS_MAX: Final = 100
 HEADER_BYTES_MAX: Final = 4_096
-_FIELDS_MAX: Final = 100
+_BYTE_ORDER_MARKS: Final = codecs.BOM_UTF8 + codecs.BOM_UTF16
 NULL: Final = '""'
 """The value with which a sender deletes what the receiver has stored for a field."""
 
@@ -245,8 +244,13 @@ def read_header(data: bytes) -> Segment:
     Each byte is read as one character (Latin-1), so that it can be echoed. The headers of a batch
     (FHS, BHS) are skipped. If the rest does not start with MSH, all fields are empty.
     """
+    # Without its zeros and byte order mark, the header is ASCII in any encoding.
     start = (
-        _narrowed(data[:HEADER_BYTES_MAX]).removeprefix(codecs.BOM_UTF8).lstrip().decode("latin-1")
+        data[:HEADER_BYTES_MAX]
+        .replace(b"\0", b"")
+        .lstrip(_BYTE_ORDER_MARKS)
+        .lstrip()
+        .decode("latin-1")
     )
     start = _BATCH.sub("", start)
     if found := _HEADER.match(start):
@@ -292,28 +296,6 @@ def parse(data: bytes, charset: str = "UTF-8") -> Message:
         text = "the frame has several MSH segments; send each message in its own frame"
         raise Rejected(header.problem("hl7v2.several_messages", text))
     return message
-
-
-def salvage(data: bytes, charset: str) -> Iterator[Segment]:
-    """Yields whatever looks like a segment, even if `parse` rejects the message."""
-    header = read_header(data)
-    codec = charsets.codec_of(header.value(18) or charset) or "latin-1"
-    encoding = Encoding(header.encoding.delimiters, codec)
-    separator = re.escape(encoding.field)
-    content = re.sub(rf"[\r\n]{{1,2}}ADD{separator}", "", _narrowed(data).decode(codec, "replace"))
-    # Any other line break may be inside a field, and must not shift the fields after it.
-    start = rf"[ \t]{{0,80}}(?:{_SEGMENT_NAME.pattern}|(?i:{_MAPPED}|RXG)){separator}"
-    for line in re.finditer(rf"(?ms)(?:^|(?<=\r)){start}.*?(?=[\r\n]{start}|\Z)", content):
-        fields = line[0].strip().split(encoding.field, _FIELDS_MAX)
-        yield Segment(fields[0].upper(), fields, encoding)
-
-
-def _narrowed(data: bytes) -> bytes:
-    """Converts UTF-16 and UTF-32 to UTF-8. `parse` rejects both, but recalls must see the goods."""
-    if b"\0" not in data[:4]:
-        return data
-    # Like JSON, a message starts with ASCII characters, whose zero bytes reveal the encoding.
-    return data.decode(json.detect_encoding(data), "replace").encode()
 
 
 def decoded(data: bytes, charset: str) -> str:

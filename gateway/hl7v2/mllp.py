@@ -95,7 +95,7 @@ class MllpServer:
         clock: Clock,
         connections_max: int,
         development: bool,
-        note_rejected: Callable[[Sender, bytes], Awaitable[None]] | None = None,
+        note_rejected: Callable[[Sender, bytes, Problem], Awaitable[None]] | None = None,
     ) -> None:
         self.socket = socket
         self.traffic = Traffic(each.name for each in credentials.senders)
@@ -212,8 +212,8 @@ class MllpServer:
 
         outcome, problems = await self._outcome(sender, store())
         if outcome in ("AE", "AR") and self._note_rejected is not None:
-            # A sender does not repeat a rejected message, so recalls must know of it first.
-            noted = await self._outcome(sender, self._note_rejected(sender, data))
+            # A sender does not repeat a rejected message, so it must be in the inbox first.
+            noted = await self._outcome(sender, self._note_rejected(sender, data, problems[0]))
             return (outcome, problems) if noted[0] else noted
         return outcome, problems
 

@@ -5,6 +5,7 @@ from typing import Final
 
 from aiohttp import web
 
+from client.inbox import InboxEntry, Retried
 from gateway.core.chain import Chain
 from gateway.core.failures import Failures
 from gateway.core.index_status import IndexStatus
@@ -27,6 +28,7 @@ REPAIRS: Final = web.AppKey[PatientRepairs]("repairs")
 IDENTITY_FEEDS: Final = web.AppKey[set[bytes]]("identity_feeds")
 SOURCES: Final = web.AppKey[Sources]("sources")
 REMAP: Final = web.AppKey[Callable[[bytes], Awaitable[Remapped]]]("remap")
+RETRY: Final = web.AppKey[Callable[[InboxEntry, bytes, bytes | None], Awaitable[Retried]]]("retry")
 SUPPLY: Final = web.AppKey[Supply]("supply")
 EVENT_INDEX_STATUS: Final = web.AppKey[IndexStatus]("event_index_status")
 SERVICE_KEYS: Final = web.AppKey[ServiceKeys]("service_keys")

@@ -17,10 +17,8 @@ from client.models.recalls import Dispensing
 from client.redacted import Redacted
 from client.supply.dispensing import patients_of, tag_keys
 from client.supply.recall_records import (
-    MESSAGE_ID_BYTES,
     RECALL_RECORDS,
     AffectedPatients,
-    MessageId,
     RecordGap,
 )
 from gateway.http.app_keys import CHAIN, FAILURES, RESOURCES, SUPPLY
@@ -44,7 +42,7 @@ from node.api.routes.supply_parameters import event_gaps
 from node.api.server.bodies import json_text, parse_json, read_bounded
 from node.api.server.calls import JSON, Call
 from node.api.server.paging import or_404, read_state, with_product_names
-from node.api.server.parameters import identifier, matching, named, number
+from node.api.server.parameters import matching, named, number
 from node.api.server.problems import Problem, not_found
 from node.api.server.routing import Media, Router, responds_with
 from storage.errors import AttachmentErased
@@ -78,12 +76,6 @@ class MatchDocument(Redacted, frozen=True):
     dispensing: Dispensing
     patient: str | None
     readable: bool
-
-
-class Dismissal(Redacted, frozen=True):
-    """The ID of a rejected message that recalls no longer list."""
-
-    dismissed: MessageId
 
 
 def _check_treats(call: Call) -> None:
@@ -192,23 +184,6 @@ async def find_recall_records(call: Call) -> AffectedPatients:
     if await read_state(call, lambda state: predecessors(state, known.member)):
         gaps.append("predecessor")
     return replace(page, gaps=(*gaps, *page.gaps))
-
-
-@RECALL_ROUTES.route(
-    "POST /v1/rejected-messages/{id}/dismiss",
-    scoped(Scope.NODE_OPERATE),
-    responds_with(Dismissal),
-    identifier("id", MESSAGE_ID_BYTES, "the rejected message's ID"),
-    problems=(404,),
-)
-async def dismiss_rejected_message(call: Call) -> web.Response:
-    """Stops all recalls from listing a rejected HL7 v2 message, FHIR write or EPCIS request."""
-    store, message = call.request.app[RESOURCES], call.arguments["id"]
-    await store.index_status.wait_until_current()
-    if not await store.rejected.dismiss([message]):
-        raise not_found("message", "path.id")
-    _LOG.info("%s dismissed message %s", call.authenticated.principal.hex(), message.hex())
-    return call.reply(Dismissal(message))
 
 
 @RECALL_ROUTES.route(

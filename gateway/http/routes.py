@@ -14,6 +14,7 @@ from gateway.http.epcis.routes import EPCIS_ROUTES
 from gateway.http.event_identifiers import IDENTIFIER_ROUTES
 from gateway.http.fhir import context, errors
 from gateway.http.fhir.routes import FHIR_ROUTES
+from gateway.http.inbox import INBOX_ROUTES
 from gateway.http.keys import KEY_ROUTES
 from gateway.http.messages import MESSAGE_ROUTES
 from gateway.http.oidc import OIDC_ROUTES
@@ -44,6 +45,7 @@ GATEWAY_ROUTES: Final = (
     *EPCIS_ROUTES,
     *PATIENT_ROUTES,
     *MESSAGE_ROUTES,
+    *INBOX_ROUTES,
     *RECORD_ROUTES,
     *RECALL_ROUTES,
     *WAITING_ROUTES,

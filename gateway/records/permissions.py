@@ -187,6 +187,21 @@ class Permissions:
         usual = (entry.general if entry else None) or _ANY, emergency_summary(patient)
         return all(self._decide(Target(patient, it, author, None, None)).permit for it in usual)
 
+    def check_all_own(self, patient: bytes) -> None:
+        """Raises `Denied` or `Erased` unless the requester may read whatever their own organization
+        writes about `patient`, in any category."""
+        author = organization_owner(self._member)
+        categories = {_ANY, emergency_summary(patient), restricted_category(patient)}
+        for pseudonym in person_of(self._state, patient).covering(patient):
+            for entry in self._consents(pseudonym):
+                categories.update(counterparts(self._state, entry.categories, pseudonym, patient))
+        for category in sorted(categories):
+            self._basis(Target(patient, category, author, None, None))
+
+    def sees_any(self, patient: bytes) -> bool:
+        """Returns whether the requester may read some of the records of `patient`."""
+        return any(group.permit or group.per_record for group in self.groups(patient))
+
     def withholds_linked(self, patient: bytes) -> bool:
         """Returns whether `patient` is one of several linked IDs, and has records that no consent
         fully releases to the requester. Restricted records do not count, because even their

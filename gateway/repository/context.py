@@ -3,9 +3,10 @@
 import hmac
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
-from typing import Self, TypeVar
+from functools import partial
+from typing import Final, Self, TypeVar
 
 from client.crypto.sealing import Random, seeded
 from client.fhir_json import canonical
@@ -25,6 +26,8 @@ from ledger.schema.fields import RESEARCH
 from ledger.state import StateReader
 
 T = TypeVar("T")
+UNSTORED_MAX: Final = 20
+"""How many of the inbox's entries a warning names."""
 Versions = Sequence[tuple[bytes, int | None]]
 """Pairs of a record ID and a version number, or None for the latest version."""
 
@@ -41,6 +44,8 @@ class OmittedRecords:
     - `withheld`: the caller may not read the records under one of a person's linked pseudonyms.
     - `lacks_emergency`: no open emergency covers such a pseudonym.
     - `changed`: earlier pages of the result are out of date.
+
+    `unstored` has some of the inbox's entries about the patients.
     """
 
     def __init__(self) -> None:
@@ -50,6 +55,7 @@ class OmittedRecords:
         self.withheld = False
         self.lacks_emergency = False
         self.changed = False
+        self.unstored: list[bytes] = []
         self._errors: dict[bytes, ReadError] = {}
 
     def __contains__(self, record: bytes) -> bool:
@@ -109,6 +115,11 @@ class OmittedRecords:
             text = "the results changed while they were read, so these pages may lack a resource"
             fix = "start again from the first page"
             yield _incomplete(text, fix, "http._page")
+        if self.unstored:
+            text = f"at least {len(self.unstored)} write(s) about this patient were not stored"
+            fix = "have a clinician open them in the web app's inbox, or with medlock inbox show"
+            entries = tuple(self.unstored)
+            yield replace(_incomplete(text, fix, "http.query"), inbox_entries=entries)
         causes = Counter(to_problem(each).issues[0] for each in self._errors.values())
         for cause, count in causes.items():
             text = f"at least {count} record(s) omitted: {cause.text}"
@@ -204,6 +215,8 @@ class Context:
         if not patients:
             return self
         ids = await self.pseudonyms(patients)
+        if not self.is_urgent and await self.store.inbox.has_entries():
+            await self.in_thread(partial(self._note_unstored, ids))
         groups, failed = await self.store.reader.log_search(
             self.requester, sorted(ids), self.store.record_index.inventory.covering
         )
@@ -211,6 +224,16 @@ class Context:
         if self.searchable is None and not failed:
             return self
         return replace(self, logged_groups=groups)
+
+    def _note_unstored(self, patients: Iterable[bytes]) -> None:
+        """Warns of the inbox's entries about those `patients` whose records the caller may see."""
+        inbox, names = self.store.inbox, set[str]()
+        with self.store.reader.permissions_for(self.requester) as permissions:
+            for patient in patients:
+                with suppress(ReadError):
+                    if permissions.sees_any(patient):
+                        names |= inbox.names.of_patient(patient)
+        self.omitted.unstored = inbox.naming(names, UNSTORED_MAX)
 
     async def confirm_consents(self) -> None:
         """Checks that this node is up to date, before a search that logs no access. Logging one

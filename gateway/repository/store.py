@@ -12,9 +12,9 @@ from gateway.core.index_status import IndexStatus
 from gateway.core.seeds import UNFINISHED_MAX, Seeds
 from gateway.core.turns import Claims
 from gateway.fhir.categories import CategoryRules
+from gateway.index.inbox import Inbox
 from gateway.index.outside_names import OutsideNames
 from gateway.index.record_index import RecordIndex
-from gateway.index.rejected_messages import RejectedMessages
 from gateway.index.used_keys import UsedKeys
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
@@ -53,7 +53,7 @@ class ResourceStore:
     names: OutsideNames
     known_patients: KnownPatients
     record_index: RecordIndex
-    rejected: RejectedMessages
+    inbox: Inbox
     used_keys: UsedKeys
     index_status: IndexStatus
     search_executor: FairExecutor

@@ -31,8 +31,7 @@ from gateway.epcis.model.documents import ResultEvent
 from gateway.epcis.service.events import Events
 from gateway.epcis.service.jobs import JOB_ID_BYTES, Behaviour, Job, JobError, JobStore
 from gateway.epcis.service.local_ledger import LocalLedger
-from gateway.fhir.search.parameters import MATCH_ANY
-from gateway.index.rejected_messages import DROPPED_JOB, Note, RejectedMessages
+from gateway.index.inbox import Inbox, Rejection
 from ledger import queries
 from limits.budget import FairBudget
 from limits.usage import Producer, Usage
@@ -74,13 +73,13 @@ class Captures:
         ledger: LocalLedger,
         events: Events,
         storage: JobStore,
-        rejected: RejectedMessages,
+        inbox: Inbox,
     ) -> None:
         self._chain = chain
         self._ledger = ledger
         self._events = events
         self._storage = storage
-        self._rejected = rejected
+        self._inbox = inbox
         self._seeds = Seeds(chain.random)
         self._caller_locks: dict[bytes, asyncio.Lock] = {}
         self._queue: asyncio.Queue[Job] = asyncio.Queue()
@@ -254,8 +253,9 @@ class Captures:
         if not may_send:
             raise Busy("capture.queued", "the ledger does not accept this gateway's transactions")
         # Recording the events of a blocked caller would let it keep writing to the chain.
-        note = Note(job.caller.hex(), f"EPCIS job {job.id.hex()}", {*MATCH_ANY, DROPPED_JOB})
-        await self._rejected.add({self._rejected.hash_of(job.id): note})
+        sender, label = job.caller.hex(), f"EPCIS job {job.id.hex()}"
+        dropped = Rejection("epcis", sender, label, "epcis.dropped_job", None, may_have_sales=True)
+        await self._inbox.add({self._inbox.id_of(job.id): dropped})
 
     async def _submit(self, events: Sequence[PlannedEvent]) -> Submission:
         with self._seeds.attempt(self._chain.owner, events[0].id.encode()) as seed:

@@ -28,7 +28,7 @@ from gateway.epcis.service.product_keys import ProductKeys
 from gateway.epcis.service.queries import Queries
 from gateway.epcis.service.shipments import Shipments
 from gateway.epcis.service.subscriptions import Subscriptions
-from gateway.index.rejected_messages import RejectedMessages
+from gateway.index.inbox import Inbox
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.records.writing import RecordWriter
@@ -73,7 +73,7 @@ class Supply:
         executor: FairExecutor,
         settings: EpcisSettings,
         *,
-        rejected: RejectedMessages,
+        inbox: Inbox,
     ) -> None:
         self._chain = chain
         self.executor = executor
@@ -90,7 +90,7 @@ class Supply:
             chain, keyring, writer, self.products, self.events, self.indexer, self.grace_ms
         )
         self.jobs = JobStore(database)
-        self.captures = Captures(chain, ledger, self.events, self.jobs, rejected)
+        self.captures = Captures(chain, ledger, self.events, self.jobs, inbox)
         self.shipments = Shipments(
             chain,
             self.events,

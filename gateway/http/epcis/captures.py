@@ -116,8 +116,8 @@ async def capture_event(context: RequestContext) -> web.Response:
 
 @asynccontextmanager
 async def _document(context: RequestContext) -> AsyncIterator[bytes]:
-    """Reads a document to capture. If it or a header turns out to be invalid, recalls learn of it
-    first. A sender does not repeat such a request, so it gets 503 instead while they cannot."""
+    """Reads a document to capture. If it or a header turns out to be invalid, it goes to the inbox
+    first. A sender does not repeat such a request, so it gets 503 instead while that fails."""
     try:
         raw = await read_bounded(context.request, CAPTURE_TYPES, DOCUMENT_BYTES_MAX)
     except Problem as error:
@@ -129,8 +129,8 @@ async def _document(context: RequestContext) -> AsyncIterator[bytes]:
         document = in_utf8(context.request, raw)
         _check_format(context.request, document)
         yield document
-    except (InvalidMessage, CaptureTooLarge, EpcisProblem):
-        await note_invalid(context, raw)
+    except (InvalidMessage, CaptureTooLarge, EpcisProblem) as error:
+        await note_invalid(context, raw, error)
         raise
 
 

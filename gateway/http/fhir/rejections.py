@@ -1,4 +1,4 @@
-"""Keeps the list of rejected messages current as FHIR writes fail and succeed."""
+"""Keeps the inbox current as FHIR writes fail and succeed."""
 
 import logging
 from collections.abc import Awaitable, Callable
@@ -8,15 +8,18 @@ from typing import Any, Final
 from aiohttp import web
 
 from chain.errors import Kind, MedlockError
+from client.bundle import objects_at
+from client.charsets import UTF_8, codec_of
 from gateway.fhir.bundles import EntryResponse
 from gateway.fhir.names import Resource
+from gateway.fhir.outcome import Issue
 from gateway.http.app_keys import RESOURCES
 from gateway.http.fhir.context import BASE, RequestContext, as_handler, treating_caller
 from gateway.http.fhir.negotiation import prefer_of
-from gateway.index.rejected_messages import Note
+from gateway.index.inbox import Rejection
 from gateway.repository.errors import to_problem
-from gateway.repository.recalls.rejected_writes import notes_of
 from gateway.repository.repository import Repository
+from gateway.repository.unstored_writes import Sent, UnstoredWrites
 from node.api.server.calls import Call
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -24,7 +27,7 @@ _Work = Callable[[RequestContext], Awaitable[web.Response | Resource]]
 
 
 def as_write_handler(write: _Work) -> Callable[[Call], Awaitable[web.StreamResponse]]:
-    """Wraps the handler `write`, so that recalls know the goods in whatever it rejects. A sender
+    """Wraps the handler `write`, so that the inbox has the goods in whatever it rejects. A sender
     does not repeat a rejected write, so it gets 503 instead while those cannot be noted."""
 
     async def work(context: RequestContext) -> web.Response | Resource:
@@ -32,7 +35,7 @@ def as_write_handler(write: _Work) -> Callable[[Call], Awaitable[web.StreamRespo
         if isinstance(result, dict):
             await _follow_entries(context, result.get("entry", []))
         elif result.status < 300:
-            await _forget(context, lambda _: True)
+            await _close(context, lambda _: True)
         return result
 
     async def respond(call: Call) -> web.StreamResponse:
@@ -43,7 +46,8 @@ def as_write_handler(write: _Work) -> Callable[[Call], Awaitable[web.StreamRespo
                 # The handler has no context if a header is invalid.
                 repository = Repository(call.request.app[RESOURCES], treating_caller(call))
                 context = RequestContext(call, repository, prefer_of(call.request))
-                await _note(context, lambda _: True)
+                issue = to_problem(error).issues[0]
+                await _note(context, lambda _: issue)
             raise
 
     return respond
@@ -52,11 +56,15 @@ def as_write_handler(write: _Work) -> Callable[[Call], Awaitable[web.StreamRespo
 async def _follow_entries(context: RequestContext, entries: Any) -> None:
     statuses = [int(each["response"]["status"][:3]) for each in entries]
     final = set(filter(_is_final, set(statuses)))
-    failed = {position for position, status in enumerate(statuses) if status in final}
-    await _forget(context, lambda position: position >= len(statuses) or statuses[position] < 300)
+    failed = {
+        position: _issue(entries[position]["response"])
+        for position, status in enumerate(statuses)
+        if status in final
+    }
+    await _close(context, lambda position: position >= len(statuses) or statuses[position] < 300)
     try:
         if failed:
-            await _note(context, failed.__contains__)
+            await _note(context, failed.get)
     except MedlockError as error:
         # The other entries are committed, so the client must not repeat the whole batch.
         failure = to_problem(error)
@@ -71,33 +79,46 @@ def _is_final(status: int) -> bool:
     return status >= 400 and bool(Kind.of(status).acknowledgment)
 
 
-async def _note(context: RequestContext, is_wanted: Callable[[int], bool]) -> None:
-    if not (notes := await _notes(context, is_wanted)):
+def _issue(response: Resource) -> Issue:
+    """Returns the first issue in the response of a Bundle's failed entry."""
+    issue: Any = next(found for _, found in objects_at(response, ("outcome.issue",)))
+    reason, text = issue["details"]["coding"][0]["code"], issue["details"]["text"]
+    return Issue(issue["code"], reason, text, tuple(issue.get("expression", ())))
+
+
+async def _note(context: RequestContext, error_at: Callable[[int], Issue | None]) -> None:
+    if (sent := await _sent(context)) is None:
         return
-    # A suspended member cannot note anything, and must see why its writes fail.
-    if await context.in_thread(context.store.chain.may_send):
-        await context.store.rejected.add(notes)
+
+    def describe() -> dict[bytes, Rejection]:
+        # A suspended member cannot list anything, and must see why its writes fail.
+        if not context.store.chain.may_send():
+            return {}
+        return UnstoredWrites(context.repository, sent).rejections(error_at)
+
+    await context.store.inbox.add(await context.in_thread(describe))
 
 
-async def _forget(context: RequestContext, is_wanted: Callable[[int], bool]) -> None:
+async def _close(context: RequestContext, is_stored: Callable[[int], bool]) -> None:
+    inbox = context.store.inbox
     try:
-        if await context.store.rejected.may_exist():
-            await context.store.rejected.dismiss(await _notes(context, is_wanted))
+        if await inbox.has_entries() and (sent := await _sent(context)):
+            writes = partial(UnstoredWrites, context.repository, sent)
+            await inbox.dismiss(await context.in_thread(lambda: writes().ids(is_stored)))
     except MedlockError as error:  # The write is committed, so the request must succeed.
-        _LOG.warning("recalls may still list a write that has now been accepted: %s", error.code)
+        _LOG.warning("the inbox may still list a write that has now been accepted: %s", error.code)
 
 
-async def _notes(context: RequestContext, is_wanted: Callable[[int], bool]) -> dict[bytes, Note]:
+async def _sent(context: RequestContext) -> Sent | None:
+    """Returns the request as it arrived, or None if its body is refused."""
     request = context.request
     try:
         body = await context.raw_body()
     except MedlockError as error:
         if not _is_final(error.status):
             raise
-        return {}
+        return None
     url = request.path_qs.removeprefix(BASE).strip("/") if context.path else ""
     if url and (condition := request.headers.get("If-None-Exist")):
-        url += f"?{condition}"
-    return await context.in_thread(
-        partial(notes_of, context.repository, request.method, url, body, is_wanted)
-    )
+        url += f"?{condition.encode(errors='replace').decode()}"
+    return Sent(request.method, url, body, codec_of(request.charset or UTF_8) or "")

@@ -123,13 +123,18 @@ class RecalledGoods:
             yield from ((LOT_READING, each) for each in part.bare_lots | part.item_lots)
             # A lot that has only punctuation is indexed as it is.
             yield from ((LOT_READING, each) for each in part.lots if not bare(each))
+        yield from ((ANY_SERIAL, serial) for serial in self.serials_among(serials))
         for gtin, part in self._parts.items():
-            for serial in map(unquote, self._possible_packs(gtin, serials)):
-                if self._match(gtin, ("", "", serial)) is not None:
-                    yield ANY_SERIAL, fold_code(serial)
             name = ANY_GTIN if part.is_whole or part.is_any_lot or part.items else WITHOUT_LOT
             for each in packaging_levels(product_name(gtin)):
                 yield name, each.removeprefix("01/")
+
+    def serials_among(self, serials: Serials) -> Iterator[str]:
+        """Yields those `serials` that may be recalled packs, case-folded."""
+        for gtin in self._parts:
+            for serial in map(unquote, self._possible_packs(gtin, serials)):
+                if self._match(gtin, ("", "", serial)) is not None:
+                    yield fold_code(serial)
 
     def matches(self, goods: Goods) -> Iterator[Cautions]:
         """Yields what is uncertain for each recalled product that `goods` may belong to."""

@@ -9,36 +9,32 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import cache, partial
+from itertools import chain
 from typing import Final, NamedTuple
 
 from client.bundle import objects_at
 from client.models.paging import EventGaps
 from client.supply.recall_records import (
-    REJECTED_MAX,
     AffectedPatient,
     AffectedPatients,
     AffectedRecord,
     RecordGap,
+    RejectedMessage,
 )
 from gateway.database import DatabaseProblem
 from gateway.fhir.goods import Goods
 from gateway.fhir.names import Resource
 from gateway.fhir.search.entry import Entry
 from gateway.fhir.search.extract import goods_tokens
-from gateway.fhir.search.parameters import CONTAINS_USE, MATCH_ANY, WITHOUT_GTIN
+from gateway.fhir.search.parameters import CONTAINS_USE, WITHOUT_GTIN
 from gateway.fhir.supported import DRUG_TYPES, NOT_GIVEN, USING_TYPES
+from gateway.index.inbox_names import goods_id
 from gateway.index.record_index import RecordIndex
-from gateway.index.rejected_messages import (
-    DROPPED_JOB,
-    RejectedMessages,
-    Terms,
-    identifier_term,
-    record_term,
-)
 from gateway.records.reading import Opened
 from gateway.repository.context import Context
 from gateway.repository.recalls.former_numbers import TagsOf, former_doses, may_see_doses
 from gateway.repository.recalls.goods import Cautions, RecalledGoods, Serials
+from gateway.repository.recalls.inbox_search import InboxSearch
 from gateway.repository.resources import resource_of
 from gateway.repository.search_results import open_and_index
 from gateway.repository.store import ResourceStore
@@ -104,10 +100,10 @@ async def affected_patients(
     # The caller has already waited for the view, to get the recall's progress.
     read_goods = partial(context.store.chain.read_goods, wait_s=0)
     search = partial(_people, context, searched, limit + 1, after)
-    people, terms, gaps = await read_goods(partial(search, {}))
+    people, rejected, gaps = await read_goods(partial(search, {}))
     # Former numbers are costly to find, so they come last, and earlier pages do without them.
     if len(people) <= limit and (doses := await former_doses(context, searched.progress, tags_of)):
-        people, terms, gaps = await read_goods(partial(search, doses))
+        people, rejected, gaps = await read_goods(partial(search, doses))
     page, records = people[:limit], list[bytes]()
     for person in page:
         allowed = [each.record for each in person.matches if context.caller.may("rs", each.type)]
@@ -124,7 +120,7 @@ async def affected_patients(
             sum(match.record not in opened for each in page for match in each.matches),
             page[-1].token if len(people) > limit else None,
             gaps=gaps,
-            rejected=() if after else tuple(context.store.rejected.newest(terms, REJECTED_MAX)),
+            rejected=rejected,
         )
 
     return await context.in_thread(build)
@@ -139,30 +135,33 @@ def recall_alerts(
     """Returns the search of one query for the patients' records that may name recalled goods. It
     identifies nobody, so no read is logged. Returns None if no record or rejected message can name
     goods."""
-    index, rejected = store.record_index, store.rejected
+    index, inbox = store.record_index, store.inbox
     is_complete = store.index_status.is_complete()
     with suppress(DatabaseProblem):  # Each search then fails too, and says so.
-        if is_complete and not index.may_have_goods() and not rejected.exist():
+        if is_complete and not index.may_have_goods() and inbox.is_empty():
             return None
     entries = decoded(state)
     serials = cache(partial(_serials, index))
-    unknown_goods_ms = cache(partial(_rejected_ms, rejected, MATCH_ANY))
+    unsearchable = cache(partial(inbox.unsearchable, 1))
 
-    def newest_ms(reach: Reach) -> int:
+    def has_match(reach: Reach, since_ms: int) -> bool:
         goods = RecalledGoods(snapshot, entries, store.chain.member, key_of, reach)
-        terms = set(goods.terms(serials()))
-        found, references = _matches(index, entries, goods, index.with_goods(terms))
-        times = [_rejected_ms(rejected, terms.union(*references.values()))]
+        candidates = index.with_goods(set(goods.terms(serials())))
+        found, references = _matches(index, entries, goods, candidates)
         for match in found:
-            if not queries.organization_of_owner(entries, owner_of(match.record)):
-                times.append(match.changed_ms)
-        return max(times)
+            is_shared = queries.organization_of_owner(entries, owner_of(match.record))
+            if match.changed_ms >= since_ms and not is_shared:
+                return True
+        if inbox.is_empty():
+            return False
+        record_ids = chain.from_iterable(references.values())
+        return InboxSearch(inbox, goods, record_ids).matches_since(since_ms, reach.covered.packs)
 
     def search(reach: Reach, since_ms: int) -> Concern | None:
         try:
-            if newest_ms(reach) >= since_ms:
+            if has_match(reach, since_ms):
                 return "dispensed"
-            if is_complete and unknown_goods_ms() < since_ms:
+            if is_complete and all(place.time_ms < since_ms for place in unsearchable()):
                 return None
         except DatabaseProblem:  # The alerts about goods must still be listed.
             return "unclear"
@@ -175,15 +174,10 @@ async def sales_gaps(store: ResourceStore) -> EventGaps:
     """Warns a recall's list of outside customers about dropped jobs and invalid shipments."""
     try:
         await store.index_status.wait_until_current()
-        dropped = await store.chain.in_thread(partial(store.rejected.newest, [DROPPED_JOB], 1))
+        dropped = await store.chain.in_thread(store.inbox.has_sales)
     except Busy:  # The ledger's own sales must still be listed.
         return ("behind",)
     return ("rejected",) if dropped else ()
-
-
-def _rejected_ms(rejected: RejectedMessages, terms: Terms) -> int:
-    """Returns the time of the newest rejected message that has one of `terms`, or -1."""
-    return max((message.time_ms for message in rejected.newest(terms, 1)), default=-1)
 
 
 def _people(
@@ -194,8 +188,8 @@ def _people(
     doses: Mapping[bytes, Use],
     snapshot: Snapshot,
     state: StateReader,
-) -> tuple[list[_Person], Terms, tuple[RecordGap, ...]]:
-    """Returns a page, the terms of rejected messages, and the page's gaps. A merge or a new
+) -> tuple[list[_Person], tuple[RejectedMessage, ...], tuple[RecordGap, ...]]:
+    """Returns a page, the inbox's entries for the first page, and the gaps. A merge or a new
     record can move a patient to an earlier page."""
     store, recall, reach = context.store, searched.recall, searched.progress.reach
     by_ids: defaultdict[tuple[bytes, ...], list[_Match]] = defaultdict(list)
@@ -226,14 +220,16 @@ def _people(
         patients = store.record_index.own_of_type(ids, "Patient")
         is_withheld = ids not in recorded and not may_see_doses(context, ids, patients)
         people.append(_Person(token, ids, patients, by_ids[ids], is_withheld))
-    # A caller could otherwise learn what any record is, by sending an invalid reference to it.
-    readable = filter(context.may_read, references) if not after and store.rejected.exist() else ()
-    terms.update(MATCH_ANY, *(references[it] for it in readable))
+    rejected: tuple[RejectedMessage, ...] = ()
+    if not after and not store.inbox.is_empty():
+        # A caller could otherwise learn what any record is, by sending an invalid reference to it.
+        readable = [references[record] for record in references if context.may_read(record)]
+        rejected = InboxSearch(store.inbox, recalled, chain.from_iterable(readable)).listed()
     gaps: dict[RecordGap, bool] = {
         "changed": bool(after) and after not in tokens,
         "product_key": recalled.lacks_key,
     }
-    return people, terms, tuple(it for it in gaps if gaps[it])
+    return people, rejected, tuple(it for it in gaps if gaps[it])
 
 
 def _serials(index: RecordIndex) -> Serials:
@@ -246,9 +242,9 @@ def _matches(
     state: StateReader,
     recalled: RecalledGoods,
     candidates: Iterable[tuple[bytes, Entry]],
-) -> tuple[list[_Match], dict[bytes, Terms]]:
+) -> tuple[list[_Match], dict[bytes, list[str]]]:
     """Returns the records that say that recalled goods were used, each with its surest match, and
-    the terms of the rejected messages that refer to each of those drugs and devices.
+    the IDs by which a rejected write may refer to each of those drugs and devices.
     `candidates` are the records that have the goods' terms."""
     cautions_of = cache(lambda goods: list(recalled.matches(goods)))
     pending: list[tuple[_Match, Entry]] = []
@@ -264,7 +260,7 @@ def _matches(
         pending += [(_Match(record, entry.type, *each), entry) for each in stated]
     # The stack reaches every record from its surest match first.
     pending.sort(key=lambda each: -len(each[0].cautions))
-    found, seen, references = [], set(), dict[bytes, Terms]()
+    found, seen, references = [], set(), dict[bytes, list[str]]()
     while pending:
         match, entry = pending.pop()
         if match.record in seen:
@@ -274,8 +270,8 @@ def _matches(
             match = match._replace(changed_ms=max(match.changed_ms, stored.timestamp_ms))
         is_drug, uses = entry.type in DRUG_TYPES, []
         if is_drug or entry.type == "Device":
-            names = (identifier_term(it) for _, it in entry.tokens.get("identifier", ()))
-            references[match.record] = (record_term(match.record), *names)
+            names = (value for _, value in entry.tokens.get("identifier", ()))
+            references[match.record] = [goods_id(match.record), *names]
             users = list(index.referring_to(match.record))
             if match.is_parent:  # Its other components have lots of their own.
                 users = [(it, use) for it, use in users if use.type != "Device"]

@@ -100,6 +100,7 @@ class Ward:
                 socket=socket,
                 credentials=Credentials((sender,), Path(), None),
                 accept=self.intake.accept,
+                note_rejected=self.intake.note_rejected,
                 workers=workers,
                 clock=SystemClock(),
                 connections_max=8,
