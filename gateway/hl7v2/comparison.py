@@ -34,11 +34,10 @@ from gateway.hl7v2.matching import KEPT_BOTH, KEPT_DOSE, Matcher, is_same_fact
 from gateway.hl7v2.message import Problem, Rejected
 from gateway.hl7v2.patient_update import former_details, update_patient
 from gateway.hl7v2.record_update import RecordUpdate, Target
-from gateway.hl7v2.replay import Statement
+from gateway.hl7v2.replay import Statement, is_newest
 from gateway.hl7v2.resources import (
     Converted,
     apply,
-    is_older,
     is_withdrawn,
     stamped,
     with_event_time,
@@ -587,7 +586,7 @@ class Comparison:
             targets[name] = Target(before, self._history_of(stored.record))
             # The doses of a merged patient were divided by what their other records had then.
             is_divided = sent.fact.doses and self._duplicates
-            if is_older(sent, before) and not is_divided:
+            if not is_newest(sent, before) and not is_divided:
                 outdated[stored.record] = Outdated(stored.version, stored.resource, sent)
         if outdated and self._histories is None and not self._is_repeat:
             raise _TooOld(outdated)

@@ -10,7 +10,7 @@ from gateway.hl7v2.doses import with_doses
 from gateway.hl7v2.implied import ENDED_DENIAL, HOLDERS, holds, implied, is_canceled
 from gateway.hl7v2.matching import KEPT_DOSE
 from gateway.hl7v2.message import Problem
-from gateway.hl7v2.replay import Statement, replay, without_history
+from gateway.hl7v2.replay import Statement, is_newest, is_older_by_time, replay, without_history
 from gateway.hl7v2.resources import (
     Converted,
     apply,
@@ -66,20 +66,29 @@ class RecordUpdate:
         if self._is_overruled(statement):
             return
         target = self._targets.get(converted.placeholder, Target({}))
-        if not is_older(converted, target.resource):
-            self.writes |= apply(converted, target.resource, statement.references)
-            self.latest.append(converted)
-            self._check_doses(converted, target.resource)
-        elif replayed := replay(target.history, statement, target.resource):
+        stored, name = target.resource, converted.placeholder
+        if is_newest(converted, stored):
+            self._apply_directly(statement, stored)
+        elif target.history:
+            replayed = replay(target.history, statement, stored)
             self.writes |= replayed.writes
-            self._later[converted.placeholder] = replayed.later
+            self._later[name] = replayed.later
             self._check_doses(converted, replayed.preceding)
-        else:
-            writes, is_left_out = without_history(statement, target.resource)
+            if not is_older_by_time(converted, stored):
+                self.latest.append(converted)
+        elif is_older(converted, stored):
+            writes, is_left_out = without_history(statement, stored)
             self.writes |= writes
-            self._later[converted.placeholder] = ()
+            self._later[name] = ()
             if is_left_out:
                 self._warn(NOT_APPLIED)
+        else:  # Its status makes up for its time, as when a final result follows a resent one.
+            self._apply_directly(statement, stored)
+
+    def _apply_directly(self, statement: Statement, stored: Resource) -> None:
+        self.writes |= apply(statement.converted, stored, statement.references)
+        self.latest.append(statement.converted)
+        self._check_doses(statement.converted, stored)
 
     def _check_doses(self, converted: Converted, before: Resource) -> None:
         if converted.fact.doses:
@@ -95,7 +104,7 @@ class RecordUpdate:
         self, holder: Statement, sent: Sequence[Statement], omitted: Collection[str]
     ) -> None:
         for member in omitted:
-            if not is_older(replace(holder.converted, changes={}), self._current(member)):
+            if not is_older_by_time(holder.converted, self._current(member)):
                 self.latest += self._imply(holder, member)
         name = holder.converted.placeholder
         visit_or_report = self._current(name)

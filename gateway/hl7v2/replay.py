@@ -4,7 +4,8 @@ The newest message is applied to the stored resource. An older one would set it 
 its place among the record's statements, and all are applied again.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 from client.bundle import objects_at
@@ -22,7 +23,6 @@ from gateway.hl7v2.resources import (
 
 _STATUSES: Final = ("status", "docStatus")
 _NOT_FROM_MESSAGES: Final = ("id", "meta")
-_UNSTORED: Final = "urn:uuid:"
 
 
 class Statement(NamedTuple):
@@ -43,16 +43,14 @@ class Replayed(NamedTuple):
     later: Sequence[Statement]
 
 
-def replay(history: Sequence[Statement], older: Statement, stored: Resource) -> Replayed | None:
+def replay(history: Sequence[Statement], older: Statement, stored: Resource) -> Replayed:
     """Applies the statement `older` in its place among those that made the resource `stored`.
-    `history` has them in the order of their arrival. Returns None if they do not explain it."""
-    ordered: list[Statement] = []
-    for statement in history:
-        ordered.insert(_place(ordered, statement), statement)
-    place = _place(ordered, older)
-    later = ordered[place:]
-    if not later:
-        return None
+    `history` has them in the order of their arrival."""
+    by_time = _sorted([*history, older], _is_earlier)
+    # A resent message can have a new sending time, so its status can place it further back.
+    ordered = _sorted(by_time, _is_outdated)
+    place = next(place for place, statement in enumerate(ordered) if statement is older)
+    later = ordered[place + 1 :]
     preceding = _applied(ordered[:place], {})
     resource = _applied([older, *later], preceding)
     stored_files = _stored_files(stored)
@@ -60,27 +58,54 @@ def replay(history: Sequence[Statement], older: Statement, stored: Resource) -> 
     resource |= {name: stored[name] for name in _NOT_FROM_MESSAGES if name in stored}
     if is_same_but_for_times(resource, stored):
         return Replayed({}, preceding, later)
-    writes = {older.converted.placeholder: stamped(later[-1].converted, resource)}
-    for _, attachment in objects_at(resource, ATTACHMENTS):
-        url = str(attachment.get("url"))
-        if url in older.converted.binaries:
-            writes[url] = resolved(older.converted.binaries[url], older.references)
-        elif url.startswith(_UNSTORED) and url not in stored_files:
-            return None
+    writes = {older.converted.placeholder: stamped(by_time[-1].converted, resource)}
+    urls = {str(attachment.get("url")) for _, attachment in objects_at(resource, ATTACHMENTS)}
+    new_files = urls - stored_files.keys()
+    for converted, references, _ in ordered:
+        for name in sorted(converted.binaries.keys() & new_files):
+            writes[name] = resolved(converted.binaries[name], references)
     return Replayed(writes, preceding, later)
 
 
-def _place(ordered: Sequence[Statement], arriving: Statement) -> int:
-    place = len(ordered)
-    while place and _precedes(arriving, ordered[place - 1].converted):
-        place -= 1
-    return place
+def is_newest(sent: Converted, stored: Resource) -> bool:
+    """Returns whether `sent` follows every statement about `stored`, by both time and status."""
+    return not is_older(sent, stored) and not is_older_by_time(sent, stored)
 
 
-def _precedes(arriving: Statement, known: Converted) -> bool:
-    statuses = {name: known.changes[name] for name in _STATUSES if name in known.changes}
-    marker = without_future_time(stamped(known, statuses), arriving.converted, arriving.arrived_ms)
-    return is_older(arriving.converted, marker)
+def is_older_by_time(sent: Converted, stored: Resource) -> bool:
+    return is_older(replace(sent, changes={}), stored)
+
+
+def _sorted(
+    statements: Sequence[Statement], precedes: Callable[[Statement, Sequence[Statement]], bool]
+) -> list[Statement]:
+    """Sorts by insertion, because a time without seconds is neither before nor after another one in
+    its minute. Such statements keep their order."""
+    ordered: list[Statement] = []
+    for statement in statements:
+        place = len(ordered)
+        while place and precedes(statement, ordered[:place]):
+            place -= 1
+        ordered.insert(place, statement)
+    return ordered
+
+
+def _is_earlier(statement: Statement, others: Sequence[Statement]) -> bool:
+    return is_older_by_time(statement.converted, _marked({}, others[-1], statement))
+
+
+def _is_outdated(statement: Statement, others: Sequence[Statement]) -> bool:
+    elements = (other.converted.changes for other in reversed(others))
+    with_status = (changes for changes in elements if changes.keys() & _STATUSES)
+    latest = next(with_status, others[0].converted.defaults)
+    statuses = {name: latest[name] for name in latest.keys() & _STATUSES}
+    return is_older(statement.converted, _marked(statuses, others[-1], statement))
+
+
+def _marked(resource: Resource, known: Statement, arriving: Statement) -> Resource:
+    """Stamps `resource` with the time of `known`, unless that is too far ahead to be right."""
+    resource = stamped(known.converted, resource)
+    return without_future_time(resource, arriving.converted, arriving.arrived_ms)
 
 
 def _applied(statements: Sequence[Statement], resource: Resource) -> Resource:
@@ -93,7 +118,7 @@ def _applied(statements: Sequence[Statement], resource: Resource) -> Resource:
 
 def _stored_files(stored: Resource) -> dict[str, str]:
     attachments = (attachment for _, attachment in objects_at(stored, ATTACHMENTS))
-    return {f"{_UNSTORED}{file.get('id')}": str(file.get("url")) for file in attachments}
+    return {f"urn:uuid:{file.get('id')}": str(file.get("url")) for file in attachments}
 
 
 def without_history(older: Statement, stored: Resource) -> tuple[dict[str, Resource], bool]:

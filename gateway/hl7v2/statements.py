@@ -5,7 +5,6 @@ record therefore has a history only if its sources explain every version of it.
 """
 
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import replace
 from functools import cache, partial
 from typing import Final, NamedTuple
 
@@ -29,8 +28,9 @@ from ledger.state import DecodedState
 
 SOURCES_MAX: Final = 200
 STATED_MAX: Final = 5_000
-"""One message makes the gateway read at most `SOURCES_MAX` sources, which state at most this many
-records between them."""
+BYTES_MAX: Final = 32 << 20
+"""For one message, the gateway reads at most `SOURCES_MAX` sources. Between them, they may state
+`STATED_MAX` records and have this size."""
 
 
 class Outdated(NamedTuple):
@@ -70,6 +70,7 @@ class Histories:
 
     def __init__(self, store: ResourceStore, state: DecodedState, arrival: Arrival) -> None:
         self._store, self._state, self._arrival = store, state, arrival
+        self._bytes_left = BYTES_MAX
         self._entry = cache(lambda record: store.record_index.entries([record]).get(record))
 
     async def of(self, records: Mapping[bytes, Outdated]) -> dict[bytes, list[Statement]]:
@@ -118,10 +119,13 @@ class Histories:
         return explaining
 
     async def _open(self, source: bytes, entry: SourceEntry) -> _Source | None:
+        if self._bytes_left < 0:
+            return None
         try:
             message = await self._arrival.intake.sources.open(source, entry)
         except Unreadable:
             return None
+        self._bytes_left -= len(message.data)
         return await self._store.chain.in_thread(partial(self._mapped, source, entry, message))
 
     def _mapped(self, source: bytes, entry: SourceEntry, message: SourceMessage) -> _Source | None:
@@ -141,9 +145,8 @@ class Histories:
             references = self._references(conversion, entry.records)
         if references is None:
             return None
-        resources = tuple(map(_without_file_contents, conversion.resources))
         patient = conversion.persons[0].patient.placeholder
-        return _Source(entry.stored_ms, resources, patient, references)
+        return _Source(entry.stored_ms, conversion.resources, patient, references)
 
     def _references(
         self, conversion: Conversion, records: Collection[bytes]
@@ -181,11 +184,6 @@ class Histories:
 def _are_few(sources: Collection[SourceEntry]) -> bool:
     stated = sum(len(entry.records) for entry in sources)
     return len(sources) <= SOURCES_MAX and stated <= STATED_MAX
-
-
-def _without_file_contents(converted: Converted) -> Converted:
-    """Drops the files of an earlier message, which are stored already, to save memory."""
-    return replace(converted, binaries={name: {} for name in converted.binaries})
 
 
 def _said_about(name: str, outdated: Outdated, source: _Source) -> Converted | None:

@@ -201,7 +201,7 @@ def test_a_visit_follows_its_events() -> None:
     event("A01", 10, f2="I", f3="ICU^1", f44="20240301")
     assert event("A08", 11) == []
     event("A03", 12, f45="20240302")
-    assert event("A01", 10, f2="E") == []
+    assert event("A01", 10, f2="I") == []
     event("A08", 13, f3='""')
     visit = store.one("Encounter")
     assert (visit["status"], visit["class"]["code"]) == ("finished", "IMP")
