@@ -7,6 +7,7 @@ leave this machine. The organization's gateway adds the patients whose records n
 
 import asyncio
 import codecs
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -42,6 +43,7 @@ from ledger.supply.naming import ANY_GOODS, MADE
 from node.operator.errors import InvalidArgument, MalformedFile
 
 PATIENTS_BYTES_MAX: Final = 1 << 26
+_CELL: Final = re.compile(r'"([^"]*)"|([^,;\t]+)')
 _NO_MATCH: Final = "patients.no_match"
 _CAUTIONS: Final = {
     "refused": "does not add up (verify it)",
@@ -80,8 +82,8 @@ _GONE: Final = frozenset({404, 410})
     callback=lambda _context, _option, file: read_patients(file) if file else (),
     type=EXISTING_FILE,
     help=(
-        "A file with your patient identifiers, one per line, as passed to capture --patient. "
-        "Never leaves this machine."
+        "A file with your patient identifiers, as passed to capture --patient: one per line, "
+        "or in any column of a CSV file. Never leaves this machine."
     ),
 )
 @member_command
@@ -219,7 +221,8 @@ async def _recorded(
 
 
 def read_patients(file: Path) -> tuple[str, ...]:
-    """Reads patient identifiers, one per line. Raises `MalformedFile` if empty or not UTF-8."""
+    """Returns each line of a file and each of its CSV cells, since any could be a patient's
+    identifier. Raises `MalformedFile` if the file is empty or not UTF-8."""
     raw = read_bounded(file, PATIENTS_BYTES_MAX)
     if len(raw) > PATIENTS_BYTES_MAX:
         raise MalformedFile(
@@ -236,6 +239,10 @@ def read_patients(file: Path) -> tuple[str, ...]:
             ) from None
         if name.strip():
             names[name] = None
+        # Only the identifier that was dispensed to matches a tag, so other cells do no harm.
+        for quoted, bare in _CELL.findall(name):
+            if cell := (quoted or bare).strip():
+                names[cell] = None
     if not names:
         raise MalformedFile(
             "--patients: the file has no names",

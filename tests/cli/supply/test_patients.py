@@ -306,3 +306,16 @@ def test_prints_the_patient_of_a_tote_that_was_refilled_since(cli: SupplyCommand
     text = cli.output("supply", "recall", "patients", recall, "--patients", file, "--as", member)
     (row,) = (line for line in text.splitlines() if line.endswith("anna"))
     assert row.startswith(f"{tote} ")
+
+
+def test_the_patient_list_may_come_from_a_spreadsheet(cli: SupplyCommands) -> None:
+    give(cli, sold(cli, "PSHEET", 1), "E4711")
+    recall = recalled(cli, "PSHEET")
+    for lines in (
+        ['"E4711"'],
+        ["MRN,Name", 'E4711,"Ames, Anna"'],
+        ["Name;MRN", "Anna Ames; E4711"],
+        ["E4711\tAnna Ames"],
+    ):
+        assert ask(cli, recall, *lines)["given"][0]["patient"] == "E4711"
+    assert ask(cli, recall, "E47110,E471")["given"][0]["patient"] is None
