@@ -30,7 +30,7 @@ from gateway.hl7v2.doses import divide
 from gateway.hl7v2.history import without_future_time
 from gateway.hl7v2.identity import Known
 from gateway.hl7v2.implied import is_canceled
-from gateway.hl7v2.matching import KEPT_BOTH, KEPT_DOSE, Matcher, is_same_fact
+from gateway.hl7v2.matching import KEPT_BOTH, KEPT_DOSE, Matcher, check_adjacent, is_same_fact
 from gateway.hl7v2.message import Problem, Rejected
 from gateway.hl7v2.patient_update import former_details, update_patient
 from gateway.hl7v2.record_update import RecordUpdate, Target
@@ -143,6 +143,7 @@ class Comparison:
         """The vaccinations that have further Immunizations with their key, each with the references
         of those and whether one was erased."""
         self._with_neighbors: set[str] = set()
+        self._replaced_lines: Mapping[str, set[bytes]] = {}
         self._latest: list[Converted] = []
         self._histories: Mapping[bytes, Sequence[Statement]] | None = None
         """The statements that made the records for which the message is too old, once read."""
@@ -325,6 +326,7 @@ class Comparison:
             if each.placeholder not in records and each.placeholder not in erased:
                 matcher.check_unused(each)
         self._with_neighbors = matcher.with_neighbors - erased
+        self._replaced_lines = matcher.replaced_lines
         return records, erased
 
     def _note_original(self, addendum: Converted, original: bytes | None, care: ErasedCare) -> None:
@@ -478,7 +480,7 @@ class Comparison:
 
     def _others(self, known: Known | None) -> dict[str, bytes]:
         """Finds the records that the message may affect without naming them, by FHIR reference."""
-        found = self._omitted_results(known)
+        found = self._omitted_results(known) | self._omitted_lines()
         allergies = [
             sent for sent in self._conversion.resources if sent.type == "AllergyIntolerance"
         ]
@@ -496,6 +498,19 @@ class Comparison:
                         record, kind, visit.key_system
                     )
                     found |= self._omit(visit, kind, members)
+        return found
+
+    def _omitted_lines(self) -> dict[str, bytes]:
+        """Finds the results that hold the other lines of a text which the message replaces."""
+        found: dict[str, bytes] = {}
+        sent = {converted.placeholder: converted for converted in self._conversion.resources}
+        for name, lines in self._replaced_lines.items():
+            if not lines or name not in self._stored:
+                continue
+            report = next(other for other in sent if name in _results(sent[other].changes))
+            listing = self._stored[report].resource if report in self._stored else {}
+            check_adjacent(listing, {self._stored[name].record, *lines})
+            found |= self._omit(sent[name], "Observation", sorted(lines))
         return found
 
     def _omit(self, holder: Converted, kind: str, members: Sequence[bytes]) -> dict[str, bytes]:

@@ -43,6 +43,8 @@ def implied(holder: Converted, name: str, member: Resource) -> Converted | None:
         return None
     if holder.type == "DiagnosticReport":
         changes = _by_report(holder)
+    elif holder.fact.text:  # The member is a line of the text that this one replaces.
+        changes = {"status": "cancelled"}
     elif not _has_key_of(holder, member):  # A sender's lists cover only what it has reported.
         return None
     elif holder.type == "Encounter":

@@ -1,10 +1,10 @@
-"""Finds the stored record that each resource of a message is about (docs/hl7v2.md).
+"""Finds the stored record that each resource of a message is about (docs/hl7v2-mapping.md).
 
 A `Matcher` chooses from the index, and `is_same_fact` checks its choice against the record's
 content. When in doubt, they keep both facts or reject the message.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from datetime import tzinfo
 from functools import cache
@@ -75,6 +75,7 @@ KEPT_DOSE: Final = Problem(
 _RESULTS: Final = ("Observation", "DiagnosticReport")
 _WITHDRAWN: Final = frozenset({"cancelled", "entered-in-error"})
 _CORRECTIONS: Final = frozenset(CORRECTED) - {"cancelled"}
+_TYPED_VALUES: Final = ("value-concept", "value-date", "value-quantity")
 _CODES: Final = {"Immunization": "vaccine-code", "DocumentReference": "type"}
 """The search parameter that says what a resource is about, if it is not `code`."""
 _Entries = dict[bytes, Entry]
@@ -90,20 +91,15 @@ class Matcher:
         self._found: dict[str, bytes] = {}
         self.with_neighbors: set[str] = set()
         """The URNs of the orders and amendments that resemble a stored record without its key."""
+        self.replaced_lines: dict[str, set[bytes]] = {}
+        """The further results that hold the earlier version of a text, by the text's URN."""
         self._with = cache(self._with_token)
         self._known_entries: dict[bytes, Entry | None] = {}
 
     def find(self, resources: Sequence[Converted]) -> dict[str, bytes]:
         """Maps the temporary URN of each of `resources` that is already stored to its record ID.
         Raises `Rejected` if one of them fits several records, or several fit one."""
-        keys = {each.key for each in resources}
-        for each in resources if self._ids else ():
-            if (record := self.with_key(each, each.key)) is None:
-                continue
-            if each.fact.next_key not in keys:
-                self._check_last(each)
-            if each.key != each.fact.bare_key or self._has_only_bare_keys(each):
-                self._found[each.placeholder] = record
+        last_of_their_kind = self._find_by_key(resources) if self._ids else []
         taken = set(self._found.values())
         for each in resources if self._ids else ():
             if each.placeholder not in self._found and (fits := self._fitting(each, taken)):
@@ -113,10 +109,26 @@ class Matcher:
                     raise Busy("gateway.behind", "the gateway is still erasing or moving a record")
                 self._found[each.placeholder] = fits[0]
         self._find_in_reports(resources)
+        for sent in last_of_their_kind:
+            self._check_last(sent)
         self._adopt_allergies(resources)
         if len(set(self._found.values())) < len(self._found):
             raise Rejected(UNCLEAR)
         return self._found
+
+    def _find_by_key(self, resources: Sequence[Converted]) -> list[Converted]:
+        """Matches the `resources` whose key is stored, and returns those that no identical segment
+        follows."""
+        keys = {sent.key for sent in resources}
+        last_of_their_kind = []
+        for sent in resources:
+            if (record := self.with_key(sent, sent.key)) is None:
+                continue
+            if sent.fact.next_key not in keys:
+                last_of_their_kind.append(sent)
+            if sent.key != sent.fact.bare_key or self._has_only_bare_keys(sent):
+                self._found[sent.placeholder] = record
+        return last_of_their_kind
 
     def _adopt_allergies(self, resources: Sequence[Converted]) -> None:
         """Matches each new report of an allergy with a current entry that has its code and no
@@ -137,13 +149,13 @@ class Matcher:
 
     def _check_last(self, sent: Converted) -> None:
         """Raises `Rejected` if the message has only some of the results that nothing but their
-        position tells apart."""
-        if (following := self.with_key(sent, sent.fact.next_key)) is None:
-            return
-        if not sent.fact.text:
+        position tells apart. The lines that a text replaces or has replaced do not count."""
+        following = set(self.all_with_key(sent, sent.fact.next_key))
+        if following and sent.fact.text:
+            following -= self.replaced_lines.get(sent.placeholder, set())
+            following = set(_current(self._entries(following)))
+        if following:
             raise Rejected(UNCLEAR)
-        if _current(self._entries([following])):
-            raise Rejected(OTHER_TEXT)
 
     def _find_in_reports(self, resources: Sequence[Converted]) -> None:
         """Compares the results of each stored report with those that the message omits."""
@@ -162,6 +174,7 @@ class Matcher:
                 is_new = sent.placeholder not in self._found and not sent.fact.amends
                 if not is_new or sent.fact.text == "whole" or len(stored) < LISTED_MAX:
                     self._find_in_report(sent, stored)
+                    stored -= self.replaced_lines.get(sent.placeholder, set())
 
     def _find_in_report(self, sent: Converted, stored: set[bytes]) -> None:
         """Matches `sent` with the only one of its report's `stored` results that it can replace."""
@@ -169,20 +182,33 @@ class Matcher:
         if is_found and not (sent.fact.text or (sent.fact.amends and sent.fact.is_untimed)):
             return
         omitted = self._entries(stored - set(self._found.values()))
-        if sent.fact.text:
-            omitted = _current(omitted) if is_found else omitted
+        if sent.fact.text and omitted:
+            omitted = self._take_lines(sent, omitted)
         if not omitted:
             return
-        targets = self._at_other_time(sent, stored, self._of_same_test(sent, omitted))
-        texts = self._other_texts(sent, _current(omitted))
-        if sent.fact.text == "whole":
-            targets = texts or targets
-        elif texts.keys() - targets.keys() and (is_found or sent.fact.amends):
-            raise Rejected(OTHER_TEXT)
-        for target in targets:
+        for target in self._at_other_time(sent, stored, self._of_same_test(sent, omitted)):
             if sent.placeholder in self._found or not is_own(self._store, target):
-                raise Rejected(OTHER_TEXT if sent.fact.text == "whole" else UNCLEAR)
+                raise Rejected(UNCLEAR)
             self._found[sent.placeholder] = target
+
+    def _take_lines(self, sent: Converted, omitted: _Entries) -> _Entries:
+        """Notes which of the `omitted` results the text `sent` replaces, and returns the others."""
+        name, texts = sent.placeholder, self._other_texts(sent, _current(omitted))
+        lines = set(texts)
+        if sent.fact.text != "whole":
+            lines &= self._with(sent.type, sent.fact.series)
+        is_change = name in self._found or sent.fact.amends
+        if sent.fact.text == "part" and is_change and texts.keys() - lines:
+            raise Rejected(OTHER_TEXT)
+        if len({_time(texts[line]) for line in lines}) > 1:
+            raise Rejected(OTHER_TEXT)
+        if not all(is_own(self._store, line) for line in lines):
+            raise Busy("gateway.behind", "the gateway is still erasing or moving a record")
+        if lines:
+            self._found.setdefault(name, min(lines))
+            self.replaced_lines[name] = lines - {self._found[name]}
+        others = {record: entry for record, entry in omitted.items() if record not in lines}
+        return _current(others) if name in self._found else others
 
     def _at_other_time(self, sent: Converted, stored: set[bytes], omitted: _Entries) -> _Entries:
         """Returns those of the `omitted` results of the same test that `sent` may be about,
@@ -203,17 +229,14 @@ class Matcher:
 
     def _other_texts(self, sent: Converted, omitted: _Entries) -> _Entries:
         """Returns those of the `omitted` results that may be lines of the text `sent`."""
-        if sent.fact.text not in ("whole", "part"):
-            return {}
         new, series = self._extractor.entry(sent.resource), self._with(sent.type, sent.fact.series)
-        texts = {}
+        texts, is_whole = {}, sent.fact.text == "whole"
         for record, entry in omitted.items():
-            is_text = "value-string" in entry.present() and "value-concept" not in entry.present()
+            is_text = entry.present().isdisjoint(_TYPED_VALUES)  # A blank line has no value.
             has_code = record in series or _has_same_code(new, entry)
-            is_known_draw = record in series or sent.placeholder in self._found
-            is_other_note = (
-                sent.fact.text == "part" and is_known_draw and _is_other_draw(new, entry)
-            )
+            # A whole text with a new time replaces the stored one. Others may be successive notes.
+            is_note = sent.placeholder in self._found or (record in series and not is_whole)
+            is_other_note = is_note and _time(entry) != _time(new)
             if owner_of(record) in self._ids and is_text and has_code and not is_other_note:
                 texts[record] = entry
         return texts
@@ -421,6 +444,16 @@ def is_same_fact(sent: Converted, stored: Resource, zone: tzinfo) -> bool:
     if is_bare and is_timed and changes.get("status") == "registered":
         return is_earlier or stored.get("status") == "registered"
     return True
+
+
+def check_adjacent(report: Resource, lines: Collection[bytes]) -> None:
+    """Raises `Rejected` unless `report` lists the records `lines` in a row, as it does the lines of
+    one text. Otherwise, they may be separate comments or describe different specimens."""
+    links = (str(link.get("reference")) for _, link in objects_at(report, ("result",)))
+    listed = (to_record(link.rpartition("/")[2]) for link in links)
+    positions = [position for position, record in enumerate(listed) if record in lines]
+    if len(positions) != len(lines) or positions[-1] - positions[0] >= len(lines):
+        raise Rejected(OTHER_TEXT)
 
 
 def _is_same_order(sent: Converted, stored: Resource, zone: tzinfo, *, is_earlier: bool) -> bool:

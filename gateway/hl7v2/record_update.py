@@ -57,7 +57,7 @@ class RecordUpdate:
         for statement in sent:
             self._apply(statement)
         for holder in sent:
-            if holder.converted.type in HOLDERS:
+            if holder.converted.type in HOLDERS or holder.converted.placeholder in omitted:
                 self._apply_to_members(holder, sent, omitted.get(holder.converted.placeholder, ()))
         self._end_denials(sent)
 

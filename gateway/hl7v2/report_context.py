@@ -51,9 +51,9 @@ class ReportContext:
     def text(self, report: Message) -> ReportText:
         category = self._category(report.header)
         style: Literal["prose", "values"] | None = None
-        if category in ("imaging", "procedure") or report.header.value(24).upper() in _PATHOLOGY:
+        if category == "imaging" or report.header.value(24).upper() in _PATHOLOGY:
             style = "prose"
-        elif category:
+        elif category in ("laboratory", "vital-signs"):
             style = "values"
         return ReportText(report, style, self._parent_codes)
 

@@ -70,8 +70,7 @@ class ReportText:
             return None
         if self._is_prose(obx):
             # A text with a time of its own may be one of several notes under one order.
-            is_reading = obx.value(14) not in ("", self.report.header.value(7))
-            may_be_note = is_reading and not self._is_known_prose(obx)
+            may_be_note = obx.value(14) and not self._is_known_prose(obx)
             return "whole" if from_start and not may_be_note else "part"
         is_value = self.style == "values" and obx.value(2) not in LINES
         return "part" if obx.value(4) in _FIRST_SUB_IDS and not is_value else "single"

@@ -107,7 +107,7 @@ CASES: dict[str, tuple[Any, ...]] = {
         UNCLEAR,
     ),
     "any time": ([CURVE, report(12, obr(), obx("d", 0, "C"))], UNCLEAR),
-    "one twin": ([TWINS, report(12, obr(8), obx("d", 0, "C"))], UNCLEAR),
+    "one twin": ([TWINS, report(12, obr(8), twin("d", "C"))], UNCLEAR),
     "both twins": ([TWINS, report(12, obr(8), twin("a"), twin("d", "C"))], "a d:corrected"),
     "new time": ([SINGLE, report(12, obr(9), obx("d", 0, "C"))], "d:corrected"),
     "overtaking correction": (

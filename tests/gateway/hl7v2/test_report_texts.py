@@ -46,7 +46,7 @@ def lines(kind: str, texts: str, status: str = "F", code: str = "T", time: str =
         ("MB", lines("ST", "1:a 1:b 2:c"), ["a\nb", "c"]),
         ("", lines("TX", "1:a 2:b 3:c"), ["a\nb\nc"]),
         ("", lines("ST", "1:a 2:b", code="&GDT"), ["a\nb"]),
-        *((department, lines("ST", "1:a 2:b"), ["a\nb"]) for department in ("RAD", "SP", "EC")),
+        *((department, lines("ST", "1:a 2:b"), ["a\nb"]) for department in ("RAD", "SP")),
         ("", [*lines("ST", "a"), "OBX|||T", *lines("FT", "b")], ["a\n\nb"]),
         ("", lines("ST", "1:a 2:b"), ["a", "b"]),
         ("MB", lines("TX", "1:a 2:b"), ["a", "b"]),
@@ -105,7 +105,32 @@ STORIES: dict[str, tuple[str, list[str], list[str], list[str] | str]] = {
         ["d", "e"],
     ),
     "next note": ("", lines("TX", "a", time=at(1)), lines("TX", "b", time=at(2)), ["a", "b"]),
+    "first note, late": (
+        "",
+        lines("TX", "b", time=at(1)),
+        lines("TX", "a", time=at(0)),
+        ["a", "b"],
+    ),
+    "next rhythm": ("EC", lines("ST", "a", time=at(1)), lines("ST", "b", time=at(2)), ["a", "b"]),
+    "one of two comments": (
+        "CH",
+        [*lines("ST", "a"), *lines("NM", "5", code="K"), *lines("ST", "b")],
+        lines("ST", "d", "C"),
+        UNCLEAR,
+    ),
+    "one of two specimens": (
+        "SP",
+        [*lines("TX", "1:a"), *lines("TX", "1:b", code="U"), *lines("TX", "2:c")],
+        lines("TX", "1:d", "C"),
+        UNCLEAR,
+    ),
     "comment on a number": ("", lines("NM", "1:5"), lines("TX", "b"), ["", "b"]),
+    "number or its comment": (
+        "",
+        [*lines("TX", "a"), *lines("NM", "5")],
+        lines("TX", "b"),
+        UNCLEAR,
+    ),
     "second organism found": ("", ORGANISMS[:1], ORGANISMS[1:], ["a", "b"]),
     "second organism corrected": ("", ORGANISMS, lines("ST", "2:d", "C"), ["a", "d"]),
     "first organism corrected": ("MB", ORGANISMS, lines("ST", "1:d", "C"), ["b", "d"]),
@@ -131,6 +156,22 @@ async def test_a_later_text_replaces_the_whole_or_nothing(ward: Ward, story: str
     outcome = (UNCLEAR, await current_values(ward)) if expected == UNCLEAR else ("AA", expected)
     reply = await ward.send(report(11, department, *second))
     assert (reply, await current_values(ward)) == outcome
+
+
+@pytest.mark.parametrize(("kind", "texts"), [("ST", "a b c"), ("TX", "1:a 2:b 3:c")])
+@pytest.mark.parametrize(("status", "label"), [("F", ""), ("C", "ARV|1|A|HIV")])
+async def test_a_text_replaces_lines_that_were_stored_apart(
+    ward: Ward, kind: str, texts: str, status: str, label: str
+) -> None:
+    """Version 0.1.0rc1 stored such lines apart. A unit still has that effect."""
+    apart = [line.replace("||||||", "|cm|||||") for line in lines("ST", texts, "P")]
+    apart.insert(2, "OBX||NM|T||||||||P")  # A blank line has no value.
+    await ward.accept(report(10, "", *apart))
+    assert await current_values(ward) == ["", "a", "b", "c"]
+    shorter = lines(kind, texts.replace("a", "d").rpartition(" ")[0], status)
+    for minute in (11, 12):
+        await ward.accept(report(minute, "", *shorter, label))
+        assert await current_values(ward) == ["d\nb"]
 
 
 async def results_in_summary(ward: Ward, patient: bytes) -> list[str]:
