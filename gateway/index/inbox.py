@@ -72,8 +72,8 @@ class Content(Redacted, frozen=True):
     """The rejected bytes, and what is erased with them.
 
     `request` is an HTTP request's method and URL. `names` are what the write calls its patients
-    and orders, as `InboxNames` spells them. `goods` are the IDs of the drugs and devices that it
-    refers to, and `written` has the patients' details in an HL7 v2 message.
+    and orders, as `InboxNames` spells them. `goods` is further text for recalls, such as the IDs of
+    its drugs, and `written` has the patients' details in an HL7 v2 message.
     """
 
     data: bytes
@@ -94,14 +94,16 @@ class Content(Redacted, frozen=True):
 
 
 class Rejection(NamedTuple):
-    """A write for the inbox. `sender` and `label` are those of a `RejectedMessage`. If it
-    `may_have_sales`, every list of customers warns, so every recall lists it too."""
+    """A write for the inbox. `sender` and `label` are those of a `RejectedMessage`. Every recall
+    lists it if it `hides_goods` from a search of its text. If it `may_have_sales`, every list of
+    customers warns, so every recall lists it too."""
 
     format: Format
     sender: str
     label: str
     code: str
     content: Content | None
+    hides_goods: bool = False
     may_have_sales: bool = False
 
 
@@ -213,7 +215,8 @@ class Inbox:
                 return "erased"
             content = msgspec.structs.replace(rejection.content, names=tuple(sorted(names)))
             sealed = self._database.keys.seal(msgspec.msgpack.encode(content), "inbox", entry)
-            is_searchable = not rejection.may_have_sales and content.text() is not None
+            is_always_listed = rejection.hides_goods or rejection.may_have_sales
+            is_searchable = not is_always_listed and content.text() is not None
             number = max(self.last_number(), self._highest_number) + 1
             rows.run(
                 "INSERT INTO inbox_content (number, message, kept_ms, size, is_searchable,"
@@ -282,7 +285,8 @@ class Inbox:
         """Deletes content as it expires. Runs until canceled."""
         while True:
             await asyncio.sleep(_EXPIRY_S)
-            await run_with_retries(self._chain, self.expire)
+            if not await run_with_retries(self._chain, self.is_empty):
+                await run_with_retries(self._chain, self.expire)
 
     def expire(self) -> None:
         """Deletes the content that is too old, and then the oldest until the rest fits."""

@@ -69,9 +69,14 @@ class _Write:
         return self.type in USING_TYPES or self.is_unread or contains_use(self.resource)
 
     @cached_property
+    def terms(self) -> set[tuple[str, str]]:
+        """The terms by which recalls would find the resource if it were stored."""
+        return recall_terms_of(self.type, self.resource)
+
+    @cached_property
     def goods(self) -> bytes | None:
         """A hash of what the write says about goods, or None if it names none."""
-        found: set[object] = {*recall_terms_of(self.type, self.resource)}
+        found: set[object] = {*self.terms}
         if self.method == "PATCH" and self.type in USING_TYPES:
             found.add(self.url)  # Only the stored resource could tell what a value means.
         elif self.is_use:
@@ -141,28 +146,35 @@ class UnstoredWrites:
         return self._digest
 
     def _rejection(self, parts: list[_Write], error: Issue, *, is_whole: bool) -> Rejection:
-        sender, label = self._context.requester.principal.hex(), parts[0].type or "Bundle"
-        without_content = Rejection("fhir", sender, label, error.reason, None)
-        if is_whole or parts[0] is self._whole:
-            parts, data, charset = [self._whole], self._sent.body, self._sent.charset
+        write = parts[0]
+        sender, label = self._context.requester.principal.hex(), write.type or "Bundle"
+        rejection = Rejection("fhir", sender, label, error.reason, None)
+        if is_whole or write is self._whole:
+            parts, source, charset = self._writes, [self._whole], self._sent.charset
         elif sum(len(part.data) for part in parts[1:]) <= _LINKED_BYTES_MAX:
-            data, charset = b"\n".join(part.data for part in parts), UTF_8
+            source, charset = parts, UTF_8
         else:
-            return without_content
-        names = set[str]().union(*map(self._patient_names, parts))
-        goods = {found for part in parts for found in _GOODS_REFERENCE.findall(part.text)}
-        if len(names) + len(goods) > _REFERENCES_MAX:
-            return without_content
+            return rejection
+        names = set[str]().union(*map(self._patient_names, source))
+        references = {found for part in source for found in _GOODS_REFERENCE.findall(part.text)}
+        if len(names) + len(references) > _REFERENCES_MAX:
+            return rejection
         suffix = self._context.store.names.suffix
+        goods = {goods_id(to_record(found[1]) or suffix(found)) for found in references}
+        # A barcode or a patch can be in Base64, in which a search of the text finds nothing.
+        goods.update(code for part in parts for _, code in part.terms)
+        has_encoded_patch = any(
+            part.method == "PATCH" and "data" in part.resource for part in parts
+        )
         content = Content(
-            data,
+            b"\n".join(part.data for part in source),
             charset,
             error=f"{', '.join(error.expression)}: {error.text}".removeprefix(": "),
-            request=f"{parts[0].method} {parts[0].url}",
+            request=f"{source[0].method} {source[0].url}",
             names=tuple(names),
-            goods=tuple(goods_id(to_record(found[1]) or suffix(found)) for found in goods),
+            goods=tuple(goods),
         )
-        return without_content._replace(content=content)
+        return rejection._replace(content=content, hides_goods=has_encoded_patch)
 
     def _patient_names(self, write: _Write) -> set[str]:
         names = self._inbox.names

@@ -10,6 +10,7 @@ from gateway.http.epcis.context import INTAKE_HEADER, PATIENT_HEADER, RequestCon
 from gateway.index.inbox import Content, Rejection
 
 _USE: Final = re.compile(rb"dispensing|administering|retail_selling|transformationevent")
+_CONTAINER: Final = re.compile(rb":sscc:|/00\\?/[0-9]{18}")
 _SHIPPING: Final = re.compile(rb'shipping(?<!_shipping)\s*["<]')
 
 
@@ -38,4 +39,5 @@ def _rejection(context: RequestContext, raw: bytes, error: MedlockError) -> Reje
         return None
     charset = codec_of(request.charset or UTF_8) or ""
     content = Content(raw, charset, error.cause, f"{request.method} {request.path}")
-    return Rejection("epcis", context.caller.hex(), "EPCIS request", error.code, content, is_sale)
+    rejection = Rejection("epcis", context.caller.hex(), "EPCIS request", error.code, content)
+    return rejection._replace(hides_goods=bool(_CONTAINER.search(words)), may_have_sales=is_sale)

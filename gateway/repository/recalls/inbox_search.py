@@ -33,7 +33,7 @@ class InboxSearch:
                 texts.add(code)
             else:
                 texts.update(_spellings(code))
-        self._wanted = frozenset(map(bare_lot, texts))
+        self._wanted = frozenset(map(bare_lot, texts - {""}))  # A pack's lot may be unknown.
 
     def listed(self) -> tuple[RejectedMessage, ...]:
         """Returns the newest entries that match, or that cannot be searched."""

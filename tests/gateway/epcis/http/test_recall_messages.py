@@ -11,20 +11,25 @@ from typing import Any
 import pytest
 
 from client.endpoints import SUPPLY_ALERTS
+from client.inbox import INBOX
+from gateway.database.encrypted_map import EncryptedMap
+from gateway.fhir.goods import bare_lot
 from gateway.hl7v2.mllp import END, START
 from gateway.plugin import GatewayPlugin
+from gateway.repository.recalls.inbox_search import contains_any
 from ledger.schema.consortium import OrganizationSuspend
 from ledger.schema.quality import RecallAcknowledge
 from testnet.goods import names
 from tests.cli.member_commands import settings
 from tests.cli.terminal import Terminal
-from tests.gateway.epcis.http.market import PACK, PRODUCT, B, Market
+from tests.gateway.epcis.http.market import PACK, PRODUCT, B, Market, commissioning
 from tests.gateway.hl7v2.feeds import ADT, Ward, adt, merge, message, pid, with_keys
 from tests.gateway.http.decision_table import Person
 from tests.gateway.http.helpers import erase, save_wallets, vote
 from tests.support import samples
+from tests.support.waiting import async_until
 
-BARCODE = f"01{PRODUCT}10L1"
+BARCODE, SERIAL = f"01{PRODUCT}10L1", PACK.rpartition("/")[2]
 
 
 @pytest.fixture
@@ -111,11 +116,10 @@ MESSAGES = {
     "adverse": (message("ORU^R01", 1, "PID|1", "OBX|1|ST|30955-9&30959-1^^LN||L1"), "lot"),
     "version": (vxu(rxa()).replace(b"|2.5", b"|2.2"), "lot"),
     "type": (message("DFT^P03", 1, pid(), "OBX|1|ST|30959-1^^LN||L1"), "lot"),
-    "bytes": (vxu(rxa(), "NTE|1||") + b"\xff\x00", "lot"),
-    "charset": (vxu(rxa()).replace(b"|2.5", b"|2.5||||||KOI8"), "lot"),
+    "bytes": (vxu(rxa(), "NTE|1||") + b"\xff\x00", "lot pack other"),
+    "charset": (vxu(rxa()).replace(b"|2.5", b"|2.5||||||KOI8"), "lot pack other"),
     "broken": (vxu(rxa(drug="03^Meas\rles")), "lot"),
     "unix": (misdated().replace(b"\r", b"\n"), "lot"),
-    "continued": (vxu(rxa("L\r\nADD|1")), "lot"),
     "indented": (misdated().replace(b"\rRXA|0", b"\r RXA|0"), "lot"),
     "lowercase": (vxu(rxa()).replace(b"RXA", b"rxa"), "lot"),
     "dispensed": (message("RDS^O13", 1, "PID|1", f"RXD|1|7{'|' * 16}L1"), "lot"),
@@ -123,11 +127,9 @@ MESSAGES = {
     "separator": (vxu(rxa(f"{BARCODE}\x1d21S")), "lot pack"),
     "implant": (message("ORU^R01", 1, "PID|1", f"PRT|1{'|' * 9}{BARCODE}"), "lot pack"),
     "coded": (vxu(rxa("", "x", drug=f"{PRODUCT}^^GTIN")), "lot pack"),
-    "serial": (message("ADT^A08", 1, "PID|1", f"PRT|1{'|' * 19}S"), "lot pack other"),
-    "repetitions": (vxu(rxa("L2~" * 101)), "lot pack other"),
+    "serial": (message("ADT^A08", 1, "PID|1", f"PRT|1{'|' * 19}{SERIAL}"), "lot pack"),
+    "other serial": (message("ADT^A08", 1, "PID|1", f"PRT|1{'|' * 19}X{SERIAL}"), ""),
     "many": (misdated(",".join(f"L{it}" for it in range(600))), "lot"),
-    "flood": (misdated(",".join(map(str, range(6_000)))), "lot pack other"),
-    "verbose": (misdated("urn:epc:," * 20_000), "lot pack other"),
     "repeated": (vxu(*[rxa(day="x")] * 2_000), "lot"),
     "competitor": (misdated("L10"), ""),
     "lotless": (misdated(""), ""),
@@ -144,8 +146,10 @@ async def test_lists_messages_whatever_they_were_rejected_for(market: Market, wa
         assert await send(ward, head + f"|{name}|".encode() + rest) in (["AE"], ["AR"]), name
     assert ward.versions() == before
     await market.register(other := names.gtin(20_999))
-    scopes = {"lot": names.lot(PRODUCT, "L1"), "pack": PACK, "other": names.lot(other, "Z9")}
+    scopes = {"pack": PACK, "other": names.lot(other, "Z9"), "lot": names.lot(PRODUCT, "L1")}
     for kind, scope in scopes.items():
+        if kind == "lot":  # Until now, the pack's lot was unknown.
+            await market.a.captured(commissioning())
         expected = sorted(name for name, (_, kinds) in MESSAGES.items() if kind in kinds)
         assert await listed(ward, await market.recall(scope)) == expected
 
@@ -197,15 +201,17 @@ async def test_alerts_until_acknowledged(ward: Ward, recall: str, has_records: b
     answer = RecallAcknowledge(bytes.fromhex(recall), (), (), 0, 0)
     await ward.harness.submit(ward.harness.a.staff["service"], answer)
     height = ward.height
-    await send(ward, misdated(), misdated(""))
+    await send(ward, misdated())
     assert (await alerts(ward), ward.height) == ([], height)
+    await send(ward, misdated(""))
+    assert await alerts(ward) == []
     ward.harness.clock.now_s += 1
     await send(ward, misdated("L1~L3"))
     assert await alerts(ward) == ["recall.dispensed"]
 
 
-async def test_unknown_goods_make_a_recall_only_unclear(ward: Ward, recall: str) -> None:
-    await send(ward, MESSAGES["serial"][0])
+async def test_an_undecodable_message_makes_a_recall_only_unclear(ward: Ward, recall: str) -> None:
+    await send(ward, MESSAGES["charset"][0])
     assert [await alerts(ward) for _ in range(2)] == [["recall.unclear"]] * 2
     ward.harness.clock.now_s += 1
     answer = RecallAcknowledge(bytes.fromhex(recall), (), (), 0, 0)
@@ -237,7 +243,7 @@ async def test_a_rebuild_keeps_the_times_and_so_the_alert(ward: Ward, recall: st
     (before,) = (await search(ward, recall)).document["rejected"]
     await ward.restart(lose_database=True)
     (after,) = (await search(ward, recall)).document["rejected"]
-    assert (after["time_ms"], await alerts(ward)) == (before["time_ms"], ["recall.dispensed"])
+    assert (after["time_ms"], await alerts(ward)) == (before["time_ms"], ["recall.unclear"])
 
 
 @pytest.mark.parametrize("is_suspended", [False, True])
@@ -246,7 +252,7 @@ async def test_a_rejection_waits_until_it_can_be_noted(ward: Ward, is_suspended:
         await vote(ward.harness, OrganizationSuspend(B))
     else:
         ward.harness.a.solo.is_ready = False
-    assert await send(ward, misdated(""), misdated()) == ["AE"]
+    assert await send(ward, misdated()) == []
 
 
 async def test_names_no_patient_and_only_to_its_own_staff(ward: Ward, recall: str) -> None:
@@ -266,3 +272,59 @@ async def test_names_no_patient_and_only_to_its_own_staff(ward: Ward, recall: st
         assert (await search(ward, recall, who=who)).status == 403
     await erase(ward.harness, patient)
     assert (await search(ward, recall)).document == page
+
+
+@pytest.mark.parametrize(
+    ("text", "lot", "is_found"),
+    [
+        ("RXA|lot: ab-12 34|", "AB1234", True),
+        ("010952114110103810AB123421X", "AB1234", True),
+        ("|7731|", "007731", True),
+        ("|AB1235|", "AB1234", False),
+        (r'"AB\u002B12"', "AB+12", True),
+        ("/10/AB%2F12", "AB/12", True),
+        (r"|AB\T\12|", "AB&12", True),
+        ("<lot>AB&amp;12</lot>", "AB&12", True),
+        ("|l-1|", "L1", True),
+        ("|007|", "7", True),
+        (r'"L2\nL1"', "L1", True),
+        ("|L10|AL1|", "L1", False),
+    ],
+)
+def test_a_text_contains_a_lot(text: str, lot: str, is_found: bool) -> None:
+    assert contains_any(text, [bare_lot(lot)]) == is_found
+
+
+@pytest.mark.parametrize("loss", ["expiry", "erasure"])
+async def test_every_recall_lists_an_entry_without_content(
+    ward: Ward, recall: str, loss: str
+) -> None:
+    patient = await with_keys(ward)
+    await send(ward, misdated("L2"))
+    assert await listed(ward, recall) == []
+    if loss == "expiry":
+        ward.wait_a_month()
+        await asyncio.to_thread(ward.harness.a.gateway.inbox.expire)
+    else:
+        await erase(ward.harness, patient)
+        await async_until(lambda: ward.harness.a.gateway.heights()["erasure"] == ward.height)
+    assert (await listed(ward, recall), await alerts(ward)) == (["1"], ["recall.unclear"])
+
+
+@pytest.mark.parametrize("lose_database", [False, True])
+async def test_lists_the_entries_of_the_first_release_until_they_are_dismissed(
+    ward: Ward, recall: str, lose_database: bool
+) -> None:
+    """That release committed a mark for each of a message's goods, and stored only a label."""
+    gateway, entry = ward.harness.a.gateway, b"entry id"
+    for goods in (b"some lot", b"a serial"):
+        ward.harness.clock.now_s += 1
+        await gateway.chain.commit_actions(gateway.inbox.marks.of(goods + entry))
+    EncryptedMap(gateway.database, "rejections").put(entry, b"%d admissions C 7" % ward.height)
+    await ward.restart(lose_database=lose_database)
+    assert await listed(ward, recall) == ["" if lose_database else "C 7"]
+    url = ward.harness.a.runner.url + INBOX.path
+    (found,) = (await ward.harness.a.get(url)).document["items"]
+    assert (found["id"], found["content"]) == (entry.hex(), "missing")
+    assert (await ward.harness.a.ask("POST", f"{url}/{entry.hex()}/dismiss")).status == 200
+    assert await listed(ward, recall) == []

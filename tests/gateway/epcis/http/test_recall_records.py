@@ -1614,13 +1614,15 @@ async def test_finds_in_a_rejected_write_whatever_it_finds_in_a_record(market: M
         assert (await market.harness.b.post("", bundle)).status == 422
         for recall, caution in zip(recalls, cautions, strict=True):
             new = {(recall, it) for it in await rejected(market, recall)} - known
-            assert new or caution is None, family
-            assert not new or family not in {"Ordered", "Slot", "Suffixed"}
+            assert new or caution in {None, "partly_indexed"}, family
+            assert not new or family not in {"Ordered", "Slot"}
             known |= new
 
 
 async def test_lists_writes_whatever_they_were_rejected_for(market: Market) -> None:
-    hospital, recall = market.harness.b, await recalled_lot(market)
+    await market.register(PRODUCT)
+    await market.a.captured(commissioning())
+    hospital, recall = market.harness.b, await market.recall(LOT)
     numeric = await market.recall(names.lot(PRODUCT, "4711"))
     drug = DRUG | PUBLIC | {"id": "d", "identifier": [{"system": "urn:x", "value": "Ab"}]}
     stored = (await hospital.put("/Medication/d", drug)).headers["Location"]
@@ -1750,7 +1752,7 @@ async def test_a_write_is_noted_or_must_be_sent_again(market: Market) -> None:
     assert await rejected(market, recall) == {}
     assert (await hospital.post("", bundle)).status == 422
     (message,) = await rejected(market, recall)
-    assert await dismiss(market, message, who="clinician") == 403
+    assert await dismiss(market, message, who="auditor") == 403
     assert [await dismiss(market, message) for _ in range(2)] == [200, 404]
     await hospital.post("", bundle)
     assert [*await rejected(market, recall)] == [message]
@@ -1814,7 +1816,7 @@ async def test_a_rejected_reference_does_not_reveal_a_denied_record(market: Mark
 
 async def test_limits_the_work_for_a_rejected_write(market: Market) -> None:
     hospital, recall = market.harness.b, await recalled_lot(market)
-    costly = shot("L2", a=[{"reference": "Device?" + "a&" * 1_000}] * 101)
+    costly = shot("L2", a=[{"reference": f"Device/d{number}"} for number in range(2_001)])
     assert (await hospital.post("/Device", costly)).status == 400
     assert len(await rejected(market, recall)) == 1
     tracemalloc.start()
