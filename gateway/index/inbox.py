@@ -24,7 +24,7 @@ from gateway.core.chain import Chain
 from gateway.core.follower import FollowedBlock
 from gateway.core.marks import Marks
 from gateway.core.retry import run_with_retries
-from gateway.database import Primary
+from gateway.database import Derived, Primary
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.fhir.search.parameters import MATCH_ANY
 from gateway.index.inbox_names import InboxNames, has_patient
@@ -42,6 +42,12 @@ SCHEMA: Final = Primary(
             time_ms bigint NOT NULL, PRIMARY KEY (term, message)) {clustered}""",
         "CREATE INDEX rejected_goods_message ON rejected_goods (message)",
         "CREATE INDEX rejected_goods_time ON rejected_goods (time_ms DESC, message)",
+    ),
+)
+DETAILS: Final = Derived(
+    "inbox",
+    1,
+    (
         """CREATE TABLE inbox_entry (message {bytes} PRIMARY KEY, format {text} NOT NULL,
             code {text} NOT NULL, content {text} NOT NULL) {clustered}""",
         """CREATE TABLE inbox_content (number {id}, message {bytes} NOT NULL UNIQUE,
@@ -52,7 +58,10 @@ SCHEMA: Final = Primary(
             PRIMARY KEY (name, message)) {clustered}""",
         "CREATE INDEX inbox_name_message ON inbox_name (message)",
     ),
+    cursors=(),
 )
+"""The chain cannot refill these tables. They count as derived so that a rollback drops them, since
+an earlier release would not erase their content. Any change here drops all content too."""
 KEPT_MS: Final = 30 * DAY_MS
 CONTENT_BYTES_MAX: Final = 1 << 30
 ENTRIES_MAX: Final = 1_000_000
@@ -121,6 +130,7 @@ class Inbox:
     def __init__(self, chain: Chain, vault: Vault, names: InboxNames) -> None:
         self._chain, self._database, self.names = chain, vault.database, names
         self._database.declare(SCHEMA)
+        self._database.declare(DETAILS)
         self._labels = EncryptedMap(self._database, "rejections")
         """Each entry's block height, sender and label, separated by spaces."""
         self._key = vault.derive_for_ids(b"reject terms")

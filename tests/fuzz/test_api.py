@@ -77,8 +77,8 @@ ELSEWHERE: Final = {
     "getCosigningTime",
     # These need a recall with a note and a dispensed pack; see the gateway's staff tests.
     *("findRecallPatients", "findRecallRecords", "readRecallNote", "listWaitingEvents"),
-    # This needs a rejected message; see the gateway's recall tests.
-    "dismissRejectedMessage",
+    # These need a rejected message; see the gateway's inbox tests.
+    *("openRejectedMessage", "retryRejectedMessage", "dismissRejectedMessage"),
     # This needs a second hospital's patient with a card; see the gateway's join tests.
     "joinPatients",
     # These need a service that the operator has listed; see the gateway's export tests.
