@@ -124,17 +124,21 @@ class UnstoredWrites:
     ) -> Iterator[tuple[int, bytes, list[_Write]]]:
         """Yields a write's position, a hash that its repeats share, and the write followed by the
         other entries that it refers to."""
-        may = self._context.caller.may
         for position, write in enumerate(self._writes):
-            # Without a type, the request is a Bundle that could not be read.
-            types = SUPPORTED.keys() & {write.type} if write.type else USING_TYPES
-            if not is_wanted(position) or not any(may(c, kind) for kind in types for c in "cu"):
+            if not is_wanted(position) or not self._is_permitted(write):
                 continue
             references = {str(found.get("reference")) for found in _objects(write.resource)}
             linked = [self._by_url[url] for url in sorted(references & self._by_url.keys())]
             links_goods = any(part.type in {"Device", *DRUG_TYPES} for part in linked)
             if write.goods or (write.is_use and links_goods):
                 yield position, self._identity(write, linked), [write, *linked]
+
+    def _is_permitted(self, write: _Write) -> bool:
+        """Returns whether the caller may write this type. Nobody else may fill the inbox."""
+        # Without a type, the request is a Bundle that could not be read.
+        types = SUPPORTED.keys() & {write.type} if write.type else USING_TYPES
+        may = self._context.caller.may
+        return any(may("c", kind) or may("u", kind) for kind in types)
 
     def _identity(self, write: _Write, linked: list[_Write]) -> bytes:
         if write.method == "PUT" and "?" not in write.url and write.resource:
