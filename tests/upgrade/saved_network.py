@@ -20,10 +20,10 @@ def load_answers() -> dict[str, Any]:
     return json.loads((FOLDER / "answers.json").read_bytes())
 
 
-def unpack(path: Path) -> Testnet:
-    """Unpacks the stopped network into the new directory `path`, and gives its nodes free ports."""
+def unpack(path: Path, folder: Path = FOLDER) -> Testnet:
+    """Unpacks the network in `folder` into the new directory `path`, with free ports."""
     path.mkdir(mode=0o700, parents=True)
-    with tarfile.open(FOLDER / "network.tar.xz") as archive:
+    with tarfile.open(folder / "network.tar.xz") as archive:
         # Python 3.11.2 has no `filter` argument, and 3.12 warns unless a filter is set.
         archive.extraction_filter = getattr(tarfile, "tar_filter", None)
         archive.extractall(path)

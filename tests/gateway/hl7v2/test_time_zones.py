@@ -2,15 +2,14 @@
 
 import json
 import re
-import socket
 from pathlib import Path
 
 import pytest
 
-from gateway.hl7v2.mllp import END, START
 from medlock import LocalNetwork
 from tests.cli.terminal import Terminal
 from tests.gateway.hl7v2.messages import PID, frame, segment
+from tests.upgrade.saved_feed import send
 
 NO_ZONE = "AE (hl7v2.no_time_zone)"
 NODE_ZONE = 'time_zone = "Europe/Berlin"'
@@ -57,23 +56,14 @@ def test_the_zone_of_a_time_without_an_offset(
 
 
 def register(network: LocalNetwork, application: str, sent: str) -> str:
-    """Registers a patient with a message from `application`, and returns the acknowledgment."""
-    message = f"MSH|^~\\&|{application}||||{sent}||ADT^A28|1|P|2.5\r{PID}"
-    with socket.create_connection(network.node("hospital-a").mllp_address, 60) as connection:
-        connection.sendall(START + message.encode() + END)
-        acknowledgment = b""
-        while not acknowledgment.endswith(END):
-            received = connection.recv(4_096)
-            assert received, "the node closed the connection"
-            acknowledgment += received
-    return acknowledgment.decode()
+    return send(network, f"MSH|^~\\&|{application}||||{sent}||ADT^A28|1|P|2.5\r{PID}")
 
 
 @pytest.mark.network
 def test_a_node_without_a_zone_starts_warns_and_rejects_only_such_times() -> None:
     settings = {"hl7v2.senders.laboratory.time_zone": "Europe/Berlin"}
     with LocalNetwork(1, settings=settings) as network:
-        assert "MSA|AA|" in register(network, "ADMISSIONS", "20240301090000")
+        assert register(network, "ADMISSIONS", "20240301090000") == "AA"
         network.kill("hospital-a")
         config = network.path / "hospital-a" / "node.toml"
         config.write_text(re.sub(r"time_zone = .*", "", config.read_text(), count=1))
@@ -82,8 +72,6 @@ def test_a_node_without_a_zone_starts_warns_and_rejects_only_such_times() -> Non
         causes = {warning["code"]: warning["cause"] for warning in status["warnings"]}
         assert "admissions" in causes["gateway.time_zone"]
         assert "laboratory" not in causes["gateway.time_zone"]
-        rejected = register(network, "ADMISSIONS", "20240301100000")
-        assert "MSA|AE|" in rejected
-        assert "hl7v2.no_time_zone" in rejected
-        assert "MSA|AA|" in register(network, "ADMISSIONS", "20240301100000+0100")
-        assert "MSA|AA|" in register(network, "LABORATORY", "20240301100000")
+        assert register(network, "ADMISSIONS", "20240301100000") == "AE hl7v2.no_time_zone"
+        assert register(network, "ADMISSIONS", "20240301100000+0100") == "AA"
+        assert register(network, "LABORATORY", "20240301100000") == "AA"
