@@ -11,7 +11,9 @@ from playwright.sync_api import Page, Route, expect
 
 from client.crypto.content import content_id_of, seal_content
 from client.crypto.label import label_of
+from client.fhir_json import canonical
 from ledger.schema.person import PatientMerge
+from tests.gateway.hl7v2.messages import OBR, Store, frame
 from tests.network.gateways import A, Gateways
 from tests.support.campaign import rounds
 from tests.support.randomness import random_bytes
@@ -234,6 +236,31 @@ def test_different_tests_never_share_a_row(page: Page) -> None:
         result(None, measured(5), issued="2023-01-01T08:00:00Z"),
     )
     expect(page.locator(".record .value")).to_have_text([f"{n} mg" for n in range(1, 6)])
+
+
+def test_a_report_from_a_feed_shows_every_result_in_order_with_its_range(page: Page) -> None:
+    store = Store(
+        frame(
+            "ORU^R01",
+            f"{OBR}|||202403010800",
+            "OBX|1|NM|K^Potassium||7.4|mmol/L|3.5-5.1",
+            "OBX|2|NM|T^Troponin||>1000|ng/L|<14",
+            "OBX|3|ST|ORG^Organism|1|Proteus",
+            "OBX|4|ST|ORG^Organism|2|Klebsiella|||A",
+            "OBX|5|ST|&GDT^Text|1|No evidence of",
+            "OBX|6|ST|&GDT^Text|1|embolism.",
+        )
+    )
+    stored = (resource | {"id": urn[-36:]} for urn, resource in store.resources.items())
+    resources = [json.loads(canonical(resource)) for resource in stored]
+    values = ["7.4 mmol/L", "> 1000 ng/L", "Proteus", "Klebsiella", "No evidence of embolism."]
+    show(page, *resources)
+    rows = section(page, "Test results").locator("summary")
+    expect(rows.locator("strong")).to_have_text(values)
+    expect(rows.locator(".badge.bad")).to_have_text(["High", "High", "Abnormal"])
+    expect(rows).to_contain_text(["Reference range: 3.5-5.1 mmol/L", "Reference range: <14 ng/L"])
+    show(page, *resources, isFlat=True)
+    expect(section(page, "Test results").locator("h3")).to_contain_text(values)
 
 
 def test_never_shows_a_wrong_medicine_or_dose(page: Page) -> None:

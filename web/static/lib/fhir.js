@@ -32,6 +32,7 @@ import { t } from "./i18n.js";
  * @property {(resource: any, link: any) => any} follow Returns the target of a Reference in
  *   `resource`, or of the one at a path.
  * @property {Map<any, string>} [authors] The author of each resource.
+ * @property {Map<any, {report: string, position: number}>} [places] Where each result is listed.
  */
 
 /** @type {RecordContext} */

@@ -5,8 +5,18 @@ import { Around, Badges, isVoid, marksOf, subjectOf, targetName } from "../lib/f
 import { unreachable } from "../lib/problems.js";
 import { Loaded, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
-import { Entries, Fold, Paged, newestFirst } from "./summary.js";
-import { all, assessmentOf, dayOf, joined, nameOf, testOf, texts, valueOf } from "./values.js";
+import { Entries, Fold, Paged, byReport } from "./summary.js";
+import {
+  all,
+  assessmentOf,
+  dayOf,
+  joined,
+  nameOf,
+  rangeOf,
+  testOf,
+  texts,
+  valueOf,
+} from "./values.js";
 /** @import {Item, ViewProps} from "./summary.js" */
 
 const TESTS_SHOWN = 40;
@@ -30,7 +40,7 @@ function sourcesOf(resource, around) {
 export function Results({ items, Entry, heading, most }) {
   const around = useContext(Around);
   const tests = useMemo(() => {
-    const results = newestFirst(items.filter(isResult));
+    const results = byReport(items.filter(isResult), around).flat();
     const byTest = Map.groupBy(results, ({ id, resource }) =>
       joined("|", testOf(resource) || id, ...sourcesOf(resource, around)),
     );
@@ -50,23 +60,46 @@ export function Results({ items, Entry, heading, most }) {
 /** @param {ViewProps} props The results of one test, newest first. */
 function Test({ items, Entry }) {
   const around = useContext(Around);
-  const { resource, date, author } = items.find((it) => valueOf(it.resource)) ?? items[0];
+  // A report can have several results of one test, such as two organisms, and all must be seen.
+  const groups = byReport(items, around);
+  const latest = groups.find((group) => group.some((item) => valueOf(item.resource))) ?? groups[0];
+  const { resource, date, author } = latest[0];
   const subject = subjectOf(resource);
   const unsaid = sourcesOf(resource, around).filter((each) => !subject.includes(each));
   const name = joined(" · ", subject, ...unsaid);
-  const marks = marksOf(resource, around);
-  const assessments = marks.length ? [] : all(resource, "interpretation").map(assessmentOf);
+  const count = items.length > 1 ? t("record.results", { count: items.length }) : "";
+  const remarks = new Set(latest.flatMap((item) => remarksOf(item.resource, around)));
   const summary = html`<span class="what"> ${name}<span class="visually-hidden">: </span> </span>
     <span class="value">
-      <strong>${valueOf(resource) || t("fhir.no_value")}</strong>${" "}
-      <${Badges} warnings=${marks} resource=${resource} />
+      ${latest.map(({ resource }, index) => html`${index > 0 && html`<br />`}<${Value} resource=${resource} />`)}
     </span>
     <span class="muted">
-      ${joined(" · ", dayOf(date) || t("record.undated"), author, items.length > 1 ? t("record.results", { count: items.length }) : "", ...assessments, ...texts(resource, "note.text"))}
+      ${joined(" · ", dayOf(date) || t("record.undated"), author, count, ...remarks)}
     </span>`;
   return html`<${Fold} summary=${summary}
     >${() => html`<${History} ...${{ name, items, Entry }} />`}<//
   >`;
+}
+
+/** @param {{resource: any}} props */
+function Value({ resource }) {
+  const marks = marksOf(resource, useContext(Around));
+  return html`<strong>${valueOf(resource) || t("fhir.no_value")}</strong>${" "}
+    <${Badges} warnings=${marks} resource=${resource} />`;
+}
+
+/**
+ * Returns a result's reference range, any assessment that no mark shows, and its notes.
+ * @param {any} resource @param {import("../lib/fhir.js").RecordContext} around
+ */
+function remarksOf(resource, around) {
+  const range = joined("; ", ...all(resource, "referenceRange").map(rangeOf));
+  const isMarked = marksOf(resource, around).length > 0;
+  return [
+    range && `${t("fhir.facts.range")}: ${range}`,
+    ...(isMarked ? [] : all(resource, "interpretation").map(assessmentOf)),
+    ...texts(resource, "note.text"),
+  ];
 }
 
 /** The chart's code loads only when a row opens. @param {ViewProps & {name: string}} props */

@@ -5,7 +5,7 @@ import { Around, dateOf, groupOf, subjectOf } from "../lib/fhir.js";
 import { Button, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { isCurrent } from "./current.js";
-import { dayOf, text, texts } from "./values.js";
+import { all, dayOf, text, texts } from "./values.js";
 /** @import {ComponentChildren as Children} from "preact" */
 
 /**
@@ -40,6 +40,21 @@ export function itemOf(id, author, writtenMs, resource, label) {
 export const newestFirst = (items) =>
   items.toSorted((a, b) => b.ms - a.ms || b.writtenMs - a.writtenMs);
 
+/**
+ * Sorts like `newestFirst`, but keeps the results that one report has for one time together, and in
+ * its order.
+ * @param {Item[]} items @param {import("../lib/fhir.js").RecordContext} around
+ * @returns {Item[][]}
+ */
+export function byReport(items, { places }) {
+  const groups = Map.groupBy(newestFirst(items), (item) => {
+    const place = places?.get(item.resource);
+    return place ? `${place.report}|${item.ms}` : item;
+  });
+  const position = (/** @type {Item} */ item) => places?.get(item.resource)?.position ?? 0;
+  return [...groups.values()].map((group) => group.sort((a, b) => position(a) - position(b)));
+}
+
 /** A Medication only describes a product, so it never applies by itself. @param {Item} item */
 export const applies = ({ kind, resource }) => kind !== "Medication" && isCurrent(resource);
 
@@ -55,8 +70,11 @@ function contextOf(items) {
   const authors = new Map(items.map(({ resource, author }) => [resource, author]));
   const byId = new Map(items.map(({ id, resource }) => [id, resource]));
   const byOwnId = Map.groupBy(items, (it) => `${it.author}/${text(it.resource, "id")}`);
-  return {
+  const places = new Map();
+  /** @type {import("../lib/fhir.js").RecordContext} */
+  const context = {
     authors,
+    places,
     person: { gender: agreed("gender"), birthDate: agreed("birthDate") },
     follow(resource, link) {
       const written =
@@ -71,6 +89,12 @@ function contextOf(items) {
       return other ? undefined : (found?.resource ?? byId.get(id));
     },
   };
+  for (const { id, resource } of items)
+    for (const [position, link] of all(resource, "result").entries()) {
+      const result = context.follow(resource, link);
+      if (result) places.set(result, { report: id, position });
+    }
+  return context;
 }
 
 /**

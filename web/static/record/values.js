@@ -156,14 +156,11 @@ export function amount(quantity, limits) {
   const comparator = text(quantity, "comparator").replace("<=", "≤").replace(">=", "≥");
   const value =
     limits && !comparator ? rounded(quantity.value, limits, unitOf(quantity)) : quantity.value;
-  // A unit such as "10³/µL" must not look like more digits.
-  return joined(
-    " ",
-    comparator,
-    decimal(value),
-    unitOf(quantity).replace(/^10(?=[⁰¹²³⁴-⁹⁻])/, "× 10"),
-  );
+  return joined(" ", comparator, decimal(value), afterNumber(quantity));
 }
+
+/** Formats a unit so that "10³/µL" does not look like more digits. @param {any} quantity */
+const afterNumber = (quantity) => unitOf(quantity).replace(/^10(?=[⁰¹²³⁴-⁹⁻])/, "× 10");
 
 /** @param {any} price */
 export function money(price) {
@@ -186,8 +183,19 @@ export function between(range) {
 export function rangeOf(range) {
   const age = between(range?.age).replaceAll(/ a\b/g, ` ${t("fhir.years")}`);
   const scope = joined(", ", ...[range?.type, ...all(range, "appliesTo")].map(nameOf), age);
-  const limits = new Set([between(range), text(range, "text")]);
-  return joined(" ", joined("; ", ...limits), scope && `(${scope})`);
+  return joined(" ", limitsText(range), scope && `(${scope})`);
+}
+
+/** Formats a range's limits and its text, once if both say the same. @param {any} range */
+function limitsText(range) {
+  const written = text(range, "text");
+  const ends = [range?.low, range?.high].filter(Boolean);
+  const units = new Set(ends.map(unitOf));
+  const isBare = /^([\d\s.<>=+-]|to)+$/.test(written);
+  const isRestated = ends.every((end) => numbersIn(written).includes(end.value));
+  // Only the text tells "<5" from "<=5".
+  if (isBare && isRestated && units.size === 1) return joined(" ", written, afterNumber(ends[0]));
+  return joined("; ", ...new Set([between(range), written]));
 }
 
 /**

@@ -5,7 +5,7 @@ import { Around, Badges, GROUPS, subjectOf } from "../lib/fhir.js";
 import { Details, Field, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { Results, isResult } from "./results.js";
-import { Entries, Fold, Paged, Summary, applies, newestFirst } from "./summary.js";
+import { Entries, Fold, Paged, Summary, applies, byReport } from "./summary.js";
 import { dayOf, joined, plain } from "./values.js";
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {RecordContext} from "../lib/fhir.js" */
@@ -51,7 +51,10 @@ function Browser({ items, Entry, isFlat }) {
   const [filter, setFilter] = useState(NO_FILTER);
   const { search, group, author, from, to } = filter;
   const isFiltered = Object.values(filter).some((each) => each.trim());
-  const readable = useMemo(() => newestFirst(items.filter(({ error }) => !error)), [items]);
+  const readable = useMemo(() => {
+    const opened = items.filter(({ error }) => !error);
+    return byReport(opened, around).flat();
+  }, [items]);
   const index = useMemo(() => new Map(), [items, t("record.search")]);
   const words = folded(search).match(/\S+/g) ?? [];
   /** @param {Item} item */
