@@ -124,21 +124,6 @@ def allergies(store: ResourceStore, known: Known) -> list[bytes]:
     return [each for each in found if is_own(store, each)]
 
 
-def descendants(store: ResourceStore, document: Converted, known: Known | None) -> set[bytes]:
-    """Returns the IDs of the records that append to or replace `document`, directly or not. `known`
-    is the document's stored patient, or None for a new patient."""
-    system = document.key_system
-    owners = pseudonyms(store, known)
-    found, keys = set[bytes](), [document.key]
-    while keys:
-        children = own_records(store, (document.type, system + PARENT, keys.pop()), owners)
-        new = sorted(set(children) - found)
-        found.update(new)
-        for entry in store.record_index.entries(new, document.type).values():
-            keys += [value for its, value in entry.tokens["identifier"] if its == system]
-    return found
-
-
 def readings(store: ResourceStore, report: Resource, known: Known | None) -> set[bytes]:
     """Returns the IDs of the readings that a long `report` names only by an identifier."""
     found, owners = set[bytes](), pseudonyms(store, known)
