@@ -5,6 +5,7 @@ and captured an event, and the patient has given a consent.
 """
 
 import json
+import re
 import shutil
 import socket
 import uuid
@@ -23,6 +24,7 @@ from tests.network.harness import medlock as medlock_command
 from tests.support import zygote
 from tests.support.waiting import TIMEOUT_S, until
 from tests.web.harness import Consortium
+from tests.web.patients import press
 
 pytestmark = pytest.mark.long
 A, OTHERS = NODES[0], NODES[1:]
@@ -269,6 +271,32 @@ def in_browser(page, latest):
     return ask
 
 
+def wait_briefly(route):
+    route.continue_(url=re.sub(r"timeout_ms=\d+", "timeout_ms=5000", route.request.url))
+
+
+def permit_in_browser(site, devices):
+    with devices.new() as tab:
+        tab.route("**/v1/transactions?*", wait_briefly)
+        tab.goto(devices.url(f"patient-{site.patient.id.hex()}", "patient/permissions"))
+        main = tab.get_by_role("main")
+        give, failure = (
+            main.get_by_role("button", name="Give permission"),
+            main.get_by_role("alert"),
+        )
+        expect(give.or_(failure)).to_be_visible()
+        if give.is_visible():
+            give.click()
+            tab.get_by_label("Who may read?").select_option("wholesaler")
+            press(tab, "Allow")
+        success = main.get_by_text("Wholesaler now has your permission")
+        expect(success.or_(failure)).to_be_visible()
+        if success.is_visible():
+            return CURRENT
+        advice = failure.inner_text()
+        return RETRY if re.search("Try again (in|later)|may still take effect", advice) else advice
+
+
 def new_condition(site):
     return site.resource("Condition", code={"text": "Asthma"})
 
@@ -298,6 +326,7 @@ REQUESTS = {
     ("command", "unknown"): by_command("record", "get", UNKNOWN),
     ("web app", "read"): in_browser("patient/record", "Penicillin"),
     ("web app", "search"): in_browser("patient/permissions", "Hospital B"),
+    ("web app", "write"): permit_in_browser,
 }
 EXPECTED = {
     "current": {"read": CURRENT, "search": CURRENT, "write": CURRENT, "unknown": REFUSED},
