@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import requests
 from playwright.sync_api import Browser, Page, Playwright, Route, expect
 
 from chain.types import DAY_MS
@@ -19,7 +20,7 @@ from gateway.http.recalls import CANDIDATES_MAX
 from ledger.schema.supply_fields import PRODUCT_NAME_MAX
 from testnet.goods import events
 from testnet.goods import names as goods
-from tests.support.waiting import until
+from tests.support.waiting import TIMEOUT_S, until
 from tests.web.charts import plotted, tabulated
 from tests.web.checks import check, loaded
 from tests.web.goods import MANUFACTURER, NO, YES, capture, click, enter, figure
@@ -494,6 +495,7 @@ def test_runs_the_tutorial_recall_in_the_web_app(
     expect(page.get_by_role("alert")).to_contain_text("This recall has been closed")
     find_a_recorded_patient(page, consortium)
     find_a_renumbered_patient(page, consortium)
+    dismiss_a_rejected_write(page, consortium)
 
 
 def find_a_recorded_patient(page: Page, consortium: Consortium) -> None:
@@ -508,6 +510,21 @@ def find_a_recorded_patient(page: Page, consortium: Consortium) -> None:
     recall = re.findall("[0-9a-f]{32}", page.url)[-1]
     found = consortium.do("hospital-a", "supply", "recall", "patients", recall)
     assert ([each["name"] for each in found["recorded"]], found["gaps"]) == (["Unscanned"], [])
+
+
+def dismiss_a_rejected_write(page: Page, consortium: Consortium) -> None:
+    device = {"resourceType": "Device", "lotNumber": "VIAL7", "status": "implanted"}
+    headers = {"Authorization": f"Bearer {consortium.local.token('hospital-a')}"}
+    url = f"{consortium.base('hospital-a')}/fhir/R4/Device"
+    assert not requests.post(url, json=device, headers=headers, timeout=TIMEOUT_S).ok
+    click(page, "Search our medical records")
+    page.get_by_role("link", name="Open the message in the inbox").click()
+    expect(page.locator("pre")).to_contain_text("VIAL7")
+    expect(page.get_by_role("button", name="Retry the message")).to_have_count(0)
+    page.get_by_text("Dismiss this message").click()
+    page.get_by_label("nobody needs what it says").check()
+    click(page, "Dismiss")
+    expect(page.get_by_text("The message was dismissed.")).to_be_visible()
 
 
 def find_a_renumbered_patient(page: Page, consortium: Consortium) -> None:

@@ -58,7 +58,7 @@ def test_bobs_result_is_one_retry_away_from_roberts_record(
     expect(main).not_to_contain_text("Potassium")
     check(page)
 
-    go(page, "Open message 1 of 1 in the inbox")
+    go(page, "Open the message in the inbox")
     given = page.get_by_role("row", name="Given names differs")
     expect(given.get_by_role("cell")).to_have_text(["Bob", "Robert"])
     expect(main.get_by_text("differs", exact=True)).to_have_count(1)

@@ -12,7 +12,7 @@ export function EntryLinks({ ids }) {
   const item = (entry, index) =>
     html`<li>
       <a href=${href("clinician/inbox", { entry })}
-        >${t("clinician.inbox.open", { number: index + 1, total: ids.length })}</a
+        >${t("clinician.inbox.open", { number: index + 1, count: ids.length })}</a
       >
     </li>`;
   const list = html`<ul class="list">

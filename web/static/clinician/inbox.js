@@ -5,7 +5,7 @@ import { useSuccess } from "../lib/cases.js";
 import { Problem, explain } from "../lib/problems.js";
 import { Button, Choice, Details, Form, Page, Table, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, hasText, t } from "../lib/i18n.js";
-import { inOrder } from "../record/values.js";
+import { dayOf, inOrder } from "../record/values.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
@@ -137,6 +137,12 @@ function Opened({ opened: { entry, label, error, text, patients, written, regist
     />`;
   return html`
     ${patients.length > 0 && html`<p class="muted">${t("clinician.inbox.logged")}</p>`}
+    ${mayConfirm && patients.map(comparison)}
+    <section class="card">
+      <h2>${t("clinician.inbox.retry_title")}</h2>
+      <p>${isHl7 ? t("clinician.inbox.retry_effect") : t("clinician.inbox.resend")}</p>
+      ${isHl7 && html`<${Button} kind="secondary" action=${() => retry()}>${t("clinician.inbox.retry")}<//>`}
+    </section>
     <section class="card document">
       <h2>${t("clinician.inbox.message")}</h2>
       <p>${t("clinician.inbox.facts", facts)}</p>
@@ -146,12 +152,6 @@ function Opened({ opened: { entry, label, error, text, patients, written, regist
           ? html`<p class="notice warning">${t("clinician.inbox.undecodable")}</p>`
           : html`<pre>${inOrder(text).replaceAll(/\r\n?/g, "\n")}</pre>`
       }
-    </section>
-    ${mayConfirm && patients.map(comparison)}
-    <section class="card">
-      <h2>${t("clinician.inbox.retry_title")}</h2>
-      <p>${isHl7 ? t("clinician.inbox.retry_effect") : t("clinician.inbox.resend")}</p>
-      ${isHl7 && html`<${Button} kind="secondary" action=${() => retry()}>${t("clinician.inbox.retry")}<//>`}
     </section>
   `;
 }
@@ -197,6 +197,7 @@ function Comparison({ written, registered, confirm }) {
 /** @param {any} person @param {string} detail */
 function wordsFor(person, detail) {
   const value = inOrder([person[detail]].flat().join(", "));
+  if (detail === "birth_date") return dayOf(value) || value;
   const sex = `clinician.desk.sexes.${value}`;
   return detail === "sex" && hasText(sex) ? t(sex) : value;
 }
