@@ -110,6 +110,20 @@ def records_of(person: Person, now: dt.datetime) -> list[Resource]:
     return [patient, *_visit(subject, person.hospital, when, number % _VISITS, ())]
 
 
+def mismatched_result(now: dt.datetime) -> str:
+    """Returns an HL7 v2 result for Mei Tanaka, in whose birth date the laboratory has swapped the
+    day and the month."""
+    time = f"{now:%Y%m%d%H%M%z}"
+    test = "2823-3^Potassium^LN"
+    segments = (
+        rf"MSH|^~\&|LABORATORY|HOSP|MEDLOCK||{time}||ORU^R01|LAB-2291|P|2.5.1",
+        "PID|1||P-1005^^^HOSP^MR||Tanaka^Mei||19840901|F",
+        f"OBR|1||L-2291|{test}|||{time}{'|' * 18}F",
+        f"OBX|1|NM|{test}||5.9|mmol/L^^UCUM|3.5-5.1|H|||F",
+    )
+    return "\r".join(segments)
+
+
 def history_at(hospital: str, subject: Resource, now: dt.datetime) -> Iterator[Resource]:
     """Yields the FHIR resources of the demo patient's visits to `hospital`, including results and
     bills. `subject` is the reference to the Patient."""

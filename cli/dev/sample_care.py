@@ -6,6 +6,7 @@ Steps that do not depend on each other run concurrently, so that they share bloc
 import asyncio
 import datetime as dt
 from collections.abc import Awaitable, Sequence
+from contextlib import closing
 
 from cli.dev.sample_users import HOSPITAL, OTHER, Users
 from cli.session import Session
@@ -15,7 +16,15 @@ from client.wallets.wallet import card
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.care import EmergencyClose
 from testnet.network import READY_S
-from testnet.patients import PEOPLE, Person, bundle, gout_attack, history_at, records_of
+from testnet.patients import (
+    PEOPLE,
+    Person,
+    bundle,
+    gout_attack,
+    history_at,
+    mismatched_result,
+    records_of,
+)
 
 
 async def load_care(users: Users, enrolled: Awaitable[object]) -> tuple[bytes, bytes]:
@@ -43,6 +52,7 @@ async def load_care(users: Users, enrolled: Awaitable[object]) -> tuple[bytes, b
         _request_access(await users.session("pharmacy"), patient),
         _propose_plan(doctor, first["CarePlan"]),
         _request_erasure(await users.session(f"patient-{owner_of(records[-1].id).hex()}")),
+        _send_mismatched_result(users),
         pharmacist.api.content(first["MedicationRequest"], None, "TREAT"),
         *(doctor.api.content(each, None, "TREAT") for each in seen[:2]),
     )
@@ -66,6 +76,20 @@ async def _register(
             resources += gout_attack(records[0], now)
     raw = bundle(resources)
     return list((await session.api.write_record(raw, demo_wallet=with_keys)).records)
+
+
+async def _send_mismatched_result(users: Users) -> None:
+    """Sends hospital A a result that ends up in its inbox, unless its settings lock the sample
+    laboratory out."""
+    config = users.network.directory(HOSPITAL).load_config({}, {}).config
+    laboratory = config.hl7v2_senders.get("laboratory")
+    if laboratory is None or laboratory.certificate is not None:
+        return
+    reader, writer = await asyncio.open_connection(*users.network.node(HOSPITAL).mllp_address)
+    with closing(writer):
+        message = mismatched_result(dt.datetime.now(dt.UTC))
+        writer.write(b"\x0b" + message.encode() + b"\x1c\r")
+        await reader.read(1)  # The acknowledgment starts once the entry is committed.
 
 
 async def _share(users: Users, patient: bytes, first: dict[str, bytes], *, has_other: bool) -> None:
