@@ -104,7 +104,8 @@ def _unit_parts(unit: Field) -> tuple[str, str, str]:
     """Returns the code, text and coding system of a unit. A `^` normally separates them, but some
     senders also use it for powers without escaping it, as in `10^9/L` or `K/MM^3`."""
     parts = [unit.component(1)]
-    for part in map(unit.component, range(2, 9)):
+    count = min(1 + unit.raw.count(unit.encoding.component), 8)
+    for part in map(unit.component, range(2, count + 1)):
         power = r"-?\d" if parts[-1].endswith("10") else r"(-\d|[2-9])($|[/.*)])"
         if parts[-1] and re.match(power, part):
             parts[-1] += f"^{part}"

@@ -124,6 +124,8 @@ class Field:
     def component(self, position: int = 1, subcomponent: int = 0) -> str:
         """Returns a whole component or one of its subcomponents, unescaped and trimmed. The result
         is empty if the component is missing or null."""
+        if not self.raw:  # Most fields are empty.
+            return ""
         text = _part(self.raw, self.encoding.component, position)
         if subcomponent:
             text = _part(text, self.encoding.subcomponent, subcomponent)

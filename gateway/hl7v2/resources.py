@@ -4,6 +4,7 @@ import uuid
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
+from functools import cached_property
 from typing import Final, Literal, NamedTuple
 
 from client.bundle import objects_at
@@ -107,7 +108,7 @@ class Fact:
     """The key that an identical segment after this one would have."""
 
 
-@dataclass(frozen=True, slots=True, repr=False)
+@dataclass(frozen=True, repr=False)
 class Converted:
     """The data for one FHIR resource, converted from an HL7 v2 message.
 
@@ -142,9 +143,9 @@ class Converted:
     binaries: Mapping[str, Resource] = field(default_factory=dict)
     """The Binaries that the resource attaches, by temporary URN. They have no identifiers."""
 
-    @property
+    @cached_property
     def resource(self) -> Resource:
-        """The FHIR resource to create if no earlier message has stored one."""
+        """The FHIR resource to create if no earlier message has stored one. Do not modify it."""
         doses = self.fact.doses
         changes = with_doses(self.changes, doses, {})[0] if doses else self.changes
         return stamped(self, _merged(self, {}, changes))
