@@ -300,7 +300,7 @@ class Inbox:
 
     def expire(self) -> None:
         """Deletes the content that is too old, and then the oldest until the rest fits."""
-        due = []
+        due: list[bytes] = []
         oldest_ms = self._chain.clock.wall_ms() - KEPT_MS
         select = """SELECT message, kept_ms, size FROM inbox_content
             ORDER BY kept_ms, number LIMIT ? OFFSET ?"""

@@ -1,6 +1,7 @@
 """Opens an entry of the inbox for a clinician, as a logged read of the patients whom it names."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 
 from chain.errors import Rejected
 from client.builder import AccessClaim
@@ -28,8 +29,8 @@ async def log_opening(context: Context, patients: Sequence[bytes]) -> None:
                 principal = queries.principal(permissions.state, patient)
                 assert principal is not None, "an entry's patient must be registered"
                 category = principal.general or emergency_summary(patient)
-                read = patient, requester.principal, requester.purpose, "author"
-                found.append(AccessClaim(*read, category=category, author=store.chain.owner))
+                claim = AccessClaim(patient, requester.principal, requester.purpose, "author")
+                found.append(replace(claim, category=category, author=store.chain.owner))
         return found
 
     for outcome in await store.reader.access_logger.log(await context.in_thread(claims)):
