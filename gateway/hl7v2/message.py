@@ -160,7 +160,8 @@ class Segment:
 
     def field(self, position: int) -> Field:
         """Returns the field at `position` or, if it repeats, its first value."""
-        return Field(_part(self.raw(position), self.encoding.repetition, 1), self.encoding)
+        first, _, _ = self.raw(position).partition(self.encoding.repetition)
+        return Field(first, self.encoding)
 
     def value(self, position: int, component: int = 1) -> str:
         """Returns the given `component` of the first value of the field at `position`."""
