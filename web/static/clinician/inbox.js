@@ -69,6 +69,7 @@ async function open(session, id) {
   } catch (error) {
     if (!(error instanceof Problem && [403, 404, 410].includes(error.status))) throw error;
     if (error.status === 404) return { refusal: t("clinician.inbox.closed"), isClosed: true };
+    if (error.code.startsWith("access.denied")) return { refusal: t("clinician.inbox.denied") };
     return { refusal: explain(error).sentences };
   }
 }
