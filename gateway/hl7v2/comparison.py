@@ -4,22 +4,19 @@ It decrypts the organization's own records without an access log entry. Stored c
 therefore never appear in an acknowledgment.
 """
 
-from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, TypeVar
 
 from chain import errors
 from chain.types import DAY_MS
-from client import fhir_json
 from client.builder import TransactionBuilder
 from client.bundle import objects_at
 from gateway.core.errors import Denied, ReadError, Retracted
 from gateway.fhir.bundles import Entry, Request
-from gateway.fhir.current import is_current
 from gateway.fhir.demographics import Demographics
-from gateway.fhir.identity import record_id, to_record
+from gateway.fhir.identity import record_id
 from gateway.fhir.meta import labeled
 from gateway.fhir.names import NAMED_TAG, SENDER_TAG, Resource, coding
 from gateway.fhir.outcome import FhirProblem
@@ -27,17 +24,16 @@ from gateway.fhir.validation import validate
 from gateway.hl7v2 import identity
 from gateway.hl7v2.arrival import Arrival
 from gateway.hl7v2.doses import divide
-from gateway.hl7v2.history import without_future_time
+from gateway.hl7v2.edits import VERSION_TAG, Edits, Stored
 from gateway.hl7v2.identity import Known
-from gateway.hl7v2.implied import is_canceled
-from gateway.hl7v2.matching import KEPT_BOTH, KEPT_DOSE, Matcher, check_adjacent, is_same_fact
+from gateway.hl7v2.matching import KEPT_BOTH, KEPT_DOSE, Matcher, is_same_fact
 from gateway.hl7v2.message import Problem, Rejected
+from gateway.hl7v2.omissions import Omissions, results_of
 from gateway.hl7v2.patient_update import former_details, update_patient
 from gateway.hl7v2.record_update import RecordUpdate, Target
 from gateway.hl7v2.replay import Statement, is_newest
 from gateway.hl7v2.resources import (
     Converted,
-    apply,
     is_withdrawn,
     stamped,
     with_event_time,
@@ -51,7 +47,6 @@ from gateway.records.sources import SourceMessage, files_of, is_gone
 from gateway.repository.client_ids import VERSION_CONFLICT
 from gateway.repository.context import Context
 from gateway.repository.erased_care import ErasedCare
-from gateway.repository.resources import with_drug_description
 from gateway.repository.transactions import StepResult, Transaction
 from ledger.access.decision import is_restricted
 from ledger.identity.persons import has_keys, survivor
@@ -60,12 +55,6 @@ from ledger.state import decoded
 
 T = TypeVar("T")
 _Found = tuple[Known | None, Known | None, dict[str, bytes], set[str]]
-VERSION_TAG: Final = "urn:medlock:hl7v2-version"
-"""The system of the `meta.tag` in which the intake stores the number of each version that it
-writes. If the tag is missing or has another number, the version came from a FHIR update."""
-EDITS_MAX: Final = 16
-"""The maximum number of earlier versions of a resource that are examined to tell whether a message
-would only undo updates that were made through the FHIR API."""
 MERGE_PROPOSED: Final = Problem(
     "hl7v2.merge_proposed",
     "a patient has keys, so the merge takes effect only after a privacy officer has approved it",
@@ -94,27 +83,6 @@ class _TooOld(Exception):  # noqa: N818 - not an error
     records: dict[bytes, Outdated]
 
 
-class _Stored(NamedTuple):
-    record: bytes
-    version: int
-    resource: Resource
-    timestamp_ms: int
-
-    @property
-    def is_edit(self) -> bool:
-        """Whether this version is an update that did not come from an HL7 v2 message."""
-        tags = [it for _, it in objects_at(self.resource, ("meta.tag",))]
-        return self.version > 1 and coding(VERSION_TAG, str(self.version)) not in tags
-
-
-def _stored(opened: Opened) -> _Stored:
-    resource = fhir_json.parse(opened.content)
-    assert isinstance(resource, dict), "an indexed record must be a resource"
-    # The description may come from another member. If it is invalid, the update would be rejected.
-    resource = with_drug_description(resource, [])
-    return _Stored(opened.record, opened.entry.version, resource, opened.entry.timestamp_ms)
-
-
 class Comparison:
     """Compares what a message says about one person with the stored records, for one attempt."""
 
@@ -126,18 +94,13 @@ class Comparison:
         self._former: list[Demographics] = []
         self._state = decoded(self._store.chain.state)
         self._found: _Found | None = None
-        self._stored: dict[str, _Stored] = {}
+        self._stored: dict[str, Stored] = {}
         """The stored resources that the message concerns, by temporary URN or FHIR reference."""
-        self._edits: defaultdict[str, list[tuple[Resource, int]]] = defaultdict(list)
-        """The content that each FHIR update since the intake's last version replaced, and when."""
-        self._unexamined_ms: dict[str, int] = {}
-        """The time of the newest FHIR update that `_edits` has no room for."""
+        self._edits = Edits(context, self._stored)
+        self._omissions = Omissions(context, self._state, self._stored)
         self._inheriting: set[str] = set()
         """The temporary URNs of the documents whose original is restricted."""
         self._unrestricted_originals: set[bytes] = set()
-        self._omitted: defaultdict[str, list[str]] = defaultdict(list)
-        """The references of the members that the message omits, by the temporary URN of their
-        visit, report or listed allergy."""
         self.warnings: list[Problem] = []
         self._duplicates: dict[str, tuple[Sequence[str], bool]] = {}
         """The vaccinations that have further Immunizations with their key, each with the references
@@ -182,21 +145,12 @@ class Comparison:
             self._found = await self._querying(self._look_up)
         known, other, records, erased = self._found
         if erased:
-            self.warnings += [] if self._is_repeat else [ERASED]
+            if not self._is_repeat:
+                self.warnings.append(ERASED)
             if self._person.patient.placeholder in erased:
                 return Transaction(self._context, ())
             self._conversion = without(self._conversion, erased)
-        await self._open(records)
-        pid = self._person.patient
-        if (patient := self._stored.get(pid.placeholder)) and patient.version > 1:
-            self._former = await former_details(
-                self._context, pid, patient.record, patient.resource
-            )
-        if self._duplicates:
-            await self._context.in_thread(self._divide_doses)
-        if any(self._may_affect_others(sent) for sent in self._conversion.resources):
-            await self._open(await self._querying(partial(self._others, known)))
-        await self._open_edited()
+        await self._read(known, records)
         try:
             transaction = await self._querying(partial(self._changes, known))
         except _TooOld as too_old:
@@ -206,6 +160,21 @@ class Comparison:
         if known is not None and other is not None and not self._is_repeat:
             await self._merge(owner_of(other.record), owner_of(known.record))
         return transaction
+
+    async def _read(self, known: Known | None, records: Mapping[str, bytes]) -> None:
+        """Reads the `records` that the message names, and all else that applying it needs."""
+        await self._open(records)
+        pid = self._person.patient
+        if (patient := self._stored.get(pid.placeholder)) and patient.version > 1:
+            self._former = await former_details(
+                self._context, pid, patient.record, patient.resource
+            )
+        if self._duplicates:
+            await self._context.in_thread(self._divide_doses)
+        if any(map(self._omissions.may_follow_from, self._conversion.resources)):
+            await self._querying(partial(self._find_omitted, known))
+            await self._open(self._omissions.records)
+        await self._edits.read()
 
     async def _move_first(self, unmoved: _Unmoved) -> None:
         """Moves the records that the message updates, instead of waiting for a whole separation."""
@@ -219,7 +188,9 @@ class Comparison:
         entries, self._latest = self._entries(known)
         if self._is_repeat:
             return Transaction(self._context, ())
-        self.warnings += [KEPT_BOTH] if self._with_neighbors - self._stored.keys() else []
+        added_beside_similar = self._with_neighbors - self._stored.keys()
+        if added_beside_similar:
+            self.warnings.append(KEPT_BOTH)
         return Transaction(self._context, entries, partial(self._mark, entries), expects_new=True)
 
     def _mark(
@@ -364,7 +335,7 @@ class Comparison:
         def keep() -> None:
             for name, each in zip(records, outcomes, strict=True):
                 if isinstance(each, Opened):
-                    self._stored[name] = _stored(each)
+                    self._stored[name] = Stored.of(each)
                 elif name == self._person.patient.placeholder or not isinstance(each, Retracted):
                     raise each
             self._drop_other_facts(records)
@@ -394,7 +365,8 @@ class Comparison:
             return
         before = [self._before(replace(sent, placeholder=it)) or {} for it in names]
         shares, is_unclear = divide(sent.fact.doses, before, has_erased=has_erased)
-        self.warnings += [KEPT_DOSE] if is_unclear and KEPT_DOSE not in self.warnings else []
+        if is_unclear and KEPT_DOSE not in self.warnings:
+            self.warnings.append(KEPT_DOSE)
         # The message's observations refer to its placeholder, so a changed record must have that.
         first = next((name for name, it in zip(names, shares, strict=True) if it), names[0])
         stored[own], stored[first] = stored[first], stored[own]
@@ -408,56 +380,6 @@ class Comparison:
         """Returns whether the message may be about the stored resource `name`."""
         return True
 
-    async def _open_edited(self) -> None:
-        for name, current in self._stored.items():
-            after = current
-            while after.is_edit:
-                if len(self._edits[name]) == EDITS_MAX:
-                    self._unexamined_ms[name] = after.timestamp_ms
-                    break
-                (opened,) = await self._context.read_stored([(after.record, after.version - 1)])
-                if not isinstance(opened, Opened):
-                    break
-                before = await self._context.in_thread(partial(_stored, opened))
-                self._edits[name].append((before.resource, after.timestamp_ms))
-                after = before
-
-    def _is_overruled(self, converted: Converted, references: Mapping[str, str]) -> bool:
-        """Returns whether `converted`, a resource from the message, would only bring back content
-        that a later FHIR update has replaced. This happens if the message was delayed, or if its
-        sender generated it again with different bytes. Raises `Rejected` if too many updates have
-        followed the event to tell."""
-        event_ms = converted.event_time.earliest.timestamp() * 1_000
-        now_ms = self._store.chain.clock.wall_ms()
-        # Every ADT message repeats these lists, so its time says nothing about their entries.
-        is_listed = converted.type in ("AllergyIntolerance", "Condition")
-        stored = self._stored.get(converted.placeholder)
-        is_ended = is_listed and stored is not None and not is_current(stored.resource, now_ms)
-
-        def repeats(replaced: Resource) -> bool:
-            after = apply(converted, without_future_time(replaced, converted, now_ms), references)
-            return all(
-                stamped(converted, it) == stamped(converted, replaced) for it in after.values()
-            )
-
-        is_timeless = is_ended or converted.fact.is_implied
-        if any(
-            (is_timeless or event_ms <= edited_ms or stamped(converted, replaced) == replaced)
-            and repeats(replaced)
-            for replaced, edited_ms in self._edits[converted.placeholder]
-        ):
-            return True
-        name = converted.placeholder
-        if name in self._unexamined_ms and event_ms <= self._unexamined_ms[name]:
-            current = without_future_time(self._stored[name].resource, converted, now_ms)
-            if apply(converted, current, references):
-                text = (
-                    f"the message may undo one of more than {EDITS_MAX} later FHIR updates of the "
-                    f"{converted.type}; if it is still correct, send it with a current event time"
-                )
-                raise Rejected(Problem("hl7v2.too_many_edits", text))
-        return False
-
     def _restricted_reports(self) -> list[Converted]:
         return [
             it
@@ -470,103 +392,27 @@ class Comparison:
     def _is_hidden(self, name: str) -> bool:
         return name in self._stored and is_restricted(self._state, self._stored[name].record)
 
-    def _may_affect_others(self, sent: Converted) -> bool:
-        """Returns whether `sent` may change or restrict records that the message does not name."""
-        stored = self._stored.get(sent.placeholder)
-        if sent.type == "Encounter":
-            return stored is not None and (sent.fact.is_whole_list or is_canceled(sent.changes))
-        has_results = stored is not None and "result" in stored.resource
-        return has_results or sent.type == "AllergyIntolerance"
-
-    def _others(self, known: Known | None) -> dict[str, bytes]:
-        """Finds the records that the message may affect without naming them, by FHIR reference."""
-        found = self._omitted_results(known) | self._omitted_lines()
-        allergies = [
-            sent for sent in self._conversion.resources if sent.type == "AllergyIntolerance"
-        ]
-        if known is not None and allergies:
-            listed = next((sent for sent in allergies if sent.fact.is_whole_list), allergies[0])
-            found |= self._omit(listed, listed.type, identity.allergies(self._store, known))
-        for visit in self._conversion.resources:
-            if visit.type == "Encounter" and self._may_affect_others(visit):
-                record = self._stored[visit.placeholder].record
-                kinds = (
-                    ("Condition", "Observation") if is_canceled(visit.changes) else ("Condition",)
-                )
-                for kind in kinds:
-                    members = self._store.record_index.own_referring_to(
-                        record, kind, visit.key_system
-                    )
-                    found |= self._omit(visit, kind, members)
-        return found
-
-    def _omitted_lines(self) -> dict[str, bytes]:
-        """Finds the results that hold the other lines of a text which the message replaces."""
-        found: dict[str, bytes] = {}
-        sent = {converted.placeholder: converted for converted in self._conversion.resources}
-        for name, lines in self._replaced_lines.items():
-            if not lines or name not in self._stored:
-                continue
-            report = next(other for other in sent if name in _results(sent[other].changes))
-            listing = self._stored[report].resource if report in self._stored else {}
-            check_adjacent(listing, {self._stored[name].record, *lines})
-            found |= self._omit(sent[name], "Observation", sorted(lines))
-        return found
-
-    def _omit(self, holder: Converted, kind: str, members: Sequence[bytes]) -> dict[str, bytes]:
-        """Notes which readable `members` of `holder` the message omits, and returns them."""
-        taken = {stored.record for stored in self._stored.values()}
-        decide = self._context.permissions(self._state).decision
-        omitted = {}
-        for record in members:
-            if record in taken or not identity.is_own(self._store, record):
-                continue
-            if (decision := decide(record)) and decision.permit:
-                omitted[f"{kind}/{record_id(record)}"] = record
-        self._omitted[holder.placeholder] += omitted
-        return omitted
-
-    def _omitted_results(self, known: Known | None) -> dict[str, bytes]:
-        """Finds the stored Observations of this message's canceled or confidential reports,
-        including reports that were already confidential. Returns the Observations that are not in
-        the message, as record ids by FHIR reference."""
-        store, found = self._store, dict[str, bytes]()
-        reports = [sent for sent in self._conversion.resources if sent.type == "DiagnosticReport"]
-        canceled = {report.placeholder for report in reports if is_canceled(report.changes)}
-        restricted = {each.placeholder for each in self._restricted_reports()}
-        taken = {each.record for each in self._stored.values()}
-        for name in sorted((canceled | restricted) & self._stored.keys()):
-            report = self._stored[name]
-            listed = (to_record(each.rpartition("/")[2]) for each in _results(report.resource))
-            records = {each for each in listed if each and identity.is_own(store, each)}
-            is_hidden = all(is_restricted(self._state, it) for it in (report.record, *records))
-            if is_hidden and name not in canceled:
-                continue
-            records |= identity.readings(store, report.resource, known)
-            omitted = {f"Observation/{record_id(it)}": it for it in sorted(records - taken)}
-            self._omitted[name] = list(omitted)
-            found |= omitted
-        return found
+    def _find_omitted(self, known: Known | None) -> None:
+        restricted = {sent.placeholder for sent in self._restricted_reports()}
+        self._omissions.find(self._conversion.resources, known, restricted, self._replaced_lines)
 
     def _entries(self, known: Known | None) -> tuple[list[Entry], list[Converted]]:
         """Returns (the FHIR bundle entries that store the message, those of its statements that no
         newer message has followed). `known` is the stored patient, or None for a new one."""
         targets = self._targets()
         writes, latest = self._patient_writes(known)
-        update = RecordUpdate(
-            targets, lambda said: self._is_overruled(said.converted, said.references)
-        )
-        update.apply(self._statements(), self._omitted)
+        update = RecordUpdate(targets, self._edits.overrule)
+        update.apply(self._statements(), self._omissions.members)
         writes |= update.writes
         if not self._is_repeat:
             self.warnings += update.warnings
         # Even a late message can restrict records, so that message order does not decide access.
         reports = self._restricted_reports()
         hidden = {each.placeholder for each in reports}
-        hidden |= {name for each in reports for name in _results(each.changes)}
+        hidden |= {name for each in reports for name in results_of(each.changes)}
         for report in reports:
             if report.type == "DiagnosticReport":
-                hidden |= self._stored.keys() & self._omitted[report.placeholder]
+                hidden |= self._stored.keys() & self._omissions.members[report.placeholder]
         for name in sorted(hidden):
             if not self._is_hidden(name):
                 writes[name] = labeled(writes.get(name) or self._stored[name].resource)
@@ -592,7 +438,7 @@ class Comparison:
         targets, outdated = {}, {}
         for sent in self._conversion.resources:
             name = sent.placeholder
-            for member in self._omitted.get(name, ()):
+            for member in self._omissions.members.get(name, ()):
                 if before := self._before(replace(sent, placeholder=member, changes={})):
                     targets[member] = Target(before)
             if (before := self._before(sent)) is None:
@@ -626,7 +472,7 @@ class Comparison:
             self._filing,
             known,
             self._before(pid),
-            is_overruled=lambda details: self._is_overruled(details, {}),
+            is_overruled=lambda details: self._edits.overrule(details, {}),
             former=self._former,
         )
         self.warnings += update.warnings
@@ -673,7 +519,3 @@ class Comparison:
         await self._filing.intake.repairs.merge(patient, into, None, token)
         if survivor(decoded(store.chain.state), patient) == patient:
             self.warnings.append(MERGE_PROPOSED)
-
-
-def _results(report: Resource) -> list[str]:
-    return [str(each.get("reference")) for _, each in objects_at(report, ("result",))]

@@ -23,8 +23,9 @@ from gateway.hl7v2.resources import (
 NOT_APPLIED: Final = Problem(
     "hl7v2.not_applied",
     "the message is older than a record whose history cannot be replayed, so that record was left "
-    "as it is; have staff compare the two in the inbox",
+    "as it is; compare the two, and add what the record lacks",
 )
+"""Goes to the inbox, and not to the sender, who can do nothing about it."""
 
 
 class Target(NamedTuple):
@@ -41,7 +42,9 @@ class RecordUpdate:
     only undo a FHIR update."""
 
     def __init__(
-        self, targets: Mapping[str, Target], is_overruled: Callable[[Statement], bool]
+        self,
+        targets: Mapping[str, Target],
+        is_overruled: Callable[[Converted, Mapping[str, str]], bool],
     ) -> None:
         self._targets, self._is_overruled = targets, is_overruled
         self._later: dict[str, Sequence[Statement]] = {}
@@ -63,7 +66,7 @@ class RecordUpdate:
 
     def _apply(self, statement: Statement) -> None:
         converted = statement.converted
-        if self._is_overruled(statement):
+        if self._is_overruled(converted, statement.references):
             return
         target = self._targets.get(converted.placeholder, Target({}))
         stored, name = target.resource, converted.placeholder
@@ -128,7 +131,7 @@ class RecordUpdate:
         """Applies and returns what `holder` says about `member`, if anything."""
         resource = self._current(member)
         said = implied(holder.converted, member, resource) if resource else None
-        if said is None or self._is_overruled(holder._replace(converted=said)):
+        if said is None or self._is_overruled(said, {}):
             return []
         self._write(member, apply(said, resource, {}).get(member, resource))
         return [said]

@@ -157,6 +157,6 @@ def test_an_older_message_changes_nothing_and_goes_to_the_inbox(
         return [entry["code"] for entry in get(network, "/v1/rejected-messages")["items"]]
 
     before, listed = chart(network, LATE), inbox()
-    assert send(network, message) == "AA hl7v2.not_applied"
+    assert send(network, message) == "AA"
     assert chart(network, LATE) == before
     assert inbox() == ["hl7v2.not_applied", *listed]

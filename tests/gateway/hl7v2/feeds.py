@@ -92,6 +92,12 @@ class Ward:
         for each in messages:
             assert await self.send(each) == "AA", each
 
+    async def not_applied(self) -> int:
+        """Returns how many late messages the inbox lists."""
+        url = f"{self.harness.a.runner.url}/v1/rejected-messages"
+        entries = (await self.harness.a.ask("GET", url)).document["items"]
+        return sum(entry["code"] == "hl7v2.not_applied" for entry in entries)
+
     async def deliver(self, data: bytes) -> str:
         """Sends a message through an MLLP port, and returns its ACK from the code onward."""
         sender = replace(LAB if b"|ORU^" in data else ADT, application=data.split(b"|")[2].decode())

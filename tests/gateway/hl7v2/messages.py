@@ -62,7 +62,7 @@ class Store:
             name: Target(self.marked[name], self.histories[name])
             for name in self.marked.keys() & {said.placeholder for said in stated}
         }
-        update = RecordUpdate(targets, lambda _: False)
+        update = RecordUpdate(targets, lambda *_: False)
         update.apply(statements, {})
         for resource in update.writes.values():
             assert validate(resource) is None

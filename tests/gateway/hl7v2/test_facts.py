@@ -193,7 +193,8 @@ async def test_withdrawn_result_is_filed_for_the_right_patient(ward: Ward, statu
     await ward.accept(SINGLE)
     assert await ward.send(right) == "AE hl7v2.key_of_another_patient"
     await ward.accept(report(12, obr(8, status), obx("a", 0, "W")), right)
-    assert await ward.send(SINGLE + b"|") == "AA hl7v2.not_applied"
+    await ward.accept(SINGLE + b"|")
+    assert await ward.not_applied() == 1
     assert (await chart(ward), len(await ward.people("Observation"))) == ("a a:entered-in-error", 2)
 
 

@@ -285,7 +285,7 @@ async def test_what_an_older_message_cannot_change_stays_listed(ward: Ward) -> N
     await hospital.put(path, (await hospital.get(path)).document | {"valueString": "edited"})
     await ward.accept(oru(4, pid(), "O1", K="4"))
     older = oru(3, pid(), "O1", K="3")
-    assert await ward.send(older) == "AA hl7v2.not_applied"
+    await ward.accept(older)
     (entry,) = await warned(ward, anna)
     await ward.accept(older)
     assert not (await retry(ward, entry)).document["is_closed"]

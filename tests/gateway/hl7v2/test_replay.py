@@ -19,7 +19,6 @@ from tests.gateway.hl7v2.feeds import Ward, adt, at, message, open_ward, oru, pi
 from tests.gateway.hl7v2.messages import Store, frame, segment
 from tests.support import campaign
 
-NOT_APPLIED = "AA hl7v2.not_applied"
 Step = tuple[str, ...]
 """An event and the segments that follow the PID. `#` stands for the story's own number."""
 
@@ -218,7 +217,7 @@ async def test_the_gateway_stores_the_same_chart_in_every_order(ward: Ward, name
         assert view(chart) == expected, arrivals
         charts.append(chart)
         assert chart == charts[0], arrivals
-    assert ward.accesses == 0
+    assert (ward.accesses, await ward.not_applied()) == (0, 0)
 
 
 @pytest.mark.long
@@ -226,9 +225,10 @@ async def test_a_deleted_dose_is_withdrawn_in_every_order(ward: Ward) -> None:
     """A withdrawal erases the record's messages, so one that comes after it cannot be replayed."""
     story = [*STEPS["dose"][:2], WITHDRAWALS["dose"]]
     for number, arrivals in enumerate(permutations(range(3))):
-        answers, chart = await tell(ward, number, story, arrivals)
+        listed = await ward.not_applied()
+        _, chart = await tell(ward, number, story, arrivals)
         assert statuses("Immunization")(chart) == ["entered-in-error"], arrivals
-        assert NOT_APPLIED not in answers or arrivals[-1] != 2
+        assert await ward.not_applied() == listed or arrivals[-1] != 2
 
 
 @pytest.mark.long
@@ -294,21 +294,24 @@ async def test_an_older_message_only_adds_to_what_staff_have_edited(ward: Ward) 
     edited = (await hospital.get(path)).document | {"valueString": "edited"}
     assert (await hospital.put(path, edited)).status == 200
     await ward.accept(oru(4, pid(), "O1", K="4"))
-    assert await ward.send(oru(3, pid(), "O1", K="3", NA="new")) == NOT_APPLIED
+    await ward.accept(oru(3, pid(), "O1", K="3", NA="new"))
+    assert await ward.not_applied() == 1
     assert sorted(found["valueString"] for found in await ward.stored("Observation")) == [
         "4",
         "new",
     ]
     (report,) = await ward.stored("DiagnosticReport")
     assert len(report["result"]) == 2
-    assert await ward.send(oru(1, pid(), "O1", K="4")) == "AA", "it says nothing new"
+    await ward.accept(oru(1, pid(), "O1", K="4"))
+    assert await ward.not_applied() == 1, "it says nothing new"
 
 
 @pytest.mark.long
 async def test_a_record_with_too_many_messages_is_not_replayed(ward: Ward) -> None:
     for minute in range(3, statements.SOURCES_MAX + 3):
         await ward.accept(adt("A08", minute, pid(), "V1"))
-    assert await ward.send(adt("A02", 1, pid(), "V1", ward="East")) == "AA"
-    assert await ward.send(adt("A02", 2, pid(), "V1", ward="West")) == NOT_APPLIED
+    for minute, name in enumerate(("East", "West")):
+        await ward.accept(adt("A02", minute, pid(), "V1", ward=name))
+        assert await ward.not_applied() == minute
     (stored,) = await ward.stored("Encounter")
     assert stored["location"] == [{"location": {"display": "East"}}]
