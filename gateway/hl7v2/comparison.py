@@ -123,15 +123,18 @@ class Comparison:
 
     def records(self, results: Sequence[StepResult]) -> dict[str, bytes]:
         """Returns the ids of the stored records and of those in `results`, by temporary URN."""
-        ids = {name: each.record for name, each in self._stored.items()}
-        ids |= {str(it.step.entry.full_url): bytes.fromhex(str(it.fhir_id)) for it in results}
+        ids = {name: stored.record for name, stored in self._stored.items()}
+        ids |= {
+            str(result.step.entry.full_url): bytes.fromhex(str(result.fhir_id))
+            for result in results
+        }
         return ids
 
     def events(self, results: Sequence[StepResult]) -> dict[bytes, Converted]:
         """Returns the message's content for each record that has no later event, given the
         `results` of the transaction."""
         ids = self.records(results)
-        return {ids[it.placeholder]: it for it in self._latest if it.placeholder in ids}
+        return {ids[said.placeholder]: said for said in self._latest if said.placeholder in ids}
 
     async def _compare(self) -> Transaction:
         def begin() -> _Found:
@@ -203,20 +206,21 @@ class Comparison:
             builder.add(intake.history.marks.of(filing.digest))
         assert self._found is not None, "a stored message must have been looked up"
         known, other, _, erased = self._found
-        after = {name: each.resource for name, each in self._stored.items()}
-        after |= {str(each.full_url): each.resource or {} for each in entries}
+        after = {name: stored.resource for name, stored in self._stored.items()}
+        after |= {str(entry.full_url): entry.resource or {} for entry in entries}
         statements = (*self._conversion.resources, *self._latest)
         stated = [after.get(said.placeholder, said.changes) for said in statements]
         is_kept = not erased and not any(map(is_withdrawn, stated))
         names = {said.placeholder for said in statements}
-        records = [each.record for each in (known, other) if each] + [*written]
-        records += [each.record for name, each in self._stored.items() if name in names]
+        records = [patient.record for patient in (known, other) if patient] + [*written]
+        records += [stored.record for name, stored in self._stored.items() if name in names]
         # A message that repeats a stored file contains it without writing it.
-        carriers = {it.placeholder for it in self._conversion.resources if it.binaries}
+        carriers = {sent.placeholder for sent in self._conversion.resources if sent.binaries}
         files = files_of(
-            self._state, [it.record for name, it in self._stored.items() if name in carriers]
+            self._state,
+            [stored.record for name, stored in self._stored.items() if name in carriers],
         )
-        gone = {each for each in files if is_gone(self._state, each)}
+        gone = {file for file in files if is_gone(self._state, file)}
         records += files - gone
         digest = intake.history.hash_of(self._sender.name, filing.data)
         source = intake.sources.id_of(owner_of(records[0]), digest)
@@ -275,27 +279,29 @@ class Comparison:
         found = matcher.find(resources)
         # A correction of an erased result must not fall on the one that remains.
         inexact = (
-            it for it in resources if it.placeholder in found and not matcher.with_key(it, it.key)
+            sent
+            for sent in resources
+            if sent.placeholder in found and not matcher.with_key(sent, sent.key)
         )
-        gone = care.among({it.placeholder: it.resource for it in inexact}, by_date=False)
-        for each in resources:
-            if (record := found.get(each.placeholder)) and each.placeholder not in gone:
-                others = matcher.all_with_key(each, each.key)[1:] if each.fact.doses else []
-                duplicates = {f"{each.type}/{record_id(it)}": it for it in others}
-                name = Identifier(each.type, each.key_system, each.key)
-                if (has_erased := bool(each.fact.doses and care.names([name]))) or others:
-                    self._duplicates[each.placeholder] = list(duplicates), has_erased
+        gone = care.among({sent.placeholder: sent.resource for sent in inexact}, by_date=False)
+        for sent in resources:
+            if (record := found.get(sent.placeholder)) and sent.placeholder not in gone:
+                others = matcher.all_with_key(sent, sent.key)[1:] if sent.fact.doses else []
+                duplicates = {f"{sent.type}/{record_id(other)}": other for other in others}
+                name = Identifier(sent.type, sent.key_system, sent.key)
+                if (has_erased := bool(sent.fact.doses and care.names([name]))) or others:
+                    self._duplicates[sent.placeholder] = list(duplicates), has_erased
                 # Deny even an unchanged record, or an AA would confirm a guess of its content.
                 for decision in map(permissions.decision, (record, *others)):
                     if decision is not None and not decision.permit:
                         raise Denied(decision)
-                records |= {each.placeholder: record, **duplicates}
-            if each.parent and each.type == "DocumentReference":
-                self._note_original(each, matcher.original_of(each), care)
+                records |= {sent.placeholder: record, **duplicates}
+            if sent.parent and sent.type == "DocumentReference":
+                self._note_original(sent, matcher.original_of(sent), care)
         erased = self._erased(care, records)
-        for each in resources:
-            if each.placeholder not in records and each.placeholder not in erased:
-                matcher.check_unused(each)
+        for sent in resources:
+            if sent.placeholder not in records and sent.placeholder not in erased:
+                matcher.check_unused(sent)
         self._with_neighbors = matcher.with_neighbors - erased
         self._replaced_lines = matcher.replaced_lines
         return records, erased
@@ -312,15 +318,19 @@ class Comparison:
         """Returns the temporary URNs of the erased care in the message, given those that are
         `stored`. An erased patient is registered again only by new care or a registration."""
         pid, resources = self._person.patient, self._filing.conversion.resources
-        new = {it.placeholder: it.resource for it in resources if it.placeholder not in stored}
+        new = {
+            sent.placeholder: sent.resource for sent in resources if sent.placeholder not in stored
+        }
         erased = set(care.among(new))
         # An erased allergy must not overwrite a later report of it either.
-        dated = {it.placeholder: it.resource for it in resources if "recordedDate" in it.changes}
-        again = care.among({it: dated[it] for it in dated if it in stored}, by_date=False)
-        erased |= {name for name, each in again.items() if each.extent == Extent.RECORD}
+        dated = {
+            sent.placeholder: sent.resource for sent in resources if "recordedDate" in sent.changes
+        }
+        again = care.among({name: dated[name] for name in dated if name in stored}, by_date=False)
+        erased |= {name for name, erasure in again.items() if erasure.extent == Extent.RECORD}
         if care.erasure:
             # New care may have taken over the key of an old message's resource.
-            erased |= {it.placeholder for it in resources if care.is_past(stamped(it, {}))}
+            erased |= {sent.placeholder for sent in resources if care.is_past(stamped(sent, {}))}
             is_absent = pid.placeholder not in stored or care.is_past(pid.resource)
             # A registration from the day of the erasure may be the one that was erased.
             is_later = pid.event_time.earliest.timestamp() * 1_000 // DAY_MS > care.erasure.day
@@ -330,28 +340,28 @@ class Comparison:
         return erased
 
     async def _open(self, records: Mapping[str, bytes]) -> None:
-        outcomes = await self._context.read_stored([(each, None) for each in records.values()])
+        outcomes = await self._context.read_stored([(record, None) for record in records.values()])
 
         def keep() -> None:
-            for name, each in zip(records, outcomes, strict=True):
-                if isinstance(each, Opened):
-                    self._stored[name] = Stored.of(each)
-                elif name == self._person.patient.placeholder or not isinstance(each, Retracted):
-                    raise each
+            for name, outcome in zip(records, outcomes, strict=True):
+                if isinstance(outcome, Opened):
+                    self._stored[name] = Stored.of(outcome)
+                elif name == self._person.patient.placeholder or not isinstance(outcome, Retracted):
+                    raise outcome
             self._drop_other_facts(records)
 
         if records:
             await self._context.in_thread(keep)
 
     def _drop_other_facts(self, opened: Mapping[str, bytes]) -> None:
-        for each in self._conversion.resources:
-            if each.placeholder in opened and (stored := self._stored.get(each.placeholder)):
-                content = with_event_time(each, stored.resource, stored.timestamp_ms)
-                if not is_same_fact(each, content, self._store.time_zone):
-                    del self._stored[each.placeholder]
+        for sent in self._conversion.resources:
+            if sent.placeholder in opened and (stored := self._stored.get(sent.placeholder)):
+                content = with_event_time(sent, stored.resource, stored.timestamp_ms)
+                if not is_same_fact(sent, content, self._store.time_zone):
+                    del self._stored[sent.placeholder]
 
     def _divide_doses(self) -> None:
-        resources = (it for each in self._conversion.resources for it in self._divided(each))
+        resources = (part for sent in self._conversion.resources for part in self._divided(sent))
         self._conversion = replace(self._conversion, resources=tuple(resources))
 
     def _divided(self, sent: Converted) -> Iterator[Converted]:
@@ -359,16 +369,16 @@ class Comparison:
         others get no changes, but share the message's restriction and source."""
         own, stored = sent.placeholder, self._stored
         duplicates, has_erased = self._duplicates.get(own, ((), False))
-        names = [it for it in (own, *duplicates) if it in stored and self._may_concern(it)]
+        names = [name for name in (own, *duplicates) if name in stored and self._may_concern(name)]
         if not (names and own in stored and own in self._duplicates):
             yield sent
             return
-        before = [self._before(replace(sent, placeholder=it)) or {} for it in names]
+        before = [self._before(replace(sent, placeholder=name)) or {} for name in names]
         shares, is_unclear = divide(sent.fact.doses, before, has_erased=has_erased)
         if is_unclear and KEPT_DOSE not in self.warnings:
             self.warnings.append(KEPT_DOSE)
         # The message's observations refer to its placeholder, so a changed record must have that.
-        first = next((name for name, it in zip(names, shares, strict=True) if it), names[0])
+        first = next((name for name, share in zip(names, shares, strict=True) if share), names[0])
         stored[own], stored[first] = stored[first], stored[own]
         for name, doses in zip(names, shares, strict=True):
             changes = sent.changes if doses else {}
@@ -382,11 +392,11 @@ class Comparison:
 
     def _restricted_reports(self) -> list[Converted]:
         return [
-            it
-            for it in self._conversion.resources
-            if it.is_restricted
-            or it.placeholder in self._inheriting
-            or self._is_hidden(it.placeholder)
+            sent
+            for sent in self._conversion.resources
+            if sent.is_restricted
+            or sent.placeholder in self._inheriting
+            or self._is_hidden(sent.placeholder)
         ]
 
     def _is_hidden(self, name: str) -> bool:
@@ -408,8 +418,8 @@ class Comparison:
             self.warnings += update.warnings
         # Even a late message can restrict records, so that message order does not decide access.
         reports = self._restricted_reports()
-        hidden = {each.placeholder for each in reports}
-        hidden |= {name for each in reports for name in results_of(each.changes)}
+        hidden = {report.placeholder for report in reports}
+        hidden |= {name for report in reports for name in results_of(report.changes)}
         for report in reports:
             if report.type == "DiagnosticReport":
                 hidden |= self._stored.keys() & self._omissions.members[report.placeholder]
@@ -482,8 +492,10 @@ class Comparison:
 
     def _entry(self, index: int, name: str, resource: Resource) -> Entry:
         stored, ours = self._stored.get(name), (SENDER_TAG, VERSION_TAG, NAMED_TAG)
-        tags = [it for _, it in objects_at(resource, ("meta.tag",)) if it.get("system") not in ours]
-        meta = next((it for _, it in objects_at(resource, ("meta",))), {})
+        tags = [
+            tag for _, tag in objects_at(resource, ("meta.tag",)) if tag.get("system") not in ours
+        ]
+        meta = next((found for _, found in objects_at(resource, ("meta",))), {})
         tags.append(coding(SENDER_TAG, self._sender.name))
         known = self._found[0] if self._found else None
         if known is not None and known.is_merged:

@@ -214,7 +214,7 @@ def apply(
     `references` maps the temporary URNs of stored resources to references such as `Observation/ID`.
     """
     before = stored or {}
-    urls = {each.get("id"): each.get("url") for _, each in objects_at(before, ATTACHMENTS)}
+    urls = {file.get("id"): file.get("url") for _, file in objects_at(before, ATTACHMENTS)}
     known = {name: str(urls[name[-36:]]) for name in converted.binaries if name[-36:] in urls}
     changes = resolved(converted.changes, {**references, **known})
     if converted.readings and len(listed := _list(before.get("result"))) >= LISTED_MAX:

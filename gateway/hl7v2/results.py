@@ -49,17 +49,21 @@ def with_joined_files(message: Message) -> Message:
     segments: list[Segment] = []
     parts: dict[int, list[str]] = {}
     start, first = None, message.header
-    for each in map(_with_file_type, message.segments):
-        if start is not None and (part := _next_part(first, parts[start][-1], each)):
+    for segment in map(_with_file_type, message.segments):
+        if start is not None and (part := _next_part(first, parts[start][-1], segment)):
             parts[start].append(part)
             continue
-        if each.name == "OBX" and each.value(2) == "ED" and each.value(5, 4).lower() == "base64":
+        if (
+            segment.name == "OBX"
+            and segment.value(2) == "ED"
+            and segment.value(5, 4).lower() == "base64"
+        ):
             # Each later part is compared with this one, so only the start of the data is kept.
-            start, first = len(segments), _with_value(each, each.raw(5)[:1_024])
-            parts[start] = [each.raw(5)]
-        elif each.name != "NTE":
+            start, first = len(segments), _with_value(segment, segment.raw(5)[:1_024])
+            parts[start] = [segment.raw(5)]
+        elif segment.name != "NTE":
             start = None
-        segments.append(each)
+        segments.append(segment)
     for index, texts in parts.items():
         segments[index] = _with_value(segments[index], "".join(texts))
     return Message(segments)

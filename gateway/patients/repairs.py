@@ -292,7 +292,8 @@ class PatientRepairs:
         opened = await self._read(actor, [each.sealed()[-1] for each in records], chosen)
         first = {each.id: each.versions[0].transaction for each in records}
         stored = (
-            StoredRecord(it, first[it], resource_in(opened[it, n].content)) for it, n in opened
+            StoredRecord(record, first[record], resource_in(opened[record, version].content))
+            for record, version in opened
         )
         division = await self._chain.in_thread(lambda: separate_records([*stored], chosen))
         moved, changes = sorted(division.moved), []
@@ -568,5 +569,5 @@ class PatientRepairs:
 
 
 def _patients_in(opened: Iterable[Opened]) -> list[tuple[bytes, dict[str, Value]]]:
-    resources = ((each.record, resource_in(each.content)) for each in opened)
+    resources = ((found.record, resource_in(found.content)) for found in opened)
     return [(record, it) for record, it in resources if it.get("resourceType") == "Patient"]

@@ -229,7 +229,7 @@ def _people(
         "changed": bool(after) and after not in tokens,
         "product_key": recalled.lacks_key,
     }
-    return people, rejected, tuple(it for it in gaps if gaps[it])
+    return people, rejected, tuple(gap for gap in gaps if gaps[gap])
 
 
 def _serials(index: RecordIndex) -> Serials:
