@@ -60,6 +60,7 @@ from client.transport import Transport
 )
 @click.option("--startup", is_flag=True, help="Benchmark only the startup of a test network.")
 @click.option("--truckload", is_flag=True, help="Benchmark only the capture of a large EPCIS file.")
+@click.option("--hl7v2", is_flag=True, help="Benchmark only HL7 v2 messages about a long chart.")
 @click.option(
     "--bundle",
     "bundles",
@@ -86,11 +87,13 @@ def bench(  # noqa: PLR0913 - one parameter per option
     packs_among: int | None,
     startup: bool,
     truckload: bool,
+    hl7v2: bool,
     bundles: tuple[Path, ...],
     plots: Path | None,
 ) -> None:
     from testnet.bench.main import (  # noqa: PLC0415
         measure,
+        message_history,
         network_startup,
         stock_reports,
         truckload_figures,
@@ -102,7 +105,7 @@ def bench(  # noqa: PLR0913 - one parameter per option
     from testnet.bench.state_tree import measure_state_tree  # noqa: PLC0415
 
     report: dict[str, Any]
-    unplotted = startup, truckload, recall_among, expired_lots, packs_among, entries_to
+    unplotted = startup, truckload, hl7v2, recall_among, expired_lots, packs_among, entries_to
     chosen = *unplotted, resources_to, grow_to or items_to or bundles
     if sum(map(bool, chosen)) > 1 or (plots and any(unplotted)):
         raise click.UsageError("these options select different benchmarks, and cannot be combined")
@@ -113,8 +116,9 @@ def bench(  # noqa: PLR0913 - one parameter per option
     elif packs_among is not None:
         figures = asyncio.run(measure_packs(packs_among, print_progress))
         report = {"figures": [figure.document() for figure in figures]}
-    elif truckload:
-        figures = asyncio.run(truckload_figures(scale, print_progress))
+    elif truckload or hl7v2:
+        scaled = truckload_figures if truckload else message_history
+        figures = asyncio.run(scaled(scale, print_progress))
         report = {"figures": [each.document() for each in figures]}
     elif startup:
         report = {"figures": [network_startup(print_progress).document()]}

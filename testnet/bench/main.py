@@ -23,7 +23,7 @@ from testnet.bench.gateway import (
     uniform_bundle,
     with_new_uuids,
 )
-from testnet.bench.hl7v2 import messages_per_s
+from testnet.bench.hl7v2 import FEW_MESSAGES, STAY_MESSAGES, history_costs, messages_per_s
 from testnet.bench.load import Author, enroll_services, open_author
 from testnet.bench.machine import VerificationMeter, cores, sync_ms
 from testnet.bench.measures import (
@@ -97,6 +97,8 @@ WITH_VIEW_MB: Final = 400.0
 """The target for the peak memory of a node together with its supply view's process."""
 PATIENT_RECORDS: Final = (100, 100_000)
 LOG_ENTRIES: Final = (500, 50_000)
+EARLIER_MESSAGES: Final = 10_000
+HISTORY_FACTOR: Final = 1.2
 SEARCH_FACTOR: Final = 2.0
 STARTUP_V: Final = 30_000.0
 
@@ -181,6 +183,7 @@ async def measure(
         figures += await truckload_figures(scale, progress)
         figures += await patient_search(Path(directory_name) / "search", scale, progress)
         figures += await audit_page(Path(directory_name) / "audit", scale, progress)
+        figures += await message_history(scale, progress)
     return {
         "machine": {"cores": cores(), "native_library": is_native},
         "scale": scale,
@@ -416,6 +419,23 @@ async def audit_page(path: Path, scale: float, progress: Progress) -> list[Figur
         Figure(f"CPU time of {PAGE_EVENTS} AuditEvents, {few:,} log entries", short, "ms"),
         Figure(f"CPU time of {PAGE_EVENTS} AuditEvents, {many:,} log entries", long, "ms"),
         Figure(ratio, long / short, "×", SEARCH_FACTOR, at_most=True),
+    ]
+
+
+async def message_history(scale: float, progress: Progress) -> list[Figure]:
+    """Measures HL7 v2 messages about a patient with few and with many earlier ones, on a separate
+    test network. `scale` multiplies the larger number, and the number of measured messages."""
+    few, many = FEW_MESSAGES, max(STAY_MESSAGES, int(EARLIER_MESSAGES * scale))
+    progress(f"measuring an HL7 v2 message after {few:,} and {many:,} about its patient")
+    with tempfile.TemporaryDirectory(prefix="medlock-bench-") as folder:
+        costs = await history_costs(Path(folder), many, max(2, int(30 * scale)))
+    ratio = f"HL7 v2 message cost after {many:,} relative to {few:,}"
+    replay = f"CPU time of a replay of {STAY_MESSAGES // 2} HL7 v2 messages among {many:,}"
+    return [
+        Figure(f"CPU time of an HL7 v2 message after {few:,}", costs.few_ms, "ms"),
+        Figure(f"CPU time of an HL7 v2 message after {many:,}", costs.many_ms, "ms"),
+        Figure(ratio, costs.many_ms / costs.few_ms, "×", HISTORY_FACTOR, at_most=True),
+        Figure(replay, costs.replay_ms, "ms"),
     ]
 
 
