@@ -60,9 +60,7 @@ class ReportText:
         """Returns whether the sub-ID of `obx` numbers the lines of a text."""
         if not _is_text(obx) or obx.value(3) in self.parents or goods_part(obx):
             return False
-        # A laboratory system also sends pathology reports, so only OBR-24 can rule out a text.
-        has_only_values = self.style == "values" and bool(self.report.header.value(24))
-        return self._is_known_prose(obx) or (obx.value(2) in LINES and not has_only_values)
+        return self._is_known_prose(obx) or (self.style is None and obx.value(2) in LINES)
 
     def _is_known_prose(self, obx: Segment) -> bool:
         return self.style == "prose" or obx.field(3).component(1, 2) in _SECTIONS

@@ -65,8 +65,7 @@ def test_lines_are_joined_and_results_are_not(
 
 
 @pytest.mark.parametrize(
-    ("category", "kind", "count"),
-    [("imaging", "ST", 1), ("laboratory", "ST", 2), ("laboratory", "TX", 1)],
+    ("category", "kind", "count"), [("imaging", "ST", 1), ("laboratory", "TX", 2)]
 )
 def test_the_category_of_a_sender_stands_for_a_missing_department(
     category: str, kind: str, count: int
