@@ -221,7 +221,13 @@ class Matcher:
             repeated = (stored & self._with(sent.type, sent.fact.series)) - omitted.keys()
             if repeated and _current(omitted):
                 raise Rejected(UNCLEAR)
-            return _current(omitted)
+            # Only a final result is corrected, so a preliminary one beside it does not count.
+            finals = {
+                record: entry
+                for record, entry in _current(omitted).items()
+                if _status(entry) not in PENDING and sent.changes.get("status") == "corrected"
+            }
+            return finals or _current(omitted)
         # This may be the result that such a correction was about, which `is_same_fact` decides.
         is_corrected = all(_status(entry) in _CORRECTIONS for entry in omitted.values())
         is_original = not sent.fact.amends and sent.key != sent.fact.bare_key
@@ -234,8 +240,10 @@ class Matcher:
         for record, entry in omitted.items():
             is_text = entry.present().isdisjoint(_TYPED_VALUES)  # A blank line has no value.
             has_code = record in series or _has_same_code(new, entry)
-            # A whole text with a new time replaces the stored one. Others may be successive notes.
+            # A whole text with a new time finishes or corrects the stored one. Others are notes.
+            is_addendum = _status(new) == "final" and _status(entry) not in PENDING
             is_note = sent.placeholder in self._found or (record in series and not is_whole)
+            is_note = is_note or is_addendum
             is_other_note = is_note and _time(entry) != _time(new)
             if owner_of(record) in self._ids and is_text and has_code and not is_other_note:
                 texts[record] = entry

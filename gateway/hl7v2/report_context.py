@@ -1,17 +1,23 @@
 """Reads what a report (OBR) says about all its results: their category, specimen and organism."""
 
 from collections import defaultdict
-from typing import Final, Literal
+from typing import Final
 
 from gateway.fhir.names import coding
 from gateway.hl7v2 import codes, datatypes
 from gateway.hl7v2.builder import Builder
 from gateway.hl7v2.datatypes import Element, coded
 from gateway.hl7v2.message import Field, Message, Rejected, Segment
-from gateway.hl7v2.report_text import ReportText
+from gateway.hl7v2.report_text import ReportText, Style
 
 _NAME_LENGTH_MAX: Final = 1_024
-_PATHOLOGY: Final = ("CP", "SP")
+_STYLES: Final[dict[str, Style]] = {
+    **dict.fromkeys(("CP", "SP"), "specimens"),
+    **dict.fromkeys(("MB", "MCB", "MYC", "VR"), "organisms"),
+    **dict.fromkeys(("laboratory", "vital-signs"), "values"),
+    "imaging": "prose",
+}
+"""What each department (OBR-24) writes, or else each category."""
 
 
 class ReportContext:
@@ -50,11 +56,7 @@ class ReportContext:
 
     def text(self, report: Message) -> ReportText:
         category = self._category(report.header)
-        style: Literal["prose", "values"] | None = None
-        if category == "imaging" or report.header.value(24).upper() in _PATHOLOGY:
-            style = "prose"
-        elif category in ("laboratory", "vital-signs"):
-            style = "values"
+        style = _STYLES.get(report.header.value(24).upper()) or _STYLES.get(category or "")
         return ReportText(report, style, self._parent_codes)
 
     def _category(self, obr: Segment) -> str | None:

@@ -18,6 +18,8 @@ _FIRST_SUB_IDS: Final = ("", "0", "1")
 _SECTIONS: Final = ("GDT", "IMP", "ADT")
 """The suffixes of a code (OBX-3) for a description, an impression and an addendum."""
 _WITHOUT_RESULT: Final = ("cancelled", "entered-in-error")
+Style: TypeAlias = Literal["prose", "specimens", "organisms", "values"] | None
+"""What a department writes, if that is known."""
 _Extent: TypeAlias = Literal["whole", "part", "single"] | None
 
 
@@ -26,8 +28,7 @@ class ReportText:
     """Reads the texts of one report."""
 
     report: Message
-    style: Literal["prose", "values"] | None
-    """What the report's department writes, if it is known."""
+    style: Style
     parents: Collection[str]
     """The codes of the results that other reports in the message follow up."""
 
@@ -46,15 +47,19 @@ class ReportText:
         return [(result, self._extent(result.header, from_start=from_start)) for result in results]
 
     def _continues(self, first: Segment, obx: Segment) -> bool:
-        if identity(first.field(3)) != identity(obx.field(3)) or not _is_text(first):
+        if identity(first.field(3)) != identity(obx.field(3)) or not self._is_line(first):
             return False
         if not obx.value(2) and not obx.raw(5):
             return obx.value(11) in ("", first.value(11))  # A blank line needs no type.
-        if not _is_text(obx) or first.value(14) != obx.value(14):
+        if not self._is_line(obx) or first.value(14) != obx.value(14):
             return False
         if (_status(first) in _WITHOUT_RESULT) != (_status(obx) in _WITHOUT_RESULT):
             return False
         return first.value(4) == obx.value(4) or self._is_prose(first)
+
+    def _is_line(self, obx: Segment) -> bool:
+        may_be_organism = self.style == "organisms" and obx.value(2) == "ST" and not obx.value(4)
+        return _is_text(obx) and not may_be_organism
 
     def _is_prose(self, obx: Segment) -> bool:
         """Returns whether the sub-ID of `obx` numbers the lines of a text."""
@@ -63,16 +68,18 @@ class ReportText:
         return self._is_known_prose(obx) or (self.style is None and obx.value(2) in LINES)
 
     def _is_known_prose(self, obx: Segment) -> bool:
+        if self.style == "specimens" and not obx.value(4):
+            return True
         return self.style == "prose" or obx.field(3).component(1, 2) in _SECTIONS
 
     def _extent(self, obx: Segment, *, from_start: bool) -> _Extent:
-        if not _is_text(obx):
+        if not self._is_line(obx):
             return None
         if self._is_prose(obx):
             # A text with a time of its own may be one of several notes under one order.
             may_be_note = obx.value(14) and not self._is_known_prose(obx)
             return "whole" if from_start and not may_be_note else "part"
-        is_value = self.style == "values" and obx.value(2) not in LINES
+        is_value = self.style in ("values", "organisms") and obx.value(2) not in LINES
         return "part" if obx.value(4) in _FIRST_SUB_IDS and not is_value else "single"
 
 

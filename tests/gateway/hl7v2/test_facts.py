@@ -123,6 +123,14 @@ CASES: dict[str, tuple[Any, ...]] = {
         [report(11, obr(), obx("a")), report(12, obr(), obx("d", 6, "C"), obx("e", 7, "C"))],
         UNCLEAR,
     ),
+    "correction of the only final": (
+        [
+            report(9, obr(8, "P"), obx("a", 8, "P")),
+            report(11, obr(8), obx("b", 10)),
+            report(12, obr(8), obx("d", 11, "C")),
+        ],
+        "a:preliminary d:corrected",
+    ),
     "final at another time": (
         [report(9, obr(8, "P"), obx("a", 8, "P")), report(11, obr(8), obx("b", 10))],
         "a:preliminary b",
