@@ -24,6 +24,8 @@ DETAILS: Final = ("birthDate", "gender", "name", "name.given")
 """The Patient elements that are compared to tell people apart. `name` is the family name."""
 _BOOKKEEPING: Final = frozenset({"active", "id", "link", "meta", "resourceType", "text"})
 _CHOICES: Final = R4.resources["Patient"].choices
+_NAME_PARTS: Final = frozenset({"family", "given"})
+_NUMBER_PARTS: Final = frozenset({"system", "value"})
 _NUMBER_TYPES: Final = frozenset({"MR", "PI"})
 _NUMBER_TYPE_SYSTEM: Final = "http://terminology.hl7.org/CodeSystem/v2-0203"
 _SEXES: Final = frozenset({"female", "male", "other"})
@@ -135,6 +137,37 @@ def says_less(current: Demographics, new: Demographics, systems: Collection[str]
         or not (is_named_now or set(current.elements).issubset(new.elements))
         or bool(losses(current, new))
     )
+
+
+def beyond(patient: dict[str, Value], known: Demographics, at_ms: int) -> dict[str, Value]:
+    """Returns the elements of `patient` that may say more than the `known` demographics do."""
+    posted = demographics_of(patient, at_ms)
+    assert posted is not None, "only a Patient has demographics"
+    new_details = set(losses(posted, known))
+    covered = {"id", "meta", "resourceType", "text"} | ({"birthDate", "gender"} - new_details)
+    if new_details.isdisjoint({"name", "name.given"}) and _has_only(patient, "name", _NAME_PARTS):
+        covered.add("name")
+    known_numbers = set(posted.numbers).intersection((*known.numbers, *known.former))
+    are_all_known = len(known_numbers) == len(list(_objects(patient.get("identifier"))))
+    if are_all_known and _has_only(patient, "identifier", _NUMBER_PARTS):
+        covered.add("identifier")
+    rest = {name: value for name, value in patient.items() if name not in covered}
+    if isinstance(meta := patient.get("meta"), dict) and "security" in meta:
+        rest["meta"] = {"security": meta["security"]}
+    return rest
+
+
+def _has_only(patient: dict[str, Value], element: str, parts: frozenset[str]) -> bool:
+    return all(parts.issuperset(value) for value in _objects(patient.get(element)))
+
+
+def includes(whole: Value, part: Value) -> bool:
+    """Returns whether the JSON value `whole` has everything in `part`, in any order."""
+    if isinstance(whole, dict) and isinstance(part, dict):
+        return all(includes(whole.get(name), value) for name, value in part.items())
+    if isinstance(whole, list) and isinstance(part, list):
+        return all(any(includes(item, wanted) for item in whole) for wanted in part)
+    return whole == part
 
 
 def _implies(detail: str, precise: Collection[str], vague: Collection[str]) -> bool:

@@ -6,6 +6,7 @@ number with another person's details, or its update or condition matches another
 
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 from chain.transaction import APPROVALS_MAX
@@ -16,10 +17,12 @@ from gateway.fhir.categories import tagged_category
 from gateway.fhir.demographics import (
     DETAILS,
     Demographics,
+    beyond,
     contradictions,
     demographics_of,
     excess,
     format_number,
+    includes,
 )
 from gateway.fhir.identity import record_id, to_record
 from gateway.fhir.outcome import FhirProblem, Issue, problem
@@ -29,8 +32,10 @@ from gateway.fhir.references import conditional
 from gateway.fhir.search.operands import split, unescape
 from gateway.fhir.search.query import decode_pairs
 from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
+from gateway.records.reading import Opened
 from gateway.records.writing import NewPatient
 from gateway.repository.context import Context
+from gateway.repository.resources import resource_of
 from ledger import queries
 from ledger.access.decision import target_of
 from ledger.identity.persons import survivor
@@ -269,6 +274,51 @@ class PatientEntries:
 
     def _proves(self, query: str, record: bytes) -> bool:
         return self._store.known_patients.has_number(record, _number_in(query))
+
+
+async def check_nothing_dropped(context: Context, steps: Sequence[Step]) -> None:
+    """Raises `FhirProblem` (409) if a posted Patient has something that the Patient who is kept in
+    its place lacks. A conditional create passes, because it asks for what is stored to be kept."""
+    updated = {step.id: step.resource for step in steps if step.action == "update"}
+    for step in steps:
+        request = step.entry.request
+        if step.action != "keep" or request is None or request.if_none_exist is not None:
+            continue
+        if dropped := await _dropped_elements(context, step, updated.get(step.id)):
+            text = "the listed elements are new, but this Patient cannot replace the stored one"
+            fix = "update the stored Patient with PATCH or PUT, or keep it with If-None-Exist"
+            places = tuple(f"{step.entry.resource_expression}.{name}" for name in dropped)
+            raise FhirProblem(409, Issue("conflict", "patient.not_replaced", text, places, fix))
+
+
+async def _dropped_elements(context: Context, step: Step, update: Resource | None) -> list[str]:
+    """Returns the elements of the Patient in `step` that the stored one lacks, or its `update` in
+    the same bundle. Only what the index cannot confirm needs a read, which is logged."""
+    store, record = context.store, bytes.fromhex(step.id or "")
+    at_ms = store.chain.next_block_ms()
+    indexed = await context.in_thread(partial(store.persons.entry, record))
+    if indexed is None:
+        raise Busy("patient.not_indexed", "the Patient's current version is not indexed yet")
+    known = demographics_of(update or {}, at_ms) or indexed.person
+    unconfirmed = await context.in_thread(partial(beyond, step.entry.resource or {}, known, at_ms))
+    if not unconfirmed:
+        return []
+    kept = update or await _comparable_patient(context, record)
+    return await context.in_thread(
+        lambda: [name for name, value in unconfirmed.items() if not includes(kept.get(name), value)]
+    )
+
+
+async def _comparable_patient(context: Context, record: bytes) -> Resource:
+    """Returns the stored Patient, or nothing if a comparison would reveal it to the caller."""
+    current = queries.record(context.store.chain.state, record)
+    is_own = current is not None and current.actor == context.requester.principal
+    if not is_own and not context.caller.may("r", "Patient"):
+        return {}
+    (opened,) = await context.read_stored([(record, None)])
+    if not isinstance(opened, Opened):
+        return {}
+    return await context.in_thread(partial(resource_of, opened))
 
 
 def with_corrections(context: Context, entries: Sequence[Entry]) -> Sequence[Entry]:

@@ -42,7 +42,7 @@ from gateway.repository.conditional_lock import StepAside, changed_topics, searc
 from gateway.repository.conditions import match_entries
 from gateway.repository.context import Context
 from gateway.repository.errors import unknown
-from gateway.repository.patient_entries import PatientEntries
+from gateway.repository.patient_entries import PatientEntries, check_nothing_dropped
 from gateway.repository.recategorizing import Moves, StoredRecords
 from gateway.repository.resources import resource_of, still_cited
 from gateway.repository.shared_drugs import keeps_batches, with_shared_drug
@@ -187,6 +187,9 @@ class Transaction:
             found = await match_entries(context, self._entries, self._conditions, self._patients)
         async with self._logging_rejections():
             await context.in_thread(partial(self._decide, found))
+            if not self._is_stored:
+                steps = [result.step for result in self._results.values()]
+                await check_nothing_dropped(context, steps)
             await self._check_dangling()
             await self._describe_shared_drugs()
             self.changes = [await self._with_citation(each) for each in self.changes]

@@ -1,0 +1,64 @@
+"""A posted Patient that cannot replace the stored one is rejected if it has anything new."""
+
+from typing import Any
+
+from tests.gateway.http.feeds import Feed, by, named, requesting, stub
+from tests.gateway.http.harness import Harness, observation, transaction
+
+PHONE = {"system": "phone", "value": "555"}
+ANNA = named("1", "Anna Ames") | {
+    "address": [{"city": "Ulm", "country": "DE"}],
+    "telecom": [PHONE],
+    "deceasedBoolean": False,
+}
+DEATH = {"deceasedDateTime": "2020-05-06"}
+RESTRICTED = {"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "R"}
+NEW: list[dict[str, Any]] = [
+    DEATH,
+    {"deceasedBoolean": True},
+    {"active": False},
+    {"telecom": [PHONE, PHONE | {"value": "556"}]},
+    {"address": [{"city": "Rom"}]},
+    {"name": [{"family": "Ames", "given": ["Anna", "Maria"]}]},
+    {"name": [{"family": "Ames", "prefix": ["Dr."]}]},
+    {"identifier": stub("1", "2")["identifier"]},
+    {"identifier": [*stub("1")["identifier"], {"value": "7"}]},
+    {"meta": {"security": [RESTRICTED]}},
+]
+
+
+async def test_new_element_is_never_dropped_with_a_success(harness: Harness) -> None:
+    feed = Feed(harness)
+    anna = await feed.create(ANNA)
+    for new in NEW:
+        reply = await feed.send("POST", "Patient", named("1", "Anna Ames") | new)
+        assert reply.status == 409, new
+        assert reply.reason == "patient.not_replaced"
+        assert reply.issue["expression"] == [f"Patient.{name}" for name in new]
+    assert (
+        await feed.send("POST", "", transaction(stub("1") | DEATH, observation()))
+    ).status == 409
+    assert await feed.version(anna) == "1"
+
+    whole = {name: value for name, value in ANNA.items() if name != "deceasedBoolean"} | DEATH
+    assert (await feed.send("POST", "Patient", whole)).status == 200
+    assert DEATH.items() <= (await feed.send("GET", anna)).document.items()
+
+
+async def test_patient_with_nothing_new_is_accepted(harness: Harness) -> None:
+    feed = Feed(harness)
+    anna = await feed.create(ANNA)
+    for known in ({"telecom": [PHONE]}, {"address": [{"city": "Ulm"}]}, {"birthDate": "1990"}):
+        assert (await feed.send("POST", "Patient", stub("1") | known)).status == 200, known
+    # A conditional create asks for the stored Patient to be left alone.
+    bundle = requesting(transaction(stub("1") | DEATH), 0, ifNoneExist=by("1").partition("?")[2])
+    assert (await feed.send("POST", "", bundle)).status == 200
+    assert await feed.version(anna) == "1"
+
+
+async def test_second_patient_of_a_bundle_is_compared_with_the_first(harness: Harness) -> None:
+    feed = Feed(harness)
+    await feed.create(ANNA)
+    moved = ANNA | {"address": [{"city": "Rom"}]}
+    assert (await feed.send("POST", "", transaction(moved, ANNA))).status == 409
+    assert (await feed.send("POST", "", transaction(moved, moved))).status == 200
