@@ -27,7 +27,7 @@ from gateway.fhir.bundles import Resource
 from gateway.fhir.definitions import resource_definition
 from gateway.fhir.demographics import contradictions, demographics_of
 from gateway.fhir.identity import IMPORT_ID_DIGITS, to_record
-from gateway.fhir.meta import is_ledgers, with_meta
+from gateway.fhir.meta import is_ledgers, last_updated_ms, with_meta, with_source_time
 from gateway.fhir.names import CATEGORY, IMPORTED
 from gateway.fhir.ownership import (
     PRIVATE,
@@ -239,12 +239,23 @@ class Spool:
                 else:
                     if kind == "Patient" and self._is_reused(name, it):
                         self.run("REPLACE INTO reused VALUES (?)", name)
+                    if self._has_newer(name, it):
+                        return
                     self._put(
                         name, item.place, "new", _with_labels(it, item.meta) if item.meta else it
                     )
                     self._link(name, item.scope, it)
             case _:
                 raise InvalidMessage("fhir.not_a_resource", "", "expected a FHIR R4 resource")
+
+    def _has_newer(self, name: str, resource: Resource) -> bool:
+        """Returns whether the import already has a version of `resource` that is dated later."""
+        if (updated_ms := last_updated_ms(resource)) is None:
+            return False
+        for (body,) in self.run("SELECT json FROM body WHERE name = ? AND length(json)", name):
+            other_ms = last_updated_ms(_DECODER.decode(body.decode()))
+            return other_ms is not None and other_ms > updated_ms
+        return False
 
     def _is_reused(self, name: str, patient: Resource) -> bool:
         """Returns whether the import already has someone other than `patient` under the id `name`.
@@ -435,7 +446,7 @@ class Spool:
             resource = _tagged(resource, PRIVATE)
         elif row.owner == ORGANIZATION and is_revealing(resource) and not has_tag(resource, PUBLIC):
             resource = _tagged(resource, PUBLIC if self._is_public(row, resource) else PRIVATE)
-        return resource | {"id": row.name.partition("/")[2]}
+        return with_source_time(resource) | {"id": row.name.partition("/")[2]}
 
     def _is_public(self, row: Row, resource: Resource) -> bool:
         """Returns whether `resource` is a Device or Medication that several patients use, or an

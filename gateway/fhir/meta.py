@@ -4,12 +4,13 @@ The server controls `id`, `meta.versionId` and `meta.lastUpdated` (FHIR R4 §2.2
 author in `meta.source`. Everything else is kept exactly as the author wrote it.
 """
 
+from datetime import datetime
 from typing import Final
 
 from client.bundle import is_privacy_consent, objects_at
 from client.fhir_json import Value
 from gateway.fhir.identity import instant, version_id
-from gateway.fhir.names import LEDGER_POLICY, MEMBER, NOT_ENFORCED, TRANSACTION
+from gateway.fhir.names import LEDGER_POLICY, MEMBER, NOT_ENFORCED, SOURCE_UPDATED, TRANSACTION
 from gateway.fhir.provenance import RECEIPT_FORMAT
 
 Resource = dict[str, Value]
@@ -100,6 +101,39 @@ def with_server_elements(
     These replace any stored values, which an author with its own software could have forged."""
     ours = {"versionId": version_id(version), "lastUpdated": instant(at_ms), "source": source}
     return {**with_meta(without_server_elements(resource), **ours), "id": fhir_id}
+
+
+def with_source_time(resource: Resource) -> Resource:
+    """Copies `meta.lastUpdated`, which the server replaces, into an extension that it stores."""
+    match resource:
+        case {"meta": {"lastUpdated": str(updated)}}:
+            extensions = (extension for _, extension in objects_at(resource, ("meta.extension",)))
+            others = [other for other in extensions if other.get("url") != SOURCE_UPDATED]
+            source_time: Resource = {"url": SOURCE_UPDATED, "valueInstant": updated}
+            return with_meta(resource, extension=[*others, source_time])
+    return resource
+
+
+def source_time_ms(stored: Resource) -> float | None:
+    """Returns the time that `with_source_time` has kept, if any."""
+    for _, extension in objects_at(stored, ("meta.extension",)):
+        if extension.get("url") == SOURCE_UPDATED:
+            return _milliseconds(extension.get("valueInstant"))
+    return None
+
+
+def last_updated_ms(resource: Resource | None) -> float | None:
+    match resource:
+        case {"meta": {"lastUpdated": updated}}:
+            return _milliseconds(updated)
+    return None
+
+
+def _milliseconds(time: Value) -> float | None:
+    try:
+        return datetime.fromisoformat(str(time)).timestamp() * 1_000
+    except ValueError:  # FHIR allows leap seconds.
+        return None
 
 
 def with_meta(resource: Resource, **elements: Value) -> Resource:

@@ -79,6 +79,8 @@ PARENT: Final = ":parent"
 EVENT_TIME: Final = f"{EXTENSION}event-time"
 GOODS_USED: Final = f"{EXTENSION}goods-used"
 SHARED_DRUG: Final = f"{EXTENSION}shared-medication"
+SOURCE_UPDATED: Final = f"{EXTENSION}source-updated"
+"""The extension of `meta` that keeps the `lastUpdated` that an imported resource came with."""
 RETURNED: Final = f"{EXTENSION}returned"
 """The extension of a Patient that gives the date on which they came back after an erasure."""
 

@@ -1,14 +1,15 @@
-"""Keeps an import from undoing what a feed or a person has written.
+"""Keeps an import from undoing what a feed, a person or a newer export has written.
 
-An import may replace its own work. Anyone else's change stays, unless the source's is dated later.
+An import may replace its own work, unless that came from a newer export. Anyone else's change
+stays, unless the source's is dated later.
 """
 
 from collections.abc import Mapping, Sequence
-from datetime import datetime
 from functools import partial
 
 from client.bundle import objects_at
 from gateway.fhir.bundles import Entry
+from gateway.fhir.meta import last_updated_ms, source_time_ms
 from gateway.fhir.names import SENDER_TAG
 from gateway.fhir.outcome import Issue, problem_for
 from gateway.index.outside_names import ClientId
@@ -22,12 +23,21 @@ from ledger import queries
 async def is_stale(context: Context, entry: Entry, record: bytes, current: int) -> bool:
     """Returns whether `entry` is an import that must not replace or delete version `current` of
     `record`. Reading that version is logged, and the answer is True if it cannot be read."""
-    if current <= 1 or not _is_import(context, entry):
+    if current < 1 or not _is_import(context, entry):
+        return False
+    updated_ms = last_updated_ms(entry.resource)
+    if current == 1 and updated_ms is None:
         return False
     (opened,) = await context.read_stored([(record, current)])
     if not isinstance(opened, Opened):
         return True
     stored = await context.in_thread(partial(resource_of, opened))
+    # A time in the future comes from a wrong clock, and must not hold back later exports.
+    source_ms, now_ms = source_time_ms(stored), context.store.chain.clock.wall_ms()
+    if updated_ms is not None and source_ms is not None and updated_ms < source_ms <= now_ms:
+        return True
+    if current == 1:
+        return False
     # A feed writes as the gateway's service, which may also run the import.
     systems = [tag.get("system") for _, tag in objects_at(stored, ("meta.tag",))]
     is_own = opened.entry.actor == context.requester.principal and SENDER_TAG not in systems
@@ -37,8 +47,8 @@ async def is_stale(context: Context, entry: Entry, record: bytes, current: int) 
 def check_not_deleted(
     context: Context, created: Mapping[ClientId, Entry], earlier: Mapping[ClientId, Sequence[bytes]]
 ) -> None:
-    """Raises `FhirProblem` (410) for each `created` entry that imports a resource which someone
-    else has deleted. `earlier` has the deleted records that once had each id. Blocking."""
+    """Raises `FhirProblem` (410) for each `created` entry that imports a resource which was
+    deleted later. `earlier` has the deleted records that once had each id. Blocking."""
     text = "the resource was deleted after it was imported"
     fix = "leave it out, or set its meta.lastUpdated to the current time to create it again"
     issues = []
@@ -46,7 +56,9 @@ def check_not_deleted(
         entry = created[name]
         deletions = filter(None, (queries.record(context.store.chain.state, it) for it in records))
         last = max(deletions, key=lambda each: each.timestamp_ms, default=None)
-        if last is None or last.actor == context.requester.principal:
+        if last is None:
+            continue
+        if last.actor == context.requester.principal and last_updated_ms(entry.resource) is None:
             continue
         if _is_import(context, entry) and not _is_newer(context, entry, last.timestamp_ms):
             where = (entry.request_expression("url"),)
@@ -66,11 +78,5 @@ def _is_import(context: Context, entry: Entry) -> bool:
 
 def _is_newer(context: Context, entry: Entry, stored_ms: int) -> bool:
     """Returns whether the source updated the resource between `stored_ms` and now."""
-    match entry.resource:
-        case {"meta": {"lastUpdated": str(text)}}:
-            try:
-                updated_ms = datetime.fromisoformat(text).timestamp() * 1_000
-            except ValueError:  # FHIR allows leap seconds.
-                return False
-            return stored_ms < updated_ms <= context.store.chain.clock.wall_ms()
-    return False
+    updated_ms = last_updated_ms(entry.resource)
+    return updated_ms is not None and stored_ms < updated_ms <= context.store.chain.clock.wall_ms()

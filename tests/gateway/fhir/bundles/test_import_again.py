@@ -107,6 +107,40 @@ async def test_kept_resource_keeps_what_it_refers_to(importer: Importer) -> None
     assert [outcome.document[it] for it in ("kept", "deleted", "rejected")] == [1, 0, 1]
 
 
+@pytest.mark.slow
+@pytest.mark.threads
+async def test_older_export_does_not_replace_a_newer_one(importer: Importer) -> None:
+    def order(status: str, year: int) -> dict[str, Any]:
+        return {
+            "resourceType": "MedicationRequest",
+            "id": "m",
+            "meta": {"lastUpdated": f"{year}-01-01T00:00:00Z"},
+            "status": status,
+            "intent": "order",
+            "subject": {"reference": "Patient/p"},
+            "medicationCodeableConcept": {"text": "warfarin"},
+        }
+
+    async def imported(*lines: dict[str, Any]) -> tuple[list[str], int]:
+        importer.write("a.ndjson", [patient("Ames", id="p"), *lines])
+        counts = await importer.counts()
+        orders = await importer.stored("MedicationRequest")
+        return [stored["status"] for stored in orders], counts.get("kept", 0)
+
+    assert await imported(order("stopped", 2002)) == (["stopped"], 0)
+    assert await imported(order("active", 2001)) == (["stopped"], 1)
+    assert await imported(order("stopped", 2004)) == (["stopped"], 0)
+    assert await imported(order("active", 2003)) == (["stopped"], 1)
+    assert await imported(order("on-hold", 2006), order("active", 2005)) == (["on-hold"], 0)
+    # A wrong clock at the source does not hold back later exports.
+    assert await imported(order("active", 2999)) == (["active"], 0)
+    assert await imported(order("completed", 2007)) == (["completed"], 0)
+    deletion = {"request": {"method": "DELETE", "url": "MedicationRequest/m"}}
+    bundle = {"resourceType": "Bundle", "type": "transaction", "entry": [deletion]}
+    assert await imported(bundle) == ([], 0)
+    assert await imported(order("active", 2001)) == ([], 1)
+
+
 async def test_single_request_with_an_imported_id(harness: Harness) -> None:
     name = "a" * IMPORT_ID_DIGITS
     url, liz = f"/Observation/{name}", (await harness.liz())[0].hex()
