@@ -448,6 +448,8 @@ class Ownership:
             cause = "every member could read this resource, which may describe one patient"
             fix = f"send it with its patient's resources, or add the meta.tag {CATEGORY}|{PUBLIC}"
             raise problem(400, "record.not_public", cause, here, code="business-rule", fix=fix)
+        if not describes_person(resource):  # Otherwise, its author has tagged a home as public.
+            _check_no_home_contact(resource, here)
 
     def _check_names_nobody(self, resource: Resource, where: str) -> None:
         """Raises `FhirProblem` if `resource`, which every member can read, points to a patient or
@@ -545,6 +547,16 @@ def describes_person(resource: Resource) -> bool:
             case {"resourceType": "Slot", "status": "busy" | "busy-tentative", "comment": _}:
                 return True
     return False
+
+
+def _check_no_home_contact(resource: Resource, where: str) -> None:
+    """Raises `FhirProblem` (400) if `resource`, which every member can read, has a home address or
+    phone number, even in an extension or a contained resource."""
+    for path, value, element in objects_in(resource, where):
+        if element.kind in {"Address", "ContactPoint"} and value.get("use") == "home":
+            cause = "every member could read this home address or contact"
+            fix = "remove it, or set its use to work if it is the person's place of work"
+            raise problem(400, "record.not_public", cause, path, code="business-rule", fix=fix)
 
 
 def is_facility(location: Resource) -> bool:
