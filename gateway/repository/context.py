@@ -30,6 +30,14 @@ UNSTORED_MAX: Final = 20
 """How many of the inbox's entries a warning names."""
 Versions = Sequence[tuple[bytes, int | None]]
 """Pairs of a record ID and a version number, or None for the latest version."""
+OTHER_AUTHORS: Final = Issue(
+    "incomplete",
+    "search.incomplete",
+    "a list across patients may lack permitted records that other authors wrote",
+    ("http.request",),
+    "search by each patient's id, or read their $everything",
+    "warning",
+)
 
 
 class OmittedRecords:
@@ -41,6 +49,7 @@ class OmittedRecords:
     - `undecided`: some consents have not been evaluated yet.
     - `unconfirmed`: the node may have missed the revocation of a consent.
     - `unopened`: the patient may have records that this gateway has not indexed.
+    - `unfetched`: a list across patients may lack permitted records of other authors.
     - `withheld`: the caller may not read the records under one of a person's linked pseudonyms.
     - `lacks_emergency`: no open emergency covers such a pseudonym.
     - `changed`: earlier pages of the result are out of date.
@@ -52,6 +61,7 @@ class OmittedRecords:
         self.undecided = False
         self.unconfirmed = False
         self.unopened = False
+        self.unfetched = False
         self.withheld = False
         self.lacks_emergency = False
         self.changed = False
@@ -105,6 +115,8 @@ class OmittedRecords:
             text = "no known patient has these details, or some records were not searched"
             fix = "find the Patient first, then search by their id"
             yield _incomplete(text, fix, "http.query")
+        if self.unfetched:
+            yield OTHER_AUTHORS
         if self.withheld:
             text = "this person has records under a linked id that the reader may not see"
             fix = "ask the patient for access"

@@ -16,6 +16,7 @@ from gateway.fhir.identity import etag, instant, record_id
 from gateway.fhir.names import Resource
 from gateway.fhir.outcome import Issue
 from gateway.fhir.outcome import outcome as operation_outcome
+from gateway.fhir.ownership import ADMINISTRATIVE_TYPES
 from gateway.fhir.search.index import Position, Version
 from gateway.fhir.search.ranges import OPEN_HIGH_MS, OPEN_LOW_MS, DateRange
 from gateway.index.record_index import PAST_VERSIONS_MAX
@@ -26,6 +27,7 @@ from gateway.repository.inputs import Inputs
 from gateway.repository.limits import HISTORY_VERSIONS_MAX
 from gateway.repository.resolving import opened_resource, resolve_record
 from gateway.repository.resources import to_response_resource
+from gateway.repository.unfetched import note_unfetched
 from ledger import queries
 from ledger.state import StateReader
 
@@ -105,6 +107,8 @@ async def of_types(context: Context, types: Sequence[str], inputs: Inputs) -> Re
         await context.confirm_consents()
 
     def fetch() -> tuple[list[Version], Position | None, list[Issue]]:
+        if not ADMINISTRATIVE_TYPES.issuperset(types):
+            note_unfetched(context, wanted.since_ms or 0)
         with context.view() as view:
             found = view.history(types, wanted.since_ms, wanted.count, position)
         context.omitted.changed = found.changed

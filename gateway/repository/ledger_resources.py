@@ -58,6 +58,7 @@ from gateway.repository.resources import FoundVersion, Parties, resource_of, to_
 from gateway.repository.search_results import (
     ATTEMPTS_MAX,
     Page,
+    Scope,
     index_opened,
     open_missing,
     opened_for,
@@ -65,6 +66,7 @@ from gateway.repository.search_results import (
     scope_of,
     with_linked,
 )
+from gateway.repository.unfetched import note_unfetched
 from ledger import queries
 from ledger.access import patient_queries, task_queries
 from ledger.access.accesses import check_may_ask
@@ -83,7 +85,7 @@ from ledger.schema.consent import (
 )
 from ledger.schema.fields import ALWAYS, Period
 from ledger.schema.record import RECORD, RecordEntry
-from ledger.state import DecodedState, EntryReader
+from ledger.state import DecodedState, EntryReader, decoded
 
 LEDGER_TYPES: Final = frozenset({"AuditEvent", "Consent", "Provenance"})
 _NO_OWNER: Final = bytes(16)
@@ -418,6 +420,8 @@ async def _stored(context: Context, query: Query) -> list[SearchItem]:
     """
 
     def has_any() -> bool:
+        if patient_searches.spans_patients(context, decoded(context.store.chain.state), query):
+            note_unfetched(context)
         named = (it for it in query.criteria if isinstance(it, Filter) and it.parameter.compartment)
         wanted = Query(query.type, tuple(named), count=1, total="none")
         with context.view(logged_only=False) as view:
@@ -695,6 +699,7 @@ async def _targets(context: Context, query: Query) -> list[bytes]:
             code="required",
             fix="add the target, patient or _id parameter",
         )
+    await opened_for(context, Scope((), tuple(dict.fromkeys(named))))
     for owner in owners:
         try:
             await open_missing(context, owner)

@@ -184,6 +184,26 @@ def is_lookup(query: Query) -> bool:
     )
 
 
+def spans_patients(context: Context, state: DecodedState, query: Query) -> bool:
+    """Returns whether `query` can match the records of any number of patients whom it does not
+    name. That includes a lookup by name or birth date, because patients can share those."""
+    if is_lookup(query):
+        filters = [criterion for criterion in query.criteria if isinstance(criterion, Filter)]
+        return not any(_is_by_id(wanted) or _is_by_number(wanted) for wanted in filters)
+    if not context.caller.is_service or _names_patient(state, query):
+        return False
+    return is_indirect(query) or not ADMINISTRATIVE_TYPES.issuperset(query.types or (query.type,))
+
+
+def depends_on_fetched(state: DecodedState, query: Query) -> bool:
+    """Returns whether `query` names its patient only by a detail of the resource that it looks for,
+    such as an identifier. It cannot tell whose records to fetch unless that resource is indexed."""
+    if is_indirect(query) or not _names_patient(state, query):
+        return False
+    filters = [criterion for criterion in query.criteria if isinstance(criterion, Filter)]
+    return not any(_is_by_id(wanted) and _names(state, query.type, wanted) for wanted in filters)
+
+
 def is_unlogged(context: Context, query: Query) -> bool:
     """Returns whether `query` may match patients for whom no access is logged before it runs. This
     is true of Patient lookups, and of searches by a service, which need not name a patient."""

@@ -33,6 +33,7 @@ from gateway.records.reading import Opened
 from gateway.repository import patient_searches
 from gateway.repository.client_ids import parse_search
 from gateway.repository.context import Context
+from gateway.repository.unfetched import note_unfetched
 from ledger.access.decision import Decision
 from ledger.identity.persons import survivor
 from ledger.ids import owner_of
@@ -255,8 +256,16 @@ async def opened_for(
 def _found(
     context: Context, query: Query, position: Position | None, named: set[bytes]
 ) -> SearchResult:
+    # Check first, or a record that another request fetches meanwhile would be missed silently.
+    if not named and patient_searches.spans_patients(
+        context, decoded(context.store.chain.state), query
+    ):
+        note_unfetched(context)
     with context.view(logged_only=not patient_searches.is_lookup(query)) as view:
         found = view.find(query, position)
+        is_known = named or found.matches or found.total or context.omitted.unfetched
+        if not is_known and patient_searches.depends_on_fetched(view.state, query):
+            note_unfetched(context)
         patient_searches.note_unopened(context, view, query, named)
         known = context.store.record_index.known(found.included)
     # Drop included resources of types that the token may not read.

@@ -18,10 +18,12 @@ from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.supported import SUPPORTED
 from gateway.records.permissions import Permissions, ReadPlan
 from gateway.records.reading import Listed, Opened
+from gateway.repository.context import OTHER_AUTHORS
 from gateway.repository.errors import to_problem
 from gateway.repository.export.jobs import File, Job
 from gateway.repository.resources import resource_of
 from gateway.repository.store import ResourceStore
+from gateway.repository.unfetched import has_others_record
 from ledger import queries
 from ledger.identity.links import person_of
 from ledger.ids import OWNER_BYTES, owner_of
@@ -156,7 +158,7 @@ class _Run:
             return []
         if permissions.widened_ms(patient) > self._since_ms:
             self._new.add(patient)
-        plans, is_changed = [], patient in self._new
+        plans, left_out, is_changed = [], [], patient in self._new
         for record, entry in RECORD.scan(permissions.state, patient):
             is_recent = entry.timestamp_ms > self._since_ms
             if entry.retracted and not (is_recent and self._job.since_ms is not None):
@@ -164,7 +166,19 @@ class _Run:
             if (plan := permissions.export_plan(record, entry.version)) is not None:
                 plans.append((plan, entry.version))
                 is_changed |= is_recent
+            else:
+                left_out.append(record)
+        if left_out and OTHER_AUTHORS not in self._job.notices:
+            self._note_left_out(permissions, patient, left_out)
         return plans if is_changed else []
+
+    def _note_left_out(
+        self, permissions: Permissions, patient: bytes, left_out: list[bytes]
+    ) -> None:
+        """Warns if the service may read a record that it may not export, as for treatment."""
+        since_ms = 0 if patient in self._new else self._since_ms + 1
+        if has_others_record(permissions, self._chain.owner, patient, left_out, since_ms):
+            self._job.notices.append(OTHER_AUTHORS)
 
     def _current(self, records: Sequence[bytes]) -> list[Listed]:
         entries = ((each, queries.record(self._chain.state, each)) for each in records)

@@ -98,9 +98,10 @@ async def fhir_pages(gateways: Gateways) -> None:
         reply = await gateways.get(AT, link)
         assert reply.status == 200, reply.body
         page = reply.document
-        urls = [each["url"] for each in page["link"]] + [each["fullUrl"] for each in page["entry"]]
+        matches = [entry for entry in page["entry"] if entry["search"]["mode"] == "match"]
+        urls = [each["url"] for each in page["link"]] + [match["fullUrl"] for match in matches]
         assert all(each.startswith(gateways.network.base(AT)) for each in urls), urls
-        found |= {each["resource"]["id"] for each in page["entry"]}
+        found |= {match["resource"]["id"] for match in matches}
         link = next((each["url"] for each in page["link"] if each["relation"] == "next"), None)
     assert made <= found
 

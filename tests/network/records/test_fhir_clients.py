@@ -96,7 +96,9 @@ def test_fhirclient(base: str, assertion: str) -> None:
         liz.active = True
         assert liz.update(server)["meta"]["versionId"] == "2"
         search = Patient.where({"family": "Smartclient", "_count": "1"})
-        assert {each.id for each in search.perform_resources_iter(server)} == ids
+        # Other tests' consents on this network may add a warning to the pages.
+        found = search.perform_resources_iter(server)
+        assert {match.id for match in found if match.resource_type != "OperationOutcome"} == ids
 
 
 def test_fhir_kit_client(base: str, token: str) -> None:

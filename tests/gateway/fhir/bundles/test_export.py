@@ -84,6 +84,12 @@ def assert_complete(resources: list[Any]) -> None:
 async def test_other_authors_records_need_a_permission_that_names_the_purpose(
     harness: Harness,
 ) -> None:
+    async def with_warning(path: str) -> list[Any]:
+        listed = await manifest(b, path)
+        (warning,) = await download(b, listed["error"])
+        assert warning["issue"][0]["details"]["coding"][0]["code"] == "search.incomplete"
+        return await download(b, listed["output"])
+
     b = harness.b
     ann, _ = await register(harness, "Ann", purposes=("HOPERAT", "TREAT"))
     bea, _ = await register(harness, "Bea", purposes=())
@@ -92,8 +98,8 @@ async def test_other_authors_records_need_a_permission_that_names_the_purpose(
     await seal_at_b(harness, bea, patient("Bea"))
     allow(b, "HOPERAT")
     assert notes(await exported(b, CONSENTING)) == ["Ann at A", "Ann at B"]
-    assert notes(await exported(b, "/Group/registered/$export")) == ["Bea at B"]
-    everyone = await exported(b)
+    assert notes(await with_warning("/Group/registered/$export")) == ["Bea at B"]
+    everyone = await with_warning("/Patient/$export")
     assert notes(everyone) == ["Ann at A", "Ann at B", "Bea at B"]
     assert_complete(everyone)
     assert {each.purpose for each in harness.accesses(ann)} == {"HOPERAT"}
@@ -101,7 +107,7 @@ async def test_other_authors_records_need_a_permission_that_names_the_purpose(
         b.gateway.chain.owner
     }
     allow(b, "TREAT")
-    assert notes(await exported(b, CONSENTING)) == ["Ann at B"]
+    assert notes(await with_warning(CONSENTING)) == ["Ann at B"]
     allow(b, "HRESCH")
     assert await exported(b) == []
 
