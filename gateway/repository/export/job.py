@@ -21,6 +21,7 @@ from gateway.records.reading import Listed, Opened
 from gateway.repository.context import OTHER_AUTHORS
 from gateway.repository.errors import to_problem
 from gateway.repository.export.jobs import File, Job
+from gateway.repository.export.outdated import FULL_EXPORT_NEEDED, ChangesSince
 from gateway.repository.resources import resource_of
 from gateway.repository.store import ResourceStore
 from gateway.repository.unfetched import has_others_record
@@ -131,6 +132,10 @@ class _Run:
                 named = {owner_of(key) for key in keys if key[OWNER_BYTES:] in grantees}
                 patients = {one for each in named for one in person_of(state, each).ids}
             self._waiting = sorted(patients | job.registered, reverse=True)
+            if job.since_ms is not None:
+                changes = ChangesSince(state, self._chain, job.requester, job.since_ms)
+                if changes.need_full_export():
+                    job.notices.append(FULL_EXPORT_NEEDED)
             # An unchanged record may refer to a Practitioner or Location that has changed.
             for owner in self._organizations if job.since_ms is not None else ():
                 for record, entry in RECORD.scan(state, owner):
