@@ -6,7 +6,7 @@ caller, and one that cannot be read is counted, so that the caller knows that th
 
 import hmac
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import cache, partial
 from itertools import chain
@@ -22,19 +22,15 @@ from client.supply.recall_records import (
     RejectedMessage,
 )
 from gateway.database import DatabaseProblem
-from gateway.fhir.goods import Goods
 from gateway.fhir.names import Resource
-from gateway.fhir.search.entry import Entry
-from gateway.fhir.search.extract import goods_tokens
-from gateway.fhir.search.parameters import CONTAINS_USE, WITHOUT_GTIN
-from gateway.fhir.supported import DRUG_TYPES, NOT_GIVEN, USING_TYPES
-from gateway.index.inbox_names import goods_id
+from gateway.fhir.search.parameters import WITHOUT_GTIN
 from gateway.index.record_index import RecordIndex
 from gateway.records.reading import Opened
 from gateway.repository.context import Context
 from gateway.repository.recalls.former_numbers import TagsOf, former_doses, may_see_doses
-from gateway.repository.recalls.goods import Cautions, RecalledGoods, Serials
+from gateway.repository.recalls.goods import RecalledGoods, Serials
 from gateway.repository.recalls.inbox_search import InboxSearch
+from gateway.repository.recalls.uses import Match, find_uses
 from gateway.repository.resources import resource_of
 from gateway.repository.search_results import open_and_index
 from gateway.repository.store import ResourceStore
@@ -63,23 +59,6 @@ class Searched(NamedTuple):
     key_of: Callable[[str], bytes | None]
 
 
-class _Match(NamedTuple):
-    """A `record` that states `goods`, or whose references lead to them. `changed_ms` is when any
-    record on that way was last written, because each of them can cause the match. `is_parent`
-    is true if the way leads from a component to its device."""
-
-    record: bytes
-    type: str
-    goods: Goods
-    cautions: Cautions
-    changed_ms: int = -1
-    is_parent: bool = False
-
-    def used_by(self, record: bytes, entry: Entry) -> "_Match":
-        """Returns the match of a record that refers to this one."""
-        return self._replace(record=record, type=entry.type)
-
-
 class _Person(NamedTuple):
     """An affected patient, with the page token that follows them and the Patient records of their
     merged `ids`. The one in use comes first."""
@@ -87,7 +66,7 @@ class _Person(NamedTuple):
     token: str
     ids: tuple[bytes, ...]
     patients: list[bytes]
-    matches: list[_Match]
+    matches: list[Match]
     is_withheld: bool
 
 
@@ -147,7 +126,7 @@ def recall_alerts(
     def has_match(reach: Reach, since_ms: int) -> bool:
         goods = RecalledGoods(snapshot, entries, store.chain.member, key_of, reach)
         candidates = index.with_goods(set(goods.terms(serials())))
-        found, references = _matches(index, entries, goods, candidates)
+        found, references = find_uses(index, entries, goods, candidates)
         for match in found:
             is_shared = queries.organization_of_owner(entries, owner_of(match.record))
             if match.changed_ms >= since_ms and not is_shared:
@@ -192,12 +171,12 @@ def _people(
     """Returns a page, the inbox's entries for the first page, and the gaps. A merge or a new
     record can move a patient to an earlier page."""
     store, recall, reach = context.store, searched.recall, searched.progress.reach
-    by_ids: defaultdict[tuple[bytes, ...], list[_Match]] = defaultdict(list)
+    by_ids: defaultdict[tuple[bytes, ...], list[Match]] = defaultdict(list)
     entries = decoded(state)
     recalled = RecalledGoods(snapshot, entries, store.chain.member, searched.key_of, reach)
     terms = set(recalled.terms(_serials(store.record_index)))
     candidates = store.record_index.with_goods(terms)
-    found, references = _matches(store.record_index, entries, recalled, candidates)
+    found, references = find_uses(store.record_index, entries, recalled, candidates)
     for match in found:
         if queries.organization_of_owner(entries, owner := owner_of(match.record)) is None:
             by_ids[person_of(entries, owner).merged(owner)].append(match)
@@ -205,7 +184,7 @@ def _people(
     for record, use in sorted(doses.items(), key=lambda dose: -dose[1].event.event):
         ids = person_of(entries, owner := owner_of(record)).merged(owner)
         goods, at_ms = (gtin_of(use.goods[0]), "", ""), use.event.committed_ms
-        by_ids.setdefault(ids, [_Match(record, "Patient", goods, ("former_number",), at_ms)])
+        by_ids.setdefault(ids, [Match(record, "Patient", goods, ("former_number",), at_ms)])
     # A page token must not reveal a patient whose records the caller may not read.
     key = store.vault.derive(b"recall pages")
     hashes = {ids: hmac.digest(key, recall + ids[0], "sha256").hex() for ids in by_ids}
@@ -235,80 +214,6 @@ def _people(
 def _serials(index: RecordIndex) -> Serials:
     found = index.with_goods([(WITHOUT_GTIN, "true")])
     return Serials(it for _, entry in found for it in entry.goods)
-
-
-def _matches(
-    index: RecordIndex,
-    state: StateReader,
-    recalled: RecalledGoods,
-    candidates: Iterable[tuple[bytes, Entry]],
-) -> tuple[list[_Match], dict[bytes, list[str]]]:
-    """Returns the records that say that recalled goods were used, each with its surest match, and
-    the IDs by which a rejected write may refer to each of those drugs and devices.
-    `candidates` are the records that have the goods' terms."""
-    cautions_of = cache(lambda goods: list(recalled.matches(goods)))
-    pending: list[tuple[_Match, Entry]] = []
-    for record, entry in candidates:
-        stated = [
-            # A copied lot may have been a typing error, unless the shared Medication still has it.
-            (it, each if _is_stated(it, entry) else _doubted(each))
-            for it in entry.goods
-            for each in cautions_of(it)
-        ]
-        if "lot" in entry.cut:
-            stated.append((("", "", ""), ("partly_indexed",)))
-        pending += [(_Match(record, entry.type, *each), entry) for each in stated]
-    # The stack reaches every record from its surest match first.
-    pending.sort(key=lambda each: -len(each[0].cautions))
-    found, seen, references = [], set(), dict[bytes, list[str]]()
-    while pending:
-        match, entry = pending.pop()
-        if match.record in seen:
-            continue
-        seen.add(match.record)
-        if stored := queries.record(state, match.record):
-            match = match._replace(changed_ms=max(match.changed_ms, stored.timestamp_ms))
-        is_drug, uses = entry.type in DRUG_TYPES, []
-        if is_drug or entry.type == "Device":
-            names = (value for _, value in entry.tokens.get("identifier", ()))
-            references[match.record] = [goods_id(match.record), *names]
-            users = list(index.referring_to(match.record))
-            if match.is_parent:  # Its other components have lots of their own.
-                users = [(it, use) for it, use in users if use.type != "Device"]
-            uses = [(match.used_by(it, use), use) for it, use in users if use.type in USING_TYPES]
-            pending += uses
-            # These are only possible matches. Other batches may have the same identifier, and the
-            # reference may be outside the dose that a record contains.
-            unsure = match._replace(cautions=_doubted(match.cautions))
-            pending[:0] = [
-                (unsure.used_by(it, use), use)
-                for it, use in (*index.naming(entry), *users)
-                if use.type in USING_TYPES or CONTAINS_USE in use.tokens
-            ]
-        statuses = (code for _, code in entry.tokens.get("status", ()))
-        is_given = CONTAINS_USE in entry.tokens or NOT_GIVEN.isdisjoint(statuses)
-        if is_given and not (is_drug and uses):
-            found.append(match)
-            pending[:0] = _parents(index, match, entry)
-    return sorted(found), references
-
-
-def _parents(index: RecordIndex, match: _Match, entry: Entry) -> list[tuple[_Match, Entry]]:
-    """Returns the devices that a matching one is part of, because a procedure may name only those.
-    They must have the same owner, or one record could list all the patients of a shared console."""
-    targets = map(bytes.fromhex, entry.targets if entry.type == "Device" else ())
-    owned = [it for it in targets if owner_of(it) == owner_of(match.record)]
-    unsure = match._replace(cautions=_doubted(match.cautions), is_parent=True)
-    found = index.entries(owned, "Device") if owned else {}
-    return [(unsure.used_by(record, it), it) for record, it in found.items()]
-
-
-def _is_stated(goods: Goods, entry: Entry) -> bool:
-    return all(token in entry.tokens.get(name, ()) for name, token in goods_tokens(goods))
-
-
-def _doubted(cautions: Cautions) -> Cautions:
-    return (*(it for it in cautions if it != "lot_unknown"), "lot_unknown")
 
 
 def _row(
