@@ -51,7 +51,7 @@ from gateway.patients.persons import Persons
 from gateway.records.permissions import Permissions, Requester
 from gateway.records.permitted_periods import GroupKey
 from ledger import queries
-from ledger.access.decision import author_of
+from ledger.access.decision import author_of, first_written_ms
 from ledger.identity.links import person_of
 from ledger.ids import OWNER_BYTES, owner_of
 from ledger.records.moves import is_unfinished_copy
@@ -594,7 +594,10 @@ def _listing(
     move = MOVED.get(state, item.record)
     moved = move is not None and move.moved_ms == item.updated_ms
     version = item.record, item.version, item.category, item.author, item.updated_ms
-    return SearchItem(*version, entry, public=public, moved=moved, size=item.size)
+    created_ms = item.updated_ms
+    if item.version > 1 or move is not None:
+        created_ms = first_written_ms(state, item.record)
+    return SearchItem(*version, entry, None, public, moved, item.size, created_ms)
 
 
 def _history(state: DecodedState, record: bytes, category: bytes, last: int) -> list[PastVersion]:

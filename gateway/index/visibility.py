@@ -38,6 +38,7 @@ from gateway.records.permitted_periods import (
     END_MS,
     GroupKey,
     PermittedPeriods,
+    Times,
     named_staff,
 )
 from ledger import queries
@@ -68,10 +69,12 @@ SCHEMA: Final = Derived(
             " carried bigint)"
         ),
         "CREATE UNIQUE INDEX grp_owner ON grp (owner, category, author)",
-        # `low` and `high` are resource IDs. `purposes` is a bit mask.
+        # `low` and `high` are resource IDs. `purposes` is a bit mask. The record's first version
+        # must be from `created_low` or later, and from before `created_high`.
         (
             "CREATE TABLE permission (grp bigint, reader bigint, low bigint, high bigint,"
-            " purposes bigint, PRIMARY KEY (grp, reader, low, purposes)) {clustered}"
+            " purposes bigint, created_low bigint, created_high bigint,"
+            " PRIMARY KEY (grp, reader, low, purposes, created_low)) {clustered}"
         ),
         # Readers who have their own permission rows for a patient instead of those of reader 0.
         (
@@ -180,7 +183,8 @@ class RowFilter:
         permitted = (
             f"({table}.grp {shared} OR EXISTS (SELECT 1 FROM permission vp"  # noqa: S608
             f" WHERE vp.grp = {table}.grp AND vp.reader = {reader} AND vp.low <= {table}.id"
-            f" AND vp.high > {table}.id AND (vp.purposes & {self.purpose:d}) <> 0))"
+            f" AND vp.high > {table}.id AND (vp.purposes & {self.purpose:d}) <> 0"
+            f" AND ({_is_created_in_period(table)})))"
         )
         if not self.withholds:
             return permitted
@@ -190,14 +194,26 @@ class RowFilter:
         )
 
 
+def _is_created_in_period(table: str) -> str:
+    """Returns the SQL condition that the permission `vp` covers the time of the first version of a
+    row of `table`. That row can also be a past version, such as a deletion."""
+    fits = "vc.grp = vp.grp AND vc.created >= vp.created_low AND vc.created < vp.created_high"
+    return (
+        f"(vp.created_low = 0 AND vp.created_high = {END_MS:d})"  # noqa: S608
+        f" OR EXISTS (SELECT 1 FROM resource vc WHERE vc.id = {table}.id AND {fits})"
+        " OR EXISTS (SELECT 1 FROM history vh CROSS JOIN resource vc"
+        f" WHERE vh.id = {table}.id AND vc.record = vh.record AND {fits})"
+    )
+
+
 @dataclass(slots=True)
 class _Decisions:
     """The access decisions for one patient's records. `permitted` maps ((owner, category, author),
-    reader, period start, period end) to the permitted purposes of use. `undecided` maps each reader
+    reader, write times) to the permitted purposes of use. `undecided` maps each reader
     to the purposes that have not been evaluated yet. Purposes are bit masks."""
 
     undecided: dict[bytes, int]
-    permitted: dict[tuple[GroupKey, bytes, int, int], int] = field(default_factory=dict)
+    permitted: dict[tuple[GroupKey, bytes, Times], int] = field(default_factory=dict)
     until_ms: int = END_MS
     cost: int = 0
     failed: bool = False
@@ -215,7 +231,7 @@ class _Decisions:
             for group, found in masks.items()
             if group.author == author
             and found == [purposes] * len(self.undecided)
-            and all((group, reader, *ALWAYS[0]) in self.permitted for reader in self.undecided)
+            and all((group, reader, ALWAYS[0]) in self.permitted for reader in self.undecided)
         }
 
 
@@ -480,7 +496,7 @@ class Visibility:
                     if decided.cost > cost_max:
                         return decided
                     for group, periods in permitted.of(purpose).items():
-                        for key in ((group, reader, *each) for each in periods):
+                        for key in ((group, reader, times) for times in periods):
                             decided.permitted[key] = decided.permitted.get(key, 0) | bit
                     decided.undecided[reader] -= bit
         except Exception as error:
@@ -498,10 +514,10 @@ class Visibility:
         decided: _Decisions,
     ) -> None:
         rows.many(
-            "INSERT INTO permission VALUES (?, ?, ?, ?, ?)",
+            "INSERT INTO permission VALUES (?, ?, ?, ?, ?, ?, ?)",
             [
-                (indexed, self._number(reader), start << ID_SHIFT, end << ID_SHIFT, purposes)
-                for (group, reader, start, end), purposes in decided.permitted.items()
+                (indexed, self._number(reader), low << ID_SHIFT, high << ID_SHIFT, mask, *created)
+                for (group, reader, (low, high, *created)), mask in decided.permitted.items()
                 if (indexed := groups[group][1]) > 0
             ],
         )
@@ -559,10 +575,10 @@ def _groups_of(rows: Rows, owner: bytes) -> dict[GroupKey, tuple[int, int]]:
 
 def _permitted(rows: Rows, owner: bytes) -> set[tuple[Any, ...]]:
     """Returns the stored permissions for the records of `owner`, as tuples of (category, author,
-    permission group, reader, period start, period end, purposes of use)."""
+    permission group, reader, write times, purposes of use)."""
     select = (
-        "SELECT category, author, carried, reader, low, high, purposes FROM grp"
-        " LEFT JOIN permission ON permission.grp = id WHERE owner = ?"
+        "SELECT category, author, carried, reader, low, high, created_low, created_high, purposes"
+        " FROM grp LEFT JOIN permission ON permission.grp = id WHERE owner = ?"
     )
     return set(rows.all(select, (owner,)))
 

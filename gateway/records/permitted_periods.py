@@ -1,9 +1,11 @@
 """Computes the ledger's access decision for all of a patient's records in bulk.
 
-For one category and author, the decision depends only on when a record was written, and changes
-only at the boundaries of the consents' data periods. One decision per interval is enough.
+For one category and author, the decision depends only on when a record's first and current versions
+were written, and changes only at the boundaries of the consents' data periods. One decision per
+pair of intervals is enough. Only denials depend on the current version.
 """
 
+from bisect import bisect_right
 from collections.abc import Collection, Iterator
 from itertools import pairwise
 from typing import Final, NamedTuple, TypeAlias
@@ -27,9 +29,18 @@ GRANTEES_MAX: Final = 4_096
 _DECISION_COST: Final = 10
 """For estimating query cost: one access decision takes as long as examining this many consents."""
 
-Periods: TypeAlias = tuple[tuple[int, int], ...]
-"""Half-open intervals of record write times, in Unix milliseconds."""
-ALWAYS: Final[Periods] = ((0, END_MS),)
+
+class Times(NamedTuple):
+    """Half-open intervals for the times of a record's current and first versions, in Unix ms."""
+
+    start_ms: int
+    end_ms: int
+    created_start_ms: int
+    created_end_ms: int
+
+
+Periods: TypeAlias = tuple[Times, ...]
+ALWAYS: Final[Periods] = (Times(0, END_MS, 0, END_MS),)
 
 
 class GroupKey(NamedTuple):
@@ -89,13 +100,8 @@ class PermittedPeriods:
         for linked in person.covering(patient):
             named.update(counterparts(state, tuple(named), linked, patient))
         self.until_ms = min([END_MS, *(each for each in changes if each > at_ms)])
-        ends = {
-            min(end, END_MS)
-            for each in consents
-            if each.data_period is not None and each.is_active(at_ms)
-            for end in (each.data_period.start_ms, each.data_period.end_ms)
-        }
-        self._ends = sorted({0, END_MS, *ends})
+        self._ends = _ends(consents, at_ms)
+        self._denial_ends = _ends([entry for entry in consents if entry.effect == "deny"], at_ms)
         # Categories that no consent or emergency names share a decision, as do all other authors
         # that the same keys cover.
         alike: dict[tuple[bytes | None, bool, bool, tuple[bytes, ...]], list[GroupKey]] = {}
@@ -110,7 +116,7 @@ class PermittedPeriods:
                 )
         self._alike = tuple(alike.values())
         each_period = max(1, len(alike)) * (_DECISION_COST + len(consents)) + len(groups)
-        self.cost = (len(self._ends) - 1) * each_period
+        self.cost = sum(len(self._later_ends(start)) for start in self._ends) * each_period
 
     def of(self, purpose: Purpose) -> dict[GroupKey, Periods]:
         """Maps each category and author to the ranges of write times of the records that may be
@@ -124,16 +130,47 @@ class PermittedPeriods:
     def _unerased(self, group: GroupKey, periods: Periods) -> Periods:
         erased_ms = category_scope(self._scope, group.category).erased_ms
         first_ms = erased_ms + 1 if erased_ms else 0
-        return tuple((max(start, first_ms), end) for start, end in periods if end > first_ms)
+        kept = (times for times in periods if times.end_ms > first_ms)
+        return tuple(times._replace(start_ms=max(times.start_ms, first_ms)) for times in kept)
+
+    def _later_ends(self, created_ms: int) -> list[int]:
+        """Returns the times after `created_ms` at which an edit can get another decision."""
+        return self._denial_ends[bisect_right(self._denial_ends, created_ms) :]
 
     def _periods(self, group: GroupKey, purpose: Purpose) -> Periods:
-        periods: list[tuple[int, int]] = []
+        periods: list[Times] = []
+        previous: list[tuple[int, int]] = []
         for start, end in pairwise(self._ends):
-            target = Target(*group, None, start)
+            current = self._current_periods(group, purpose, start)
+            created_ms = start
+            if current and current == previous:  # Widen the previous rows instead of adding more.
+                created_ms = periods[-1].created_start_ms
+                del periods[-len(current) :]
+            periods += [Times(*period, created_ms, end) for period in current]
+            previous = current
+        return tuple(periods)
+
+    def _current_periods(
+        self, group: GroupKey, purpose: Purpose, created_ms: int
+    ) -> list[tuple[int, int]]:
+        """Returns the permitted times of the current version of a record from `created_ms`."""
+        periods: list[tuple[int, int]] = []
+        for start, end in pairwise([0, *self._later_ends(created_ms)]):
+            target = Target(*group, None, max(start, created_ms), created_ms)
             if decide_for_staff(self._state, self._actor, target, purpose, self._at_ms).permit:
                 joins = bool(periods) and periods[-1][1] == start
                 periods.append((periods.pop()[0] if joins else start, end))
-        return tuple(periods)
+        return periods
+
+
+def _ends(consents: Collection[ConsentEntry], at_ms: int) -> list[int]:
+    """Returns the boundaries of the data periods of the active `consents`, from 0 to `END_MS`."""
+    ends = {0, END_MS}
+    for consent in consents:
+        if consent.data_period is not None and consent.is_active(at_ms):
+            ends.add(min(consent.data_period.start_ms, END_MS))
+            ends.add(min(consent.data_period.end_ms, END_MS))
+    return sorted(ends)
 
 
 def _consents(

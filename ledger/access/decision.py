@@ -34,11 +34,15 @@ from ledger.schema.care import EMERGENCY, EMERGENCY_LATEST, EmergencyEntry
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
 from ledger.schema.fields import RESEARCH, BasisKind, Categories, Cited, ConsentId, Effect, Purpose
 from ledger.schema.identity import OWNER, PRINCIPAL, PROXY_KINDS
+from ledger.schema.person import MOVED
 from ledger.schema.record import RECORD, RECORD_VERSION, RecordEntry
 from ledger.state import EntryReader
 
 READER_KINDS: Final[tuple[PrincipalKind, ...]] = ("clinician", "service")
 """The kinds of staff that may read patient data."""
+
+MOVES_FOLLOWED_MAX: Final = 8
+"""How many separations a record is traced back through, to find when it was first written."""
 
 EMERGENCY_PURPOSE: Final[Purpose] = "ETREAT"
 APP_PURPOSE: Final[Purpose] = "PATRQT"
@@ -123,7 +127,8 @@ class Target(Value, frozen=True):
     """The data being read: one record or, if `record` is None, a whole category of one author.
 
     `author` is a patient id or an organization's owner id. `recorded_ms` is the block time of the
-    record's current version, which is compared with a consent's data period.
+    record's current version. Without a `record`, the times describe any record of the category, and
+    `created_ms` is the time of its first version, if that is another one.
     """
 
     patient: bytes
@@ -131,6 +136,7 @@ class Target(Value, frozen=True):
     author: bytes
     record: bytes | None
     recorded_ms: int | None
+    created_ms: int | None = None
 
 
 class Specificity(Record, frozen=True, order=True):
@@ -177,6 +183,19 @@ def target_of(state: EntryReader, record: bytes) -> Target | None:
     assert content is not None, "the version before a retraction must have content"
     patient = owner_of(record)
     return Target(patient, content.category, author_of(record, entry), record, entry.timestamp_ms)
+
+
+def first_written_ms(state: EntryReader, record: bytes) -> int:
+    """Returns the block time of the first version of an existing record. A separation copies all
+    versions at once, so the time of a moved record is that of its original."""
+    for _ in range(MOVES_FOLLOWED_MAX):
+        moved = MOVED.get(state, record)
+        if moved is None:
+            break
+        record = moved.record
+    first = RECORD_VERSION.get(state, record, 1) or RECORD.get(state, record)
+    assert first is not None, "the first version of a record is missing"
+    return first.timestamp_ms
 
 
 def is_restricted(state: EntryReader, record: bytes) -> bool:
@@ -406,7 +425,14 @@ def _fits(
         # For a whole category, a partial denial denies everything, and a partial permission is not
         # enough. The records can still be read individually.
         return entry.effect == "deny"
-    return entry.data_period.start_ms <= target.recorded_ms < entry.data_period.end_ms
+    start_ms, end_ms = entry.data_period.start_ms, entry.data_period.end_ms
+    if entry.effect == "deny" and start_ms <= target.recorded_ms < end_ms:
+        return True
+    # An edit must not move a record into a permission's period, or out of a denial's.
+    created_ms = target.recorded_ms if target.created_ms is None else target.created_ms
+    if target.record is not None:
+        created_ms = first_written_ms(state, target.record)
+    return start_ms <= created_ms < end_ms
 
 
 def specificity(entry: ConsentEntry, *, clinician: bool) -> Specificity:

@@ -84,7 +84,8 @@ class ConsentGrant(Record, frozen=True, tag="consent.grant"):
 
     Empty `purposes` or `categories` mean all, but a permission covers research (HRESCH) and the
     restricted category only if it names them. By default the consent starts with this block.
-    `data_period` limits it to records whose current version was committed in that period.
+    `data_period` limits it to records whose first version was committed in that period. A denial
+    also covers those whose current version was.
     `standing` has category keys for the grantee, who can then read while the author's node is down.
     A denial also revokes each earlier permission for this grantee that it completely contradicts.
     A proxy's permission ends with their appointment, and never overrides the patient's own denial.

@@ -20,7 +20,7 @@ class SearchItem:
     `id` is the FHIR id if it differs from the record id in hex, as for a Consent built from the
     ledger. `updated_ms` is the block time of this version. `public` means that the owner is an
     organization, and `moved` that a separation copied this version from an older one. `size` is the
-    content's length in bytes without padding, if known.
+    content's length in bytes without padding, and `created_ms` the time of version 1, if known.
     """
 
     record: bytes
@@ -33,6 +33,7 @@ class SearchItem:
     public: bool = False
     moved: bool = False
     size: int | None = None
+    created_ms: int | None = None
 
     @property
     def group(self) -> Group:

@@ -235,8 +235,9 @@ class Index:
             whose = (listing.category, listing.author, int(listing.public))
             when = (int(listing.moved), stamp)
             size = listing.size and self.keys.size(listing.record, listing.version, listing.size)
+            created = listing.created_ms or listing.updated_ms
             new["resource"].append(
-                (number, *what, *whose, listing.version, digits, group, *when, size)
+                (number, *what, *whose, listing.version, digits, group, *when, size, created)
             )
         for table, values in new.items():
             _insert(rows, table, values)

@@ -36,7 +36,7 @@ SCHEMA: Final = Derived(
         (
             "CREATE TABLE resource (id {id}, record {bytes} NOT NULL, fhir_id {text}, type {text},"
             " category {bytes}, author {bytes}, public bigint, version bigint, has {text},"
-            " grp bigint, moved bigint, stamp bigint, size bigint)"
+            " grp bigint, moved bigint, stamp bigint, size bigint, created bigint)"
         ),
         "CREATE INDEX resource_stamp ON resource (stamp)",
         "CREATE UNIQUE INDEX resource_record ON resource (record)",
@@ -84,6 +84,7 @@ SCHEMA: Final = Derived(
             " deleted bigint, PRIMARY KEY (record, version)) {clustered}"
         ),
         "CREATE INDEX history_type ON history (type, id, deleted)",
+        "CREATE INDEX history_id ON history (id)",
         # `low` and `high` are the bounds of the owner's record ids.
         (
             "CREATE TABLE stamped_group (low {bytes}, high {bytes}, category {bytes},"

@@ -17,7 +17,7 @@ from gateway.keys.rights import IDENTITY_ACTIONS
 from gateway.records import permitted_periods
 from gateway.records.permissions import Requester
 from gateway.records.permitted_periods import ALWAYS, ANY_STAFF, GroupKey, PermittedPeriods
-from ledger.access.decision import Target, decide_for_staff, target_of
+from ledger.access.decision import Target, decide_for_staff, first_written_ms, target_of
 from ledger.actions import Action
 from ledger.execute import Execution
 from ledger.ids import emergency_summary, organization_owner, owner_of
@@ -27,7 +27,7 @@ from ledger.schema.consent import ProxyAppoint, ProxyRevoke
 from ledger.schema.fields import Period, Purpose
 from ledger.schema.identity import ORGANIZATION
 from ledger.schema.identity_change import IdentityApprove
-from ledger.schema.record import SCOPE, SourceErase
+from ledger.schema.record import SCOPE, RecordAmend, SourceErase
 from ledger.state import DecodedState, decoded
 from node.backend import FollowedAction
 from tests.ledger.consent_harness import (
@@ -48,6 +48,7 @@ from tests.ledger.harness import (
     START_MS,
     DictState,
     Harness,
+    digest,
     first_keys,
     key,
     merger,
@@ -65,8 +66,11 @@ TABLES = ("grp", "permission", "named_reader", "undecided", "due", "withheld")
 INDEX = Primary(
     "index",
     (
-        "CREATE TABLE resource (id {id}, record {bytes}, whose {bytes}, grp bigint, stamp bigint)",
-        *(each for each in SEARCH_SCHEMA.statements if "stamped_group" in each),
+        (
+            "CREATE TABLE resource (id {id}, record {bytes}, whose {bytes}, grp bigint,"
+            " stamp bigint, created bigint)"
+        ),
+        *(sql for sql in SEARCH_SCHEMA.statements if "stamped_group" in sql or "history" in sql),
     ),
 )
 
@@ -122,16 +126,23 @@ class Hospital(Harness):
         assert self.submit(f"gateway-{author}", put(record, name, category)).ok
         return record
 
+    def edit(self, record):
+        target = target_of(DecodedState(self.state), record)
+        author = "a" if target.author == HOSPITAL_A else "b"
+        edit = RecordAmend(record, 2, target.category, 0, digest(next(self.names)), digest("key"))
+        assert self.submit(f"gateway-{author}", edit).ok
+
     def index(self, record: bytes) -> None:
         target = target_of(DecodedState(self.state), record)
         assert target is not None
         assert target.recorded_ms is not None
         key = (target.patient, target.category, target.author)
         number = target.recorded_ms << ID_SHIFT | record[-1]
+        created_ms = first_written_ms(DecodedState(self.state), record)
         with self.database.writing() as rows:
             group = self.visibility.groups(rows, [key])[key]
-            row = (number, record, b"".join(key), group)
-            rows.run("INSERT INTO resource VALUES (?, ?, ?, ?, 0)", row)
+            row = (number, record, b"".join(key), group, created_ms)
+            rows.run("INSERT INTO resource VALUES (?, ?, ?, ?, 0, ?)", row)
         self.records.append(record)
 
     def consent(self, grantee: str, effect: Any, **terms: Any) -> bytes:
@@ -181,6 +192,8 @@ class History:
             for author, category in product("ab", categories(patient))
         ]
         self.random.shuffle(self.later)
+        for record in self.later[:6]:
+            hospital.edit(record)
         self.ends = [0, *range(START_MS + 9_000, hospital.timestamp_ms, 1_000), 2**47]
         self.undoing: list[tuple[str, Action]] = []
 
@@ -254,11 +267,22 @@ def test_tables_agree_with_the_ledger(
 
 def test_data_period_includes_its_start_and_excludes_its_end(hospital: Hospital) -> None:
     hospital.consent("hospital-a", "permit", data_period=Period(START_MS, START_MS + 1))
-    low, high, theirs = START_MS << ID_SHIFT, (START_MS + 1) << ID_SHIFT, hospital.records[1]
+    theirs = hospital.records[1]
+    for created_ms in (START_MS - 1, START_MS, START_MS + 1):
+        with hospital.database.writing() as rows:
+            rows.run("UPDATE resource SET created = ? WHERE record = ?", (created_ms, theirs))
+        assert (theirs in hospital.found()[0]) == (created_ms == START_MS)
+
+
+def test_denied_period_includes_an_edit_at_its_start_but_not_at_its_end(hospital):
+    start_ms = START_MS + HOUR_MS
+    hospital.consent("hospital-a", "permit")
+    hospital.consent("hospital-a", "deny", data_period=Period(start_ms, start_ms + 1))
+    low, high, theirs = start_ms << ID_SHIFT, (start_ms + 1) << ID_SHIFT, hospital.records[1]
     for number in (low - 1, low, high - 1, high):
         with hospital.database.writing() as rows:
             rows.run("UPDATE resource SET id = ? WHERE record = ?", (number, theirs))
-        assert (theirs in hospital.found()[0]) == (low <= number < high)
+        assert (theirs in hospital.found()[0]) != (low <= number < high)
 
 
 def test_own_records_need_no_rows_unless_a_denial_applies(hospital: Hospital) -> None:

@@ -265,6 +265,31 @@ def test_data_period_covers_records_but_not_the_whole_category(harness: Harness)
     assert decision(harness, "doctor-b", record_of("anna", "later")).permit
 
 
+@pytest.mark.parametrize(
+    ("effect", "versions", "is_open"),
+    [
+        ("permit", (1, 1), True),
+        ("permit", (2, 3), False),
+        ("deny", (1, 1), False),
+        ("deny", (2, 2), True),
+        ("deny", (3, 3), False),
+    ],
+)
+def test_an_edit_does_not_move_a_record_into_a_permission_or_out_of_a_denial(
+    harness, effect, versions, is_open
+):
+    written_ms = {1: harness.timestamp_ms}
+    for version in (2, 3):
+        edit = RecordAmend(RECORD, version, GENERAL, 0, digest(f"v{version}"), digest("k"))
+        assert harness.submit("gateway-a", edit) == OK
+        written_ms[version] = harness.timestamp_ms
+    if effect == "deny":
+        assert harness.submit("anna", grant(consent_of("anna", "hospital-b", "all"))) == OK
+    period = Period(written_ms[versions[0]], written_ms[versions[1]] + 1)
+    assert harness.submit("anna", grant(FOR_B, effect, data_period=period)) == OK
+    assert decision(harness, "doctor-b", RECORD).permit == is_open
+
+
 def test_retracted_record_keeps_its_previous_category(harness: Harness) -> None:
     harness.submit("anna", grant(FOR_B, categories=[GENERAL]))
     harness.submit("gateway-a", RecordRetract(RECORD, 2))

@@ -9,6 +9,7 @@ from ledger.access.decision import Actor, Target, decide
 from ledger.identity.links import person_of
 from ledger.ids import organization_owner, restricted_category
 from ledger.records.scopes import is_record_erased
+from ledger.schema.fields import Period
 from ledger.schema.identity_change import (
     IdentityApprove,
     IdentityCancel,
@@ -22,6 +23,7 @@ from tests.ledger.consent_harness import (
     IMAGING,
     access,
     consent_of,
+    decision,
     grant,
     hold,
     logged,
@@ -278,6 +280,19 @@ def test_move_copies_all_versions_and_erases_the_original(harness: Harness) -> N
     assert not is_record_erased(state, move.to)
     assert harness.submit("gateway-a", move).code == "scope.erased"
     assert harness.submit("gateway-a", RecordRetract(move.record, 3)).code == "scope.erased"
+
+
+def test_a_moved_record_is_not_new_data(harness):
+    assert harness.submit("gateway-a", put(OLD, "old")).code == OK
+    period = Period(harness.timestamp_ms + 1, 2**42)
+    later = record_of("bert", "later")
+    assert harness.submit("gateway-a", put(NEW, "new"), put(later, "later")).code == OK
+    move = RecordMove(SEPARATION.change, read(harness, OLD), OLD, 1, NEW)
+    assert harness.approved("doctor-a", SEPARATION, "anna", "bert").code == OK
+    assert harness.submit("gateway-a", move).code == OK
+    assert harness.submit("bert", grant(consent_of("bert", "hospital-b"), data_period=period)).ok
+    assert decision(harness, "doctor-b", later).permit
+    assert not decision(harness, "doctor-b", NEW).permit
 
 
 @pytest.mark.guarantee("P56")

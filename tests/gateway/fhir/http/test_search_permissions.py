@@ -10,6 +10,7 @@ from client.builder import Provision
 from gateway.index.visibility import Visibility
 from gateway.records import permitted_periods
 from ledger.schema.fields import Period
+from tests.gateway.fhir.http.categorized import located, patch
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import Harness, Hospital, observation, served
 
@@ -66,6 +67,39 @@ async def test_denial_hides_the_hospitals_own_records_from_one_clinician(
     assert await total(harness.a, "patient.name=Liz") == 1
     await harness.revoke(wallet, denial)
     assert await total(harness.a, "patient.name=Liz", "clinician") == 1
+
+
+@pytest.mark.parametrize("permits_new", [True, False])
+async def test_an_edit_does_not_change_what_a_permitted_data_period_covers(harness, permits_new):
+    liz, wallet = await harness.liz()
+    result = observation(f"Patient/{liz.hex()}", code={"text": "Sodium"})
+    old = located(await harness.a.post("/Observation", result))
+    harness.clock.now_s += 10
+    between_ms = harness.clock.now_ms
+    new = located(await harness.a.post("/Observation", result))
+    for edited in (old, new):
+        await patch(harness, edited, status="amended")
+    everything = await harness.grant(wallet)
+    assert await total(harness.b, f"patient={liz.hex()}&status=amended") == 2
+    await harness.revoke(wallet, everything)
+
+    period = Period(between_ms, 2**42) if permits_new else Period(0, between_ms)
+    await harness.grant(wallet, data_period=period)
+    permitted, closed = (new, old) if permits_new else (old, new)
+    for path in ("", "/_history", "/_history/1"):
+        assert (await harness.b.get(f"/{closed}{path}")).status == 403
+        assert (await harness.b.get(f"/{permitted}{path}")).status == 200
+    assert await total(harness.b, "status=amended") == 1
+    lists = ("/Observation?status=amended", f"/Patient/{liz.hex()}/$everything")
+    for path in (*lists, "/Observation/_history"):
+        body = (await harness.b.get(path, who="service")).body.decode()
+        assert (permitted in body, closed in body) == (True, False), path
+
+    for deleted in (old, new):
+        assert (await harness.a.delete(f"/{deleted}")).status in {200, 204}
+    entries = (await harness.b.get("/Observation/_history", who="service")).document["entry"]
+    requests = [entry["request"] for entry in entries]
+    assert [request["url"] for request in requests if request["method"] == "DELETE"] == [permitted]
 
 
 async def test_finds_a_patient_with_dozens_of_data_periods(harness: Harness) -> None:
