@@ -1,7 +1,6 @@
 """Reads the GTINs, lot numbers and serial numbers that a resource states."""
 
 import re
-import unicodedata
 from base64 import b64decode
 from collections.abc import Iterator
 from contextlib import suppress
@@ -10,20 +9,22 @@ from typing import Final, TypeAlias
 
 from chain.errors import InvalidMessage
 from client.bundle import objects_at
-from client.epcis.keys import SERIAL_CHARS_MAX, check_digit
+from client.epcis.keys import check_digit
 from client.fhir_json import Number
 from client.supply.scanned import SPELLED_SEPARATOR, scan
+from gateway.fhir.lot_text import bare, is_short
 from gateway.fhir.names import EXTENSION, GOODS_USED, SHARED_DRUG, Resource, part
 from gateway.fhir.supported import DRUG_TYPES, NOT_GIVEN, USING_TYPES
 
 Goods: TypeAlias = tuple[str, str, str]
-"""A 14-digit GTIN, a lot number and a serial number. Each is `""` if it is not stated."""
+"""A 14-digit GTIN, a lot number and a serial number. Each is `""` if it is not stated. The last two
+can be any text, such as a barcode that could not be parsed."""
 
 _GTIN_SYSTEM: Final = re.compile(
     r"https?://(www\.)?gs1\.org(/gtin)?/?|urn:oid:(2\.51\.1\.1|1\.3\.160)|.*/NamingSystem/gs1(-di)?"
 )
 _SEPARATOR: Final = rf"(?i:{SPELLED_SEPARATOR}|\x1d)"
-"""What separates a barcode's fields. Lot numbers are compared in lowercase."""
+"""What separates a barcode's fields."""
 _START: Final = rf"(?:\]..)?{_SEPARATOR}?"
 """What a scanner can put before a barcode's first field: its type, and a separator."""
 _LEADING_GTIN: Final = re.compile(rf"{_START}\W?01[)}}]? ?([0-9]{{14}})")
@@ -39,20 +40,9 @@ _LOT_EXTENSION: Final = re.compile(
 _INNER: Final = ("contained", "entry.resource", "component")
 """The parts of a resource that are read like resources of their own."""
 _DOSE_TYPES: Final = USING_TYPES - {"Device", *DRUG_TYPES}
-_NEXT_FIELD: Final = re.compile(".(10.|21.|1[17][0-9]{6}|3[07][0-9]{1,8}$)")
-_RUNS_ON: Final = "\u2026"
-"""Marks a scanned lot whose end is unknown, because the barcode's next field may be part of it."""
-_LONG_LOT: Final = rf"{_LEADING_GTIN.pattern}(?:1[1357][0-9]{{6}})*10([-0-9A-Za-z]{{21,}})"
-"""A barcode that is invalid because its lot and the following fields are too long for one field."""
-_EXTRA_FIELD: Final = "(?<=.)(?=24[01]..|15[0-9]{6})"
-"""The start of a catalog number or best-before date. Many lots, such as `A240315`, look as if they
-had one, so it makes a lot stand only for the text before it, not for every lot."""
 _PLACEHOLDER: Final = re.compile("0+|9{3,}|xx+|na|nil|none|not[a-z]+|null|pending|tbd|unk|unknown")
 LIST: Final = re.compile("[,;~\n]")
 """What separates several lots in one element."""
-_LOT_WORDS_MAX: Final = 3
-_LOT_PIECE_MIN: Final = 4
-"""A shorter piece of a word, such as the `01` in `A7731-01`, is too common to stand for a lot."""
 _CODINGS: Final = tuple(
     f"{each}.coding"
     for each in ("code", "type", "vaccineCode", "medicationCodeableConcept", "usedCode")
@@ -73,13 +63,6 @@ _RELATED_CODINGS: Final = (
     *(f"{each}.itemCodeableConcept.coding" for each in ("ingredient", "suppliedItem")),
     "ingredient.substanceCodeableConcept.coding",
 )
-_DATED_LOT: Final = re.compile(r"^(?:\]..)?(?:1[17][0-9]{6})+10")
-"""The start of a barcode that has a date and the lot, while another one has the GTIN."""
-_LAST_DATE: Final = r"[-_.](?:[0-9]{1,4}([-/.])[0-9]{1,2}\1|[0-9]{1,2}/)[0-9]{2,4}\Z"
-"""An expiry date that was typed after the lot, as in `A1-06/30/2031` or `A1-06/31`."""
-_TITLE: Final = re.compile(r"^(?:lot|batch)(?:\W*(?:number|no\b))?", re.IGNORECASE)
-_PRINTED: Final = re.compile(r"\((10|21)\)([^(]+)")
-"""The lot and the serial number in the text below a barcode."""
 _USED_PARTS: Final = ("identifier", "lot", "serial")
 _CONCEPT: Final = "valueCodeableConcept"
 _VALUES: Final = (
@@ -180,7 +163,8 @@ def _combined(
     for text in (each for it in (*lots, *serials) for each in LIST.split(it)):
         if is_scanned(text := text.strip()):
             yield from _combined([], [], [], [text])
-    scans = {it: _scanned(it.replace(" ", "")) for it in barcodes}
+    barcodes = [barcode.replace(" ", "") for barcode in barcodes]
+    scans = {barcode: _scanned(barcode) for barcode in barcodes}
     products = {_gtin(it)[1:13] for it in (*gtins, *(gtin for gtin, _, _ in scans.values()))}
     packs = {serial for _, _, serial in scans.values()}
     if len(products - {""}) > 1 or len(packs - {""}) > 1:
@@ -192,7 +176,7 @@ def _combined(
         gtins.append(gtin)
         lots.append(lot)
         serials.append(serial)
-        yield from _misread(barcode, gtin, lot, serial)
+        yield from _as_text(barcode, gtin, lot)
     # Staff and HL7 v2 messages put the lots of a vaccine and its diluent into one element.
     lots += [it for each in lots for it in LIST.split(each)]
     columns = (map(_gtin, gtins), map(str.strip, lots), map(str.strip, serials))
@@ -203,69 +187,23 @@ def _combined(
         yield from (("", it, "") for it in sorted(typed))
 
 
-def _misread(barcode: str, gtin: str, lot: str, serial: str) -> Iterator[Goods]:
-    """Yields what else a barcode may mean, apart from the fields that were read from it."""
-    if gtin and not re.search("[(:\x1d]|<GS>", barcode):
-        # The scanner may have dropped or replaced the separator between two fields.
-        if _NEXT_FIELD.search(serial) or re.search(_EXTRA_FIELD, serial):
-            yield gtin, "", ""
-        if re.search(".[0-9]{2}.", lot) and not lot.endswith(_RUNS_ON):
-            yield gtin, lot + _RUNS_ON, ""
-    if not _gtin(gtin):  # It may be the second of two barcodes, or have a mistyped GTIN.
-        printed = dict(_PRINTED.findall(barcode.replace(" ", "")))
-        if printed:
-            yield "", printed.get("10", ""), printed.get("21", "")
-    if not gtin:  # Without separators, a field before the GTIN swallows it.
-        later = (_gtin(it[1]) for it in re.finditer(f"(?={_LATER_GTIN})", barcode))
-        yield from ((it, "", "") for it in later if it)
-
-
-def bare(lot: str) -> str:
-    """Returns a lot number in lowercase, without spaces and punctuation."""
-    return re.sub(r"[\W_]", "", lot.lower())
-
-
-def bare_lot(lot: str) -> str:
-    """Like `bare`, and without leading zeros, which spreadsheets and numeric fields drop."""
-    return (text := bare(lot)).lstrip("0") or text
+def _as_text(barcode: str, gtin: str, lot: str) -> Iterator[Goods]:
+    """Yields a barcode as plain text, unless it was parsed cleanly as this `gtin` and `lot`."""
+    if not _gtin(gtin) or _parsed(barcode) is None:
+        if is_scanned(barcode) or re.search(r"\((10|21)\)", barcode):
+            yield "", barcode, ""
+            yield "", "", barcode
+            for found in re.finditer(f"(?={_LATER_GTIN})", barcode):
+                if not gtin and _gtin(found[1]):
+                    yield found[1], "", ""
+    elif not is_short(lot) and not re.search(f"[(:]|{_SEPARATOR}", barcode):
+        yield gtin, barcode, ""  # Without separators, the lot may run into the next field.
 
 
 def is_placeholder(text: str) -> bool:
     """Returns whether `text` may be what staff type into a required field if they do not have the
     lot or serial number. Real ones have a digit, or else are one word in capitals."""
     return bool(_PLACEHOLDER.fullmatch(bare(text))) or not re.search("[0-9]|^[A-Z]+$", text)
-
-
-def readings(lot: str) -> set[str]:
-    """Returns the `bare_lot` numbers that typed text, such as `Lot# A-1/B2`, may stand for."""
-    words = _runs(re.split(r"[\s/#:+&()\[\]|]+", lot))
-    pieces = _runs(re.split(r"(?i)[\W_]+|exp(?=[0-9])", lot))
-    words += (it for it in pieces if len(it) >= _LOT_PIECE_MIN)
-    # A second barcode has only the lot, after the number of its field.
-    numbered = re.findall(r"^(?:\]..)?10(.*)", lot)
-    words += (it for it in numbered if len(bare_lot(it)) >= _LOT_PIECE_MIN)
-    words.append(lot.partition("^")[0])  # An HL7 v2 field can have further components.
-    trimmed = [re.sub(each, "", lot) for each in (_DATED_LOT, _TITLE, _LAST_DATE)]
-    trimmed += (lot[: it.start()] for it in re.finditer(_EXTRA_FIELD, lot[:SERIAL_CHARS_MAX]))
-    if len(fields := re.split(_SEPARATOR, lot)) > 1:
-        trimmed += (*fields, *(re.sub(f"{_DATED_LOT.pattern}|^10", "", it) for it in fields))
-    if lot.endswith(_RUNS_ON):  # A field has at least three characters.
-        trimmed += (lot[:end] for end in range(min(len(lot) - 3, SERIAL_CHARS_MAX + 1)))
-    return set(map(bare_lot, {lot, unicodedata.normalize("NFKC", lot), *trimmed, *words})) - {""}
-
-
-def _runs(words: list[str]) -> list[str]:
-    """Joins each few adjacent `words`, because a lot number can itself have separators."""
-    runs = product(range(len(words)), range(1, _LOT_WORDS_MAX + 1))
-    return ["".join(words[start : start + count]) for start, count in runs]
-
-
-def serial_readings(serial: str) -> set[str]:
-    """Returns the serial numbers that typed text, such as `SN:a-1,B2`, may stand for."""
-    words = {serial, re.sub("(?i)^s/?n", "", serial), *re.split("[,;:/()]", serial)}
-    if serial.isdigit():  # Spreadsheets and numeric fields drop or add leading zeros.
-        words.update(serial.lstrip("0").zfill(it + 1) for it in range(SERIAL_CHARS_MAX))
-    return (words | {bare(it).upper() for it in words}) - {""}
 
 
 def _stated(resource: Resource) -> Iterator[Goods]:
@@ -332,17 +270,19 @@ def _texts(element: Resource, *paths: str) -> list[str]:
 
 
 def _scanned(barcode: str) -> Goods:
-    """Reads a GS1 barcode or URI. Of a malformed barcode, it reads only a leading GTIN and a lot
-    that runs on, and of a link with a malformed query, only the path."""
+    """Reads a GS1 barcode or URI. Of a malformed one, it reads only a leading GTIN."""
+    leading = _LEADING_GTIN.match(barcode)
+    return _parsed(barcode) or (leading[1] if leading else "", "", "")
+
+
+def _parsed(barcode: str) -> Goods | None:
+    """Parses a GS1 barcode or URI. Of a link with a malformed query, it reads only the path."""
     barcode = re.sub(r"(<GS>|\x1d)\Z", "", barcode)
     for text in dict.fromkeys((barcode, re.sub(r"^(\w+://[^?]*).*", r"\1", barcode))):
         with suppress(InvalidMessage):
             read = scan(text, _ANY_YEAR)
             return read.identifier.gtin, read.lot or "", read.identifier.serial
-    if too_long := re.fullmatch(_LONG_LOT, barcode):
-        return too_long[1], too_long[2] + _RUNS_ON, ""
-    leading = _LEADING_GTIN.match(barcode)
-    return leading[1] if leading else "", "", ""
+    return None
 
 
 def _gtin(text: str) -> str:

@@ -24,9 +24,9 @@ from gateway.fhir.goods import (
     goods_named,
     goods_used,
     identifiers_used,
-    readings,
 )
 from gateway.fhir.identity import to_record
+from gateway.fhir.lot_text import CODE, pieces
 from gateway.fhir.r4 import R4, Pair, Path
 from gateway.fhir.references import attachment_urls, references, relative
 from gateway.fhir.search.entry import (
@@ -44,7 +44,7 @@ from gateway.fhir.search.parameters import (
     FORMER_NUMBER,
     GOODS,
     HAS_GOODS,
-    LOT_READING,
+    LOT_PIECE,
     USED_IDENTIFIER,
     WITHOUT_GTIN,
     WITHOUT_LOT,
@@ -111,14 +111,20 @@ def goods_tokens(goods: Goods) -> set[tuple[str, Token]]:
 
 def recall_tokens(goods: Collection[Goods]) -> dict[str, set[Token]]:
     """Returns the values by which recalls find `goods`, for each search parameter."""
-    lots = () if has_long_lots(goods) else {lot[:CODE_CHARACTERS_MAX] for _, lot, _ in goods if lot}
-    return {
-        ANY_GTIN: {("", gtin) for gtin, _, _ in goods if gtin},
-        ANY_SERIAL: {("", fold_code(serial)) for _, _, serial in goods if serial},
-        LOT_READING: {("", it) for lot in lots for it in readings(lot) or {fold_code(lot)}},
-        WITHOUT_LOT: {("", gtin) for gtin, lot, _ in goods if gtin and not lot},
-        WITHOUT_GTIN: {("", "true") for gtin, _, serial in goods if serial and not gtin},
-    }
+    tokens = defaultdict[str, set[Token]](set)
+    for gtin, lot, serial in goods:
+        if gtin:
+            tokens[ANY_GTIN].add(("", gtin))
+        if gtin and not lot:
+            tokens[WITHOUT_LOT].add(("", gtin))
+        if serial and not gtin:
+            tokens[WITHOUT_GTIN].add(("", "true"))
+            words = (serial, *CODE.findall(serial))
+            tokens[ANY_SERIAL].update(("", fold_code(word)) for word in words)
+    if not has_long_lots(goods):
+        for lot in {lot for _, lot, _ in goods if lot}:
+            tokens[LOT_PIECE].update(("", piece) for piece in pieces(lot))
+    return tokens
 
 
 def has_long_lots(goods: Collection[Goods]) -> bool:
@@ -130,10 +136,11 @@ def has_long_lots(goods: Collection[Goods]) -> bool:
 
 
 def recall_terms_of(resource_type: str, resource: dict[str, Value]) -> set[tuple[str, str]]:
-    """Returns the (search parameter, code) pairs by which recalls would find a stored resource."""
+    """Returns the (search parameter, code) pairs that a recall would compare in a resource."""
     (found := _Extraction(VALUES_MAX, UTC)).take_goods(resource_type, resource)
-    names = (*recall_tokens(()), HAS_GOODS, USED_IDENTIFIER) if found.tokens else ()
-    terms = {(name, code) for name in names for _, code in found.tokens.get(name, ())}
+    terms = {(name, code) for goods in found.goods for name, (_, code) in goods_tokens(goods)}
+    for name in (HAS_GOODS, USED_IDENTIFIER):
+        terms.update((name, code) for _, code in found.tokens.get(name, ()))
     return terms - {(HAS_GOODS, "some")}
 
 

@@ -1,4 +1,8 @@
-"""Decides whether a recall affects the goods that a medical record states."""
+"""Decides whether a recall affects the goods that a medical record states.
+
+A record is affected if its GTIN and its lot or serial number match. It is possibly affected if its
+text contains the lot or serial number, or if it names the product without a usable one.
+"""
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
@@ -10,8 +14,9 @@ from chain.errors import InvalidMessage
 from client.epcis.facts import hidden_name
 from client.epcis.keys import from_elements
 from client.supply.recall_records import RecordCaution
-from gateway.fhir.goods import Goods, bare, bare_lot, is_placeholder, readings, serial_readings
-from gateway.fhir.search.parameters import ANY_GTIN, ANY_SERIAL, LOT_READING, WITHOUT_LOT
+from gateway.fhir.goods import Goods, is_placeholder
+from gateway.fhir.lot_text import CODE, contains, forms, is_short, piece_of
+from gateway.fhir.search.parameters import ANY_GTIN, ANY_SERIAL, LOT_PIECE, WITHOUT_LOT
 from gateway.fhir.search.text import fold_code
 from ledger.schema.goods import PRODUCT
 from ledger.state import DecodedState
@@ -35,20 +40,20 @@ Cautions = tuple[RecordCaution, ...]
 
 @dataclass(slots=True)
 class _Part:
-    """What is recalled of one product. `bare_lots` and `item_lots` have `bare_lot` numbers, and
-    `item_lots` has `""` if the lot of an item is unknown. `bare_lots` also has the lots of kits
-    and products that may contain recalled goods, and `is_any_lot` is true if the lot of a kit is
-    unknown. If the product only `is_case` of a recalled one, its lots say nothing about other
-    packaging levels."""
+    """What is recalled of one product. `lots` and `items` must match exactly. The other sets have
+    `forms`: of the lots that are or may contain recalled goods, and of the recalled items' serial
+    numbers and lots. `is_any_lot` is true if the lot of a kit is unknown. If the product only
+    `is_case` of a recalled one, its lots say nothing about other packaging levels."""
 
     is_whole: bool = False
     is_case: bool = False
     is_any_lot: bool = False
+    is_item_lot_unknown: bool = False
     lots: set[str] = field(default_factory=set)
-    bare_lots: set[str] = field(default_factory=set)
     items: set[str] = field(default_factory=set)
-    bare_items: set[str] = field(default_factory=set)
-    item_lots: set[str] = field(default_factory=set)
+    lot_forms: set[str] = field(default_factory=set)
+    serial_forms: set[str] = field(default_factory=set)
+    item_lot_forms: set[str] = field(default_factory=set)
 
 
 class Serials:
@@ -56,9 +61,11 @@ class Serials:
     packs. They may belong to any product, so a query collects them once for all recalls."""
 
     def __init__(self, stated: Iterable[Goods]) -> None:
-        found = (it for gtin, _, it in stated if it and it.isascii() and not gtin)
-        self.encoded = {quote(it, safe="") for it in found}
-        self.folded = set(map(fold_code, self.encoded))
+        self.encoded = set[str]()
+        for gtin, _, serial in stated:
+            if serial and not gtin:
+                words = filter(str.isascii, {serial, *CODE.findall(serial)})
+                self.encoded.update(quote(word, safe="") for word in words)
 
 
 class RecalledGoods:
@@ -83,7 +90,7 @@ class RecalledGoods:
         self._made = _Part()
         """The lots of products without a GTIN, such as compounded infusions."""
         self._made_elsewhere = set[str]()
-        """The `bare_lot` numbers of such lots that the member has neither made nor been shipped.
+        """The `forms` of such lots that the member has neither made nor been shipped.
         Any member can choose those, so they match only a record's whole lot."""
         for name in (*reach.covered.packs, *reach.covered.lots):
             self._add_recalled(name)
@@ -101,11 +108,16 @@ class RecalledGoods:
             part.is_whole = True
         elif is_lot(name):
             part.lots.add(_lot_number(name))
-            part.bare_lots.add(bare_lot(_lot_number(name)))
+            lot_forms = forms(_lot_number(name))
+            part.lot_forms |= lot_forms
+            part.is_any_lot |= not lot_forms  # No text rules out a lot of only punctuation.
         else:
             part.items.add(fold_code(name))
-            part.bare_items.add(bare(unquote(name)))
-            part.item_lots.add(bare_lot(self._lot_of(name)))
+            if not self._is_hidden(gtin_of(name)):
+                part.serial_forms |= forms(unquote(name.partition("/21/")[2]))
+            lot_forms = forms(self._lot_of(name))
+            part.item_lot_forms |= lot_forms
+            part.is_item_lot_unknown |= not lot_forms
 
     def _add_doubtful(self, name: str, *, is_case: bool) -> None:
         """Adds a lot of kits or outputs that may contain recalled goods."""
@@ -114,20 +126,30 @@ class RecalledGoods:
             return
         part = self._parts.setdefault(gtin_of(name), _Part(is_case=is_case))
         part.is_any_lot |= is_product(name)
-        part.bare_lots.add(bare_lot(_lot_number(name)))
+        part.lot_forms |= forms(_lot_number(name))
+
+    def lots(self) -> set[str]:
+        """Returns the `forms` of all lots that may have recalled goods."""
+        found = self._made.lot_forms | self._made_elsewhere
+        for part in self._parts.values():
+            found |= part.lot_forms | part.item_lot_forms
+        return found
+
+    def gtins(self) -> Iterator[str]:
+        """Yields the GTINs of those lots, at every packaging level."""
+        for gtin in self._parts:
+            yield from _levels(gtin)
 
     def terms(self, serials: Serials) -> Iterator[tuple[str, str]]:
         """Yields the (search parameter, code) pairs that find all records that may be affected."""
-        yield from ((LOT_READING, each) for each in self._made_elsewhere)
-        for part in (*self._parts.values(), self._made):
-            yield from ((LOT_READING, each) for each in part.bare_lots | part.item_lots)
-            # A lot that has only punctuation is indexed as it is.
-            yield from ((LOT_READING, each) for each in part.lots if not bare(each))
+        yield from ((LOT_PIECE, piece_of(form)) for form in self.lots())
+        yield LOT_PIECE, ""  # A lot can have only punctuation.
         yield from ((ANY_SERIAL, serial) for serial in self.serials_among(serials))
         for gtin, part in self._parts.items():
-            name = ANY_GTIN if part.is_whole or part.is_any_lot or part.items else WITHOUT_LOT
-            for each in packaging_levels(product_name(gtin)):
-                yield name, each.removeprefix("01/")
+            name = WITHOUT_LOT
+            if part.is_whole or part.is_any_lot or part.items or any(map(is_short, part.lot_forms)):
+                name = ANY_GTIN
+            yield from ((name, level) for level in _levels(gtin))
 
     def serials_among(self, serials: Serials) -> Iterator[str]:
         """Yields those `serials` that may be recalled packs, case-folded."""
@@ -142,7 +164,7 @@ class RecalledGoods:
         if not stated and lot in self._made.lots:
             yield ("product_unknown",)
         elif not stated and (
-            readings(lot) & self._made.bare_lots or bare_lot(lot) in self._made_elsewhere
+            contains(lot, self._made.lot_forms) or forms(lot) & self._made_elsewhere
         ):
             yield "product_unknown", "lot_unknown"
         for gtin, part in self._parts.items():
@@ -155,14 +177,17 @@ class RecalledGoods:
 
     def _possible_packs(self, gtin: str, serials: Serials) -> set[str]:
         """Returns those `serials` that the recall or the view may know as packs of a product."""
-        product = PRODUCT.get(self._state, gtin)
-        if product is not None and product.seals is not None:
+        if self._is_hidden(gtin):
             key = self._key_of(gtin)
             self.lacks_key |= bool(serials.encoded and not key)
             return serials.encoded if key else set()
-        stem = f"{product_name(gtin)}/21/"
-        named = serials.folded & {it.removeprefix(stem) for it in self._parts[gtin].items}
-        return named.union(serial for serial in serials.encoded if self._lot_of(stem + serial))
+        stem, part = f"{product_name(gtin)}/21/", self._parts[gtin]
+        found = set()
+        for serial in serials.encoded:
+            is_pack = self._lot_of(stem + serial) or fold_code(stem + serial) in part.items
+            if is_pack or (part.serial_forms and contains(unquote(serial), part.serial_forms)):
+                found.add(serial)
+        return found
 
     def _match(self, gtin: str, goods: Goods) -> Cautions | None:
         stated, lot, serial = goods
@@ -170,17 +195,37 @@ class RecalledGoods:
         lot = fold_code(lot) or self._lot_of(item)
         if (stated and part.is_whole) or lot in part.lots or fold_code(item) in part.items:
             return ()
-        may_match = part.is_any_lot or (part.bare_lots and not lot)
-        if (stated and may_match) or readings(lot) & part.bare_lots:
+        if contains(lot, part.lot_forms):
             return ("lot_unknown",)
-        is_in_lot = readings(lot) & part.item_lots
-        may_be_in_lot = stated and (not lot or "" in part.item_lots)
-        if part.items and (is_in_lot or may_be_in_lot):
-            texts = serial_readings(serial) if item else ()
-            meant = {bare(unquote(self._item(gtin, it))) for it in texts}
-            if not item or is_placeholder(serial) or part.bare_items & meant:
-                return ("serial_unknown",)
+        if stated and (part.is_any_lot or _is_unusable(lot, part.lot_forms)):
+            return ("lot_unknown",)
+        if self._may_be_recalled_item(part, (stated, lot, serial), item):
+            return ("serial_unknown",)
+        if not stated:  # A lot can have millions of packs, so each word is looked up instead.
+            for word in set(CODE.findall(serial)) - {serial}:
+                if self._match(gtin, ("", goods[1], word)) is not None:
+                    return ("serial_unknown",)
         return None
+
+    def _may_be_recalled_item(self, part: _Part, goods: Goods, item: str) -> bool:
+        stated, lot, serial = goods
+        if not part.items:
+            return False
+        if contains(serial, part.serial_forms):
+            return True
+        is_open = part.is_item_lot_unknown or _is_unusable(lot, part.item_lot_forms)
+        if not (stated and is_open) and not contains(lot, part.item_lot_forms):
+            return False
+        if not item or is_placeholder(serial):
+            return True
+        if part.serial_forms and not any(map(is_short, part.serial_forms)):
+            return False
+        # A hidden or short serial number can go unseen in a text, so that must name another pack.
+        return self._snapshot.cell(ItemOf(item)) is None
+
+    def _is_hidden(self, gtin: str) -> bool:
+        product = PRODUCT.get(self._state, gtin)
+        return product is not None and product.seals is not None
 
     def _item(self, gtin: str, serial: str) -> str:
         """Returns the ledger's name for a serial number, or `""` if it cannot be determined."""
@@ -188,8 +233,7 @@ class RecalledGoods:
             item = from_elements([("01", gtin), ("21", serial)])
         except InvalidMessage:
             return ""
-        product = PRODUCT.get(self._state, gtin)
-        if product is None or product.seals is None:
+        if not self._is_hidden(gtin):
             return item.text
         key = self._key_of(gtin)
         return "" if key is None else hidden_name(item, key, "serialNumber")
@@ -205,13 +249,25 @@ class RecalledGoods:
             lot = fold_code(unquote(label))
             if self._member in holders:
                 self._made.lots.update([lot] if is_certain else ())
-                self._made.bare_lots.add(bare_lot(lot))
-            elif bare(lot):  # Its delivery may be unreported, or refused because of the recall.
-                self._made_elsewhere.add(bare_lot(lot))
+                self._made.lot_forms |= forms(lot)
+            else:  # Its delivery may be unreported, or refused because of the recall.
+                self._made_elsewhere |= forms(lot)
 
     def _lot_of(self, name: str) -> str:
         item = self._snapshot.cell(ItemOf(name))
         return "" if item is None else _lot_number(item.lot)
+
+
+def _is_unusable(lot: str, recalled: set[str]) -> bool:
+    """Returns whether a stated `lot` cannot rule out the `recalled` ones. A short one can go unseen
+    in a text that is more than a lot number, such as a barcode without separators."""
+    if not lot:
+        return bool(recalled)
+    return not CODE.fullmatch(lot) and any(map(is_short, recalled))
+
+
+def _levels(gtin: str) -> list[str]:
+    return [name.removeprefix("01/") for name in packaging_levels(product_name(gtin))]
 
 
 def _lot_number(name: str) -> str:

@@ -1,22 +1,14 @@
 """Searches the inbox for recalled goods. Its entries may not even parse, so they are plain text."""
 
-import re
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Final
 
 from client.supply.recall_records import REJECTED_MAX, RejectedMessage
-from gateway.fhir.goods import bare_lot
-from gateway.fhir.search.parameters import LOT_READING
+from gateway.fhir.lot_text import CODE, contains, forms
 from gateway.index.inbox import Content, Inbox, Place
 from gateway.repository.recalls.goods import RecalledGoods, Serials
 
-_WHOLE_WORD_BELOW: Final = 4
-"""A shorter lot or ID is too common inside other words."""
-_PUNCTUATION: Final = re.compile(r"[\W_]+")
-_ESCAPE: Final = re.compile(r"\\u00[0-9a-f]{2}|\\[nrt]|\\[.\w]{1,4}\\|%[0-9a-f]{2}|&#?\w{1,5};")
-"""How JSON, HL7 v2, URLs and XML write punctuation."""
-_SERIAL: Final = re.compile(r"(?<![-./\w])[-./\w]{1,20}(?![-./\w])", re.ASCII)
 _COMPANY_PREFIX_DIGITS: Final = range(6, 13)
 _REMEMBERED_MAX: Final = 10_000
 
@@ -28,12 +20,9 @@ class InboxSearch:
     def __init__(self, inbox: Inbox, recalled: RecalledGoods, record_ids: Iterable[str]) -> None:
         self._inbox, self._recalled = inbox, recalled
         texts = set(record_ids)
-        for parameter, code in recalled.terms(Serials(())):
-            if parameter == LOT_READING:
-                texts.add(code)
-            else:
-                texts.update(_spellings(code))
-        self._wanted = frozenset(map(bare_lot, texts - {""}))  # A pack's lot may be unknown.
+        for gtin in recalled.gtins():
+            texts.update(_spellings(gtin))
+        self._wanted = frozenset(recalled.lots().union(*map(forms, texts)))
 
     def listed(self) -> tuple[RejectedMessage, ...]:
         """Returns the newest entries that match, or that cannot be searched."""
@@ -61,26 +50,11 @@ class InboxSearch:
 
     def _matches(self, content: Content) -> bool:
         text = " ".join((content.request, content.text() or "", *content.goods))
-        if contains_any(text, self._wanted):
+        if contains(text, self._wanted):
             return True
         # A lot can have millions of packs, so each word is looked up instead.
-        words = Serials(("", "", word) for word in set(_SERIAL.findall(text)))
+        words = Serials(("", "", word) for word in set(CODE.findall(text)))
         return any(self._recalled.serials_among(words))
-
-
-def contains_any(text: str, wanted: Iterable[str]) -> bool:
-    """Returns whether `text` contains one of the `bare_lot` numbers `wanted`, ignoring case,
-    punctuation and leading zeros."""
-    # What looks like an escape may be none, so both readings count.
-    readings = dict.fromkeys((text.lower(), _ESCAPE.sub(" ", text.lower())))
-    words = _PUNCTUATION.sub(" ", " ".join(readings))
-    joined = words.replace(" ", "")
-    for number in wanted:
-        if number not in joined:
-            continue
-        if len(number) >= _WHOLE_WORD_BELOW or re.search(rf"\b0*{' ?'.join(number)}\b", words):
-            return True
-    return False
 
 
 def _spellings(gtin: str) -> Iterator[str]:

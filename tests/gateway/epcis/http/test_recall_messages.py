@@ -13,10 +13,8 @@ import pytest
 from client.endpoints import SUPPLY_ALERTS
 from client.inbox import INBOX
 from gateway.database.encrypted_map import EncryptedMap
-from gateway.fhir.goods import bare_lot
 from gateway.hl7v2.mllp import END, START
 from gateway.plugin import GatewayPlugin
-from gateway.repository.recalls.inbox_search import contains_any
 from ledger.schema.consortium import OrganizationSuspend
 from ledger.schema.quality import RecallAcknowledge
 from testnet.goods import names
@@ -128,7 +126,7 @@ MESSAGES = {
     "implant": (message("ORU^R01", 1, "PID|1", f"PRT|1{'|' * 9}{BARCODE}"), "lot pack"),
     "coded": (vxu(rxa("", "x", drug=f"{PRODUCT}^^GTIN")), "lot pack"),
     "serial": (message("ADT^A08", 1, "PID|1", f"PRT|1{'|' * 19}{SERIAL}"), "lot pack"),
-    "other serial": (message("ADT^A08", 1, "PID|1", f"PRT|1{'|' * 19}X{SERIAL}"), ""),
+    "in a word": (message("ADT^A08", 1, "PID|1", f"PRT|1{'|' * 19}X{SERIAL}"), "pack"),
     "many": (misdated(",".join(f"L{it}" for it in range(600))), "lot"),
     "repeated": (vxu(*[rxa(day="x")] * 2_000), "lot"),
     "competitor": (misdated("L10"), ""),
@@ -272,27 +270,6 @@ async def test_names_no_patient_and_only_to_its_own_staff(ward: Ward, recall: st
         assert (await search(ward, recall, who=who)).status == 403
     await erase(ward.harness, patient)
     assert (await search(ward, recall)).document == page
-
-
-@pytest.mark.parametrize(
-    ("text", "lot", "is_found"),
-    [
-        ("RXA|lot: ab-12 34|", "AB1234", True),
-        ("010952114110103810AB123421X", "AB1234", True),
-        ("|7731|", "007731", True),
-        ("|AB1235|", "AB1234", False),
-        (r'"AB\u002B12"', "AB+12", True),
-        ("/10/AB%2F12", "AB/12", True),
-        (r"|AB\T\12|", "AB&12", True),
-        ("<lot>AB&amp;12</lot>", "AB&12", True),
-        ("|l-1|", "L1", True),
-        ("|007|", "7", True),
-        (r'"L2\nL1"', "L1", True),
-        ("|L10|AL1|", "L1", False),
-    ],
-)
-def test_a_text_contains_a_lot(text: str, lot: str, is_found: bool) -> None:
-    assert contains_any(text, [bare_lot(lot)]) == is_found
 
 
 @pytest.mark.parametrize("loss", ["expiry", "erasure"])

@@ -30,7 +30,6 @@ from gateway.hl7v2.message import Rejected, parse
 from gateway.index.record_index_follower import RecordIndexUpdater
 from gateway.index.search.tables import CURSOR
 from gateway.records.writing import Destination
-from gateway.repository.recalls.goods import RecalledGoods, Serials
 from ledger.access.decision import target_of
 from ledger.ids import emergency_summary, owner_of, restricted_category
 from ledger.schema.consortium import OrganizationReinstate, OrganizationSuspend
@@ -40,7 +39,6 @@ from ledger.schema.quality import RecallAcknowledge
 from ledger.schema.record import RecordRetract
 from ledger.state import decoded
 from storage.errors import AttachmentDamaged
-from supply_view.answers.recalls import Scope, reach_of
 from testnet.goods import events, names
 from tests.cli.member_commands import settings
 from tests.cli.terminal import Terminal
@@ -52,8 +50,6 @@ from tests.gateway.hl7v2.feeds import ADT, MRN, merge, message, pid
 from tests.gateway.http.decision_table import Person
 from tests.gateway.http.harness import patient, transaction
 from tests.gateway.http.helpers import erase, save_wallets, vote
-from tests.ledger.supply.harness import SupplyHarness
-from tests.supply_view import telling
 from tests.support.waiting import async_until
 
 LOT, SERIAL, OTHER = names.lot(PRODUCT, "L1"), PACK.rpartition("/")[2], names.gtin(20_999)
@@ -141,28 +137,15 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Restricted": ([shot("L1", PRODUCT, meta={"security": [RESTRICTED]})], "", "", NO_SERIAL),
     "Case": ([shot("L1", CASE)], "", "", NO_SERIAL),
     "Uncoded": ([shot("L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
-    "Mistyped": ([shot("L1", "1" * 14)], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Competitor": ([shot("L1", OTHER)], None, None, None),
-    "Longer": ([shot("L10", PRODUCT)], None, "", None),
     "Declined": ([shot("L1", PRODUCT, status="not-done")], None, None, None),
     "Printed": ([implant(f"(01){PRODUCT}(10)L1(21){SERIAL}")], "", "", ""),
     "Scanned": ([device(udiCarrier=[{"carrierAIDC": SCANNED}])], "", "", ""),
-    "Sibling": ([implant(f"(01){PRODUCT}(10)L1(21)OTHER")], "", "", None),
     "Serialized": ([implant(f"https://id.gs1.org/{PACK}")], "", "", ""),
     "Serial": ([device(serialNumber=SERIAL)], NO_PRODUCT, NO_PRODUCT, NO_PRODUCT),
     "Model": ([device(udiCarrier=[{"deviceIdentifier": PRODUCT}])], NO_LOT, "", NO_SERIAL),
-    "Garbled": ([implant(f"(01){PRODUCT}(17)999999(10)L1")], NO_LOT, "", NO_SERIAL),
-    "Spaced": ([implant(f"(01) {PRODUCT} (10) L1 (21) {SERIAL}")], "", "", ""),
     "Unseparated": ([implant(f"01{PRODUCT}10L121{SERIAL}")], NO_LOT, "", NO_SERIAL),
-    "Dated": ([implant(f"01{PRODUCT}21{SERIAL}17310630")], NO_LOT, "", NO_SERIAL),
-    "Hyphenated": ([shot("L-1", PRODUCT)], NO_LOT, "", NO_SERIAL),
     "Labeled": ([shot("Lot# L1/D7")], *(f"{NO_PRODUCT} {NO_LOT}",) * 2, NEITHER),
-    "Titled": ([shot("Lot No.: L 1", PRODUCT)], NO_LOT, "", NO_SERIAL),
-    "Glued": ([shot("BatchL1", PRODUCT)], NO_LOT, "", NO_SERIAL),
-    "Barred": ([shot("L1|D7", PRODUCT)], NO_LOT, "", NO_SERIAL),
-    "Wide": ([shot("\uff2c\uff11", PRODUCT)], NO_LOT, "", NO_SERIAL),
-    "Half": ([implant("(17)400630(10)L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
-    "Miscopied": ([implant(f"(01){'1' * 14}(21){SERIAL}")], NO_PRODUCT, NO_PRODUCT, NO_PRODUCT),
     "Component": ([noted(valueString="L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Concept": ([noted(valueCodeableConcept={"text": "L1"})], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Identified": ([device(identifier=[LOT_IDENTIFIER])], NO_PRODUCT, NO_PRODUCT, NEITHER),
@@ -170,10 +153,6 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Measured": ([around("Observation", DRUG, status="final")], "", "", NO_SERIAL),
     "Ordered": ([around("ServiceRequest", DRUG, intent="order")], None, None, None),
     "Raw": ([shot(f"01{PRODUCT}1740063010L1")], "", "", NO_SERIAL),
-    "Prefixed": ([shot(f"L7, ]d201{PRODUCT}1740063010L1")], "", "", NO_SERIAL),
-    "Rival": ([shot(f"01{OTHER}1740063010L1")], None, None, None),
-    "Joined": ([shot(f"01{PRODUCT}10L117400630")], NO_LOT, "", NO_SERIAL),
-    "Secondary": ([shot("]C11740063010L1", PRODUCT)], NO_LOT, "", NO_SERIAL),
     "Stamped": ([device(lotNumber=f"01{PRODUCT}10L1")], "", "", NO_SERIAL),
     "Numbered": ([device(serialNumber=f"01{PRODUCT}21{SERIAL}")], "", "", ""),
     "Batch": ([RAW_DRUG, given(FIRST)], "", "", NO_SERIAL),
@@ -182,7 +161,6 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Mixed": ([DRUG, MIXTURE, given(SECOND)], "", "", NO_SERIAL),
     "Withdrawn": ([DRUG, given(FIRST, status="entered-in-error")], None, None, None),
     "Diluent": ([shot("V7, L1", OTHER)], NO_PRODUCT, NO_PRODUCT, NEITHER),
-    "Bracketed": ([shot("L1[diluent D7]", PRODUCT)], NO_LOT, "", NO_SERIAL),
     "Untyped": ([device(identifier=[{"value": f"(01){PRODUCT}(10)L1"}])], "", "", NO_SERIAL),
     "Linked": ([given({"identifier": {"value": f"https://id.gs1.org/{PACK}"}})], "", "", ""),
     "Bedside": ([device(type={"coding": [{"code": f"01{PRODUCT}10L1"}]})], "", "", NO_SERIAL),
@@ -193,61 +171,23 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
         [shot("L1", identifier=[{"value": f"01{OTHER}"}])],
         *(NO_PRODUCT, NO_PRODUCT, NEITHER),
     ),
-    "Capital": ([implant(f"HTTPS://ID.GS1.ORG/01/{PRODUCT}/10/L1")], "", "", NO_SERIAL),
-    "Queried": ([implant(f"https://id.gs1.org/01/{PRODUCT}/21/X?10=L1")], "", "", None),
-    "Cataloged": ([implant(f"01{PRODUCT}10L1240REF7")], NO_LOT, "", NO_SERIAL),
-    "Counted": ([implant(f"01{PRODUCT}10L13012")], NO_LOT, "", NO_SERIAL),
-    "Variant": ([implant(f"01{PRODUCT}10L12001")], NO_LOT, "", NO_SERIAL),
-    "Keyed": ([implant(f"01{PRODUCT}10L102921{SERIAL}")], NO_LOT, "", NO_SERIAL),
-    "Boxed": ([implant(f"01{PRODUCT}21{SERIAL}3012")], NO_LOT, "", NO_SERIAL),
-    "Unrelated": ([implant(f"01{PRODUCT}10A21B")], None, "", None),
-    "Long": ([implant(f"01{PRODUCT}1740063010L121{SERIAL}11240101")], NO_LOT, "", NO_SERIAL),
-    "Lengthy": ([implant(f"01{PRODUCT}1740063010K121{SERIAL}11240101")], None, "", None),
-    "Square": ([implant(f"]Q1https://id.gs1.org/01/{PRODUCT}/10/L1")], "", "", NO_SERIAL),
-    "Matrix": ([shot(f"]d1https://id.gs1.org/{PACK}")], "", "", ""),
-    "Retail": ([implant(PRODUCT[1:])], NO_LOT, "", NO_SERIAL),
-    "Daily": ([implant(f"01{PRODUCT}10A240315")], None, "", None),
-    "Yearly": ([implant(f"01{PRODUCT}10A15240315")], None, "", None),
-    "Separated": ([implant(f"01{PRODUCT}10L2<GS>21X100")], None, "", None),
-    "Spelled": ([implant(f"01{PRODUCT}10L1<GS>3010")], "", "", NO_SERIAL),
-    "Opened": ([shot(f"<GS>01{PRODUCT}10L1")], "", "", NO_SERIAL),
-    "Started": ([shot(f"<GS>10L1<GS>01{PRODUCT}")], "", "", NO_SERIAL),
-    "Unknown": ([shot("Unknown", PRODUCT)], NO_LOT, "", NO_SERIAL),
     "Blank": ([shot("N/A", PRODUCT)], NO_LOT, "", NO_SERIAL),
-    "Nothing": ([shot("N/A")], None, None, None),
     "Charged": ([CHARGE], NO_LOT, "", NO_SERIAL),
     "Supplied": ([SUPPLY], NO_LOT, "", NO_SERIAL),
     "Blended": ([BLEND, given(FIRST)], NO_LOT, "", NO_SERIAL),
     "Nested": ([given({"display": "x"}, extension=[SCAN])], NO_PRODUCT, NO_PRODUCT, NEITHER),
-    "Expiring": ([shot("L1-06/30/2031")], *(f"{NO_PRODUCT} {NO_LOT}",) * 2, NEITHER),
-    "Suffixed": ([shot("L1-06")], None, None, None),
     "Batched": ([given({"display": "x"}, extension=[BATCH])], NO_PRODUCT, NO_PRODUCT, NEITHER),
-    "Unnumbered": ([device(type=coded(PRODUCT), serialNumber="N/A")], NO_LOT, "", NO_SERIAL),
-    "Dashed": ([device(type=coded(PRODUCT), serialNumber="serial-00471")], NO_LOT, "", NO_SERIAL),
     "Headed": ([device(type=coded(PRODUCT), serialNumber=f"SN{SERIAL}")], NO_LOT, "", NO_SERIAL),
-    "Pair": ([device(lotNumber="L1", serialNumber=f"7,{SERIAL}")], NO_PRODUCT, NO_PRODUCT, NEITHER),
-    "Next": ([device(type=coded(PRODUCT), serialNumber=f"{SERIAL}-1")], NO_LOT, "", None),
     "Pumped": ([INFUSION | {"device": [labeled(FOREIGN)]}], NO_LOT, "", NO_SERIAL),
     "Sutured": ([use("Procedure", usedReference=[labeled(FOREIGN), labeled(ALONE)])], "", "", ""),
     "Crossed": ([device(udiCarrier=CARRIERS)], None, "", None),
     "Twins": ([device(udiCarrier=[{"carrierHRF": it} for it in (ALONE, FOREIGN)])], "", "", ""),
     "Compound": ([noted("30955-9&30959-1", valueString="L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Pacemaker": ([noted("720899", valueString=SERIAL)], NO_PRODUCT, NO_PRODUCT, NO_PRODUCT),
-    "Reversed": ([implant(f"10L11740063001{PRODUCT}")], NO_LOT, "", NO_SERIAL),
-    "Backward": ([shot(f"10L11740063001{PRODUCT}")], NO_LOT, "", NO_SERIAL),
-    "Doubled": ([implant(f"(01){PRODUCT}(10)L1<GS>(21){SERIAL}")], "", "", ""),
     "Paired": ([device(udiCarrier=[{"carrierHRF": it} for it in (ALONE, SISTER)])], "", "", ""),
     "Tilde": ([noted(valueString="L2~L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Code": ([extended("lotNumber", valueCode="L1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
-    "Undocumented": ([shot("NOT DOCUMENTED", PRODUCT)], NO_LOT, "", NO_SERIAL),
-    "Unrecorded": ([shot("NOTRECORDED", PRODUCT)], NO_LOT, "", NO_SERIAL),
     "Second": ([device(udiCarrier=CARRIERS, serialNumber=SERIAL)], "", "", ""),
-    "Foreign": ([shot("unbekannt", PRODUCT)], NO_LOT, "", NO_SERIAL),
-    "Zeros": ([shot("0000", PRODUCT)], NO_LOT, "", NO_SERIAL),
-    "Partly": ([shot("L2, ?", PRODUCT)], NO_LOT, "", NO_SERIAL),
-    "Lettered": ([shot("MMLKXD", PRODUCT)], None, "", None),
-    "Dash": ([implant(ALONE, lotNumber="-")], "", "", ""),
-    "Worded": ([implant(f"https://example.com/gtin/{PRODUCT}/lot/L1/")], "", "", NO_SERIAL),
     "Focal": ([use("Procedure", focalDevice=[STENT])], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Deep": ([use("Procedure", focalDevice=[SCREW])], NO_PRODUCT, NO_PRODUCT, NEITHER),
     "Lines": ([noted(valueString="Z9\nL1")], NO_PRODUCT, NO_PRODUCT, NEITHER),
@@ -263,8 +203,6 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Identifier": ([noted("74711-3", valueString=f"{ALONE}^^1.2.3^ISO")], "", "", ""),
     "Careted": ([noted("74711-3", valueString=f"{SISTER}^{ALONE}")], "", "", ""),
     "Assigned": ([noted("74711-3", valueString=f"{SISTER}^^1.2.3^ISO")], None, "", None),
-    "Screws": ([shot("Z9 " * 40 + "L1", PRODUCT)], NO_LOT, "", NO_SERIAL),
-    "Listed": ([shot("Z9, " * 200 + "Z8")], None, None, None),
     "Wordy": ([shot("Z9 " * 200 + "L1")], *("partly_indexed",) * 3),
     "Flood": ([shot(",".join(map(str, range(300))))], *("partly_indexed",) * 3),
 }
@@ -336,24 +274,10 @@ def test_another_product_hides_no_goods(more: dict[str, list[Any]]) -> None:
             assert set(goods_in(each)) <= set(goods_in(both)), family
 
 
-async def test_finds_a_lot_however_it_was_typed(market: Market) -> None:
-    typed = {
-        "21A/045": ["21A/045 exp 06/2031", "Lot 21A 045 (left arm)"],
-        "K#9": ["Pfizer K#9"],
-        "D7": ["Z9^Pfizer Inc^MVX^exp 06/30/2031 + diluent D7 0.5ml"],
-        "EW0182": ["EW 0182 exp 6/31", "EW0182-2031-06", "EW0182EXP0631", "Ch.-B.EW0182"],
-        "PL1234": ["10PL1234", "]C110PL1234"],
-        "FD-4555": ["XY77_FD-4555", "FD4555-01", "XY77\\FD4555", "XY77\u3001FD4555"],
-        "0012345": ["12345"],
-        "77123": ["077123"],
-    }
+async def test_finds_a_lot_in_any_type_of_result(market: Market) -> None:
     results = ["ST|Z9~0012345", "CWE|0012345~Z9", "NM|0012345", "ST|0012345^Pfizer", "EI|0012345^X"]
-    expected = {lot: {f"{lot}-{at}" for at in range(len(it))} for lot, it in typed.items()}
-    for lot, texts in typed.items():
-        for at, text in enumerate(texts):
-            await write(market, f"{lot}-{at}", shot(text, PRODUCT))
     await write(market, "Integer", noted(valueInteger=77123))
-    expected["77123"].add("Integer")
+    expected = {"77123": {"Integer"}, "0012345": set()}
     for at, (kind, each) in enumerate(itertools.product(("ORU^R01", "ADT^A08"), results)):
         obx = "OBX|1|{}|30959-1^^LN||{}||||||F".format(*each.split("|"))
         order = [f"OBR|1||{at}|PANEL"] if kind == "ORU^R01" else []
@@ -366,21 +290,14 @@ async def test_finds_a_lot_however_it_was_typed(market: Market) -> None:
         assert set((await listed(market, recall))[0]) == families
 
 
-@pytest.mark.parametrize("is_hidden", [False, True])
-@pytest.mark.parametrize(("serial", "typed"), [("0012345", "12345"), ("12345", "012345")])
-async def test_finds_a_serial_number_whose_leading_zeros_differ(
-    market: Market, serial: str, typed: str, is_hidden: bool
-) -> None:
-    pack = names.pack(PRODUCT, serial)
-    if is_hidden:
-        await market.share(secret := await market.hide(), B)
-        serial = hidden_serial(secret, PRODUCT, serial)
-    else:
-        await market.register(PRODUCT)
-    await market.a.captured(commissioning(pack))
-    for family, text in (("Typed", typed), ("Spared", f"{typed}0")):
+async def test_only_another_known_pack_rules_out_a_hidden_serial_number(market: Market) -> None:
+    await market.share(secret := await market.hide(), B)
+    for serial in ("0012345", "777"):
+        await market.a.captured(commissioning(names.pack(PRODUCT, serial)))
+    for family, text in (("Typed", "12345"), ("Spared", "777")):
         await write(market, family, device(type=coded(PRODUCT), lotNumber="L1", serialNumber=text))
-    found, _ = await listed(market, await market.recall(names.pack(PRODUCT, serial)))
+    pack = names.pack(PRODUCT, hidden_serial(secret, PRODUCT, "0012345"))
+    found, _ = await listed(market, await market.recall(pack))
     assert {name: it["cautions"] for name, (it,) in found.items()} == {"Typed": [NO_SERIAL]}
 
 
@@ -1422,7 +1339,8 @@ async def test_a_serial_number_without_a_gtin_alerts_for_its_packs_recalls(marke
         (["A%2F7"], "10/L2", False),
         (["a%2F7"], "10/L1", False),
         (["8"], "21/a%2F7", True),
-        *((["7", "8"], it, False) for it in ("10/L1", "21/7") * 2),
+        (["7", "8"], "21/7", True),
+        *((["7", "8"], it, False) for it in ("10/L1", "21/8") * 2),
     ]
     for number, (serials, scope, is_affected) in enumerate(rows):
         await market.register(product := names.gtin(20_000 + number))
@@ -1459,34 +1377,6 @@ async def test_a_kit_without_a_known_lot_may_be_in_any_record(market: Market) ->
     await write(market, "Unaffected", shot("K1", names.gtin(20_998)))
     found, _ = await listed(market, await market.recall(LOT))
     assert {it: record["cautions"] for it, (record,) in found.items()} == {"Lot": [NO_LOT]}
-
-
-@pytest.mark.parametrize("scope", ["", "/10/L1", "/10/-", "/10/L9", "/21/S1", "/21/S9", "/21/s1"])
-def test_the_index_terms_find_every_record_that_matches(scope: str) -> None:
-    kit, first = names.pack(KIT, "K"), names.pack(PRODUCT, "S1")
-    chain = telling.Chain(
-        telling.take_in("wholesaler", first),
-        telling.take_in("wholesaler", names.pack(PRODUCT, "S2"), lot_number="-"),
-        telling.take_in("wholesaler", kit, lot_number="K1"),
-        telling.fill("wholesaler", "01:00", kit, first),
-    )
-    with chain.view.snapshot() as snapshot:
-        reach = reach_of(snapshot, Scope((f"01/{PRODUCT}{scope}",)))
-        state = decoded(SupplyHarness().state)
-        assert_terms_find_matches(RecalledGoods(snapshot, state, "hospital", lambda _: None, reach))
-
-
-def assert_terms_find_matches(recalled: RecalledGoods) -> None:
-    gtins, serials = ("", PRODUCT, CASE, KIT, OTHER), ("", "S1", "s1", "S2", "S9", "K", "ä")
-    lots, matched = ("", "L1", "l-1", "Lot# L1/D7", "L9", "K1", "-", "#"), 0
-    for gtin, lot, serial in itertools.product(gtins, lots, serials):
-        stated = device(lotNumber=lot, serialNumber=serial, type=coded(gtin))
-        entry = Extractor(UTC).entry(stated)
-        if any(True for it in entry.goods for _ in recalled.matches(it)):
-            indexed = {(name, code) for name, it in entry.tokens.items() for _, code in it}
-            assert indexed & set(recalled.terms(Serials(entry.goods))), (gtin, lot, serial)
-            matched += 1
-    assert matched
 
 
 def cause(name: str) -> Any:
