@@ -14,6 +14,7 @@ from aiohttp import web
 from chain.codec import Record
 from chain.errors import InvalidMessage
 from client.crypto.note import open_note
+from client.displays import without_displays
 from client.errors import NotARecipient, Tampered
 from gateway.core.errors import ReadError
 from gateway.fhir.outcome import FhirProblem
@@ -65,13 +66,17 @@ class ReferenceDocument(Record, frozen=True):
 @RECORD_ROUTES.route(
     "GET /v1/records/{id}/content",
     fhir("r", ANY_TYPE),
-    (ResponseSpec(200, "the content exactly as its author wrote it", (_CONTENT,)),),
+    (ResponseSpec(200, "the content as written, but without restricted displays", (_CONTENT,)),),
     *_READING,
     problems=(410, 413, 422, 424, 503),
 )
 async def read_content(call: Call) -> web.Response:
     """Logs an access and returns the decrypted content of a record."""
-    return web.Response(body=(await _read_record(call)).content, content_type=OCTETS)
+    opened = await _read_record(call)
+    body = await call.backend.in_thread(
+        lambda: without_displays(opened.content, opened.hides_display)
+    )
+    return web.Response(body=body, content_type=OCTETS)
 
 
 @RECORD_ROUTES.route(

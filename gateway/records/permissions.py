@@ -31,6 +31,7 @@ from ledger.identity.links import counterparts, person_of
 from ledger.ids import emergency_summary, organization_owner, owner_of, restricted_category
 from ledger.records.moves import is_unfinished_copy
 from ledger.records.scopes import is_record_erased
+from ledger.schema.care import ERASED_RECORD
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
 from ledger.schema.fields import BasisKind, Cited, Purpose
 from ledger.schema.record import RECORD, RecordEntry
@@ -293,6 +294,14 @@ class Permissions:
         if not self.may_ask_about(owner) and not self._is_organization(owner):
             return True
         return is_restricted(self._state, record) and not self._is_record_permitted(record)
+
+    def hides_display(self, record: bytes) -> bool:
+        """Returns whether a reference to `record` must not say what it is about: it is restricted
+        and the requester may not read it, or it has moved, and may have been restricted since."""
+        if is_restricted(self._state, record):
+            return not self._is_record_permitted(record)
+        tombstone = ERASED_RECORD.get(self._state, record)
+        return tombstone is not None and owner_of(tombstone.erasure) != owner_of(record)
 
     def hides_category(self, owner: bytes, category: bytes, author: bytes) -> bool:
         """Returns whether `category` is the restricted category of `owner`, and the requester may

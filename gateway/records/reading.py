@@ -19,7 +19,7 @@ from collections.abc import (
 )
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import cache, partial
 from typing import Final, NamedTuple, TypeVar
 
 from chain.errors import InvalidMessage, Rejected
@@ -63,6 +63,7 @@ class Opened:
     `access` and `transaction` identify the on-chain access, which for a repeated read is that of
     the original read. They are None for an organization's record, and for a read without a quorum.
     `header` is the attachment's first bytes, from which the hash that care plans cite is computed.
+    `content` is as stored. A response must first apply `hides_display` to its references.
     """
 
     record: bytes
@@ -72,6 +73,7 @@ class Opened:
     header: bytes
     access: bytes | None
     transaction: bytes | None
+    hides_display: Callable[[bytes], bool] = lambda _: False
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -439,18 +441,19 @@ class AuditedReader:
         contents = await self._chain.obtain(hashes, required=False)
         wanted = [_wanted(it) for it in logged if isinstance(it, _Permitted) and it.key is None]
 
+        @cache
+        def hides_display(record: bytes) -> bool:
+            with self.permissions_for(requester) as permissions:
+                return permissions.hides_display(record)
+
         def finish(keys: Mapping[CategoryName, CategoryKey | ReadError]) -> T:
             plans = [it.plan if isinstance(it, _Permitted) else it for it in logged]
             # The plan did not know the true size of content that this node did not have yet.
             limited = self._fit(requester, plans) if is_limited else plans
             pairs = zip(logged, limited, strict=True)
             fitting = [plan if isinstance(plan, TooLarge) else it for it, plan in pairs]
-            return use(
-                [
-                    it if isinstance(it, ReadError) else self._decrypt(contents, it, keys)
-                    for it in fitting
-                ]
-            )
+            decrypt = partial(self._decrypt, contents, keys, hides_display)
+            return use([it if isinstance(it, ReadError) else decrypt(it) for it in fitting])
 
         def finish_if_possible() -> list[T]:
             keys = self._awaited_keys.at_hand(each.name for each in wanted)
@@ -495,8 +498,9 @@ class AuditedReader:
     def _decrypt(
         self,
         contents: Contents,
-        permitted: _Permitted,
         keys: Mapping[CategoryName, CategoryKey | ReadError],
+        hides_display: Callable[[bytes], bool],
+        permitted: _Permitted,
     ) -> _Outcome:
         plan = permitted.plan
         name = name_of(plan.record, plan.entry)
@@ -507,7 +511,8 @@ class AuditedReader:
             parts = contents.open(Sealed(plan.record, plan.entry, key))
         except ReadError as error:
             return error
-        return Opened(plan.record, plan.entry, name, *parts, *_access_ids(permitted.logged))
+        access_ids = _access_ids(permitted.logged)
+        return Opened(plan.record, plan.entry, name, *parts, *access_ids, hides_display)
 
     # Access logging, which always precedes decryption.
 

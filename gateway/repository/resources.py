@@ -10,6 +10,7 @@ from typing import Final, Literal
 from chain.errors import InvalidMessage
 from client.bundle import objects_at
 from client.crypto.content import content_id_of, reference_of
+from client.displays import hide_displays
 from client.fhir_json import Value, canonical, parse
 from gateway.core.contents import WHOLE_BYTES_MAX
 from gateway.core.errors import Unreadable
@@ -95,7 +96,8 @@ def with_drug_description(resource: Resource, parts: list[Value]) -> Resource:
 
 
 def resource_of(opened: Opened, *, describes_drug: bool = False) -> Resource:
-    """Parses a decrypted record and sanitizes its narrative. Raises `Unreadable` if not FHIR.
+    """Parses a decrypted record, hides the displays that its reader may not see, and sanitizes its
+    narrative. Blocking. Raises `Unreadable` if not FHIR.
     `describes_drug` keeps the description of a shared Medication, which not every scope covers."""
     try:
         value = parse(opened.content, bytes_max=WHOLE_BYTES_MAX)
@@ -103,6 +105,7 @@ def resource_of(opened: Opened, *, describes_drug: bool = False) -> Resource:
         raise Unreadable(error.code) from None
     if not isinstance(value, dict) or not isinstance(value.get("resourceType"), str):
         raise Unreadable("fhir.not_a_resource")
+    hide_displays(value, opened.hides_display)
     # The name "div" can also be written with escapes such as \u0064.
     if b'"div"' in opened.content or b"\\u" in opened.content:
         value = {name: sanitize(each) for name, each in value.items()}
@@ -178,6 +181,19 @@ def still_cited(store: ResourceStore, opened: Opened, content: bytes) -> bytes:
         return content
     found = _proposal(store, opened, stored)
     return content if found is None else canonical(with_citation(new, found[1].document))
+
+
+def with_hidden_displays(stored: Opened, content: bytes) -> bytes:
+    """Returns the update `content` of the record `stored` with what was hidden from its writer,
+    unless they have changed one of the top-level elements that it belongs in. Blocking."""
+    whole, shown, new = parse(stored.content), parse(stored.content), parse(content)
+    hide_displays(shown, stored.hides_display)
+    if not (isinstance(whole, dict) and isinstance(shown, dict) and isinstance(new, dict)):
+        return content
+    hidden = {name: whole[name] for name in whole if whole[name] != shown[name]}
+    # Restore all or nothing, because a narrative without its display would no longer be withheld.
+    is_unchanged = all(new.get(name) == shown[name] for name in hidden)
+    return canonical(new | hidden) if is_unchanged else content
 
 
 def document_reference(store: ResourceStore, opened: Opened) -> bytes | None:

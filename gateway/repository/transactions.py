@@ -19,7 +19,7 @@ from client.builder import TransactionBuilder
 from client.crypto.content import sealed_size
 from client.crypto.sealing import Random, seeded
 from client.fhir_json import canonical
-from gateway.core.errors import Denied, Erased
+from gateway.core.errors import Denied, Erased, Unavailable
 from gateway.fhir.bundles import Entry
 from gateway.fhir.careplans import without_ledger_extensions
 from gateway.fhir.categories import categories
@@ -44,7 +44,7 @@ from gateway.repository.context import Context
 from gateway.repository.errors import unknown
 from gateway.repository.patient_entries import PatientEntries, check_nothing_dropped
 from gateway.repository.recategorizing import Moves, StoredRecords
-from gateway.repository.resources import resource_of, still_cited
+from gateway.repository.resources import resource_of, still_cited, with_hidden_displays
 from gateway.repository.shared_drugs import keeps_batches, with_shared_drug
 from gateway.repository.stale_imports import check_not_deleted, is_stale
 from ledger import queries
@@ -134,6 +134,8 @@ class Transaction:
         """The records whose type a rejection would reveal."""
         self._dangling: dict[bytes, list[ExternalReference]] = {}
         """The references without a target in the update of each record."""
+        self._partly_hidden: set[bytes] = set()
+        """The updated records that refer to a record whose display the caller may not see."""
 
     @asynccontextmanager
     async def locked(self) -> AsyncIterator[None]:
@@ -192,6 +194,7 @@ class Transaction:
                 await check_nothing_dropped(context, steps)
             await self._check_dangling()
             await self._describe_shared_drugs()
+            self.changes = [await self._with_displays(change) for change in self.changes]
             self.changes = [await self._with_citation(each) for each in self.changes]
             await self._drop_unchanged()
             await self._drop_stale_imports()
@@ -340,6 +343,20 @@ class Transaction:
                     compare = partial(self._compared_by_size, change, stored)
                     change = await self._context.in_thread(compare)
                 self.changes[index] = change
+
+    async def _with_displays(self, change: _Change) -> _Change:
+        """Returns `change` with the stored displays that its writer could not see, and so could not
+        send back. It always writes a version, or the response would confirm a guessed display."""
+        if change.record not in self._partly_hidden:
+            return change
+        (stored,) = await self._context.read_stored([(change.record, None)])
+        if isinstance(stored, Unavailable):
+            raise stored
+        if not isinstance(stored, Opened):
+            return change
+        restore = partial(with_hidden_displays, stored, change.content)
+        content = await self._context.in_thread(restore)
+        return replace(change, content=content, may_be_unchanged=False)
 
     async def _with_citation(self, change: _Change) -> _Change:
         """Returns `change`, adjusted if it updates only a CarePlan's metadata. It then gets the
@@ -596,6 +613,10 @@ class Transaction:
             return _Change(step, record, entry.version + 1, None, b"")
         assert step.resource is not None, "an update must have content"
         self._patients.check_update(step, record, entry.version)
+        if self._context.read_unlogged is None:
+            referenced = map(bytes.fromhex, referenced_records(step.resource))
+            if any(map(self._context.permissions(state).hides_display, referenced)):
+                self._partly_hidden.add(record)
         target = target_of(state, record)
         assert target is not None, "a committed record is missing from the state"
         stays = chosen[record] == StoredRecords(self._store, state).category(record)
