@@ -55,6 +55,9 @@ class Draft:
         was_private = self.corrects and self.corrects.content.category != event_category()
         if was_private or self.planned.visibility == "parties":
             return self.involved
+        # Whoever can read an event must be able to read that it is wrong.
+        if self.planned.hides_serials and self.corrects is None:
+            return self.involved
         return None
 
     @property

@@ -47,8 +47,9 @@ class CaptureOptions:
     """The options for capturing a document.
 
     If `binding` is false, the events are recorded without changing custody. `visibility` says who
-    can decrypt them. `patient` is the organization's own identifier for the patient who gets the
-    goods, and `no_patient` says that the goods went to a ward, for no patient in particular.
+    can decrypt them. Unless the client `chose_visibility`, only an event's parties can decrypt its
+    hidden serial numbers. `patient` is the organization's own identifier for the patient who gets
+    the goods, and `no_patient` says that the goods went to a ward, for no patient in particular.
     `intake` says that the document comes from a supplier outside the consortium
     (`client.epcis.outsiders`). `due_ms` is when the document's shipments should arrive. Unless the
     capture is `final`, an event waits while a missing event could explain its findings. With
@@ -63,6 +64,7 @@ class CaptureOptions:
     due_ms: int | None = None
     final: bool = False
     check: bool = False
+    chose_visibility: bool = False
 
 
 class CaptureTooLarge(errors.MedlockError):
@@ -82,7 +84,8 @@ class PlannedEvent(Redacted, frozen=True):
     A recording in an intake `is_report` if it says that its items are used or unusable. A part
     has the `readers` of its whole event, so that it can be found without knowing its goods.
     All parts of an event have the same `part_of`, in every attempt. An event `is_declared` if its
-    document also has its error declaration.
+    document also has its error declaration. If it `hides_serials`, it is private whatever its
+    `visibility`, except as the error declaration of a public event.
 
     The fields named `reserved` only keep their places in the capture jobs that 0.1.0rc1 stored.
     """
@@ -115,6 +118,7 @@ class PlannedEvent(Redacted, frozen=True):
     from_device: bool = False
     declares_error: bool = False
     is_declared: bool = False
+    hides_serials: bool = False
 
     @property
     def label(self) -> str:

@@ -4,6 +4,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
+from msgspec import structs
+
 from chain.errors import MedlockError, Rejected
 from client.committed_events import only_event
 from client.epcis.document import Document, parse_document
@@ -44,9 +46,16 @@ async def read_document(
     divisions = {}
     if await ledger.in_thread(lambda: any(map(is_divided, document.events))):
         divisions = await _divisions(ledger, document.events, binding=options.binding)
+    hidden = set()
+    if not options.chose_visibility:
+        product_keys = await ledger.product_keys(document.events)
+        hidden = {index for index, keys in enumerate(product_keys) if keys}
 
     def planned() -> tuple[PlannedEvent, ...]:
         events = plan(document.events, options, wallet, divisions)
+        events = tuple(
+            structs.replace(event, hides_serials=event.index in hidden) for event in events
+        )
         if options.intake:
             events = as_intake(events, raw, document.products, wallet)
         return addressed(events, wallet.organization or "", owners.parties)

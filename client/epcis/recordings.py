@@ -113,6 +113,7 @@ def _packing_recording(event: PlannedEvent, content: dict[str, Value]) -> Planne
         tags=(),
         vouched=event.vouched,
         from_device=event.from_device,
+        hides_serials=event.hides_serials,
     )
 
 

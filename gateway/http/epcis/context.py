@@ -154,6 +154,7 @@ class RequestContext:
             due_ms=self._due_ms(),
             final=self._flag(FINAL_HEADER),
             check=self._flag(CHECK_HEADER),
+            chose_visibility=VISIBILITY_HEADER in self.request.headers,
         )
 
     def _due_ms(self) -> int | None:

@@ -9,6 +9,8 @@ import pytest
 from client.transport import Request, Response, Transport
 from client.wallet_client import connect
 from client.wallets.wallet import load_wallet
+from ledger.ids import event_category
+from ledger.schema.goods import EVENT
 from ledger.supply.naming import names_in
 from node.api.routes.supply_parameters import actions_of
 from testnet.goods import events, names
@@ -53,6 +55,23 @@ def test_product_shows_who_has_the_key(cli: SupplyCommands) -> None:
     assert share["sealed"] != shown["product"]["seals"]
     plain = cli.ok("supply", "product", "show", PRODUCT, "--as", "regulator")
     assert (plain["product"]["seals"], plain["shares"]) == (None, [])
+
+
+@pytest.mark.parametrize(
+    ("options", "is_public"), [((), False), (("--visibility", "consortium"), True)]
+)
+def test_only_the_parties_can_read_a_serial_number_unless_it_is_published(
+    cli: SupplyCommands, options: tuple[str, ...], is_public: bool
+) -> None:
+    packs = [pack.replace(PRODUCT, HIDDEN) for pack in cli.fresh(1)]
+    made = events.commissioning("manufacturer", packs, LOT, EXPIRY, AT_MS)
+    (captured,) = cli.capture("manufacturer", made, more=options)["events"]
+    (entry,) = [
+        entry
+        for _, entry in EVENT.scan(cli.command_node.store.state)
+        if entry.event.hex() == captured["key"]
+    ]
+    assert (entry.content.category == event_category()) == is_public
 
 
 def test_pack_is_tracked_without_its_serial_number_on_the_chain(cli: SupplyCommands) -> None:
@@ -160,6 +179,7 @@ def test_reader_without_the_key_checks_all_but_serial_numbers(cli: SupplyCommand
         "manufacturer",
         events.commissioning("manufacturer", packs, LOT, EXPIRY, AT_MS),
         events.packing("manufacturer", case, packs, AT_MS + 1),
+        more=("--visibility", "consortium"),
     )
     for member, unverifiable in (("wholesaler", []), ("hospital-a", [HIDDEN])):
         result = cli.ok("supply", "trace", case, "--documents", "--as", member)

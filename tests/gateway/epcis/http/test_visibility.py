@@ -10,6 +10,7 @@ import pytest
 from client.epcis.facts import hidden_serial
 from gateway.epcis.service import product_keys
 from gateway.epcis.service.supply import EpcisSettings
+from ledger.ids import event_category
 from ledger.schema.identity import OrganizationRekey
 from testnet.goods import events, names
 from tests.gateway.epcis.epcis_client import (
@@ -169,10 +170,48 @@ async def test_hidden_serial_numbers_become_tags(
         await market.settled()
     assert (await market.item(tag))["custodian"] == B
     assert await market.item(PACK) is None
-    for client in (market.a, market.b, market.third):
+    for client, count in ((market.a, 3), (market.b, 2)):
         reply = await client.get(f"/epcs/{encoded(PACK)}/events")
-        assert len(events_in(reply)) == 3, "documents keep the printed serial number"
+        assert len(events_in(reply)) == count, "documents keep the printed serial number"
         assert "medlock:differsFromLedger" not in reply.document
+    assert await market.third.ids("") == []
+
+
+async def test_only_events_with_hidden_serial_numbers_are_private_by_default(
+    market: Market,
+) -> None:
+    await market.hide()
+    await market.a.captured(commissioning(), commissioned(1))
+    await market.settled()
+    assert len(await market.a.ids("")) == 2
+    assert await market.third.ids("") == [event_id(1)]
+
+
+@pytest.mark.parametrize(
+    ("headers", "count"), [({}, 0), ({"Medlock-Visibility": "consortium"}, 2)], ids=["no", "yes"]
+)
+async def test_published_serial_numbers_get_a_public_error_declaration(
+    market: Market, headers: dict[str, str], count: int
+) -> None:
+    await market.hide()
+    made = commissioning()
+    reply = await market.a.post("/events", events.document([made], AT_MS), headers=headers)
+    assert reply.status == 201, reply.body
+    wrong = made | {"errorDeclaration": {"declarationTime": "2023-11-14T22:13:20Z"}}
+    reply = await market.a.post("/events", events.document([wrong], AT_MS))
+    assert reply.status == 201, reply.body
+    await market.settled()
+    assert len(await market.third.ids("")) == count
+
+
+async def test_recording_of_a_refused_packing_keeps_serial_numbers_private(market: Market) -> None:
+    await market.hide()
+    packed = event(1, type="AggregationEvent", action="ADD", bizStep="packing")
+    packed.pop("epcList", None)
+    packed |= {"parentID": commissioned(1)["epcList"][0], "childEPCs": [names.link(PACK)]}
+    reply = await market.a.post("/events", document(packed), headers={"Medlock-Check": "true"})
+    assert reply.status >= 400, "nobody has commissioned the pack"
+    assert market.entry(1).content.category != event_category()
 
 
 async def test_capturing_a_hidden_pack_requires_the_product_key(market: Market) -> None:
