@@ -36,7 +36,7 @@ from chain.ownership import attachment_hash, is_hash_of, untagged
 from chain.transaction import BODY, SIGNED, SignedTransaction, by_hash
 from chain.types import Hash
 from client import endpoints
-from client.builder import BuiltTransaction, TransactionBuilder
+from client.builder import BuiltTransaction, Network, TransactionBuilder
 from client.crypto.category import CategoryName
 from client.endpoints import Endpoint, Listing
 from client.errors import ApiError, CommitRejected, OutcomeUnknown, Tampered, UsageError
@@ -138,6 +138,10 @@ class Client:
         self.validity_ms = VALIDITY_MS
         self.load_checkpoint: Callable[[], Checkpoint | None] = lambda: None
         """Returns the checkpoint, if any, against which `signing_ms` verifies block time."""
+        self.network: Network | None = None
+        """The network for which transactions are signed, if the client knows it."""
+        self.report: Callable[[str], None] = lambda _: None
+        """Receives sentences for the user, such as where a read was logged."""
 
     async def get(self, endpoint: Endpoint[T], *path: Argument, **query: Argument | None) -> T:
         """Sends a GET request to `endpoint`, one of `client.endpoints`, and returns the decoded

@@ -5,24 +5,18 @@ grants the key to the reader's organization once the access is committed. Clinic
 have their organization's key, so they read through its gateway.
 """
 
-import asyncio
 import json
-import time
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from chain.errors import Kind
 from client import endpoints
 from client.api import Client
 from client.builder import AccessClaim, TransactionBuilder
-from client.errors import AccessDenied, ApiError, NotARecipient, gateway_error
+from client.errors import AccessDenied, ApiError, gateway_error
 from client.models.patients import ListedRecord
-from client.reading import RecordReader, category_name
 from ledger.ids import organization_owner, owner_of
 from ledger.schema.fields import Purpose
 
-POLL_S: Final = 0.05
-POLL_S_MAX: Final = 0.5
 KEY_GRANT_S: Final = 30.0
 """The default time to wait for a key grant."""
 
@@ -76,34 +70,3 @@ async def log_access(
     )
     done = await api.commit(builder)
     return f"The access was logged at height {done.height}. {found.explanation}"
-
-
-async def await_key(reader: RecordReader, listed: ListedRecord, wait_s: float) -> None:
-    """Waits until `reader` has been granted the category key for a record (`listed`)."""
-    content = listed.entry.content
-    assert content is not None, "a retracted version has no content to open"
-    name = category_name(listed.id, listed.entry, content)
-    deadline_s = time.monotonic() + wait_s
-    pause_s = POLL_S
-    while True:
-        try:
-            await reader.category_key(name)
-        except NotARecipient:
-            if listed.entry.organization is None and reader.wallet.kind == "patient":
-                raise NotARecipient(
-                    "key.not_sealed_to_us",
-                    "what a patient wrote personally opens only with the card that wrote it",
-                    "use the wallet of that card",
-                ) from None
-            if time.monotonic() + pause_s > deadline_s:
-                raise ApiError(
-                    "key.not_granted",
-                    f"the record's author, {listed.entry.organization or 'the patient'}, did "
-                    f"not grant the key within {wait_s:g} s",
-                    "check that the author's node is running, then read again",
-                    status=Kind.OUTCOME_UNKNOWN.status,
-                ) from None
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, POLL_S_MAX)
-        else:
-            return

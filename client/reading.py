@@ -1,23 +1,35 @@
 """Decrypts records, starting from their ledger entry and the sealed category key.
 
 The node is trusted only to return the current entry. The ciphertext is checked against the entry's
-hash, the record's ID and version, and the author's key commitment.
+hash, the record's ID and version, and the author's key commitment. A read of another person's
+record is logged first, even if the wallet has its key.
 """
 
+import asyncio
+import os
+import time
 from dataclasses import dataclass
+from typing import Final
 
+from chain.errors import Kind
 from chain.ownership import is_hash_of
 from client import endpoints
 from client.api import Client
+from client.builder import TransactionBuilder
 from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.crypto.content import content_id_of, open_content
 from client.crypto.shares import combine, open_share
-from client.errors import ClientError, NotARecipient, Tampered
+from client.errors import ApiError, ClientError, NotARecipient, Tampered, UsageError
+from client.logged_reading import KEY_GRANT_S, is_logged, log_access
 from client.models.patients import ListedRecord
 from client.transport import DOWNLOAD_BYTES_MAX
 from client.wallets.wallet import Wallet
 from ledger.ids import organization_owner, owner_of
+from ledger.schema.fields import Purpose
 from ledger.schema.record import SHARES, GrantedShare, KeyGrantEntry, RecordContent, RecordEntry
+
+POLL_S: Final = 0.05
+POLL_S_MAX: Final = 0.5
 
 
 class Retracted(ClientError):  # noqa: N818 - says what is the matter
@@ -45,14 +57,16 @@ class RecordReader:
         """
         self._chain_id = chain_id
 
-    async def open(self, record: bytes, version: int | None = None) -> OpenedRecord:
-        """Downloads and decrypts a version of `record`, by default the current one.
+    async def open(
+        self, record: bytes, version: int | None = None, *, purpose: Purpose = "TREAT"
+    ) -> OpenedRecord:
+        """Logs the read of a version of `record`, by default the current one, and decrypts it.
 
-        Raises `Retracted` if the record was entered in error, `NotARecipient` if the wallet has no
-        key, `Tampered` if the content does not match the chain, or `ApiError` for an unknown (404)
-        or erased (410) record.
+        Raises `AccessDenied`, `Retracted` if the record was entered in error, `NotARecipient` if
+        the wallet has no key, `Tampered` if the content does not match the chain, or `ApiError` for
+        an unknown (404) or erased (410) record.
         """
-        return await self.open_listed(await self.listed(record, version))
+        return await self.open_listed(await self.listed(record, version), purpose=purpose)
 
     async def listed(self, record: bytes, version: int | None = None) -> ListedRecord:
         """Returns the ledger entry of a version of `record`, by default the current one."""
@@ -69,18 +83,67 @@ class RecordReader:
         )
 
     async def open_listed(
-        self, listed: ListedRecord, bytes_max: int = DOWNLOAD_BYTES_MAX
+        self,
+        listed: ListedRecord,
+        bytes_max: int = DOWNLOAD_BYTES_MAX,
+        *,
+        purpose: Purpose = "TREAT",
+        actor: bytes | None = None,
+        wait_s: float = KEY_GRANT_S,
     ) -> OpenedRecord:
-        """Downloads and decrypts the record version whose ledger entry is `listed`. A record above
-        `bytes_max` raises `InvalidMessage`."""
+        """Like `open`, for the record version whose ledger entry is `listed`.
+        `WalletClient.read_record` describes the other arguments."""
         content = listed.entry.content
         if content is None:
             raise Retracted(
                 "record.retracted", "the record was entered in error", "open an earlier version"
             )
-        key = await self.category_key(category_name(listed.id, listed.entry, content))
+        name = category_name(listed.id, listed.entry, content)
+        if await is_logged(self._api, self.wallet.principal, listed):
+            if self.wallet.kind == "clinician":
+                await self.category_key(name)  # No grant will follow, so fail before logging.
+            await self._log(listed.id, actor or self.wallet.principal, purpose)
+            await self._await_key(name, listed, wait_s)
+        key = await self.category_key(name)
         attachment = await self._api.attachment(content.ciphertext, bytes_max, of=listed)
         return open_record(attachment, listed.id, listed.entry, key, self._chain_id)
+
+    async def _log(self, record: bytes, actor: bytes, purpose: Purpose) -> None:
+        if self._api.network is None:
+            raise UsageError(
+                "access.cannot_log",
+                "this client has no genesis file, so it cannot sign the log entry for the read",
+                "pass a client from medlock.connect",
+            )
+        builder = TransactionBuilder(self._api.network, self.wallet, os.urandom)
+        self._api.report(await log_access(self._api, builder, record, actor, purpose))
+
+    async def _await_key(self, name: CategoryName, listed: ListedRecord, wait_s: float) -> None:
+        """Waits until this reader has been granted the category key for a record (`listed`)."""
+        deadline_s = time.monotonic() + wait_s
+        pause_s = POLL_S
+        while True:
+            try:
+                await self.category_key(name)
+            except NotARecipient:
+                if listed.entry.organization is None and self.wallet.kind == "patient":
+                    raise NotARecipient(
+                        "key.not_sealed_to_us",
+                        "what a patient wrote personally opens only with the card that wrote it",
+                        "use the wallet of that card",
+                    ) from None
+                if time.monotonic() + pause_s > deadline_s:
+                    raise ApiError(
+                        "key.not_granted",
+                        f"the record's author, {listed.entry.organization or 'the patient'}, did "
+                        f"not grant the key within {wait_s:g} s",
+                        "check that the author's node is running, then read again",
+                        status=Kind.OUTCOME_UNKNOWN.status,
+                    ) from None
+                await asyncio.sleep(pause_s)
+                pause_s = min(2 * pause_s, POLL_S_MAX)
+            else:
+                return
 
     async def category_key(self, name: CategoryName) -> CategoryKey:
         """Returns a category key from the wallet, or downloads and decrypts a sealed copy.

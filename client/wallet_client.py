@@ -6,7 +6,7 @@ import math
 import os
 import re
 import ssl
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import AbstractContextManager, asynccontextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -44,14 +44,7 @@ from client.inbox import (
     Retry,
 )
 from client.labels import is_labeled
-from client.logged_reading import (
-    KEY_GRANT_S,
-    Content,
-    await_key,
-    is_logged,
-    log_access,
-    read_by_gateway,
-)
+from client.logged_reading import KEY_GRANT_S, Content, read_by_gateway
 from client.models.patients import ExplainedExemption, LinkStatus
 from client.reading import RecordReader
 from client.repeats import Write, resume
@@ -104,18 +97,16 @@ class WalletClient(Client):
         self._genesis = None
         if isinstance(network, Genesis):
             self._genesis, network = network, Network(network.chain_id, network.hash)
-        self.network = network
+        self.network: Network = network
         # Each write by a patient opens the next key epoch, so only one can succeed at a time.
         self._writing = asyncio.Lock()
-        self.report: Callable[[str], None] = lambda _: None
-        """Receives sentences for the user, such as where a read was logged."""
 
     def builder(self) -> TransactionBuilder:
         """Returns an empty transaction from this wallet, to fill and pass to `commit`."""
         return TransactionBuilder(self.network, self.wallet, os.urandom)
 
     def reader(self) -> RecordReader:
-        """Returns a reader for this wallet's keys. Unlike `read_record`, it logs nothing."""
+        """Returns a reader for this wallet's keys."""
         return RecordReader(self, self.wallet, self.network.chain_id)
 
     async def commit(self, builder: TransactionBuilder) -> Submitted:
@@ -225,10 +216,10 @@ class WalletClient(Client):
             return content
         reader = self.reader()
         listed = await reader.listed(record, version)
-        if await is_logged(self, own, listed):
-            self.report(await log_access(self, self.builder(), record, actor or own, purpose))
-            await await_key(reader, listed, wait_s)
-        return Content((await reader.open_listed(listed, bytes_max)).content)
+        opened = await reader.open_listed(
+            listed, bytes_max, purpose=purpose, actor=actor, wait_s=wait_s
+        )
+        return Content(opened.content)
 
     async def person_items(
         self, listing: endpoints.Listing[T], patient: bytes

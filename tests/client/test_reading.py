@@ -16,6 +16,7 @@ from client.wallets.wallet import Wallet
 from ledger.schema.record import RECORD
 from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger, Node
 from tests.client.stored import Stored, store
+from tests.support.decrypting import decrypt
 from tests.support.patients import sample_patient
 from tests.support.waiting import TIMEOUT_S
 
@@ -55,6 +56,11 @@ def without_keys(wallet: Wallet) -> Wallet:
     return msgspec.structs.replace(wallet, category_keys=())
 
 
+def patients_reader(api: Client, stored: Stored) -> RecordReader:
+    assert stored.patient_wallet is not None
+    return RecordReader(api, stored.patient_wallet, "net")
+
+
 async def test_only_the_patient_can_decrypt_bundles_byte_for_byte(
     api: Client, consortium: Consortium, ledger: Ledger, rng: Random
 ) -> None:
@@ -69,9 +75,7 @@ async def test_only_the_patient_can_decrypt_bundles_byte_for_byte(
         assert opened == written
         for outsider in ("hospital-b", "wholesaler"):
             with pytest.raises(NotARecipient):
-                await RecordReader(api, consortium.wallets[outsider], "net").open(
-                    submitted.records[0].id
-                )
+                await decrypt(api, consortium.wallets[outsider], "net", submitted.records[0].id)
 
 
 async def test_all_members_can_decrypt_an_organizations_own_records(
@@ -81,15 +85,15 @@ async def test_all_members_can_decrypt_an_organizations_own_records(
     submitted = put(raw, consortium.wallets["hospital-a"], consortium, ledger, rng)
     last = submitted.records[-1]
     for wallet in consortium.wallets.values():
-        opened = await RecordReader(api, wallet, "net").open(last.id)
+        opened = await decrypt(api, wallet, "net", last.id)
         assert opened.content == last.content
 
 
 async def test_author_decrypts_with_its_organization_key(
     api: Client, consortium: Consortium, submission: Stored
 ) -> None:
-    reader = RecordReader(api, consortium.wallets["hospital-a"], "net")
-    assert (await reader.open(submission.records[0].id)).content == CONTENT
+    opened = await decrypt(api, consortium.wallets["hospital-a"], "net", submission.records[0].id)
+    assert opened.content == CONTENT
 
 
 async def test_unsealed_key_is_cached(api: Client, node: Node, submission: Stored) -> None:
@@ -116,7 +120,7 @@ async def test_each_version_opens_except_a_retraction(
     builder.retract(record, 3)
     built = builder.sign(VALID_UNTIL_MS)
     assert ledger.commit(built.raw, built.attachments).ok
-    reader = RecordReader(api, submission.wallet, "net")
+    reader = patients_reader(api, submission)
     assert (await reader.open(record, 1)).content == CONTENT
     assert (await reader.open(record, 2)).content == b"second"
     with pytest.raises(Retracted):
@@ -131,7 +135,7 @@ async def test_each_version_opens_except_a_retraction(
 async def test_detects_substituted_ciphertext(
     api: Client, ledger: Ledger, submission: Stored
 ) -> None:
-    reader = RecordReader(api, submission.wallet, "net")
+    reader = patients_reader(api, submission)
     for digest, raw in list(ledger.attachments.items()):
         ledger.attachments[digest] = raw[:-1] + bytes([raw[-1] ^ 1])
     with pytest.raises(Tampered) as caught:
@@ -175,7 +179,7 @@ async def test_detects_substituted_entry(
     )
     ledger.entries[RECORD.key(record)] = RECORD.encode(leaf_paths)
     with pytest.raises((Tampered, NotARecipient, ApiError)) as caught:
-        await RecordReader(api, submission.wallet, "net").open(record)
+        await patients_reader(api, submission).open(record)
     assert caught.value.code == code or caught.value.status == 404
 
 
@@ -188,11 +192,11 @@ async def test_record_does_not_open_with_another_records_entry(
     first_id, second_id = (each.id for each in made.records)
     ledger.entries[RECORD.key(first_id)] = ledger.entries[RECORD.key(second_id)]
     with pytest.raises(Tampered) as caught:
-        await RecordReader(api, made.wallet, "net").open(first_id)
+        await patients_reader(api, made).open(first_id)
     assert caught.value.code == "content.wrong_place"
 
 
 async def test_repr_does_not_show_content(api: Client, submission: Stored) -> None:
-    opened = await RecordReader(api, submission.wallet, "net").open(submission.records[0].id)
+    opened = await patients_reader(api, submission).open(submission.records[0].id)
     assert b"CANARY" in opened.content
     assert "CANARY" not in repr(opened)

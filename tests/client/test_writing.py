@@ -18,6 +18,7 @@ from client.writing import CategoryTarget, category_target, organization_recipie
 from ledger.ids import access_id, emergency_summary, organization_owner
 from ledger.schema.consent import ConsentRevoke
 from tests.client.harness import VALID_UNTIL_MS, Consortium, Ledger, Node
+from tests.support.decrypting import decrypt
 from tests.support.waiting import TIMEOUT_S
 
 QUICK = RetryPolicy(TIMEOUT_S, TIMEOUT_S, 0.0, 0.0)
@@ -128,7 +129,7 @@ async def test_next_record_after_a_revocation_opens_a_new_epoch(
     again = await harness.place()
     assert again.key == opened.key, "nothing was revoked since the epoch opened"
     with pytest.raises(NotARecipient):
-        await harness.reader(harness.consortium.wallets["hospital-b"]).open(record)
+        await decrypt(harness.api, harness.consortium.wallets["hospital-b"], "net", record)
 
 
 async def test_remaining_standing_readers_get_the_next_epoch(harness: Harness) -> None:
@@ -140,8 +141,8 @@ async def test_remaining_standing_readers_get_the_next_epoch(harness: Harness) -
     harness.commit(builder)
     harness.revoke(other)
     record = await harness.put()
-    reader = harness.reader(harness.consortium.wallets["hospital-b"])
-    assert (await reader.open(record)).key.name.epoch == 1
+    reader = harness.consortium.wallets["hospital-b"]
+    assert (await decrypt(harness.api, reader, "net", record)).key.name.epoch == 1
 
 
 async def test_new_author_opens_an_existing_category_under_its_id(harness: Harness) -> None:
@@ -186,7 +187,7 @@ async def test_granted_key_works_only_for_its_reader(harness: Harness) -> None:
     consent = harness.granted()
     reader = harness.consortium.wallets["hospital-b"]
     with pytest.raises(NotARecipient) as caught:
-        await harness.reader(reader).open(record)
+        await decrypt(harness.api, reader, "net", record)
     assert caught.value.code == "key.not_sealed_to_us"
     builder = harness.builder(reader)
     claim = AccessClaim(
@@ -201,9 +202,9 @@ async def test_granted_key_works_only_for_its_reader(harness: Harness) -> None:
         organization_recipient(harness.consortium.members[1]),
     )
     harness.commit(builder)
-    assert (await harness.reader(reader).open(record)).content == b"content"
+    assert (await decrypt(harness.api, reader, "net", record)).content == b"content"
     with pytest.raises(NotARecipient):
-        await harness.reader(harness.consortium.wallets["wholesaler"]).open(record)
+        await decrypt(harness.api, harness.consortium.wallets["wholesaler"], "net", record)
 
 
 def without_keys(wallet: Wallet) -> Wallet:

@@ -9,10 +9,10 @@ from playwright.sync_api import Locator, Page, Route, expect
 
 from chain.document import to_document
 from client.errors import Tampered
-from client.reading import RecordReader
 from client.wallets.cosigning import fingerprint
 from client.wallets.recovery_sheet import sheet_code, wallet_from_sheet
 from client.wallets.wallet import Wallet, card, new_wallet
+from tests.support.decrypting import decrypt
 from tests.support.randomness import random_bytes
 from tests.web.checks import check
 from tests.web.harness import SAMPLES, Consortium, Devices, wait
@@ -364,9 +364,7 @@ def test_sheet_restores_the_key_and_the_stolen_key_opens_no_new_records(
 
     async def open_with_a_copy_of_the_chain(wallet: Wallet) -> None:
         async with consortium.api("hospital-a") as api:
-            await RecordReader(api, wallet, consortium.network.chain_id).open(
-                bytes.fromhex(later["id"])
-            )
+            await decrypt(api, wallet, consortium.network.chain_id, bytes.fromhex(later["id"]))
 
     wait(open_with_a_copy_of_the_chain(new))
     with pytest.raises(Tampered):

@@ -14,6 +14,7 @@ from client.reading import RecordReader
 from ledger.ids import organization_owner
 from tests.network.harness import NODES, ORGANIZATIONS, Testnet, running
 from tests.network.plaintext import LENGTH_MIN, find_in_files, personal_strings, read_all_files
+from tests.support.decrypting import decrypt
 
 pytestmark = [pytest.mark.network, pytest.mark.long]
 PATIENT_BUNDLES = ("Buster_Hoeger", "Clemente_Kreiger", "Liz_Conn")
@@ -89,10 +90,10 @@ async def test_other_members_store_records_but_cannot_decrypt_them(
 ) -> None:
     for name in PATIENT_BUNDLES:
         async with uncompressed.api(stranger) as api:
-            reader = RecordReader(api, uncompressed.wallet(stranger), uncompressed.network.chain_id)
+            wallet, chain_id = uncompressed.wallet(stranger), uncompressed.network.chain_id
             for record in put[name]["records"]:
                 with pytest.raises(NotARecipient):
-                    await reader.open(bytes.fromhex(record["id"]))
+                    await decrypt(api, wallet, chain_id, bytes.fromhex(record["id"]))
     first = put[PATIENT_BUNDLES[0]]["records"][0]["id"]
     output = uncompressed.run("record", "get", first, "--as", stranger, exit_code=5)
     assert output.out == b""

@@ -4,6 +4,7 @@ import asyncio
 import re
 import subprocess
 import sys
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
@@ -13,7 +14,9 @@ import pytest
 
 import medlock
 from client import endpoints
+from client.api import connect as connect_without_genesis
 from client.api import now_ms
+from client.builder import ProxyScope
 from client.wallet_client import WalletClient
 from testnet.local import LocalNetwork, User
 from testnet.state import DEFAULT_DIRECTORY
@@ -70,6 +73,53 @@ def test_the_documented_example_runs(network: LocalNetwork) -> None:
     command = [sys.executable, "-c", example, network.node(A).api_url]
     printed = subprocess.check_output(command, cwd=network.path.parents[1], text=True)
     assert re.fullmatch(r"Asthma\nin block \d+\n", printed)
+
+
+async def test_record_reader_logs_every_read_of_a_proxy(network: LocalNetwork) -> None:
+    patient = network.new_patient()
+    wallet = medlock.new_wallet("patient", None, random_bytes)
+    url, genesis = network.node(A).api_url, network.path / "genesis.json"
+    async with connect(network, A) as author, connect(network, patient) as own:
+        builder = own.builder()
+        scope = ProxyScope(("read",))
+        builder.appoint_proxy(medlock.card(wallet), wallet.signing_key, scope, new=True)
+        await own.commit(builder)
+        first = await author.write_record(condition(patient))
+        async with medlock.connect(url, wallet, genesis, timeout_s=60) as proxy:
+            await proxy.read_record(first.id)  # This gets the proxy the key.
+            later = await author.write_record(condition(patient))
+            reader = medlock.RecordReader(proxy, wallet, proxy.network.chain_id)
+            assert b"Asthma" in (await reader.open(later.id)).content
+            await proxy.reader().open_listed(await reader.listed(later.id))
+        await own.reader().open(later.id)
+        log = [access.entry async for access in own.items(endpoints.ACCESSES, patient.id)]
+    assert {entry.actor for entry in log} == {wallet.principal}
+    assert Counter(entry.records for entry in log) == {(first.id,): 1, (later.id,): 2}
+
+
+async def test_record_reader_refuses_a_read_that_it_cannot_log(network: LocalNetwork) -> None:
+    patient, wallet = network.new_patient(), network.wallet(A)
+    async with (
+        connect(network, A) as author,
+        connect_without_genesis(
+            network.node(A).api_url, (wallet.principal, wallet.signing_key)
+        ) as api,
+    ):
+        record = await author.write_record(condition(patient))
+        with pytest.raises(medlock.UsageError, match="cannot sign the log entry"):
+            await medlock.RecordReader(api, wallet, author.network.chain_id).open(record.id)
+
+
+async def test_record_reader_logs_nothing_for_a_clinician_without_keys(
+    network: LocalNetwork,
+) -> None:
+    patient = network.new_patient()
+    async with connect(network, A + "-clinician") as clinician:
+        record = await clinician.write_record(condition(patient))
+        before = network.client(patient).items(endpoints.ACCESSES, patient.id)
+        with pytest.raises(medlock.NotARecipient):
+            await clinician.reader().open(record.id)
+    assert network.client(patient).items(endpoints.ACCESSES, patient.id) == before
 
 
 @pytest.mark.parametrize("role", ["", "-clinician"])
