@@ -37,6 +37,7 @@ from ledger.records.scopes import (
     is_record_erased,
     set_tombstone,
 )
+from ledger.records.shared_files import is_kept, note_keeper, records_of_person
 from ledger.records.sources import withdraw
 from ledger.request import Request
 from ledger.schema.care import (
@@ -75,6 +76,11 @@ def approve(request: Request, action: ErasureApprove) -> None:
     if entry.status == "requested":
         state, owner = request.state, owner_of(part)
         must_keep = is_partly_held(state, owner, entry) or _spares_identity(state, owner, entry)
+        if _must_find_keepers(request, part, entry):
+            walk = _find_keepers(request, part, entry, is_divided=must_keep)
+            if walk is not None:
+                store_part(request, part, replace(entry, walk=walk))
+                return
         entry = _start_dividing(request, entry) if must_keep else _begin(request, part, entry)
     match entry.status:
         case "dividing":
@@ -120,6 +126,39 @@ def _spares_identity(state: EntryReader, owner: bytes, entry: ErasureEntry) -> b
         return False
     target = target_of(state, identity)
     return identity in entry.records or (target is not None and target.category == entry.category)
+
+
+def _must_find_keepers(request: Request, part: bytes, entry: ErasureEntry) -> bool:
+    """Returns True if the records of a part may have files that the request does not cover."""
+    if part not in {entry.request, part_id(owner_of(part), entry.request)}:
+        return False  # The part that created this one has looked already.
+    if not entry.records:
+        return entry.category is not None
+    for seen, found in enumerate(walk_scope(request.state, part, entry, START), start=1):
+        if found.files or seen == STEP_ENTRIES_MAX:
+            return True
+    return False
+
+
+def _find_keepers(
+    request: Request, part: bytes, entry: ErasureEntry, *, is_divided: bool
+) -> Walk | None:
+    """Notes the files of the next batch of records that will outlast a part. Returns where to
+    continue, or None after the last record."""
+    state, patient = request.state, owner_of(part)
+    holds, cost = holds_on(state, patient), 0
+    spares_later_care = not entry.records and (is_divided or _was_delayed(request, part, entry))
+    for record, current in records_of_person(state, patient, entry.walk.after):
+        cost += 1
+        if current.content and current.files and not is_record_erased(state, record):
+            is_covered = record in entry.records or current.content.category == entry.category
+            is_later = spares_later_care and entry.requested_ms < current.timestamp_ms
+            if not is_covered or is_later or is_record_held(state, holds, record):
+                note_keeper(state, record, current)
+            cost += current.version + len(current.files) * STEP_ENTRIES_MAX // STEP_HASHES_MAX
+        if cost >= STEP_ENTRIES_MAX:
+            return Walk(0, record)
+    return None
 
 
 def _start_dividing(request: Request, entry: ErasureEntry) -> ErasureEntry:
@@ -170,8 +209,9 @@ def _add_parts(
 
 
 def _remaining_files(request: Request, entry: ErasureEntry, found: Found) -> Iterator[bytes]:
-    """Yields the unerased records that hold content of the erased record version `found`. An author
-    cannot make an erasure reach another author's or another person's records."""
+    """Yields the unerased records that hold content of the erased record version `found`, unless
+    another record keeps them. An author cannot make an erasure reach another author's or another
+    person's records."""
     state, version, owner = request.state, found.entry, owner_of(entry.request)
     if not found.files or not isinstance(version, RecordEntry):
         return
@@ -183,7 +223,8 @@ def _remaining_files(request: Request, entry: ErasureEntry, found: Found) -> Ite
     for file in found.files:
         stored = RECORD.get(state, file)
         is_own = stored is not None and stored.organization == version.organization
-        if is_own and owner_of(file) in governed and not is_record_erased(state, file):
+        is_reached = is_own and owner_of(file) in governed
+        if is_reached and not is_record_erased(state, file) and not is_kept(state, file):
             yield file
 
 

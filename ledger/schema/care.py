@@ -119,6 +119,8 @@ REQUESTED_RECORDS_MAX: Final = 16
 """How many records an erasure request can name."""
 PART_RECORDS_MAX: Final = 64
 """How many records the ledger puts in one part when it divides an erasure."""
+FILE_KEEPERS_MAX: Final = 8
+"""One record is enough to keep a file, but other erasures may be about to erase some."""
 
 
 class ErasureRequest(Record, frozen=True, tag="erasure.request"):
@@ -343,6 +345,12 @@ class TombstoneEntry(Record, frozen=True):
     erasure: CaseId
 
 
+class FileKeepersEntry(Record, frozen=True):
+    """The last few records that an erasure found to attach a file, and did not cover."""
+
+    records: Annotated[tuple[RecordId, ...], Meta(max_length=FILE_KEEPERS_MAX)]
+
+
 class AttestationEntry(Record, frozen=True):
     """A member's attestation that it deleted the content covered by an erasure."""
 
@@ -423,6 +431,8 @@ TOMBSTONE: Final = Table("tombstone/", TombstoneEntry, binary("hash"))
 ERASED_RECORD: Final = Table("erased-record/", TombstoneEntry, binary("record"))
 """Records that were erased individually or moved. They do not share the table of erased
 attachments, because an author could choose a record id that equals an attachment's hash."""
+FILE_KEEPERS: Final = Table("file-keepers/", FileKeepersEntry, binary("file"))
+"""Files that an erasure must spare while one of these records still attaches them."""
 ATTESTATION: Final = Table(
     "attestation/", AttestationEntry, binary("erasure") + binary("organization")
 )

@@ -203,6 +203,11 @@ class RecordEntry(Record, frozen=True):
         """True if this version marks the record as entered in error."""
         return self.content is None
 
+    @property
+    def files(self) -> Files:
+        """The records that this version attaches."""
+        return () if self.content is None else self.content.files
+
 
 SCOPED_CATEGORIES_MAX: Final = 256
 """The maximum number of categories in a patient's `ScopeEntry`. Beyond that, a key revocation

@@ -59,6 +59,18 @@ async def test_erases_the_binaries_of_every_version(harness: Harness, kind: str)
     assert (await harness.a.get(f"/{first}")).status == 410
 
 
+async def test_shared_binary_is_erased_with_its_last_document(harness: Harness) -> None:
+    (patient, _, liz), kind = await liz_of(harness), "DocumentReference"
+    shared, own = await binaries(harness, liz, 2)
+    (first,) = await write(harness, about(kind, liz, **attaching(kind, shared, own)))
+    (second,) = await write(harness, about(kind, liz, **attaching(kind, shared)))
+    await erase(harness, patient, record_of(first))
+    assert erased(harness, first, own, shared, second) == [True, True, False, False]
+    assert (await harness.a.get(f"/{shared}")).status == 200
+    await erase(harness, patient, record_of(second))
+    assert erased(harness, shared, second) == [True, True]
+
+
 @pytest.mark.parametrize("scope", ["record", "category"])
 @pytest.mark.long
 async def test_held_binaries_are_erased_once_the_hold_ends(harness: Harness, scope: str) -> None:

@@ -225,7 +225,8 @@ def test_refused_second_erasure_of_a_category_leaves_the_first_in_force(harness:
     harness.submit("gateway-a", *many)
     harness.submit("anna", erasure(category=GENERAL), erasure("again", category=GENERAL))
     again = ErasureApprove(case_of("anna", "again"))
-    assert harness.submit("admin-a", APPROVAL) == OK
+    # The first step of each only looks for shared files.
+    assert harness.submit("admin-a", APPROVAL, APPROVAL, again) == OK
     assert harness.submit("admin-a", again).code == "erasure.in_progress"
     harness.pass_time(DAY_MS)
     last = max(record_of("anna", f"new {number}") for number in range(300))
@@ -322,6 +323,8 @@ def test_retention_found_in_a_later_step_reopens_the_scope(
     version = 3 if last == RECORD else 2
     harness.submit("gateway-a", amendment(version, last, "young"))
     harness.submit("anna", erasure(category=category))
+    if category:  # The first step only looks for shared files.
+        assert harness.submit("admin-a", APPROVAL) == OK
     assert harness.submit("admin-a", APPROVAL) == OK
     assert decision(harness, "doctor-a", last).why == "scope.erased"
     assert harness.submit("admin-a", APPROVAL) == OK
