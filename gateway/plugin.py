@@ -188,6 +188,7 @@ def open_plugin(
                 time_zone=time_zone_of(config),
                 category_rules=category_rules_of(config),
                 identity_feeds=tuple(map(bytes.fromhex, config.gateway_identity_feeds)),
+                recall_check_s=config.gateway_recall_check_s,
             ),
         )
     if gateway is not None:

@@ -13,9 +13,10 @@ from msgspec import defstruct, field, structs
 
 from chain.codec import Codec, Record
 from ledger.schema.goods import EventStrike
+from ledger.schema.quality import RecallMatch
 
 T = TypeVar("T")
-ADDITIONS: Final[dict[int, tuple[object, ...]]] = {2: (EventStrike,)}
+ADDITIONS: Final[dict[int, tuple[object, ...]]] = {2: (EventStrike, RecallMatch)}
 """What each rules version after the first adds: a member of a union, such as an action, as its
 class; a field or parameter as `(class, name)`; and a value of a `Literal` as `(Role, value)`."""
 

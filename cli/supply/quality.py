@@ -271,7 +271,7 @@ async def close(session: Session, *, recall: bytes, lift: bool) -> None:
 @click.argument("recall", type=hex_id(16))
 @member_command
 async def show(session: Session, recall: bytes) -> None:
-    """Show who has the recalled goods and who has acknowledged the recall."""
+    """Show who has the recalled goods, who has answered, and whom the recall waits for."""
     details = await session.api.get(endpoints.RECALL, recall)
     author = organization_owner(details.recall.organization)
     found = to_document(details) | {
@@ -288,6 +288,8 @@ async def show(session: Session, recall: bytes) -> None:
     head += f"note   {one_line(found['note'])}\n"
     rows = [_progress_row(each) for each in found["progress"]]
     text = head + table(_PROGRESS, rows, empty="no member has any of the goods")
+    if awaited := [row.organization for row in details.progress if row.awaited]:
+        text += f"\nwaiting for an answer from {', '.join(awaited)}"
     for share in found["distribution"]:
         if share["place"] == "exported":
             text += f"\nsold outside: {format_amount(share['amount'])}"
@@ -333,9 +335,12 @@ def _progress_row(each: dict[str, Any]) -> tuple[object, ...]:
     reported = each["acknowledgment"]
     if reported is None:
         return (*known, "not yet", "-", "-", "-")
+    acknowledged = format_time(reported["acknowledged_ms"])
+    if each["awaited"]:
+        acknowledged += " (outdated)"
     return (
         *known,
-        format_time(reported["acknowledged_ms"]),
+        acknowledged,
         format_totals(reported["held"]),
         format_totals(reported["dispensed"]),
         reported["notified"],

@@ -25,12 +25,14 @@ class Share(Record, frozen=True):
 
 
 class RecallProgress(Record, frozen=True):
-    """The progress of a recall at an organization that has or had some of the goods.
+    """The progress of a recall at an organization that it concerns, or that has answered it.
 
     `held` totals the goods in its custody or in transit to it, and `dispensed` those that it gave
     to patients. Each has one total per unit of measure, where `""` means pieces. `dispensings`
     counts the times that a patient received any of the goods. `acknowledgment` is null until the
-    organization confirms the recall.
+    organization confirms the recall. `awaited` is true while an open recall waits for its first
+    answer, or for another because its list has grown. Medical records count at once for the
+    organization's own staff at its own node, and otherwise once its gateway has said so.
     """
 
     organization: MemberId
@@ -38,6 +40,7 @@ class RecallProgress(Record, frozen=True):
     dispensed: Totals
     dispensings: Unsigned
     acknowledgment: AcknowledgmentEntry | None
+    awaited: bool
 
 
 class DerivedLot(Record, frozen=True):
@@ -70,10 +73,10 @@ class RecallDetails(AboutGoods, frozen=True):
 
     `distribution` divides the recalled goods by where they are now, counting each only once. Goods
     in stock count as `returned` if their manufacturer has them, even if they never left it.
-    Otherwise they are `held` if their custodian has acknowledged the recall, and `unanswered` if
-    not. `removed` goods were destroyed or decommissioned, and `exported` ones were sold outside the
-    consortium. `gaps` has `behind` if events of the caller's organization may be missing, and
-    `inherited` if a former member that it took over may have dispensed the goods.
+    Otherwise they are `held` if their custodian has answered and is not `awaited`, or else
+    `unanswered`. `removed` goods were destroyed or decommissioned, and `exported` ones were sold
+    outside the consortium. `gaps` has `behind` if events of the caller's organization may be
+    missing.
     """
 
     id: SupplyId

@@ -61,6 +61,16 @@ class RecallAcknowledge(Record, frozen=True, tag="recall.acknowledge"):
     notified: Count
 
 
+class RecallMatch(Record, frozen=True, tag="recall.match"):
+    """Says that a recall concerns the organization's medical records, or that its gateway cannot
+    rule that out. The recall then waits for the organization's next acknowledgment.
+
+    Sender: a gateway.
+    """
+
+    recall: SupplyId
+
+
 class RecallClose(Record, frozen=True, tag="recall.close"):
     """Closes a recall. The goods stay on quality hold, unless `lift` marks the recall as a mistake.
 
@@ -153,6 +163,7 @@ class VerificationRespond(Record, frozen=True, tag="verification.respond"):
 QualityAction: TypeAlias = (
     RecallOpen
     | RecallAcknowledge
+    | RecallMatch
     | RecallClose
     | QuarantinePlace
     | QuarantineLift
@@ -212,6 +223,12 @@ class AcknowledgmentEntry(Record, frozen=True):
     acknowledged_ms: Milliseconds
     events: Unsigned
     covered: Unsigned
+
+
+class MatchEntry(Record, frozen=True):
+    """When an organization's gateway last said that a recall concerns its medical records."""
+
+    matched_ms: Milliseconds
 
 
 class QuarantineEntry(Record, frozen=True):
@@ -275,6 +292,8 @@ ACKNOWLEDGMENT: Final = Table(
     "recall-acknowledgment/", AcknowledgmentEntry, binary("recall") + binary("organization")
 )
 """Organizations' responses to recalls."""
+RECALL_MATCH: Final = Table("recall-match/", MatchEntry, binary("recall") + binary("organization"))
+"""The organizations whose medical records a recall concerns. An entry stays after the answer."""
 QUARANTINE: Final = Table(
     "quarantine/", QuarantineEntry, terminated("item or class") + binary("organization")
 )

@@ -78,6 +78,10 @@ SUPPLY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "place a quarantine. Only a person at that organization or a regulator can lift it.",
             "Send the transaction as a principal with that role.",
         ),
+        "recall.awaited": Explanation(
+            "The recall already waits for this organization because of its medical records.",
+            "Do not send the action again until the organization has acknowledged the recall.",
+        ),
         "recall.closed": Explanation(
             "The recall is already closed.",
             "If the recall was a mistake, close it again with the option to lift it.",

@@ -16,12 +16,15 @@ from ledger.schema.quality import (
     ACKNOWLEDGMENT,
     RECALL,
     RECALL_COVERED,
+    RECALL_MATCH,
     RECALL_NAMED,
     AcknowledgmentEntry,
     CoveredEntry,
+    MatchEntry,
     RecallAcknowledge,
     RecallClose,
     RecallEntry,
+    RecallMatch,
     RecallOpen,
 )
 from ledger.schema.supply_fields import RECALLS_MAX
@@ -153,6 +156,26 @@ def acknowledge(request: Request, action: RecallAcknowledge) -> None:
         covered=recall.covered,
     )
     ACKNOWLEDGMENT.put(request.state, action.recall, request.author, entry=entry)
+
+
+def note_match(request: Request, action: RecallMatch) -> None:
+    """Makes an open recall wait for the sender's organization, because of its medical records."""
+    if _read(request.state, action.recall).closed_ms is not None:
+        raise Rejected("recall.closed", "recall")
+    if has_unanswered_match(request.state, action.recall, request.author):
+        raise Rejected("recall.awaited", "recall")
+    entry = MatchEntry(request.block.timestamp_ms)
+    RECALL_MATCH.put(request.state, action.recall, request.author, entry=entry)
+
+
+def has_unanswered_match(state: EntryReader, recall: bytes, organization: bytes) -> bool:
+    """Returns whether an organization has sent a `recall.match`, and no acknowledgment in a later
+    block. One in the same block was written without knowing of the match."""
+    match = RECALL_MATCH.get(state, recall, organization)
+    if match is None:
+        return False
+    answer = ACKNOWLEDGMENT.get(state, recall, organization)
+    return answer is None or answer.acknowledged_ms <= match.matched_ms
 
 
 def close(request: Request, action: RecallClose) -> None:

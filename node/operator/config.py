@@ -510,6 +510,14 @@ class NodeConfig:
             "seconds that an EPCIS event may wait for an earlier one before it is rejected",
         ),
     ] = 86_400
+    gateway_recall_check_s: Annotated[
+        int,
+        Setting(
+            "gateway.recall_check_s",
+            _integer(1, 86_400),
+            "seconds between checks that tell other members if a recall concerns your records",
+        ),
+    ] = 600
     gateway_epcis_hosts: Annotated[
         tuple[str, ...],
         Setting("gateway.epcis_hosts", _hosts, "the hosts to which subscriptions may send events"),

@@ -21,6 +21,7 @@ from ledger.schema.goods import (
     ProductShare,
 )
 from ledger.schema.identity import KeyRotate
+from ledger.schema.quality import RecallMatch
 from ledger.schema.retired import RETIRED_PREFIXES
 from ledger.schema.stock import NoticePost
 from ledger.state import DecodedState, Overlay
@@ -34,6 +35,7 @@ from tests.ledger.supply.harness import (
     pack,
 )
 from tests.ledger.supply.quality_harness import (
+    RECALL,
     acknowledgment,
     quarantine,
     recall,
@@ -139,6 +141,7 @@ def supply_scenario(chain: SupplyHarness) -> None:
         NoticePost("shortage", f"01/{COLD}", None, chain.timestamp_ms + 60_000, ""),
     )
     assert chain.submit("manufacturer-admin", *actions).ok
+    assert chain.submit("hospital-service", RecallMatch(RECALL)).ok
 
 
 def test_invariants_are_numbered_and_cited_by_their_tests() -> None:

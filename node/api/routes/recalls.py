@@ -27,6 +27,7 @@ from ledger.supply.levels import known_level
 from ledger.supply.naming import gtin_of
 from ledger.supply.roles import manufacturer_of
 from node.api.auth.access import COMMON_DATA
+from node.api.routes.recall_concerns import RecallConcerns
 from node.api.routes.supply_parameters import (
     GOODS,
     ORGANIZATION,
@@ -40,7 +41,7 @@ from node.api.server.routing import Router
 from node.backend import ViewUnavailable
 from storage.protocols import StateSnapshot
 from supply_view.answers.dispensings import Given, given_by, uses_by
-from supply_view.answers.progress import GIVEN, Holding, Progress, quantity_of
+from supply_view.answers.progress import GIVEN, Holding, MemberProgress, Progress, quantity_of
 from supply_view.answers.recalls import Scope, covered_by
 from supply_view.rules.goods import HERE, State
 from supply_view.snapshot import Snapshot
@@ -100,7 +101,8 @@ def _inherited_gaps(state: StateReader, progress: Progress, member: str) -> Even
 
 @ROUTES.get(endpoints.RECALL, COMMON_DATA, RECALL_ID, problems=(503,))
 async def get_recall(call: Call) -> RecallDetails:
-    """Returns a recall, with each organization's affected stock and acknowledgment."""
+    """Returns a recall, with each organization's affected stock and acknowledgment, and whether
+    the recall waits for it."""
     recall = call.arguments["id"]
     member = call.authenticated.member
     capture_gaps = event_gaps(call, member)
@@ -110,50 +112,52 @@ async def get_recall(call: Call) -> RecallDetails:
         progress = requested_progress(call, snapshot, state)
         covered = progress.reach.covered
         answers = dict(lookups.acknowledgments(state, recall))
-        rows, lacks_units = _progress_rows(progress, answers)
-        behind = capture_gaps or view_gaps(snapshot, progress, member)
+        awaited = set()
+        for name in answers:
+            if RecallConcerns(call, snapshot, state, name).is_awaited(recall, entry, progress):
+                awaited.add(name)
+        rows, lacks_units = _progress_rows(progress, answers, awaited)
         return RecallDetails(
             recall,
             entry,
             scope=tuple(covered.named),
             outcomes=_derived_lots(snapshot, state, covered.derived),
             progress=rows,
-            distribution=_distribution(progress, answers),
+            distribution=_distribution(progress, rows),
             cut=lacks_units or progress.reach.is_cut or len(covered.derived) > OUTCOMES_LISTED_MAX,
-            gaps=(*behind, *_inherited_gaps(state, progress, member)),
+            gaps=capture_gaps or view_gaps(snapshot, progress, member),
         )
 
     return await call.backend.read_goods(read)
 
 
 def _progress_rows(
-    progress: Progress, answers: Mapping[str, AcknowledgmentEntry | None]
+    progress: Progress, answers: Mapping[str, AcknowledgmentEntry | None], awaited: set[str]
 ) -> tuple[tuple[RecallProgress, ...], bool]:
     """Returns a row for each member that is concerned or has answered, and whether a total has more
     units than a row can show."""
     rows = []
     lacks_units = False
     for member, answer in answers.items():
-        own = progress.members.get(member)
-        if own is not None and (own.holdings or own.uses):
-            held = totals_of(own.totals(HERE))
-            dispensed = totals_of(own.totals(GIVEN))
-            lacks_units |= max(len(held), len(dispensed)) > UNITS_MAX
-            count = own.count_dispensings()
-            row = RecallProgress(member, held[:UNITS_MAX], dispensed[:UNITS_MAX], count, answer)
-            rows.append(row)
-        elif answer is not None:
-            rows.append(RecallProgress(member, (), (), 0, answer))
+        own = progress.members.get(member, MemberProgress())
+        is_awaited = member in awaited
+        if not (own.holdings or own.uses or is_awaited or answer is not None):
+            continue
+        held = totals_of(own.totals(HERE))
+        dispensed = totals_of(own.totals(GIVEN))
+        lacks_units |= max(len(held), len(dispensed)) > UNITS_MAX
+        held, dispensed = held[:UNITS_MAX], dispensed[:UNITS_MAX]
+        count = own.count_dispensings()
+        rows.append(RecallProgress(member, held, dispensed, count, answer, is_awaited))
     return tuple(rows), lacks_units
 
 
-def _distribution(
-    progress: Progress, answers: Mapping[str, AcknowledgmentEntry | None]
-) -> tuple[Share, ...]:
+def _distribution(progress: Progress, rows: tuple[RecallProgress, ...]) -> tuple[Share, ...]:
+    answered = {row.organization for row in rows if row.acknowledgment and not row.awaited}
     totals: dict[Place, Counter[str]] = {place: Counter() for place in get_args(Place)}
     for member, own in progress.members.items():
         for holding in own.holdings:
-            place = _place_of(holding, has_answered=answers.get(member) is not None)
+            place = _place_of(holding, has_answered=member in answered)
             if place is not None and not holding.is_claimed:
                 totals[place][holding.unit] += holding.amount
     shares = []

@@ -78,6 +78,7 @@ from ledger.schema.identity_change import (
     Signer,
 )
 from ledger.schema.person import RecordMove
+from ledger.schema.quality import RecallMatch
 from ledger.schema.record import RecordAmend, RecordReseal, RecordRetract, SourceErase, SourcePut
 from ledger.schema.recovery import (
     KeyReseal,
@@ -1072,6 +1073,11 @@ def acknowledge_recall(harness: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-a-nurse", acknowledgment(3, 2, 1, 1, name))
 
 
+def match_recall(harness: EdgeCaseHarness, run: str) -> Scenario:
+    name = yield from recalled(harness, run)
+    yield example("hospital-a-service", RecallMatch(person(name)))
+
+
 def close_recall(harness: EdgeCaseHarness, run: str) -> Scenario:
     name = yield from recalled(harness, run)
     yield example("manufacturer-admin", closing(name, lift=True))
@@ -1227,6 +1233,7 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     reverse_event,
     open_recall,
     acknowledge_recall,
+    match_recall,
     close_recall,
     place_quarantine,
     lift_quarantine,

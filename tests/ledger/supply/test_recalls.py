@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from chain.block import OK
 from ledger.schema.goods import ProductRegister, Recalled, RegisterAssign
 from ledger.schema.quality import RECALL as RECALLS
-from ledger.schema.quality import RECALL_COVERED, Ahead, CoveredEntry, RecallEntry
+from ledger.schema.quality import RECALL_COVERED, Ahead, CoveredEntry, RecallEntry, RecallMatch
 from ledger.schema.supply_fields import RECALLS_MAX
 from ledger.supply import lookups
 from ledger.supply.naming import gtin_of, packaging_levels
@@ -128,6 +128,28 @@ def test_latest_acknowledgment_says_what_it_answered(chain: SupplyHarness) -> No
     assert answer is not None
     assert (answer.resolved, answer.notified, answer.events, answer.covered) == (3, 1, 1, 1)
     assert answers["pharmacy"] is None
+
+
+def test_a_match_is_accepted_once_between_answers(chain: SupplyHarness) -> None:
+    match = RecallMatch(RECALL)
+    for sender, actions, code in (
+        ("hospital-service", [match], "recall.unknown"),
+        ("manufacturer-admin", [recall(lot())], "ok"),
+        ("hospital-nurse", [match], "sender.wrong_kind"),
+        ("hospital-admin", [match], "sender.wrong_kind"),
+        ("hospital-service", [match], "ok"),
+        ("hospital-service", [match], "recall.awaited"),
+        ("pharmacy-service", [match], "ok"),
+        ("hospital-nurse", [acknowledgment()], "ok"),
+        ("pharmacy-service", [match], "recall.awaited"),
+        # An answer in the block of a match does not answer it.
+        ("hospital-service", [match, acknowledgment()], "ok"),
+        ("hospital-service", [match], "recall.awaited"),
+        ("hospital-nurse", [acknowledgment()], "ok"),
+        ("manufacturer-admin", [closing()], "ok"),
+        ("hospital-service", [match], "recall.closed"),
+    ):
+        assert chain.submit(sender, *actions).code == code, (sender, actions)
 
 
 def test_closed_recall_can_only_be_lifted(chain: SupplyHarness) -> None:

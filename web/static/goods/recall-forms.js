@@ -148,12 +148,17 @@ async function noteToAll(session, noteText) {
 }
 
 /**
- * The acknowledgment form, prefilled from the previous acknowledgment or from the ledger.
+ * The acknowledgment form, prefilled from the previous acknowledgment unless that is outdated, and
+ * otherwise from the ledger.
  * @param {{session: Session, id: string, own: any, identified: number | null, reload: () => unknown}} props
  */
 export function Acknowledge({ session, id, own, identified, reload }) {
   const [isSent, setSent] = useState(false);
-  const start = own?.acknowledgment ?? own ?? {};
+  const isOutdated = Boolean(own?.awaited && own.acknowledgment);
+  // The patients must be counted again, and a zero could be sent by mistake.
+  const start = isOutdated
+    ? { ...own, resolved: "", notified: "" }
+    : (own?.acknowledgment ?? own ?? {});
   /** @type {Amount[]} */
   const amounts = [own, start].flatMap((each) =>
     each?.held ? [...each.held, ...each.dispensed] : [],
@@ -177,7 +182,7 @@ export function Acknowledge({ session, id, own, identified, reload }) {
     setSent(true);
   }
 
-  /** @param {string} name @param {number} value */
+  /** @param {string} name @param {number | string} value */
   const field = (name, value, unit = "") =>
     html`<${Field}
       type="number"
@@ -197,6 +202,7 @@ export function Acknowledge({ session, id, own, identified, reload }) {
 
   return html`<section class="no-print">
     <h2>${t("goods.acknowledge.title")}</h2>
+    ${isOutdated && html`<p class="notice warning">${t("goods.acknowledge.outdated")}</p>`}
     <p>${t("goods.acknowledge.hint")}</p>
     <${Form} submit=${t("goods.acknowledge.send")} action=${send}>
       <div class="counts">

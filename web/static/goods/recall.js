@@ -40,7 +40,7 @@ function answerOf(session, { recall, progress }) {
       date: date(recall.closed_ms),
     });
   const silent = progress
-    .filter((each) => !each.acknowledgment)
+    .filter((each) => each.awaited)
     .map((each) => session.nameOf(each.organization));
   return t("goods.recall.answer", { count: silent.length, who: listed(silent) });
 }
@@ -62,7 +62,7 @@ function Parts({ session, found, reload }) {
       <${Details}><code>${id}</code><//>
     </section>
     ${cut && html`<p class="notice warning">${t("goods.recall.cut")}</p>`}
-    <${Distribution} shares=${found.distribution} />
+    ${(found.distribution.length > 0 || !progress.length) && html`<${Distribution} shares=${found.distribution} />`}
     ${
       progress.length > 0 &&
       html`<h2>${t("goods.recall.who")}</h2>
@@ -72,9 +72,11 @@ function Parts({ session, found, reload }) {
     <${Stock}
       key=${recall.covered}
       session=${session}
+      isConcerned=${Boolean(own)}
       lots=${own || cut ? [...scope, ...outcomes.map((each) => each.id)] : []}
     />
     <${Patients}
+      key=${recall.covered}
       ...${{ session, id, cut, gaps }}
       count=${own?.dispensings ?? 0}
       onFound=${setIdentified}
@@ -118,16 +120,17 @@ function Distribution({ shares }) {
 
 /** @param {{session: Session, progress: any[]}} props */
 function Answers({ session, progress }) {
-  const rows = progress.map(({ organization, held, dispensed, acknowledgment: said }) => [
+  const rows = progress.map(({ organization, held, dispensed, awaited, acknowledgment: said }) => [
     html`<strong>${session.nameOf(organization)}</strong>`,
     amountsText(held),
     amountsText(dispensed),
-    said
-      ? html`<span class="badge good">${t("goods.recall.answered")}</span>
-          <p class="muted">
-            ${dateTime(said.acknowledged_ms)}<br />${t("goods.recall.reported", { ...said, held: amountsText(said.held), dispensed: amountsText(said.dispensed) })}
-          </p>`
-      : html`<span class="badge bad">${t("goods.recall.not_answered")}</span>`,
+    html`${answerBadge(awaited, said)}
+    ${
+      said &&
+      html`<p class="muted">
+        ${dateTime(said.acknowledged_ms)}<br />${t("goods.recall.reported", { ...said, held: amountsText(said.held), dispensed: amountsText(said.dispensed) })}
+      </p>`
+    }`,
   ]);
   return html`<${Table}
     rows=${rows}
@@ -135,11 +138,18 @@ function Answers({ session, progress }) {
   />`;
 }
 
+/** @param {boolean} awaited @param {any} said */
+function answerBadge(awaited, said) {
+  if (!said) return html`<span class="badge bad">${t("goods.recall.not_answered")}</span>`;
+  if (awaited) return html`<span class="badge bad">${t("goods.recall.outdated")}</span>`;
+  return html`<span class="badge good">${t("goods.recall.answered")}</span>`;
+}
+
 /**
  * Shows this organization's stock of `lots`, including inbound shipments.
- * @param {{session: Session, lots: string[]}} props
+ * @param {{session: Session, lots: string[], isConcerned: boolean}} props
  */
-function Stock({ session, lots }) {
+function Stock({ session, lots, isConcerned }) {
   const load = useLoad(async () => {
     const rows = [];
     for (const lot of lots) {
@@ -164,8 +174,9 @@ function Stock({ session, lots }) {
     t("goods.recall.columns.amount"),
     t("goods.recall.columns.where"),
   ];
+  const none = t(isConcerned ? "goods.recall.no_stock" : "goods.recall.no_packs");
   return html`<${Loaded} load=${load}>
-    ${load.data?.length ? html`<${Table} titles=${titles} rows=${load.data} />` : html`<p>${t("goods.recall.no_packs")}</p>`}
+    ${load.data?.length ? html`<${Table} titles=${titles} rows=${load.data} />` : html`<p>${none}</p>`}
   <//>`;
 }
 

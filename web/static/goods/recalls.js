@@ -57,9 +57,9 @@ async function recallsFor(session) {
 
 /** @param {Session} session @param {string} id */
 async function stateOf(session, id) {
-  /** @type {{progress: any[], cut: boolean}} */
-  const { progress, cut } = await session.get(`/v1/recalls/${id}`);
+  /** @type {{progress: any[]}} */
+  const { progress } = await session.get(`/v1/recalls/${id}`);
   const own = progress.find((each) => each.organization === session.wallet.organization);
-  // If the node could not check all lots, assume that the recall affects this organization.
-  return own?.acknowledgment ? "answered" : own || cut ? "waiting" : "others";
+  if (!own) return "others";
+  return own.awaited ? "waiting" : "answered";
 }
