@@ -9,7 +9,12 @@ from client.endpoints import Endpoint
 from client.redacted import Redacted
 
 RecordCaution = Literal[
-    "product_unknown", "lot_unknown", "serial_unknown", "partly_indexed", "former_number"
+    "product_unknown",
+    "lot_unknown",
+    "serial_unknown",
+    "partly_indexed",
+    "former_number",
+    "goods_erased",
 ]
 RecordGap = Literal[
     "behind", "changed", "predecessor", "product_key", "rejected", "undecrypted", "unindexed"

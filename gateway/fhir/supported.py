@@ -99,6 +99,7 @@ LASTING_TYPES: Final = frozenset(
 ongoing fact was noted, rather than when care took place."""
 
 DRUG_TYPES: Final = frozenset({"Medication", "Substance"})
+USED_TYPES: Final = DRUG_TYPES | {"Device"}
 USING_TYPES: Final = DRUG_TYPES | {
     *("AdverseEvent", "ChargeItem", "Claim", "Device", "DeviceUseStatement"),
     *("ExplanationOfBenefit", "Immunization", "MedicationAdministration", "MedicationDispense"),

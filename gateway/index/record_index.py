@@ -8,6 +8,7 @@ caller's permissions. The index is local to the gateway and can be rebuilt from 
 import asyncio
 import logging
 import re
+import sys
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass
@@ -34,11 +35,13 @@ from gateway.fhir.names import source_of
 from gateway.fhir.ownership import SHAREABLE_TYPES
 from gateway.fhir.r4 import TEXT
 from gateway.fhir.search.entry import Entry
-from gateway.fhir.search.extract import Extractor, identifier_token
+from gateway.fhir.search.extract import Extractor, extract, identifier_token
 from gateway.fhir.search.index import SearchItem
 from gateway.fhir.search.parameters import HAS_GOODS, USED_IDENTIFIER, parameters_of
 from gateway.fhir.search.ranges import zone_fingerprint
+from gateway.fhir.supported import USED_TYPES
 from gateway.index import visibility
+from gateway.index.former_goods import NO_GOODS, Former, FormerGoods, only_goods
 from gateway.index.inventory import Inventory
 from gateway.index.record_index_view import View
 from gateway.index.search.index import Index, IndexedRecord, PastVersion
@@ -130,6 +133,7 @@ class RecordIndex:
         # Rows depend on HL7's search parameters, and have local dates and permission groups.
         inputs = crc32(TEXT), zone_fingerprint(time_zone), visibility.SCHEMA.fingerprint
         self._index = Index(self._database, chain.owner, inputs=inputs)
+        self._former = FormerGoods(self._index, chain.member)
         self.visibility = Visibility(
             self._database,
             chain,
@@ -211,8 +215,10 @@ class RecordIndex:
             }
 
     def may_have_goods(self) -> bool:
-        """Returns True if any record names goods."""
+        """Returns True if any record names goods, or once did."""
         with self._database.reading() as rows:
+            if rows.all("SELECT 1 FROM former_goods LIMIT 1"):
+                return True
             return self._index.has_term(rows, self._index.keys.value("", HAS_GOODS, "some"))
 
     def with_goods(self, terms: Iterable[tuple[str, str]]) -> Iterator[tuple[bytes, Entry]]:
@@ -221,6 +227,11 @@ class RecordIndex:
         wanted = [self._index.keys.value("", *each) for each in (*terms, (HAS_GOODS, "cut"))]
         with self._database.reading() as rows:
             yield from self._index.with_terms(rows, wanted)
+
+    def former_goods(self) -> list[Former]:
+        """Returns what drugs and devices no longer state. Does not check permissions."""
+        with self._database.reading() as rows:
+            return list(self._former.all(rows))
 
     def referring_to(self, record: bytes) -> Iterator[tuple[bytes, Entry]]:
         """Yields the own and shared records that refer to `record`. Does not check permissions."""
@@ -314,6 +325,8 @@ class RecordIndex:
             self._index.add(rows, listings, groups)
             for item, listing in current:
                 self._store_person(item)
+                if listing.entry and (listing.public or item.author == self._chain.owner):
+                    self._former.add_unknown(rows, state, item.record, listing.entry)
                 if listing.entry is not None and listing.entry.type == "Patient":
                     owner = owner_of(item.record)
                     self._index.relink(rows, owner, person_of(state, owner).ids)
@@ -378,6 +391,8 @@ class RecordIndex:
                 self._index.remove(rows, [each])
                 self.visibility.forget(rows, owner, each)
                 self.persons.forget(owner, each)
+            with self._chain.snapshot() as state:
+                self._former.forget(rows, state, owner, record)
             if record is None:
                 self._vault.forget(owner, category)
         self.inventory.forget(owner)
@@ -424,14 +439,58 @@ class RecordIndex:
             await self._written.wait_for(lambda: self._being_written.isdisjoint(records))
         for start in range(0, len(records), BATCH_RECORDS_MAX):
             part = records[start : start + BATCH_RECORDS_MAX]
-            wanted, outdated = await self._chain.in_thread(partial(self._select, part, force=force))
+            select = partial(self._select, part, force=force)
+            wanted, outdated, changed = await self._chain.in_thread(select)
+            # After a crash, the earlier versions must still be to do.
+            done = 0 if changed else height
             if wanted or outdated:
                 hashes = ciphertexts(entry for _, entry in wanted)
                 contents = await self._chain.obtain(hashes, required=False)
                 with contents.reading():
                     await self._chain.in_thread(
-                        partial(self._open_and_add, contents, wanted, outdated, height)
+                        partial(self._open_and_add, contents, wanted, outdated, done)
                     )
+            if changed:
+                await self._index_former(changed, force=force)
+
+    async def _index_former(self, records: Sequence[bytes], *, force: bool) -> None:
+        """Adds the missing versions of the drugs and devices among `records`."""
+        versions = await self._chain.in_thread(partial(self._select_former, records, force=force))
+        for start in range(0, len(versions), BATCH_RECORDS_MAX):
+            part = versions[start : start + BATCH_RECORDS_MAX]
+            hashes = ciphertexts(entry for _, entry in part)
+            contents = await self._chain.obtain(hashes, required=False)
+            with contents.reading():
+                await self._chain.in_thread(partial(self._add_former, contents, part))
+
+    def _select_former(
+        self, records: Sequence[bytes], *, force: bool
+    ) -> list[tuple[bytes, RecordEntry]]:
+        versions = []
+        with self._database.reading() as rows, self._chain.snapshot() as state:
+            indexed = self._index.known(rows, records)
+            for record in records:
+                if _may_be_used(state, record, indexed.get(record)):
+                    last = 0 if force else self._former.last_version(rows, record)
+                    for entry in queries.record_versions(state, record, sys.maxsize, last):
+                        versions.append((record, entry))
+        return versions
+
+    def _add_former(self, contents: Contents, versions: list[tuple[bytes, RecordEntry]]) -> None:
+        found, key_of = list[Entry | None](), cache(self.key_of)
+        for record, entry in versions:
+            if entry.retracted:
+                found.append(NO_GOODS)
+                continue
+            content = _opened(contents, record, entry, key_of(name_of(record, entry)))
+            resource = content and _resource(content)
+            found.append(only_goods(extract(resource)) if resource else None)
+        # Read the state inside the transaction, so that any erasure not seen here runs afterward.
+        with self._database.writing() as rows, self._chain.snapshot() as state:
+            for (record, entry), stated in zip(versions, found, strict=True):
+                if not is_record_erased(state, record):
+                    kept = None if is_record_erased(state, record, entry) else stated
+                    self._former.add(rows, Former(record, entry.version, kept))
 
     async def rebuild(self) -> int:
         """Reindexes the records that this organization wrote and those that no patient owns.
@@ -476,16 +535,8 @@ class RecordIndex:
             if size >= BATCH_BYTES:
                 self.add(items, [each.record for each in items if each.record in outdated])
                 items, size = [], 0
-            key = key_of(name_of(record, entry))
-            if key is None:
-                skipped.append((record, entry))
-                continue
-            try:
-                content, _ = contents.open(Sealed(record, entry, key))
-            except Unavailable as unavailable:
-                raise Busy(unavailable.code, unavailable.cause) from None
-            except ReadError as error:
-                _LOG.info("cannot index a record: %s", error.code)
+            content = _opened(contents, record, entry, key_of(name_of(record, entry)))
+            if content is None:
                 skipped.append((record, entry))
                 continue
             items.append(index_item(record, entry, content))
@@ -511,14 +562,22 @@ class RecordIndex:
 
     def _select(
         self, records: Sequence[bytes], *, force: bool
-    ) -> tuple[list[tuple[bytes, RecordEntry]], list[bytes]]:
-        """Returns two lists: the `records` to decrypt and index, and those that may have an
-        outdated version in the index. Up-to-date records are skipped unless `force` is set."""
-        wanted, outdated, indexed = [], [], self.known(records)
+    ) -> tuple[list[tuple[bytes, RecordEntry]], list[bytes], list[bytes]]:
+        """Returns three lists: the `records` to decrypt and index, those that may have an outdated
+        version in the index, and those that may be changed drugs or devices. The first two skip
+        up-to-date records unless `force` is set."""
+        wanted, outdated, changed, indexed = [], [], [], self.known(records)
         with self._chain.snapshot() as state:
             for record in dict.fromkeys(records):
                 entry, known = queries.record(state, record), indexed.get(record)
-                if entry is None or (known and known.version == entry.version and not force):
+                if entry is None:
+                    continue
+                may_be_used = entry.version > 1 and (
+                    not known or _may_be_used(state, record, known)
+                )
+                if may_be_used and self._is_ours(state, record, entry):
+                    changed.append(record)
+                if known and known.version == entry.version and not force:
                     continue
                 is_ours = self._is_ours(state, record, entry)
                 is_own_deletion = entry.retracted and entry.organization == self._chain.member
@@ -532,13 +591,35 @@ class RecordIndex:
                     outdated.append(record)
                 if is_ours and not entry.retracted:
                     wanted.append((record, entry))
-        return wanted, outdated
+        return wanted, outdated, changed
 
     def _is_ours(self, state: DecodedState, record: bytes, entry: RecordEntry) -> bool:
         """Returns whether this organization wrote `record`, or it does not belong to a patient."""
         if entry.organization == self._chain.member:
             return True
         return queries.organization_of_owner(state, owner_of(record)) is not None
+
+
+def _opened(
+    contents: Contents, record: bytes, entry: RecordEntry, key: CategoryKey | None
+) -> bytes | None:
+    """Returns a version's content, or None if it is lost. Raises `Busy` until it is downloaded."""
+    if key is None:
+        return None
+    try:
+        return contents.open(Sealed(record, entry, key))[0]
+    except Unavailable as unavailable:
+        raise Busy(unavailable.code, unavailable.cause) from None
+    except ReadError as error:
+        _LOG.info("cannot index a record: %s", error.code)
+        return None
+
+
+def _may_be_used(state: DecodedState, record: bytes, known: IndexedRecord | None) -> bool:
+    """Returns whether `record` may ever have been a drug or device. Another member can change the
+    type of a shared record, and its deleted records are not indexed."""
+    is_shared = queries.organization_of_owner(state, owner_of(record)) is not None
+    return is_shared or (known is not None and known.type in USED_TYPES)
 
 
 def _is_current(state: DecodedState, item: IndexItem, withdrawn: Collection[bytes]) -> bool:

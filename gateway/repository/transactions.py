@@ -45,7 +45,7 @@ from gateway.repository.errors import unknown
 from gateway.repository.patient_entries import PatientEntries, check_nothing_dropped
 from gateway.repository.recategorizing import Moves, StoredRecords
 from gateway.repository.resources import resource_of, still_cited, with_hidden_displays
-from gateway.repository.shared_drugs import keeps_batches, with_shared_drug
+from gateway.repository.shared_drugs import with_shared_drug
 from gateway.repository.stale_imports import check_not_deleted, is_stale
 from ledger import queries
 from ledger.access.decision import target_of
@@ -323,20 +323,9 @@ class Transaction:
     async def _describe_shared_drugs(self) -> None:
         written = {each.record: each.step.resource for each in self.changes}
         state = self._store.chain.state
-        updates = [
-            it.record
-            for it in self.changes
-            if it.version > 1
-            and it.step.resource
-            and keeps_batches(state, it.record, it.step.resource)
-        ]
-        read = await self._context.read_stored([(it, None) for it in updates]) if updates else ()
-        replaced = dict(zip(updates, read, strict=True))
         for index, each in enumerate(self.changes):
-            posted, earlier = each.step.resource, replaced.get(each.record)
-            resource = posted and await with_shared_drug(
-                self._context, each.record, posted, written, earlier
-            )
+            posted = each.step.resource
+            resource = posted and await with_shared_drug(self._context, posted, written)
             if resource != posted:
                 change = replace(each, content=canonical(resource), described=resource)
                 if stored := queries.record(state, each.record):

@@ -30,7 +30,8 @@ class Entry(Record, frozen=True, gc=False):
     has no searchable value, and `cut` those whose values were truncated. `targets` has the ids of
     the records that the resource refers to, even in elements without a search parameter. If there
     are too many, it has only the owners of the rest, in hex. `goods` has what a recall needs to
-    tell whether it affects the resource.
+    tell whether it affects the resource. `used` has the id and the version (0 for any) in each
+    reference by which it says that a drug or device was used.
     """
 
     type: str
@@ -46,6 +47,7 @@ class Entry(Record, frozen=True, gc=False):
     cut: tuple[str, ...]
     targets: tuple[str, ...] = ()
     goods: tuple[Goods, ...] = ()
+    used: tuple[tuple[str, int], ...] = ()
 
     def present(self) -> set[str]:
         """Returns the search parameters whose element exists in the resource, and which therefore

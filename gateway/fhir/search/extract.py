@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, tzinfo
 from functools import cache, lru_cache, partial
-from itertools import chain, islice
+from itertools import islice
 from typing import Final, TypeVar
 
 from client.bundle import objects_at
@@ -19,9 +19,7 @@ from gateway.fhir.goods import (
     RESULT_CODE,
     Goods,
     contains_use,
-    goods_copied,
     goods_in,
-    goods_named,
     goods_used,
     identifiers_used,
 )
@@ -62,7 +60,7 @@ from gateway.fhir.search.ranges import (
 )
 from gateway.fhir.search.references import read_reference
 from gateway.fhir.search.text import TEXT_CHARACTERS_MAX, fold, fold_code, soundex_codes
-from gateway.fhir.supported import GOODS_TYPES, TRAILS
+from gateway.fhir.supported import GOODS_TYPES, TRAILS, USED_TYPES, USING_TYPES
 from ledger.ids import owner_of
 
 _T = TypeVar("_T")
@@ -170,6 +168,8 @@ class Extractor:
                 for fields, names in groups.items()
             )
             whole.take_goods(known_type, resource)
+            if known_type in USING_TYPES or CONTAINS_USE in whole.tokens:
+                whole.used = _used(resource)[: values_max * REFERENCES_FACTOR]
             whole.take_special(known_type, resource)
             entry = whole.entry(resource_type, resource)
             if len(ENTRY.encode(entry)) <= ENTRY_BYTES_MAX:
@@ -210,6 +210,7 @@ class _Extraction:
     bare: list[str] = field(default_factory=list)
     cut: list[str] = field(default_factory=list)
     goods: tuple[Goods, ...] = ()
+    used: tuple[tuple[str, int], ...] = ()
 
     def take(self, parameters: Iterable[Parameter], elements: dict[str, Value]) -> None:
         """Collects the values that `parameters` have in some of a resource's top-level elements."""
@@ -274,13 +275,13 @@ class _Extraction:
             tuple(sorted(self.cut)),
             _targets(resource, self.values_max * REFERENCES_FACTOR),
             self.goods,
+            self.used,
         )
 
     def _take_stated(self, resource: dict[str, Value]) -> None:
         used = identifiers_used(resource)
         named = {it for it in used if max(map(len, it)) <= CODE_CHARACTERS_MAX}
-        stated = list(islice(goods_in(resource), self.values_max + 1))
-        found = chain(stated, *map(goods_named, goods_copied(resource)))
+        found = goods_in(resource)
         kept = list(islice(found, self.values_max))
         self.goods = tuple(
             (gtin, lot[:CODE_CHARACTERS_MAX], serial[:CODE_CHARACTERS_MAX])
@@ -297,8 +298,7 @@ class _Extraction:
         }
         if contains_use(resource):
             tokens[CONTAINS_USE] = {("", "true")}
-        # A search must not reveal a shared Medication to a caller who may not read it.
-        for goods in self.goods[: len(stated)]:
+        for goods in self.goods:
             for name, token in goods_tokens(goods):
                 tokens.setdefault(name, set()).add(token)
         self.tokens |= {name: tuple(sorted(each)) for name, each in tokens.items() if each}
@@ -620,6 +620,17 @@ def referenced_records(resource: Value) -> tuple[str, ...]:
         urls = attachment_urls(resource)
         texts += [url[url.rindex("Binary/") :] for url in urls if "Binary/" in url]
     return tuple(filter(to_record, {each[1]: None for each in map(relative, texts) if each}))
+
+
+def _used(resource: Value) -> tuple[tuple[str, int], ...]:
+    """Returns the id and the version (0 for any) of each drug or device that is referred to."""
+    used = set()
+    for _, text in references(resource):
+        kind, name, version = relative(text) or ("", "", None)
+        if kind in USED_TYPES and to_record(name):
+            is_pinned = version is not None and version.isdecimal() and len(version) < 10
+            used.add((name, int(version) if version and is_pinned else 0))
+    return tuple(sorted(used))
 
 
 def _targets(resource: Value, limit: int) -> tuple[str, ...]:

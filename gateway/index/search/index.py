@@ -201,7 +201,8 @@ class Index:
             raise DamagedRow("entries")
         return entry
 
-    def _pack(self, entry: bytes) -> bytes:
+    def pack(self, entry: bytes) -> bytes:
+        """Returns the form in which the index stores a resource's encoded search values."""
         # Without compression, the whole index would be over a quarter larger.
         # Entries are small, so initializing zlib's default tables would take most of the time.
         packer = zlib.compressobj(1, wbits=11, memLevel=3)
@@ -223,7 +224,7 @@ class Index:
             group, resource_type, digits = groups[listing.group], "", None
             if (entry := listing.entry) is not None:
                 resource_type, digits = entry.type, has(entry)
-                new["entries"].append((number, self._pack(ENTRY.encode(entry))))
+                new["entries"].append((number, self.pack(ENTRY.encode(entry))))
                 owner = owner_of(listing.record)
                 origin = Origin(owner, listing.author, self._organization, listing.public)
                 for table, found in builder.rows(listing.record, listing.id, entry, origin).items():
@@ -273,7 +274,7 @@ class Index:
         if known.searchable:
             with suppress(DamagedRow):  # A deletion must not fail. A rebuild restores the names.
                 names = _only_names(self.entry(rows, known.id))
-                kept.append((known.id, self._pack(ENTRY.encode(names))))
+                kept.append((known.id, self.pack(ENTRY.encode(names))))
         self.withdraw(rows, known)
         _insert(rows, "entries", kept)
 

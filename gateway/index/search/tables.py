@@ -93,6 +93,10 @@ SCHEMA: Final = Derived(
         "CREATE INDEX stamped_group_stamp ON stamped_group (stamp)",
         # The organization's own records that could not be decrypted for indexing.
         "CREATE TABLE undecrypted (record {bytes} PRIMARY KEY)",
+        (
+            "CREATE TABLE former_goods (record {bytes}, version bigint, entry {bytes},"
+            " PRIMARY KEY (record, version))"
+        ),
     ),
     cursors=CURSORS,
     # The planner's samples would retain values where an erasure cannot reach them.
@@ -107,6 +111,7 @@ SCHEMA: Final = Derived(
             "numbers": ("low", "high"),
             "history": ("record",),
             "undecrypted": ("record",),
+            "former_goods": ("record", "entry"),
             "stamped_group": ("low", "high", "category"),
         }.items()
         for column in columns

@@ -521,8 +521,8 @@ async def test_a_former_lot_is_possible_until_the_reference_changes(market: Mark
     assert await cautions() == []
 
 
-@pytest.mark.parametrize(("count", "caution"), [(20, NO_LOT), (300, "partly_indexed")])
-async def test_a_dose_keeps_many_lots(market: Market, count: int, caution: str) -> None:
+@pytest.mark.parametrize(("count", "more"), [(20, []), (300, ["partly_indexed"])])
+async def test_a_dose_keeps_many_lots(market: Market, count: int, more: list[str]) -> None:
     parts = [
         DRUG | {"id": f"d{it}", "batch": {"lotNumber": f"L{it}"}} for it in range(count, 0, -1)
     ]
@@ -531,7 +531,7 @@ async def test_a_dose_keeps_many_lots(market: Market, count: int, caution: str) 
     await write(market, "Ames", given({"reference": drug}))
     await update(market, drug, contained=parts[:1], ingredient=used[:1])
     found, _ = await listed(market, await recalled_lot(market))
-    assert [it["cautions"] for it in found["Ames"]] == [[caution]]
+    assert [it["cautions"] for it in found["Ames"]] == [[*more, NO_LOT]]
 
 
 @pytest.mark.parametrize(("kind", "value"), [("LOT", "Z9"), ("UDI", "(10)\t(99)x")])
@@ -1105,7 +1105,7 @@ async def test_a_dose_keeps_its_lot_after_a_merge_with_the_drugs_owner(market: M
     assert found["reference"] == dose["reference"]
 
 
-async def test_an_erasure_leaves_other_patients_their_drugs_lot(market: Market) -> None:
+async def test_an_erasure_leaves_other_patients_listed_without_the_lot(market: Market) -> None:
     hospital, recall = market.harness.b, await recalled_lot(market)
     named = DRUG | {"code": DRUG["code"] | {"text": "Mixed for Ames"}}
     ames = await write(market, "Ames", named, given(FIRST))
@@ -1115,7 +1115,7 @@ async def test_an_erasure_leaves_other_patients_their_drugs_lot(market: Market) 
     await erase(replace(market.harness, a=hospital, b=market.harness.a), ames)
     assert set((await listed(market, recall))[0]) == {"Bell"}
     chart = (await hospital.get(f"/Patient/{bell.hex()}/$everything")).body
-    assert (b'"L1"' in chart, b"Ames" in chart) == (True, False)
+    assert (b'"L1"' in chart, b"Ames" in chart) == (False, False)
 
 
 async def test_records_raise_an_alert_for_their_organization_only(market: Market) -> None:

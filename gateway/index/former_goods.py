@@ -1,0 +1,106 @@
+"""Remembers what the earlier versions of drugs and devices stated, for recalls.
+
+A reference stands for everything that its target has been since the use was written. The rows
+come from the versions on the chain, so a rebuild restores them, and an erasure removes them. A row
+without an entry says that the goods cannot be known.
+"""
+
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from gateway.database import Rows
+from gateway.fhir.search.entry import ENTRY, Entry
+from gateway.index.search.index import Index
+from gateway.index.search.tables import records_of
+from ledger import queries
+from ledger.identity.links import person_of
+from ledger.ids import owner_of
+from ledger.records.scopes import is_record_erased
+from ledger.schema.record import RECORD
+from ledger.state import DecodedState
+
+EVERY_VERSION: Final = 0
+NO_GOODS: Final = Entry("Medication", "", {}, {}, {}, {}, {}, {}, {}, (), ())
+_DELETE: Final = "DELETE FROM former_goods WHERE record = ? AND version = ?"
+
+
+class Former(NamedTuple):
+    """What `record` stated until `version`. `entry` is None if that is erased or unreadable."""
+
+    record: bytes
+    version: int
+    entry: Entry | None
+
+
+class FormerGoods:
+    """The table `former_goods` of `member`. Methods run in the caller's database transaction."""
+
+    def __init__(self, index: Index, member: str) -> None:
+        self._index = index
+        self._member = member
+
+    def all(self, rows: Rows) -> Iterator[Former]:
+        """Yields what the current versions no longer state, and what cannot be known."""
+        for record, version, stored in rows.all(
+            "SELECT record, version, entry FROM former_goods f WHERE entry IS NULL OR EXISTS"
+            " (SELECT 1 FROM former_goods g WHERE g.record = f.record AND g.version > f.version)"
+        ):
+            yield Former(record, version, stored and self._index.unpack(stored))
+
+    def last_version(self, rows: Rows, record: bytes) -> int:
+        """Returns the version of `record` that was added last, or 0."""
+        return rows.value("SELECT max(version) FROM former_goods WHERE record = ?", (record,)) or 0
+
+    def add(self, rows: Rows, former: Former) -> None:
+        """Adds the next version of a record. It replaces the one before if that says the same."""
+        record, version, entry = former
+        select = "SELECT entry FROM former_goods WHERE record = ? AND version = ?"
+        stored = rows.value(select, (record, version - 1))
+        if stored and self._index.unpack(stored) == entry:
+            rows.run(_DELETE, (record, version - 1))
+        rows.run(
+            "INSERT INTO former_goods VALUES (?, ?, ?)"
+            " ON CONFLICT (record, version) DO UPDATE SET entry = excluded.entry",
+            (record, version, entry and self._index.pack(ENTRY.encode(entry))),
+        )
+
+    def add_unknown(self, rows: Rows, state: DecodedState, user: bytes, entry: Entry) -> None:
+        """Marks the drugs and devices of the record `user` whose goods cannot be known."""
+        for name, _ in entry.used:
+            target = bytes.fromhex(name)
+            if is_record_erased(state, target) or self._is_foreign(state, user, target):
+                self.add(rows, Former(target, EVERY_VERSION, None))
+
+    def forget(self, rows: Rows, state: DecodedState, owner: bytes, record: bytes | None) -> None:
+        """Drops what is erased of `record` or, if that is None, of any record of `owner`."""
+        select = "SELECT record, version FROM former_goods WHERE record BETWEEN ? AND ?"
+        for key in rows.all(select, records_of(record or owner)):
+            if is_record_erased(state, key[0]):
+                rows.run(_DELETE, key)
+            elif is_record_erased(state, key[0], queries.record_version(state, *key)):
+                self.add(rows, Former(key[0], key[1], None))
+        records = RECORD.scan(state, record or owner)
+        targets = [self._index.keys.target(target.hex()) for target, _ in records]
+        for user, entry in self._index.with_terms(rows, targets):
+            if not is_record_erased(state, user):
+                self.add_unknown(rows, state, user, entry)
+
+    def _is_foreign(self, state: DecodedState, user: bytes, target: bytes) -> bool:
+        """Returns whether another author wrote `target` about another person. The index does not
+        follow that record, and its author's search would list only that person."""
+        owner, stored = owner_of(target), queries.record(state, target)
+        if owner == owner_of(user) or stored is None or stored.organization == self._member:
+            return False
+        if queries.organization_of_owner(state, owner) is not None:
+            return False
+        return owner_of(user) not in person_of(state, owner).ids
+
+
+def only_goods(entry: Entry) -> Entry:
+    """Returns the part of a drug's or device's entry that a recall needs."""
+    tokens = {"identifier": entry.tokens.get("identifier", ())}
+    cut = ("lot",) if "lot" in entry.cut else ()
+    targets = tuple(name for name, _ in entry.used)
+    return Entry(
+        entry.type, "", tokens, {}, {}, {}, {}, {}, {}, (), cut, targets, entry.goods, entry.used
+    )
