@@ -9,7 +9,7 @@ from cli.arguments import hex_id
 from cli.output import column_table, print_document
 from cli.session import Session, member_command
 from cli.supply.formatting import format_amount
-from cli.supply.patients import format_gaps, former_wallets, list_dispensings
+from cli.supply.patients import GAPS, dispensing_pages, format_gaps, former_wallets
 from client.committed_events import read_event
 from client.epcis.outsiders import glns_of
 from client.models.recalls import Dispensing
@@ -27,12 +27,14 @@ async def customers(session: Session, recall: bytes) -> None:
     The customers and orders come from the encrypted EPCIS events that you captured, or a former
     member that you took over.
     """
-    wallets, gaps = await former_wallets(session)
+    wallets, unavailable = await former_wallets(session)
+    codes = {"handover"} if unavailable else set()
     sales, rows, chain_id = list[Dispensing](), list[dict[str, Any]](), session.network.chain_id
     for member in (None, *wallets):
-        found, more = await list_dispensings(session, recall, "outside", member)
-        sales += found
-        gaps += (it for it in more if it not in gaps)
+        async for page in dispensing_pages(session, recall, "outside", member):
+            sales += page.items
+            codes.update(page.gaps)
+    gaps = [GAPS[code] for code in sorted(codes)]
     readers = {name: RecordReader(session.api, it, chain_id) for name, it in wallets.items()}
     own = session.api.reader()
     for each in sales:

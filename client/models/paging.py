@@ -29,9 +29,10 @@ class GoodsPage(Page[T], Generic[T], frozen=True):
 
 class RecallPage(GoodsPage[T], Generic[T], frozen=True):
     """One page of recalls, patients or customers. `gaps` has `behind` if some may be missing,
-    because this node may lack blocks or still has queued capture jobs of the organization. It has
-    `inherited` if a former member that the organization took over may have dispensed the goods.
-    A list of customers has `rejected` if a job was dropped, or an outside sale was invalid."""
+    because this node may lack blocks or still has queued capture jobs of the organization. A list
+    of matched patients has `inherited` if a former member that the organization took over may have
+    dispensed the goods. A list of customers has `rejected` if a job was dropped, or an outside sale
+    was invalid."""
 
     gaps: EventGaps = ()
 

@@ -1,8 +1,10 @@
 """Recall routes that need the organization's private keys, which only the gateway has."""
 
+import dataclasses
 import logging
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from functools import partial
-from typing import Annotated, Final
+from typing import Annotated, Final, TypeVar
 
 from aiohttp import web
 from msgspec import Meta
@@ -21,7 +23,8 @@ from client.supply.recall_records import (
     AffectedPatients,
     RecordGap,
 )
-from gateway.http.app_keys import CHAIN, FAILURES, RESOURCES, SUPPLY
+from client.supply.recipients import Recipients, find_recipients, split_numbers
+from gateway.http.app_keys import CHAIN, FAILURES, INHERITANCE, RESOURCES, SUPPLY
 from gateway.http.fhir.context import treating_caller
 from gateway.http.records import NoteDocument
 from gateway.index.search.tables import CURSOR
@@ -29,6 +32,7 @@ from gateway.repository.context import Context
 from gateway.repository.recalls.patients import Searched, affected_patients
 from ledger.ids import organization_owner
 from ledger.queries import predecessors, principal
+from ledger.schema.goods import EventEntry
 from ledger.supply import lookups
 from node.api.auth.access import Scope, fhir, scoped
 from node.api.routes.recalls import (
@@ -45,15 +49,19 @@ from node.api.server.paging import or_404, read_state, with_product_names
 from node.api.server.parameters import matching, named, number
 from node.api.server.problems import Problem, not_found
 from node.api.server.routing import Media, Router, responds_with
+from node.backend import Busy
 from storage.errors import AttachmentErased
 from storage.protocols import StateSnapshot
 from supply_view.answers.progress import Progress
 from supply_view.snapshot import Snapshot
 
+T = TypeVar("T")
 _LOG: Final = logging.getLogger("medlock.gateway")
 CANDIDATES_MAX: Final = 100_000
 DISPENSINGS_MAX: Final = 500
 PATIENTS_MAX: Final = 500
+ROWS_MAX: Final = 20_000
+"""The most dispensings of one member, and the most recorded patients, in one response."""
 _BODY_BYTES_MAX: Final = 8 << 20
 RECALL_ROUTES: Final = Router()
 
@@ -66,6 +74,13 @@ class Candidates(Redacted, frozen=True):
         tuple[Annotated[str, Meta(min_length=1, max_length=256)], ...],
         Meta(min_length=1, max_length=CANDIDATES_MAX),
     ]
+
+
+class PatientList(Redacted, frozen=True):
+    """The patient numbers to compare with the dispensing events, as in the file of
+    `medlock supply recall patients`: one per line, or in any column of CSV."""
+
+    patients: str = ""
 
 
 class MatchDocument(Redacted, frozen=True):
@@ -86,6 +101,66 @@ def _check_treats(call: Call) -> None:
         raise Problem(403, "service.wrong_purpose", cause)
 
 
+@dataclasses.dataclass(frozen=True, slots=True)
+class _LocalSources:
+    """The `Sources` of the recall in a request's URL, from this node's own disk."""
+
+    call: Call
+
+    async def in_thread(self, work: Callable[[], T]) -> T:
+        return await self.call.backend.in_thread(work)
+
+    async def tag_keys(self) -> Mapping[str | None, Sequence[bytes]]:
+        chain, inheritance = self.call.request.app[CHAIN], self.call.request.app[INHERITANCE]
+        keys: dict[str | None, Sequence[bytes]] = {None: tag_keys(chain.wallet)}
+        for member in await read_state(self.call, lambda state: predecessors(state, chain.member)):
+            try:
+                handed_over = await self.in_thread(partial(inheritance.keys_of, member))
+            except Busy:  # The join reports a gap, and still lists the other patients.
+                handed_over = ()
+            keys[member] = tag_keys(replace(chain.wallet, organization_keys=handed_over))
+        return keys
+
+    async def dispensings(self, predecessor: str | None) -> AsyncIterator[RecallPage[Dispensing]]:
+        member = predecessor or self.call.request.app[CHAIN].member
+        page = await dispensings_of(self._for_page(None, ROWS_MAX), member)
+        if page.next is not None:
+            raise _too_many()
+        yield page
+
+    async def event_ids(
+        self, predecessor: str | None, entries: Mapping[int, EventEntry]
+    ) -> AsyncIterator[tuple[int, str]]:
+        app, numbers, find_key = self.call.request.app, list(entries), None
+        if predecessor is not None:
+            find_key = partial(app[INHERITANCE].find, member=predecessor)
+        for start in range(0, len(numbers), DISPENSINGS_MAX):
+            self.call.held_response.check_wanted()
+            batch = numbers[start : start + DISPENSINGS_MAX]
+            for opened in await app[SUPPLY].events.open(batch, find_key=find_key):
+                yield opened.number, str(opened.event.get("eventID"))
+
+    async def records(self) -> AsyncIterator[AffectedPatients]:
+        after = None
+        for _ in range(0, ROWS_MAX, PATIENTS_MAX):
+            self.call.held_response.check_wanted()
+            page = await find_recall_records(self._for_page(after, PATIENTS_MAX))
+            yield page
+            after = page.next
+            if after is None:
+                return
+        raise _too_many()
+
+    def _for_page(self, after: str | None, limit: int) -> Call:
+        arguments = {**self.call.arguments, "after": after, "limit": limit}
+        return dataclasses.replace(self.call, arguments=arguments)
+
+
+def _too_many() -> Problem:
+    cause = f"the list has more than {ROWS_MAX:,} rows, which do not fit in one response"
+    return Problem(413, "recall.too_many", cause, fix="run `medlock supply recall patients`")
+
+
 async def _tags(call: Call, numbers: list[int]) -> dict[int, tuple[bytes, str]]:
     """Returns the patient tag and ID of each readable event among `numbers`."""
     events = call.request.app[SUPPLY].events
@@ -98,6 +173,38 @@ async def _tags(call: Call, numbers: list[int]) -> dict[int, tuple[bytes, str]]:
 
 
 # The response identifies patients, so the supply chain query scope is not enough.
+@RECALL_ROUTES.route(
+    "POST /v1/recalls/{id}/recipients",
+    fhir("rs", "Patient"),
+    responds_with(Recipients),
+    RECALL_ID,
+    body=(Media(JSON, PatientList),),
+    problems=(413, 503),
+)
+async def find_recall_recipients(call: Call) -> web.Response:
+    """Finds who got recalled goods, in this organization's events, medical records and inbox.
+
+    The events of the members that it took over are searched too. Each listed record is logged as a
+    read for treatment. The patient numbers in the request are not stored.
+    """
+    _check_treats(call)
+    body = await read_bounded(call.request, (JSON,), _BODY_BYTES_MAX)
+
+    def parse() -> tuple[str, ...]:
+        document = parse_json(json_text(call.request, body))
+        return split_numbers(from_document(PatientList, document).patients)
+
+    numbers = await call.backend.in_thread(parse)
+    _log_comparison(call, numbers)
+    found = await with_product_names(call, await find_recipients(_LocalSources(call), numbers))
+    return await call.backend.in_thread(partial(call.reply, found))
+
+
+def _log_comparison(call: Call, numbers: Sequence[str]) -> None:
+    caller, recall = call.authenticated.principal.hex(), call.arguments["id"].hex()
+    _LOG.info("%s checked %d patient IDs against recall %s", caller, len(numbers), recall)
+
+
 @RECALL_ROUTES.route(
     "POST /v1/recalls/{id}/patients",
     fhir("rs", "Patient"),
@@ -115,9 +222,9 @@ async def _tags(call: Call, numbers: list[int]) -> dict[int, tuple[bytes, str]]:
     problems=(503,),
 )
 async def find_recall_patients(call: Call) -> web.Response:
-    """Finds which of the given patients received recalled goods from this organization.
+    """Matches a page of this organization's own dispensing events with the given patients.
 
-    The patient IDs in the request are not stored.
+    `POST /v1/recalls/{id}/recipients` has the whole list. The patient IDs are not stored.
     """
     _check_treats(call)
     body = await read_bounded(call.request, (JSON,), _BODY_BYTES_MAX)
@@ -128,12 +235,7 @@ async def find_recall_patients(call: Call) -> web.Response:
     keys = tag_keys(call.request.app[CHAIN].wallet)
     tags = await _tags(call, [each.number for each in page.items])
     found = await call.backend.in_thread(lambda: patients_of(keys, tags, names))
-    _LOG.info(
-        "%s checked %d patient IDs against recall %s",
-        call.authenticated.principal.hex(),
-        len(names),
-        call.arguments["id"].hex(),
-    )
+    _log_comparison(call, names)
     matches = tuple(
         MatchDocument(each, found.get(each.number), each.number in tags) for each in page.items
     )

@@ -50,7 +50,7 @@ class Inheritance(BlockConsumer):
         """Returns the inherited private keys as (former member's owner ID, key). Raises `Busy` if
         this node has not downloaded them yet."""
         found = self.authors(self._chain.state)
-        return tuple((owner, key) for owner, each in found.items() for key in self._keys_of(each))
+        return tuple((owner, key) for owner, each in found.items() for key in self.keys_of(each))
 
     async def find(self, name: CategoryName, member: str) -> CategoryKey | None:
         """Returns the category key `name`, using the private keys inherited from the former
@@ -64,7 +64,7 @@ class Inheritance(BlockConsumer):
         if epoch is None:
             return None
         try:
-            keyring = [(name.author, key) for key in self._keys_of(member)]
+            keyring = [(name.author, key) for key in self.keys_of(member)]
             return open_category_key(self._read(epoch.seals), name, self._chain_id, keyring)
         except (AttachmentErased, InvalidMessage, NotARecipient):
             return None
@@ -116,7 +116,7 @@ class Inheritance(BlockConsumer):
         )
         return None
 
-    def _keys_of(self, member: str) -> tuple[PrivateKey, ...]:
+    def keys_of(self, member: str) -> tuple[PrivateKey, ...]:
         """Returns the private organization keys of the former `member`. They were handed over to
         this organization, either directly or through a chain of successors."""
         if member == self._chain.member:
@@ -125,7 +125,7 @@ class Inheritance(BlockConsumer):
         assert left is not None, "a predecessor must be a former member"
         assert left.successor is not None, "a predecessor must have a successor"
         assert left.handover is not None, "a predecessor must have handed over its keys"
-        successors = self._keys_of(left.successor)
+        successors = self.keys_of(left.successor)
         try:
             return open_handover(self._read(left.handover), self._chain_id, member, successors)
         except Tampered:

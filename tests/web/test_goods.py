@@ -16,7 +16,6 @@ from playwright.sync_api import Browser, Page, Playwright, Route, expect
 from chain.types import DAY_MS
 from cli.dev.sample_stock import CASES, SCARCE
 from cli.dev.samples import PACKS, PATIENT, PRODUCT
-from gateway.http.recalls import CANDIDATES_MAX
 from ledger.schema.supply_fields import PRODUCT_NAME_MAX
 from testnet.goods import events
 from testnet.goods import names as goods
@@ -366,7 +365,7 @@ def test_searches_long_patient_lists_only_at_the_own_node(
         page.get_by_role("link", name=f"Lot {PACKS['recalled'].lot}").click()
     expect(foreign.get_by_text("Your medical staff can find out")).to_be_visible()
     expect(foreign.get_by_label("Your list of patients")).to_have_count(0)
-    names = "\n".join([*map(str, range(CANDIDATES_MAX)), f" {PATIENT} "])
+    names = "\n".join([*map(str, range(200_000)), f" {PATIENT} "])
     own.get_by_label("Your list of patients").evaluate("(it, text) => { it.value = text }", names)
     click(own, "Find the patients")
     expect(own.get_by_role("row", name=PATIENT)).to_contain_text("Dispensed")
@@ -384,11 +383,11 @@ def test_warns_that_patients_may_be_missing(devices: Devices, pharmacist: str) -
     page.get_by_label("Your list of patients").fill(PATIENT)
     click(page, "Find the patients")
     expect(warning).to_have_count(0)
-    page.route("**/v1/recalls/*/patients", behind)
-    page.get_by_label("Your list of patients").fill(PATIENT)
+    expect(page.locator(".recipients .good")).to_contain_text("All patients have been identified")
+    page.route("**/v1/recalls/*/recipients", lambda route: route.abort())
     click(page, "Find the patients")
-    expect(warning).to_be_visible()
-    expect(page.get_by_text("All patients have been identified")).to_have_count(0)
+    expect(page.get_by_role("alert")).to_be_visible()
+    expect(page.locator(".recipients .good")).to_have_count(0)
 
 
 def give_saline(consortium: Consortium) -> None:
@@ -433,7 +432,7 @@ def recall_the_salt(page: Page) -> None:
 
 def find_and_notify_patients(page: Page) -> None:
     for names, sentence in (
-        (" ", "The list is empty"),
+        (" ", "In 3 cases the patient is still unknown"),
         ("bed 11\nbed 12", "In 2 cases the patient is still unknown"),
         (
             "bed 11\nbed 12\nbed 14\nbed 15",
@@ -504,7 +503,7 @@ def find_a_recorded_patient(page: Page, consortium: Consortium) -> None:
     file = consortium.path / "unscanned.ndjson"
     file.write_text(f"{json.dumps(person)}\n{json.dumps(device | {'id': 'd'})}\n")
     consortium.do("hospital-a", "fhir", "import", file, "--source", "theater")
-    click(page, "Search our medical records")
+    click(page, "Find the patients")
     expect(page.get_by_role("row", name="Unscanned")).to_contain_text("New since our answer")
     expect(page.get_by_label("Patients found")).to_have_value("4")
     recall = re.findall("[0-9a-f]{32}", page.url)[-1]
@@ -517,7 +516,7 @@ def dismiss_a_rejected_write(page: Page, consortium: Consortium) -> None:
     headers = {"Authorization": f"Bearer {consortium.local.token('hospital-a')}"}
     url = f"{consortium.base('hospital-a')}/fhir/R4/Device"
     assert not requests.post(url, json=device, headers=headers, timeout=TIMEOUT_S).ok
-    click(page, "Search our medical records")
+    click(page, "Find the patients")
     page.get_by_role("link", name="Open the message in the inbox").click()
     expect(page.locator("pre")).to_contain_text("VIAL7")
     expect(page.get_by_role("button", name="Retry the message")).to_have_count(0)

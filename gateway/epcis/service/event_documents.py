@@ -1,7 +1,7 @@
 """Decrypts the documents of EPCIS events, given their event numbers on the chain."""
 
 import logging
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeVar
 
@@ -22,6 +22,7 @@ from ledger.supply.lookups import event_number, recording_number
 from node.backend import Busy
 
 T = TypeVar("T")
+FindKey = Callable[[CategoryName], Awaitable[CategoryKey | None]]
 _LOG: Final = logging.getLogger("medlock.gateway")
 EVENT_BYTES_MAX: Final = DOCUMENT_BYTES_MAX
 """Maximum size of an event document. Larger documents are ignored."""
@@ -90,15 +91,18 @@ class EventDocuments:
         return found
 
     async def open(
-        self, numbers: Iterable[int], use: Callable[[Iterator[Opened | Missing]], T]
+        self,
+        numbers: Iterable[int],
+        use: Callable[[Iterator[Opened | Missing]], T],
+        find_key: FindKey | None = None,
     ) -> T:
         """Returns the result of calling `use`, in a thread, on the decrypted events with these
         `numbers`. An event that is not downloaded yet appears as `Missing`. Events that are invalid
-        or that this organization cannot decrypt are skipped."""
+        or that this organization cannot decrypt are skipped. `find_key` replaces its keyring."""
         entries, sealed = await self._chain.in_thread(lambda: self._entries(numbers))
         keys: dict[CategoryName, CategoryKey | None] = {}
         for name, is_here in sealed.items():
-            key = await self._key(name)
+            key = await _key(find_key or self._keyring.find, name)
             if key is not None or is_here:
                 keys[name] = key
 
@@ -126,14 +130,13 @@ class EventDocuments:
         names = {document_name(each) for each in entries.values() if each is not None}
         return entries, {name: self._keyring.is_fetched(name) for name in names}
 
-    async def _key(self, name: CategoryName) -> CategoryKey | None:
-        try:
-            return await self._keyring.find(name)
-        except Tampered as error:
-            _LOG.warning(
-                "cannot decrypt events because their sealed key is corrupt: %s", error.code
-            )
-            return None
+
+async def _key(find: FindKey, name: CategoryName) -> CategoryKey | None:
+    try:
+        return await find(name)
+    except Tampered as error:
+        _LOG.warning("cannot decrypt events because their sealed key is corrupt: %s", error.code)
+        return None
 
 
 def _open(

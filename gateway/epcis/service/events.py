@@ -20,7 +20,13 @@ from gateway.epcis.model.facets import ANY_EPC, Facets, epcs_of, facets_of
 from gateway.epcis.model.names import canonical_identifier
 from gateway.epcis.model.query import Query
 from gateway.epcis.problem import EpcisProblem
-from gateway.epcis.service.event_documents import Committed, EventDocuments, Missing, Opened
+from gateway.epcis.service.event_documents import (
+    Committed,
+    EventDocuments,
+    FindKey,
+    Missing,
+    Opened,
+)
 from gateway.epcis.service.event_index import Candidate, EventIndex, Position
 from ledger.authority import is_organization_suspended
 from ledger.state import decoded
@@ -309,10 +315,12 @@ class Events:
             if (earlier.get(it.number), it.entry.facts, it.document) not in known
         ]
 
-    async def open(self, numbers: Sequence[int], *, complete: bool = False) -> list[Opened]:
+    async def open(
+        self, numbers: Sequence[int], *, complete: bool = False, find_key: FindKey | None = None
+    ) -> list[Opened]:
         """Decrypts the events with these `numbers` that the organization can read. An event that
         is not downloaded yet is skipped, or raises `Busy` if `complete` is true."""
-        found: list[Opened | Missing] = await self._documents.open(numbers, list)
+        found: list[Opened | Missing] = await self._documents.open(numbers, list, find_key)
         return _downloaded(found, complete=complete)
 
     async def _batches(

@@ -92,7 +92,7 @@ def view_gaps(snapshot: Snapshot, progress: Progress, member: str) -> tuple[Lite
 
 
 def _inherited_gaps(state: StateReader, progress: Progress, member: str) -> EventGaps:
-    """Warns about the patients of the members that `member` took over, which no route matches."""
+    """Warns that a list of `member`'s own events lacks those of the members that it took over."""
     for predecessor in queries.predecessors(state, member):
         if uses_by(progress, predecessor, are_exports=False):
             return ("inherited",)

@@ -38,6 +38,6 @@ def test_a_recall_lists_a_predecessors_patients_apart(cli: SupplyCommands) -> No
     shown = cli.ok("supply", "recall", "show", recall, "--as", A)
     (former,) = (row for row in shown["progress"] if row["organization"] == B)
     assert (former["held"][0]["mantissa"], former["dispensings"]) == (1, 1)
-    assert shown["gaps"] == ["inherited"]
+    assert shown["gaps"] == []
     (row,) = cli.ok("supply", "recall", "customers", recall, "--as", A)["customers"]
     assert row["glns"] == [outsiders.CUSTOMER]

@@ -446,6 +446,7 @@ async def test_service_without_treat_cannot_treat(site: Site, purposes: tuple[st
             ("POST", f"{root}/v1/gateway/patients/merge", {}),
             ("POST", f"{root}/v1/recalls/{'0' * 32}/patients", {"patients": ["4711"]}),
             ("GET", f"{root}/v1/recalls/{'0' * 32}/records", None),
+            ("POST", f"{root}/v1/recalls/{'0' * 32}/recipients", {}),
         ):
             sent: Any = {} if body is None else {"resource": body}
             assert (await a.ask(method, path, **request, **sent)).status == 403, (method, path)

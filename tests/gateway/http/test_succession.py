@@ -392,7 +392,11 @@ async def test_a_recall_says_what_it_skips_of_a_predecessor(
     await harness.finish(builder)
     url = f"{a.runner.url}/v1/recalls/{recall.hex()}"
     assert (await a.get(f"{url}/records")).document["gaps"] == ["predecessor"]
-    for reply in (await a.get(url), await client.post(f"{url}/patients", {"patients": ["7"]})):
-        assert reply.document["gaps"] == ["inherited"] * has_dispensed
+    own = (await client.post(f"{url}/patients", {"patients": ["7"]})).document
+    assert own["gaps"] == ["inherited"] * has_dispensed
+    found = (await client.post(f"{url}/recipients", {"patients": "7"})).document
+    given = [(dose["patient"], dose["predecessor"]) for dose in found["given"]]
+    assert given == [("7", B)] * has_dispensed
+    assert (found["gaps"], found["complete"]) == (["predecessor"], False)
     alerts = (await a.get(f"{a.runner.url}/v1/supply/alerts")).document["alerts"]
     assert ("recall.dispensed" in [it["kind"] for it in alerts]) == has_dispensed

@@ -77,7 +77,7 @@ function Parts({ session, found, reload }) {
     />
     <${Patients}
       key=${recall.covered}
-      ...${{ session, id, cut, gaps }}
+      ...${{ session, id, gaps }}
       count=${own?.dispensings ?? 0}
       onFound=${setIdentified}
     />
