@@ -49,6 +49,11 @@ from client.transport import Transport
     help="Benchmark only the search for a recall's patients among this many patients.",
 )
 @click.option(
+    "--recall-records",
+    type=click.IntRange(1_000),
+    help="Benchmark only the search for a recalled lot among this many indexed records.",
+)
+@click.option(
     "--expired-lots",
     type=click.IntRange(1, 5_000_000),
     help="Benchmark only the stock list and alerts, among this many expired lots of others.",
@@ -83,6 +88,7 @@ def bench(  # noqa: PLR0913 - one parameter per option
     resources_to: int | None,
     entries_to: int | None,
     recall_among: int | None,
+    recall_records: int | None,
     expired_lots: int | None,
     packs_among: int | None,
     startup: bool,
@@ -101,16 +107,19 @@ def bench(  # noqa: PLR0913 - one parameter per option
     from testnet.bench.packs import measure_packs  # noqa: PLC0415
     from testnet.bench.plots import write_plots  # noqa: PLC0415 - help must be instant
     from testnet.bench.recall import measure_recall  # noqa: PLC0415
+    from testnet.bench.recall_records import measure_recall_records  # noqa: PLC0415
     from testnet.bench.resources import measure_resources  # noqa: PLC0415
     from testnet.bench.state_tree import measure_state_tree  # noqa: PLC0415
 
     report: dict[str, Any]
-    unplotted = startup, truckload, hl7v2, recall_among, expired_lots, packs_among, entries_to
+    recalls = recall_among, recall_records
+    unplotted = startup, truckload, hl7v2, *recalls, expired_lots, packs_among, entries_to
     chosen = *unplotted, resources_to, grow_to or items_to or bundles
     if sum(map(bool, chosen)) > 1 or (plots and any(unplotted)):
         raise click.UsageError("these options select different benchmarks, and cannot be combined")
-    if recall_among is not None:
-        report = {"figures": [it.document() for it in measure_recall(recall_among, print_progress)]}
+    if count := recall_among or recall_records:
+        recall = measure_recall if recall_among else measure_recall_records
+        report = {"figures": [figure.document() for figure in recall(count, print_progress)]}
     elif expired_lots is not None:
         report = {"figures": [each.document() for each in stock_reports(expired_lots)]}
     elif packs_among is not None:

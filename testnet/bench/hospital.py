@@ -4,7 +4,7 @@ Indexing, searches and access decisions use the production code. Only the chain 
 few state entries that indexing and searches read.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from datetime import date, timedelta
 from hashlib import sha256
@@ -34,8 +34,8 @@ NOW_MS: Final = 1_800_000_000_000
 LOINC: Final = "http://loinc.org"
 NUMBERS: Final = "urn:example:mrn"
 _START_MS: Final = 1_700_000_000_000
-_OURS, _THEIRS = "hospital-a", "hospital-b"
-_CATEGORY: Final = b"c" * 16
+OURS, _THEIRS = "hospital-a", "hospital-b"
+CATEGORY: Final = b"c" * 16
 _ENCOUNTERS: Final = 8
 _FINDINGS: Final = ("Observation",) * 37 + ("Condition", "Procedure") * 11
 _CODES: Final = 13
@@ -55,9 +55,9 @@ def records_of(number: int) -> list[IndexItem]:
     by another hospital."""
     random, owner = Random(number), pseudonym(number)  # noqa: S311 - the same data in each run
     records = [owner + random.randbytes(16) for _ in range(PATIENT_RESOURCES)]
-    author = organization_owner(_THEIRS if number % 10 == 9 else _OURS)
+    author = organization_owner(_THEIRS if number % 10 == 9 else OURS)
     return [
-        IndexItem(record, 1, _CATEGORY, author, written_ms(number), resource)
+        IndexItem(record, 1, CATEGORY, author, written_ms(number), resource)
         for record, resource in zip(records, _resources(number, records, random), strict=True)
     ]
 
@@ -120,15 +120,15 @@ class Hospital:
     def __init__(self, folder: Path) -> None:
         key = EncryptionKey(ENCRYPTION_SUITE, b"e" * ENCRYPTION_KEY_BYTES)
         reader = PrincipalEntry(
-            _OURS, "service", (ValidKey(ED25519 + b"k" * 32, None),), key, gateway=True
+            OURS, "service", (ValidKey(ED25519 + b"k" * 32, None),), key, gateway=True
         )
         self._staff = {PRINCIPAL.key(READER.principal): PRINCIPAL.encode(reader)}
         self._staff[PARAMETERS.key()] = PARAMETERS.encode(Parameters(rules_version=2))
         self._state = _State(self._staff)
         without_chain = SimpleNamespace(
-            member=_OURS,
-            owner=organization_owner(_OURS),
-            snapshot=lambda: nullcontext(DecodedState(self._state)),
+            member=OURS,
+            owner=organization_owner(OURS),
+            snapshot=lambda: nullcontext(self.state()),
             tip=lambda: SimpleNamespace(height=0, timestamp_ms=NOW_MS),
             next_block_ms=lambda: NOW_MS,
         )
@@ -136,14 +136,19 @@ class Hospital:
         self._vault = Vault(open_database(folder, b"k" * 32), chain.owner)
         self.record_index = RecordIndex(chain, self._vault, Keyring(chain, self._vault))
 
-    def admit(self, numbers: range) -> None:
+    def state(self) -> DecodedState:
+        return DecodedState(self._state)
+
+    def admit(
+        self, numbers: range, chart_of: Callable[[int], list[IndexItem]] = records_of
+    ) -> None:
         """Generates and indexes the records of the synthetic patients with these `numbers`."""
         self._state = _State(self._staff)
         items: list[IndexItem] = []
-        content = RecordContent(_CATEGORY, 0, bytes(32), bytes(32))
+        content = RecordContent(CATEGORY, 0, bytes(32), bytes(32))
         for number in numbers:
-            own = records_of(number)
-            author = _OURS if own[0].author == organization_owner(_OURS) else _THEIRS
+            own = chart_of(number)
+            author = OURS if own[0].author == organization_owner(OURS) else _THEIRS
             entry = RecordEntry(
                 1,
                 author,
@@ -161,7 +166,7 @@ class Hospital:
         self.record_index.add(items)
 
     def _consent(self, patient: bytes) -> None:
-        grantee = organization_owner(_OURS)
+        grantee = organization_owner(OURS)
         consent = new_consent_id(patient, grantee, bytes(16))
         entry = ConsentEntry("permit", ("TREAT",), (), None, 0, None, patient, 0, None, None)
         self._state[CONSENT.key(consent)] = CONSENT.encode(entry)

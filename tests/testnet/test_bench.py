@@ -65,6 +65,14 @@ def test_benchmark_lists_the_stock_of_ten_thousand_lots() -> None:
 
 
 @pytest.mark.long
+def test_benchmark_finds_a_recalled_lot_among_records() -> None:
+    command = [sys.executable, "-m", "medlock", "bench", "--recall-records", "2000", "--json"]
+    taken, memory = json.loads(subprocess.check_output(command))["figures"]
+    assert (taken["name"], taken["aim"]) == ("recall: 2 doses among 2,000 records", 100_000)
+    assert (memory["unit"], memory["aim"]) == ("MB", 300)
+
+
+@pytest.mark.long
 @pytest.mark.network
 def test_benchmark_times_the_startup_of_a_network(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("testnet.bench.startup.ROUNDS", 1)
