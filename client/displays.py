@@ -12,7 +12,7 @@ _RECORD: Final = re.compile(r"/([0-9a-f]{64})(?:[/#]|\Z)")
 _WITHHELD: Final = '<div xmlns="http://www.w3.org/1999/xhtml">This text is withheld.</div>'
 
 
-def hide_displays(document: Value, is_hidden: Callable[[bytes], bool]) -> bool:
+def hide_displays(document: Value, is_hidden: Callable[[bytes], object]) -> bool:
     """Removes, in place, the display of each reference to a record for which `is_hidden` is true.
     Returns whether there was one. Narratives often repeat displays, so they are then withheld."""
     has_hidden, narratives, values = False, [], [document]
@@ -36,7 +36,7 @@ def hide_displays(document: Value, is_hidden: Callable[[bytes], bool]) -> bool:
     return has_hidden
 
 
-def without_displays(content: bytes, is_hidden: Callable[[bytes], bool]) -> bytes:
+def without_displays(content: bytes, is_hidden: Callable[[bytes], object]) -> bytes:
     """Applies `hide_displays` to a record's `content`, which need not be JSON."""
     try:
         document = parse(content, bytes_max=len(content))

@@ -7,11 +7,13 @@ have their organization's key, so they read through its gateway.
 
 import json
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from typing import Any, Final
 
 from client import endpoints
 from client.api import Client
 from client.builder import AccessClaim, TransactionBuilder
+from client.displays import without_displays
 from client.errors import AccessDenied, ApiError, gateway_error
 from client.models.patients import ListedRecord
 from ledger.ids import organization_owner, owner_of
@@ -23,7 +25,7 @@ KEY_GRANT_S: Final = 30.0
 
 @dataclass(frozen=True, slots=True)
 class Content:
-    """A decrypted record. `content` has the exact bytes that its author stored."""
+    """A decrypted record. `content` is what its author stored, except for hidden displays."""
 
     content: bytes = field(repr=False)
 
@@ -70,3 +72,24 @@ async def log_access(
     )
     done = await api.commit(builder)
     return f"The access was logged at height {done.height}. {found.explanation}"
+
+
+async def shown(api: Client, content: bytes, actor: bytes, purpose: Purpose) -> bytes:
+    """Returns `content` without the displays of the patients' records that `actor` may not read.
+    Not every reader can tell which of those are restricted."""
+    hidden: set[bytes] = set()
+    without_displays(content, hidden.add)  # This only collects the records.
+    members = set(map(organization_owner, await api.organizations())) if hidden else set()
+    hidden = {record for record in hidden if owner_of(record) not in members}
+    for record in tuple(hidden):
+        try:
+            decision = await api.get(
+                endpoints.RECORD_DECISION, record, actor=actor, purpose=purpose
+            )
+        except ApiError as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+        else:
+            if decision.permit:
+                hidden.remove(record)
+    return without_displays(content, hidden.__contains__)

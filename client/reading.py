@@ -8,7 +8,7 @@ record is logged first, even if the wallet has its key.
 import asyncio
 import os
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from chain.errors import Kind
@@ -20,7 +20,7 @@ from client.crypto.category import CategoryKey, CategoryName, open_category_key
 from client.crypto.content import content_id_of, open_content
 from client.crypto.shares import combine, open_share
 from client.errors import ApiError, ClientError, NotARecipient, Tampered, UsageError
-from client.logged_reading import KEY_GRANT_S, is_logged, log_access
+from client.logged_reading import KEY_GRANT_S, is_logged, log_access, shown
 from client.models.patients import ListedRecord
 from client.transport import DOWNLOAD_BYTES_MAX
 from client.wallets.wallet import Wallet
@@ -38,7 +38,7 @@ class Retracted(ClientError):  # noqa: N818 - says what is the matter
 
 @dataclass(frozen=True, slots=True, repr=False)
 class OpenedRecord:
-    """A decrypted record. `content` has the exact bytes that its author sealed."""
+    """A decrypted record. `content` is what its author sealed, except for hidden displays."""
 
     id: bytes
     entry: RecordEntry
@@ -99,14 +99,19 @@ class RecordReader:
                 "record.retracted", "the record was entered in error", "open an earlier version"
             )
         name = category_name(listed.id, listed.entry, content)
-        if await is_logged(self._api, self.wallet.principal, listed):
+        actor = actor or self.wallet.principal
+        is_others = await is_logged(self._api, self.wallet.principal, listed)
+        if is_others:
             if self.wallet.kind == "clinician":
                 await self.category_key(name)  # No grant will follow, so fail before logging.
-            await self._log(listed.id, actor or self.wallet.principal, purpose)
+            await self._log(listed.id, actor, purpose)
             await self._await_key(name, listed, wait_s)
         key = await self.category_key(name)
         attachment = await self._api.attachment(content.ciphertext, bytes_max, of=listed)
-        return open_record(attachment, listed.id, listed.entry, key, self._chain_id)
+        opened = open_record(attachment, listed.id, listed.entry, key, self._chain_id)
+        if is_others:
+            return replace(opened, content=await shown(self._api, opened.content, actor, purpose))
+        return opened
 
     async def _log(self, record: bytes, actor: bytes, purpose: Purpose) -> None:
         if self._api.network is None:
@@ -175,7 +180,7 @@ class RecordReader:
     async def _find_grant(self, name: CategoryName) -> KeyGrantEntry | None:
         """Returns this reader's grant of a category key or of its shares, if there is one."""
         ours = {self.wallet.principal, self.wallet.author}
-        async for each in self._api.items(endpoints.KEY_GRANTS, name.owner):
+        async for each in self._api.items(endpoints.KEY_GRANTS, name.owner, category=name.category):
             if (each.category, each.author, each.epoch) == (
                 name.category,
                 name.author,

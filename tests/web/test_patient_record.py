@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import Page, Route, expect
 
+from client.builder import ProxyScope
 from client.crypto.category import CategoryName, new_category_key
 from client.crypto.content import CHUNK_BYTES, HEADER_BYTES, content_id_of, seal_content
 from client.crypto.sealing import new_private_key
@@ -211,3 +212,29 @@ def test_an_erasure_reaches_the_copies_on_the_device(patient: Patient, devices: 
     go(page, "Emergency card")
     shows(page, "card is empty")
     assert max(page.evaluate(CACHED_SIZES)) < 50_000
+
+
+def test_a_proxy_sees_only_the_displays_of_entries_that_they_may_read(consortium, patient, devices):
+    builder = patient.builder("hospital-a")
+    readers = tuple(recipient(consortium.wallet(name)) for name in (patient.name, "hospital-a"))
+    shared, closed = (builder.open_category(bytes.fromhex(patient.id), readers) for _ in range(2))
+    reasons = []
+    for text, key in (("HIV infection", closed), ("Wheezing", shared)):
+        record = builder.put(b'{"resourceType":"Condition"}', key)
+        reasons.append({"reference": f"Condition/{record.hex()}", "display": text})
+    narrative = {"status": "generated", "div": "<div>For HIV</div>"}
+    order = {"resourceType": "MedicationRequest", "reasonReference": reasons, "text": narrative}
+    order |= {"status": "active", "medicationCodeableConcept": {"text": "Prednisone"}}
+    order["dispenseRequest"] = {"quantity": {"value": 7.25}}
+    builder.put(json.dumps(order).replace("7.25", "7.250").encode(), shared)
+    patient.commit(builder)
+    proxy = patient.appoint(ProxyScope(("read",), (shared.name.category,)))
+    for reader, may_read_all in ((proxy, False), (patient.name, True)):
+        page = devices.open(reader, "patient/record")
+        shows(page, "Prednisone")
+        with page.expect_download() as download:
+            press(page, "Download (FHIR)")
+        saved = download.value.path().read_text()
+        assert "Wheezing" in saved
+        assert "7.250" in saved
+        assert ("HIV" in saved + page.content()) == may_read_all

@@ -90,6 +90,8 @@ export class RecordReader {
   #started = new Map();
   /** Set for a linked ID. @type {import("../patient/links.js").Link | undefined} */
   link;
+  /** The IDs of the records that `list` has returned. @type {Set<string>} */
+  listed = new Set();
 
   /** @param {Session} session @param {string} patient @param {"patient" | "proxy"} basis */
   constructor(session, patient, basis) {
@@ -115,9 +117,11 @@ export class RecordReader {
     const paths = categories.length
       ? categories.map((id) => `${path}&category=${linked.get(id) ?? id}`)
       : [path];
-    return (
+    const found = (
       await Promise.all([...new Set(paths)].map((each) => this.session.list(each, this.options)))
     ).flat();
+    for (const { id } of found) this.listed.add(id);
+    return found;
   }
 
   /** Returns the decrypted header of a listed record. @param {Listed} listed */

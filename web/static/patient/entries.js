@@ -1,6 +1,6 @@
 /** Loads a patient's entries with their labels, and names their categories. */
 
-import { fromUtf8 } from "../lib/bytes.js";
+import { fromUtf8, utf8 } from "../lib/bytes.js";
 import { clearCache } from "../lib/database.js";
 import { RecordReader, emergencySummary, restrictedCategory } from "../lib/records.js";
 import { t } from "../lib/i18n.js";
@@ -13,6 +13,7 @@ import { Patient } from "./patient.js";
 export { emergencySummary, restrictedCategory };
 
 const BATCH_SIZE = 50;
+const WITHHELD = '<div xmlns="http://www.w3.org/1999/xhtml">This text is withheld.</div>';
 const NO_LABEL = { kind: "", date: "", code: "", title: "" };
 /** @type {Map<string, RecordReader>} */
 const readers = new Map();
@@ -135,15 +136,46 @@ async function forgetErased(patient, all) {
   }
 }
 
+/** Keeps a decimal such as 1.10 as written, where the browser can. @type {(...all: any[]) => any} */
+const withDigits = (_, value, context) =>
+  typeof value === "number" && context ? Object(JSON).rawJSON(context.source) : value;
+
+/**
+ * As in `client/displays.py`. A proxy cannot tell which of the person's other entries are
+ * restricted, so all count. Returns whether `resource` was changed.
+ * @param {Patient} patient @param {any} resource
+ */
+function hideDisplays(patient, resource) {
+  const objects = [resource];
+  let hasHidden = false;
+  for (const object of objects) {
+    for (const value of Object.values(object)) if (value instanceof Object) objects.push(value);
+    const id = /\/([0-9a-f]{64})(?:[/#]|$)/.exec(object.reference)?.[1];
+    if (!id || !(object.display || object._display)) continue;
+    const isOwn = id.startsWith(patient.id) || patient.linkOf(id);
+    if (!isOwn || readerOf(patient, id).listed.has(id)) continue;
+    delete object.display;
+    delete object._display;
+    hasHidden = true;
+  }
+  if (hasHidden) for (const object of objects) if (object.div) object.div = WITHHELD;
+  return hasHidden;
+}
+
 /**
  * Returns an entry's bytes and its FHIR resource, which is null for other content.
  * @param {Patient} patient @param {Entry} entry
  */
 export async function openEntry(patient, entry) {
   if (entry.error) throw entry.error;
-  const raw = await readerOf(patient, entry.id).content(entry);
+  let raw = await readerOf(patient, entry.id).content(entry);
   try {
     const resource = JSON.parse(fromUtf8(raw));
+    if (patient.categories.length && hideDisplays(patient, resource)) {
+      const exact = JSON.parse(fromUtf8(raw), withDigits);
+      hideDisplays(patient, exact);
+      raw = utf8(JSON.stringify(exact));
+    }
     return { raw, resource: typeof resource.resourceType === "string" ? resource : null };
   } catch {
     return { raw, resource: null };
