@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Final, get_args
 
 import pytest
+from msgspec.structs import replace
 
 from ledger.access.patient_queries import local_log
 from ledger.actions import Action
@@ -16,6 +17,7 @@ from ledger.governance.lost_quorum import recover
 from ledger.queries import validators
 from ledger.request import BlockContext
 from ledger.rules import RULES, TABLES
+from ledger.schema.care import ErasureApprove
 from ledger.schema.goods import (
     PartyRegister,
     ProductShare,
@@ -26,8 +28,9 @@ from ledger.schema.retired import RETIRED_PREFIXES
 from ledger.schema.stock import NoticePost
 from ledger.state import DecodedState, Overlay
 from tests.ledger.care_scenario import care_scenario
+from tests.ledger.consent_harness import erasure
 from tests.ledger.governance_harness import agree, card_of, change, decide, joining, leave
-from tests.ledger.harness import Harness, digest, key, person
+from tests.ledger.harness import Harness, digest, key, person, put, record_of
 from tests.ledger.supply.harness import (
     COLD,
     SupplyHarness,
@@ -109,6 +112,7 @@ def test_every_table_is_used_with_its_entry_type(monkeypatch: pytest.MonkeyPatch
     blocking = KeyRotate(person("doctor-a"), key("nobody").public, None, 0)
     assert Harness().submit("admin-a", blocking).ok
     supply_scenario(SupplyHarness())
+    erase_letter(Harness())
     changing = Harness()
     agree(changing, joining("in", card_of("clinic")), "clinic")
     leave(changing, "hospital-a", "clinic")
@@ -121,6 +125,16 @@ def test_every_table_is_used_with_its_entry_type(monkeypatch: pytest.MonkeyPatch
     assert seen == {each.prefix: {each.shape} for each in TABLES.values()}, (
         "use each new table in tests/ledger/care_scenario.py, or in supply_scenario below"
     )
+
+
+def erase_letter(harness: Harness) -> None:
+    harness.register("anna")
+    file, letter = record_of("anna", "file"), record_of("anna", "letter")
+    written = replace(put(letter, "letter"), files=(file,))
+    assert harness.submit("gateway-a", put(file, "file"), written).ok
+    asked = erasure(record=letter)
+    assert harness.submit("anna", asked).ok
+    assert harness.submit("admin-a", ErasureApprove(asked.erasure)).ok
 
 
 def supply_scenario(chain: SupplyHarness) -> None:
