@@ -84,6 +84,7 @@ SHARED: Final = DECISIONS | {
     "organization.rekey": "key.in_use",
     "proposal.vote": "proposal.voted_already",
     "quarantine.place": "quarantine.exists",
+    "recall.match": "recall.awaited",
     "record.amend": "record.version_out_of_order",
     "record.move": "scope.erased",
     "record.reseal": "record.not_resealable",
