@@ -969,7 +969,6 @@ DOSES = [
     ("L1 /RE/D", "L1", True),
     ("L1 L2//D", "L1", True),
     ("L1 UNKNOWN//U", "L1 UNKNOWN", False),
-    ("L2//D <L1", "L1", False),
     ('L1 ""//A', "L1", False),
     ("L1/CP/A/1+L2/CP/A/2 L2/CP/D/3", "L1", False),
     ("L1/CP/A/1+L2/CP/A/2 L3/CP/U/3", "L1 L2 L3", True),
@@ -1052,6 +1051,19 @@ async def test_only_a_correction_of_its_dose_removes_a_lot(market: Market, is_me
             lots[int(name)].append(lot)
     found = [(it[0], " ".join(lots[row]), warned[it[0]]) for row, it in enumerate(table)]
     assert [each for each in found if each not in table] == []
+
+
+async def test_a_late_dose_that_cannot_be_replayed_is_listed_from_the_inbox(market: Market) -> None:
+    # The withdrawal is not kept, so the older dose of another lot has nothing to be replayed with.
+    for minute, lot, action in ((2, "L2", "D"), (1, "L1", "A")):
+        dose = f"ORC|RE\rRXA|0|1|20230201||03^^CVX{'|' * 10}{lot}||||||{action}"
+        data = message("VXU^V04", minute, pid("1", "Late^Al"), dose)
+        await market.harness.b.gateway.intake.accept(ADT, data, parse(data))
+    await market.register(PRODUCT)
+    recall = await market.recall(names.lot(PRODUCT, "L1"))
+    reply = await market.b.get(f"{market.harness.b.runner.url}/v1/recalls/{recall}/records")
+    assert reply.document["gaps"] == ["rejected"]
+    assert len(reply.document["rejected"]) == 1
 
 
 @pytest.mark.parametrize("code", [PRODUCT, f"(01){PRODUCT}(10)L1"], ids=["GTIN", "barcode"])
