@@ -6,9 +6,11 @@ without an entry says that the goods cannot be known.
 """
 
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from gateway.database import Rows
+from gateway.database.errors import DamagedRow
 from gateway.fhir.search.entry import ENTRY, Entry
 from gateway.index.search.index import Index
 from gateway.index.search.tables import records_of
@@ -56,8 +58,9 @@ class FormerGoods:
         record, version, entry = former
         select = "SELECT entry FROM former_goods WHERE record = ? AND version = ?"
         stored = rows.value(select, (record, version - 1))
-        if stored and self._index.unpack(stored) == entry:
-            rows.run(_DELETE, (record, version - 1))
+        with suppress(DamagedRow):  # The row stays, so a recall reports the damage.
+            if stored and self._index.unpack(stored) == entry:
+                rows.run(_DELETE, (record, version - 1))
         rows.run(
             "INSERT INTO former_goods VALUES (?, ?, ?)"
             " ON CONFLICT (record, version) DO UPDATE SET entry = excluded.entry",
@@ -79,11 +82,16 @@ class FormerGoods:
                 rows.run(_DELETE, key)
             elif is_record_erased(state, key[0], queries.record_version(state, *key)):
                 self.add(rows, Former(key[0], key[1], None))
-        records = RECORD.scan(state, record or owner)
-        targets = [self._index.keys.target(target.hex()) for target, _ in records]
-        for user, entry in self._index.with_terms(rows, targets):
-            if not is_record_erased(state, user):
-                self.add_unknown(rows, state, user, entry)
+        records = [target for target, _ in RECORD.scan(state, record or owner)]
+        keys = [self._index.keys.target(target.hex()) for target in records]
+        try:
+            for user, entry in self._index.with_terms(rows, keys):
+                if not is_record_erased(state, user):
+                    self.add_unknown(rows, state, user, entry)
+        except DamagedRow:  # An erasure must not fail. Any of its records may have been used.
+            for target in records:
+                if is_record_erased(state, target):
+                    self.add(rows, Former(target, EVERY_VERSION, None))
 
     def _is_foreign(self, state: DecodedState, user: bytes, target: bytes) -> bool:
         """Returns whether another author wrote `target` about another person. The index does not

@@ -209,3 +209,15 @@ async def test_another_hospitals_drug_of_another_patient_is_unknown(harness: Har
     reply = await harness.b.post("", transaction(patient("Bell"), given({"reference": path})))
     assert reply.status == 200, reply.body
     assert harness.b.gateway.record_index.former_goods() == [(record_of(path), 0, None)]
+
+
+async def test_a_damaged_use_does_not_stop_an_erasure(market: Market) -> None:
+    path = await used(market, "Medication", "another")
+    gateway = market.harness.b.gateway
+    with gateway.vault.database.writing() as rows:
+        doses = "SELECT id FROM resource WHERE type = 'MedicationAdministration'"
+        rows.run(f"UPDATE entries SET entry = ? WHERE id IN ({doses})", (b"damaged",))
+    await erase_goods(market, path, "another")
+    await market.harness.settled()
+    assert gateway.record_index.known([record_of(path)]) == {}
+    assert (record_of(path), 0, None) in gateway.record_index.former_goods()
