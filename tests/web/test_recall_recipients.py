@@ -11,13 +11,12 @@ import requests
 from playwright.sync_api import Page, expect
 
 from testnet.goods import events, names
-from tests.network.harness import NODES
 from tests.support.waiting import TIMEOUT_S, until
 from tests.web.checks import check
 from tests.web.goods import MANUFACTURER, capture, click
 from tests.web.harness import Consortium, Devices, wait
 
-A, FORMER = "hospital-a", "pharmacy"
+A, B = "hospital-a", "hospital-b"
 PRODUCT = names.gtin(30_113)
 AT_MS = 1_700_000_000_000
 CSV = 'Name;Number\r\n"Ames; Anna";101\r\nBell; 401\r\nCole;502\r\nDunn;601\r\n'
@@ -46,7 +45,7 @@ CASES = {
     "DENIED": Answer(1, True, recorded=("Deny",)),  # The duty to treat overrides that denial.
 }
 """By the name of the recalled lot."""
-INHERITED = Answer(2, False, given=("601", f"601 of {FORMER}"))
+INHERITED = Answer(2, False, given=("601", f"601 of {B}"))
 
 
 @pytest.fixture(scope="module")
@@ -129,11 +128,11 @@ def rxa(case, day="20230201"):
 
 def prepare(consortium, clinician):
     consortium.do(MANUFACTURER, "supply", "product", "register", PRODUCT)
-    for member in ("manufacturer", A, FORMER):
+    for member in ("manufacturer", A, B):
         consortium.do(f"{member}-administrator", "supply", "party", "register", names.gln(member))
     own = {"EVENT": "101", "BOTH": "401", "TWO": "101", "MERGED": "501", "UNKNOWN": "101"}
     doses = [(case, A, number) for case, number in own.items()]
-    doses += [("UNKNOWN", A, "999"), ("FORMER", A, "601"), ("FORMER", FORMER, "601")]
+    doses += [("UNKNOWN", A, "999"), ("FORMER", A, "601"), ("FORMER", B, "601")]
     dispense(consortium, doses)
     vaccinate(consortium, "FHIR", "Fehr", "201")
     vaccinate(consortium, "BOTH", "Bell", "401")
@@ -150,18 +149,23 @@ def prepare(consortium, clinician):
     assert send(consortium, "VXU^V04", "901", "Ings", rxa("INBOX", "20231301")) == "AE"
 
 
-def hand_over(consortium):
-    """Removes the pharmacy, with hospital A as its successor."""
-    organization = ("consortium", "organization")
-    removal = (*organization, "remove", FORMER, "--successor", A)
-    proposal = consortium.do("regulator-administrator", *removal)["proposal"]
-    wait(consortium.wait_for_agreement())
-    for voter in NODES:
+def approve(consortium, *proposing):
+    """Makes a proposal, votes until it is decided, and returns its ID."""
+    proposal = consortium.do("regulator-administrator", "consortium", *proposing)["proposal"]
+    for voter in (A, "manufacturer", "wholesaler", "pharmacy"):
+        wait(consortium.wait_for_agreement())
         vote = ("consortium", "proposal", "vote", proposal, "for")
         if consortium.do(f"{voter}-administrator", *vote)["status"] != "open":
             break
     wait(consortium.wait_for_agreement())
-    consortium.do(FORMER, *organization, "hand-over", proposal, "--to", A)
+    return proposal
+
+
+def hand_over(consortium):
+    """Removes hospital B, with hospital A as its successor."""
+    approve(consortium, "validator", "remove", B)
+    proposal = approve(consortium, "organization", "remove", B, "--successor", A)
+    consortium.do(B, "consortium", "organization", "hand-over", proposal, "--to", A)
     until(lambda: bool(wait(consortium.get(A, "/v1/members"))["former"]), "the removal")
 
 
@@ -182,7 +186,8 @@ def answer_on(page: Page) -> Answer:
     for table in shown.get_by_role("table").all():
         is_given = "Amount" in table.locator("thead").inner_text()
         for cell in table.locator("tbody tr > :first-child").all_inner_texts():
-            first, *notes = cell.replace("Not on your list", "?").strip().splitlines()
+            text = cell.replace("Not on your list", "?").replace("Hospital B", B)
+            first, *notes = text.strip().splitlines()
             former = [note.removeprefix("A patient") for note in notes if "patient of" in note]
             rows[is_given].append(first.partition(",")[0].strip() + "".join(former))
     is_green = shown.locator(".notice.good").count() > 0

@@ -1,6 +1,10 @@
 """A successor finds the patients and customers in a former member's events."""
 
-from ledger.queries import predecessors
+import pytest
+
+from client.errors import ApiError
+from client.transport import Transport
+from ledger.queries import former_members, predecessors
 from testnet.goods import events, names
 from tests.cli.supply_commands import LOT, PRODUCT, SupplyCommands
 from tests.support import outsiders
@@ -10,7 +14,9 @@ A, B, MAKER = "hospital-a", "hospital-b", "manufacturer"
 AT_MS = 1_700_000_000_000
 
 
-def test_a_recall_lists_a_predecessors_patients_apart(cli: SupplyCommands) -> None:
+def test_a_recall_lists_a_predecessors_patients_apart(
+    cli: SupplyCommands, monkeypatch: pytest.MonkeyPatch
+) -> None:
     for member in (A, B):
         packs = cli.commission()
         cli.capture(MAKER, events.shipping(MAKER, packs, member, AT_MS))
@@ -41,3 +47,20 @@ def test_a_recall_lists_a_predecessors_patients_apart(cli: SupplyCommands) -> No
     assert shown["gaps"] == []
     (row,) = cli.ok("supply", "recall", "customers", recall, "--as", A)["customers"]
     assert row["glns"] == [outsiders.CUSTOMER]
+
+    (left,), download = former_members(cli.command_node.store.state), Transport.download
+    assert left.handover is not None
+    lost = left.handover.hex()
+
+    async def without_keys(transport, path, *more, **named):
+        if path.endswith(lost):
+            raise ApiError("attachment.missing", "the content has not arrived", status=503)
+        return await download(transport, path, *more, **named)
+
+    monkeypatch.setattr(Transport, "download", without_keys)
+    found = cli.ok(*search, "--as", A)
+    assert [dose["patient"] for dose in found["given"]] == ["4711", None]
+    assert "handover" in found["gap_codes"]
+    assert not found["complete"]
+    (gap,) = cli.ok("supply", "recall", "customers", recall, "--as", A)["gaps"]
+    assert "keys are unavailable" in gap
