@@ -6,13 +6,12 @@ sees when a `recall.match` is sent, so a record's write must never be what trigg
 
 import asyncio
 import logging
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Final
 
 from gateway.core.follower import READY_POLL_S, BlockConsumer, FollowedBlock
 from gateway.core.retry import backoff
-from gateway.epcis.service.supply import Supply
 from gateway.repository.recalls.patients import recall_alerts
 from gateway.repository.store import ResourceStore
 from ledger.actions import Action
@@ -37,10 +36,18 @@ class RecallWatch(BlockConsumer):
     name = "recall_watch"
     kinds = frozenset[type[Action]]({RecallOpen})
 
-    def __init__(self, store: ResourceStore, supply: Supply, interval_s: int) -> None:
+    def __init__(
+        self,
+        store: ResourceStore,
+        load_keys: Callable[[], Awaitable[None]],
+        key_of: Callable[[str], bytes | None],
+        interval_s: int,
+    ) -> None:
+        """After `load_keys`, `key_of` returns the key that hides a GTIN's serial numbers."""
         self._store = store
         self._chain = store.chain
-        self._supply = supply
+        self._load_keys = load_keys
+        self._key_of = key_of
         self._interval_s = interval_s
         self._open: set[bytes] = set()
         self._due: set[bytes] = set()
@@ -95,7 +102,7 @@ class RecallWatch(BlockConsumer):
         self._open = (self._open - recalls) | still_open
         if not still_open:
             return
-        await self._supply.load()
+        await self._load_keys()
         search = partial(self._chain.read_goods, partial(self._matching, still_open))
         try:
             await self._store.index_status.wait_until_resumed()
@@ -116,7 +123,7 @@ class RecallWatch(BlockConsumer):
 
     def _matching(self, recalls: set[bytes], snapshot: Snapshot, state: StateReader) -> list[bytes]:
         """Returns the recalls that must wait for this organization, and do not say so yet."""
-        search = recall_alerts(self._store, self._supply.products.key, snapshot, state)
+        search = recall_alerts(self._store, self._key_of, snapshot, state)
         if search is None:
             return []
         entries, owner = decoded(state), self._chain.owner

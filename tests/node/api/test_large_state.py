@@ -30,7 +30,7 @@ from ledger.queries import sender_keys
 from ledger.rules import TABLES
 from ledger.schema.goods import PartyRegister, SupplyCapture
 from ledger.schema.identity import PrincipalEnroll
-from ledger.schema.quality import QualityAction, RecallAcknowledge
+from ledger.schema.quality import QualityAction, RecallAcknowledge, RecallMatch
 from ledger.schema.supply_fields import (
     CONDITIONS_MAX,
     DEVICES_MAX,
@@ -219,6 +219,7 @@ class LargeChain(SupplyHarness):
             "regulator-admin",
             quality.recall(*scope[:RECALLED_MAX] or [rng.choice(self.lots)], name=name),
         )
+        yield f"{BUYER}-service", RecallMatch(person(recall))
         yield f"{BUYER}-admin", RecallAcknowledge(person(recall), totals, totals, 10**12, 10**12)
         yield "regulator-admin", quality.closing(recall, lift=rng.random() < 0.5)
         yield admin, quality.quarantine(subject)

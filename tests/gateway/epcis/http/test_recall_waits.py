@@ -100,7 +100,9 @@ async def test_an_extension_is_checked_at_once(market, recall) -> None:
 async def test_checks_at_startup_and_then_by_the_clock(market, recall, interval_s, later) -> None:
     gateway = market.harness.b.gateway
     await vaccinate(market)
-    watch = RecallWatch(gateway.resources, gateway.supply, interval_s)
+    watch = RecallWatch(
+        gateway.resources, gateway.supply.load, gateway.supply.products.key, interval_s
+    )
     running = asyncio.create_task(watch.run())
     try:
         await until_others_wait(market, recall)
