@@ -77,10 +77,10 @@ NOT_READING = {
     *("deleteResource", "listDuplicates", "mergePatients", "joinPatients", "separatePatients"),
     *("readNote", "readReference", "getFhirSmartConfiguration"),
     *("updateResourceByCondition", "deleteResourceByCondition"),
-    *("patchResource", "patchResourceByCondition"),
+    *("patchResource", "patchResourceByCondition", "listDoubtful"),
 }
-"""Routes tested elsewhere: identity in `test_repairs`, notes and references in `test_records`, and
-information leaks through writes in `test_patch`."""
+"""Routes tested elsewhere: identity in `test_repairs` and `test_undone_merges`, notes and
+references in `test_records`, and information leaks through writes in `test_patch`."""
 
 
 def test_every_route_has_a_row() -> None:
