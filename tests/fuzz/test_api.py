@@ -76,7 +76,8 @@ ELSEWHERE: Final = {
     # This needs a co-signing session too; see the web app's test of a block from the future.
     "getCosigningTime",
     # These need a recall with a note and a dispensed pack; see the gateway's staff tests.
-    *("findRecallPatients", "findRecallRecords", "readRecallNote", "listWaitingEvents"),
+    *("findRecallPatients", "findRecallRecipients", "findRecallRecords"),
+    *("readRecallNote", "listWaitingEvents"),
     # These need a rejected message; see the gateway's inbox tests.
     *("openRejectedMessage", "retryRejectedMessage", "dismissRejectedMessage"),
     # This needs a second hospital's patient with a card; see the gateway's join tests.
