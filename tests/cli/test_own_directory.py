@@ -74,6 +74,8 @@ BY_PERSONS = {
     "erasure withdraw",
     *("proxy appoint", "proxy revoke", "recovery open", "recovery sheet"),
     *("identity approve", "identity overrule", "patient activate", "patient merge"),
+    "inbox show",
+    "patient doubtful",
     "patient join",
     "patient separate",
 }
@@ -93,13 +95,13 @@ EVENT = {
     "epcList": [PACK],
 }
 VALUES = {
-    **dict.fromkeys(("patient", "into", "principal", "proposal"), ID),
+    **dict.fromkeys(("patient", "into", "other", "principal", "proposal"), ID),
     **dict.fromkeys(("recall", "verification", "proxy"), ID),
     **dict.fromkeys(("record", "transaction", "erasure", "hold", "plan"), LONG_ID),
     **dict.fromkeys(("emergency", "request", "change", "claims"), LONG_ID),
     **dict.fromkeys(("item", "subject"), PACK),
     "access": "ab" * 40,
-    "messages": "ab" * 8,
+    **dict.fromkeys(("entry", "entries"), "ab" * 8),
     "event": "urn:uuid:1",
     "gtin": "10614141073464",
     "goods": "01/10614141073464/10/A1",

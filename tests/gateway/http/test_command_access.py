@@ -53,8 +53,12 @@ WRITING = {
     *("recovery open", "identity approve", "identity cancel", "identity complete"),
     "identity overrule",
 }
-ELSEWHERE = {"patient duplicates", "access disputes"}
-"""Commands tested elsewhere: duplicates in `test_repairs`, disputes in the command-line tests."""
+ELSEWHERE = {
+    *("patient duplicates", "patient doubtful", "access disputes"),
+    *("inbox list", "inbox show", "inbox retry", "inbox dismiss"),
+}
+"""Commands tested elsewhere: in `test_repairs`, `test_undone_merges`, the command-line tests and
+`test_inbox`."""
 ABOUT_NO_PATIENT = {"wallet", "principal"}
 """Command groups that show no patient data."""
 
