@@ -25,7 +25,8 @@ DETAILS: Final = ("birthDate", "gender", "name", "name.given")
 _BOOKKEEPING: Final = frozenset({"active", "id", "link", "meta", "resourceType", "text"})
 _CHOICES: Final = R4.resources["Patient"].choices
 _NAME_PARTS: Final = frozenset({"family", "given"})
-_NUMBER_PARTS: Final = frozenset({"system", "value"})
+_NUMBER_PARTS: Final = frozenset({"system", "type", "value"})
+_ORDINARY_USES: Final = ("official", "usual")
 _NUMBER_TYPES: Final = frozenset({"MR", "PI"})
 _NUMBER_TYPE_SYSTEM: Final = "http://terminology.hl7.org/CodeSystem/v2-0203"
 _SEXES: Final = frozenset({"female", "male", "other"})
@@ -158,7 +159,14 @@ def beyond(patient: dict[str, Value], known: Demographics, at_ms: int) -> dict[s
 
 
 def _has_only(patient: dict[str, Value], element: str, parts: frozenset[str]) -> bool:
-    return all(parts.issuperset(value) for value in _objects(patient.get(element)))
+    """Returns whether the names or identifiers have no other `parts`, except an ordinary `use`."""
+    for value in _objects(patient.get(element)):
+        others = value.keys() - parts
+        if value.get("use") in _ORDINARY_USES:
+            others.remove("use")
+        if others:
+            return False
+    return True
 
 
 def includes(whole: Value, part: Value) -> bool:

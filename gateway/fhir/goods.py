@@ -181,7 +181,8 @@ def _combined(
     lots += [it for each in lots for it in LIST.split(each)]
     columns = (map(_gtin, gtins), map(str.strip, lots), map(str.strip, serials))
     gtins, lots, serials = (sorted(set(each) - {""}) or [""] for each in columns)
-    lots += [""] if any(map(is_placeholder, filter(None, lots))) else ()
+    if any(lot and not is_decisive(lot) for lot in lots):
+        lots.append("")
     yield from filter(any, product(gtins, lots, serials))
     if len(typed) > 1 and any(gtins):  # The GTIN may be that of only one of them.
         yield from (("", it, "") for it in sorted(typed))
@@ -198,6 +199,12 @@ def _as_text(barcode: str, gtin: str, lot: str) -> Iterator[Goods]:
                     yield found[1], "", ""
     elif not is_short(lot) and not re.search(f"[(:]|{_SEPARATOR}", barcode):
         yield gtin, barcode, ""  # Without separators, the lot may run into the next field.
+
+
+def is_decisive(text: str) -> bool:
+    """Returns whether a lot or serial number can rule out a recall of another one. A word such as
+    `MISSING` may be a real lot, so it is stored, but it may also mean that staff did not know."""
+    return re.search("[0-9]", text) is not None and not is_placeholder(text)
 
 
 def is_placeholder(text: str) -> bool:

@@ -15,7 +15,6 @@ from gateway.fhir.search.entry import ENTRY, Entry
 from gateway.index.search.index import Index
 from gateway.index.search.tables import records_of
 from ledger import queries
-from ledger.identity.links import person_of
 from ledger.ids import owner_of
 from ledger.records.scopes import is_record_erased
 from ledger.schema.record import RECORD
@@ -67,11 +66,11 @@ class FormerGoods:
             (record, version, entry and self._index.pack(ENTRY.encode(entry))),
         )
 
-    def add_unknown(self, rows: Rows, state: DecodedState, user: bytes, entry: Entry) -> None:
-        """Marks the drugs and devices of the record `user` whose goods cannot be known."""
+    def add_unknown(self, rows: Rows, state: DecodedState, entry: Entry) -> None:
+        """Marks the drugs and devices that `entry` refers to, if their goods cannot be known."""
         for name, _ in entry.used:
             target = bytes.fromhex(name)
-            if is_record_erased(state, target) or self._is_foreign(state, user, target):
+            if is_record_erased(state, target) or self._is_foreign(state, target):
                 self.add(rows, Former(target, EVERY_VERSION, None))
 
     def forget(self, rows: Rows, state: DecodedState, owner: bytes, record: bytes | None) -> None:
@@ -87,21 +86,19 @@ class FormerGoods:
         try:
             for user, entry in self._index.with_terms(rows, keys):
                 if not is_record_erased(state, user):
-                    self.add_unknown(rows, state, user, entry)
+                    self.add_unknown(rows, state, entry)
         except DamagedRow:  # An erasure must not fail. Any of its records may have been used.
             for target in records:
                 if is_record_erased(state, target):
                     self.add(rows, Former(target, EVERY_VERSION, None))
 
-    def _is_foreign(self, state: DecodedState, user: bytes, target: bytes) -> bool:
-        """Returns whether another author wrote `target` about another person. The index does not
-        follow that record, and its author's search would list only that person."""
-        owner, stored = owner_of(target), queries.record(state, target)
-        if owner == owner_of(user) or stored is None or stored.organization == self._member:
+    def _is_foreign(self, state: DecodedState, target: bytes) -> bool:
+        """Returns whether another author wrote `target` about a patient. The index does not follow
+        that record, and its author does not know of this use."""
+        stored = queries.record(state, target)
+        if stored is None or stored.organization == self._member:
             return False
-        if queries.organization_of_owner(state, owner) is not None:
-            return False
-        return owner_of(user) not in person_of(state, owner).ids
+        return queries.organization_of_owner(state, owner_of(target)) is None
 
 
 def only_goods(entry: Entry) -> Entry:

@@ -326,7 +326,7 @@ class RecordIndex:
             for item, listing in current:
                 self._store_person(item)
                 if listing.entry and (listing.public or item.author == self._chain.owner):
-                    self._former.add_unknown(rows, state, item.record, listing.entry)
+                    self._former.add_unknown(rows, state, listing.entry)
                 if listing.entry is not None and listing.entry.type == "Patient":
                     owner = owner_of(item.record)
                     self._index.relink(rows, owner, person_of(state, owner).ids)

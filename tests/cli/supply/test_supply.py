@@ -533,7 +533,7 @@ def test_document_without_exactly_one_event_or_too_large_is_reported_as_invalid(
     )["recall"]
     search = ("supply", "recall", "patients", recall, "--patients", cli.file("patients", "P"))
     (found,) = cli.ok(*search, "--as", "hospital-a")["given"]
-    assert (found["patient"], found["why"]) == (None, code)
+    assert (found["patient"], found["why"]) == (None, "patients.unreadable")
 
 
 def test_quarantine_is_placed_and_lifted(cli: SupplyCommands) -> None:

@@ -15,7 +15,7 @@ from ledger.state import decoded
 from supply_view.answers.recalls import Scope, reach_of
 from testnet.goods import names
 from tests.gateway.epcis.http.market import PACK, PRODUCT
-from tests.gateway.epcis.http.test_recall_records import (
+from tests.gateway.epcis.http.recorded_goods import (
     ALONE,
     CASE,
     KIT,
@@ -147,7 +147,7 @@ TYPED: dict[str, tuple[Any, ...]] = {
     "Foreign": (shot("unbekannt", PRODUCT), NO_LOT, "", NO_SERIAL),
     "Zeros": (shot("0000", PRODUCT), NO_LOT, "", NO_SERIAL),
     "Partly": (shot("L2, ?", PRODUCT), NO_LOT, "", NO_SERIAL),
-    "Lettered": (shot("MMLKXD", PRODUCT), None, "", None),
+    "Lettered": (shot("MMLKXD", PRODUCT), NO_LOT, "", NO_SERIAL),
     "Dash": (implant(ALONE, lotNumber="-"), "", "", ""),
     "Worded": (implant(f"https://example.com/gtin/{PRODUCT}/lot/L1/"), "", "", NO_SERIAL),
     "Screws": (shot("Z9 " * 40 + "L1", PRODUCT), NO_LOT, "", NO_SERIAL),
@@ -179,6 +179,9 @@ def test_matches_goods_however_they_were_typed(column: int, scope: str) -> None:
         ("AB1234", implant("(17)400630(10)AB1234"), UNSURE),
         ("AB1234", implant(f"(01){PRODUCT}(17)999999(10)AB1234", lotNumber="Z9"), UNSURE),
         ("21A/045", shot("21A/045 exp 06/2031", PRODUCT), NO_LOT),
+        # A text without a digit may be a placeholder in any language.
+        ("AB1234", shot("UNBEKANNT", PRODUCT), NO_LOT),
+        ("ABCDE", shot("ABCDE", PRODUCT), ""),
         # The lot has one character.
         ("7", shot("7", PRODUCT), ""),
         ("7", shot("7", OTHER), None),

@@ -24,6 +24,7 @@ NEW: list[dict[str, Any]] = [
     {"identifier": stub("1", "2")["identifier"]},
     {"identifier": [*stub("1")["identifier"], {"value": "7"}]},
     {"meta": {"security": [RESTRICTED]}},
+    {"name": [{"family": "Ames", "use": "maiden"}]},
 ]
 
 
@@ -50,6 +51,11 @@ async def test_patient_with_nothing_new_is_accepted(harness: Harness) -> None:
     anna = await feed.create(ANNA)
     for known in ({"telecom": [PHONE]}, {"address": [{"city": "Ulm"}]}, {"birthDate": "1990"}):
         assert (await feed.send("POST", "Patient", stub("1") | known)).status == 200, known
+    labeled = {
+        "identifier": [stub("1")["identifier"][0] | {"use": "usual", "type": {"text": "MRN"}}],
+        "name": [{"family": "Ames", "use": "official"}],
+    }
+    assert (await feed.send("POST", "Patient", stub("1") | labeled)).status == 200
     # A conditional create asks for the stored Patient to be left alone.
     bundle = requesting(transaction(stub("1") | DEATH), 0, ifNoneExist=by("1").partition("?")[2])
     assert (await feed.send("POST", "", bundle)).status == 200

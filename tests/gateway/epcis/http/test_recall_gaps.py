@@ -1,19 +1,11 @@
 """A recall's routes say when the supply view may lack some of its patients."""
 
-from testnet.goods import events, names
-from tests.gateway.epcis.epcis_client import document, encoded
-from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, B, Market, commissioning, read
+from testnet.goods import names
+from tests.gateway.epcis.epcis_client import encoded
+from tests.gateway.epcis.http.market import PACK, PRODUCT, Market, read
+from tests.gateway.epcis.http.recorded_goods import recall_a_dose
 
 LOT = names.lot(PRODUCT, "L1")
-
-
-async def recall_a_dose(market: Market) -> str:
-    """Returns the path of a recall that lists one dose."""
-    await market.register(PRODUCT)
-    await market.a.captured(commissioning(), events.shipping("manufacturer", [PACK], B, AT_MS))
-    dose = document(events.dispensing(B, [PACK], AT_MS + 1))
-    assert (await market.b.post("/events", dose, headers={"Medlock-Patient": "ann"})).status == 201
-    return f"/v1/recalls/{await market.recall(LOT)}"
 
 
 async def gaps_of(market: Market, recall: str) -> list[list[str]]:

@@ -11,9 +11,13 @@ from gateway.epcis.service.supply import DEFAULTS
 from gateway.http import recalls
 from gateway.index.record_index_follower import RecordIndexUpdater
 from tests.gateway.epcis.http.market import PACK, B, Market
-from tests.gateway.epcis.http.test_recall_gaps import recall_a_dose
-from tests.gateway.epcis.http.test_recall_records import dispense, shot, write
-from tests.gateway.epcis.http.test_staff_routes import add_visitor
+from tests.gateway.epcis.http.recorded_goods import (
+    add_visitor,
+    dispense,
+    recall_a_dose,
+    shot,
+    write,
+)
 from tests.gateway.http.harness import hospital
 
 

@@ -44,6 +44,37 @@ from tests.cli.member_commands import settings
 from tests.cli.terminal import Terminal
 from tests.gateway.epcis.epcis_client import document
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, THIRD, B, Market, commissioning
+from tests.gateway.epcis.http.recorded_goods import (
+    ALONE,
+    CASE,
+    DRUG,
+    FIRST,
+    FOREIGN,
+    GS1,
+    LOT,
+    MIXTURE,
+    NEITHER,
+    NO_LOT,
+    NO_PRODUCT,
+    NO_SERIAL,
+    OTHER,
+    PUBLIC,
+    SECOND,
+    SERIAL,
+    SUBJECT,
+    alert_kinds,
+    coded,
+    device,
+    dispense,
+    given,
+    implant,
+    listed,
+    share,
+    shot,
+    update,
+    use,
+    write,
+)
 from tests.gateway.fhir.bundles.importer import Importer
 from tests.gateway.following import paused
 from tests.gateway.hl7v2.feeds import ADT, MRN, merge, message, pid
@@ -52,40 +83,7 @@ from tests.gateway.http.harness import patient, transaction
 from tests.gateway.http.helpers import erase, save_wallets, vote
 from tests.support.waiting import async_until
 
-LOT, SERIAL, OTHER = names.lot(PRODUCT, "L1"), PACK.rpartition("/")[2], names.gtin(20_999)
-CASE = f"1{PRODUCT[1:13]}{(int(PRODUCT[13]) - 3) % 10}"
-KIT = names.gtin(20_998)
-SUBJECT, FIRST, SECOND = (
-    {"reference": f"urn:uuid:00000000-0000-4000-8000-{number:012}"} for number in range(3)
-)
-GS1 = "https://www.gs1.org/gtin"
 RESTRICTED = {"system": "http://terminology.hl7.org/CodeSystem/v3-Confidentiality", "code": "R"}
-
-
-def coded(gtin: str) -> Any:
-    return {"coding": [{"system": GS1, "code": gtin}]} if gtin else {"text": "Medicine"}
-
-
-def shot(lot: str, gtin: str = "", **more: Any) -> Any:
-    fixed = {"resourceType": "Immunization", "status": "completed", "occurrenceString": "May"}
-    return fixed | {"patient": SUBJECT, "vaccineCode": coded(gtin), "lotNumber": lot} | more
-
-
-def device(**more: Any) -> Any:
-    return {"resourceType": "Device", "patient": SUBJECT, **more}
-
-
-def implant(barcode: str, **more: Any) -> Any:
-    return device(udiCarrier=[{"carrierHRF": barcode}], **more)
-
-
-def use(kind: str, **more: Any) -> Any:
-    return {"resourceType": kind, "status": "completed", "subject": SUBJECT, **more}
-
-
-def given(drug: Any, **more: Any) -> Any:
-    more |= {"medicationReference": drug, "effectiveDateTime": "2023"}
-    return use("MedicationAdministration", **more)
 
 
 def noted(code: str = "30959-1", **value: Any) -> Any:
@@ -107,9 +105,7 @@ def around(kind: str, inner: Any, **more: Any) -> Any:
     return use(kind, code={"text": "x"}, contained=[inner | {"id": "i"}], extension=[link], **more)
 
 
-DRUG = {"resourceType": "Medication", "code": coded(PRODUCT), "batch": {"lotNumber": "L1"}}
 RAW_DRUG = {"resourceType": "Medication", "batch": {"lotNumber": f"01{PRODUCT}10L1"}}
-MIXTURE = {"resourceType": "Medication", "ingredient": [{"itemReference": FIRST}]}
 BLEND = {"resourceType": "Medication", "ingredient": [{"itemCodeableConcept": coded(PRODUCT)}]}
 CHARGE = use("ChargeItem", status="billed", code=coded(""), productCodeableConcept=coded(PRODUCT))
 SUPPLY = device(resourceType="SupplyDelivery", suppliedItem={"itemCodeableConcept": coded(PRODUCT)})
@@ -118,18 +114,14 @@ BATCH = {"url": "https://example.org/lotNumber", "valueIdentifier": {"value": "L
 STENT = {"manipulated": {"display": "Stent"}, "extension": [BATCH]}
 SCREW = {"manipulated": {"display": "Screw", "extension": [BATCH]}}
 LOT_IDENTIFIER = {"type": {"coding": [{"code": "LOT"}]}, "value": "L1"}
-PUBLIC = {"meta": {"tag": [{"system": "urn:medlock:category", "code": "public"}]}}
 SCANNED = b64encode(f"]d201{PRODUCT}10L1\x1d21{SERIAL}".encode()).decode()
 INFUSION = use("MedicationAdministration", medicationCodeableConcept=coded(PRODUCT))
 INFUSION["effectiveDateTime"] = "2023"
-ALONE, FOREIGN = f"(01){PRODUCT}(21){SERIAL}", f"(01){OTHER}(10)Z9(21)Z8"
 SISTER = f"(01){PRODUCT}(10)L2(21)S2"
 CARRIERS = [{"carrierHRF": f"(01){PRODUCT}(10)L2"}, {"carrierHRF": f"(01){OTHER}(10)L1"}]
 DOSED = given({"reference": "#d"}, contained=[DRUG | {"id": "d"}])
 MEDICINE = {"resourceType": "Medication", "id": "d", "extension": [BATCH | {"url": "batch"}]}
 INVOICE = use("Invoice", status="issued", extension=[BATCH | {"url": "urn:DAV-Chargenbezeichnung"}])
-NO_PRODUCT, NO_LOT, NO_SERIAL = "product_unknown", "lot_unknown", "serial_unknown"
-NEITHER = f"{NO_PRODUCT} {NO_SERIAL}"
 
 # Each row has the cautions in a recall of the lot, the product and the pack. None is not listed.
 CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
@@ -206,30 +198,6 @@ CHARTS: dict[str, tuple[list[Any], str | None, str | None, str | None]] = {
     "Wordy": ([shot("Z9 " * 200 + "L1")], *("partly_indexed",) * 3),
     "Flood": ([shot(",".join(map(str, range(300))))], *("partly_indexed",) * 3),
 }
-
-
-async def write(market: Market, family: str, *resources: Any) -> bytes:
-    reply = await market.harness.b.post("", transaction(patient(family), *resources))
-    assert reply.status == 200, reply.body
-    location = reply.document["entry"][0]["response"]["location"]
-    return bytes.fromhex(location.partition("Patient/")[2][:32])
-
-
-async def listed(market: Market, recall: str, **request: Any) -> tuple[dict[str, Any], int]:
-    """Returns the records of each family name, and the number of records that were not read."""
-    url = f"{market.harness.b.runner.url}/v1/recalls/{recall}/records"
-    found, unread, query = {}, 0, {"limit": "7"}
-    while True:
-        reply = await market.b.get(url, params=query, **request)
-        assert reply.status == 200, reply.body
-        for each in reply.document["items"]:
-            family = each["name"].split()[-1]
-            assert family not in found
-            found[family] = each["records"]
-        unread += reply.document["unread"]
-        if reply.document["next"] is None:
-            return found, unread
-        query["after"] = reply.document["next"]
 
 
 async def recalled_lot(market: Market) -> str:
@@ -487,22 +455,6 @@ async def test_another_members_drug_blocks_no_order_or_dose(market: Market, chan
     assert "Early" in (await listed(market, recall))[0]
 
 
-async def share(market: Market, drug: Any, author: str = "b") -> str:
-    """Creates a shared Medication, and returns its path."""
-    reply = await getattr(market.harness, author).post("/Medication", drug | PUBLIC)
-    assert reply.status == 201, reply.body
-    await market.harness.settled()
-    return f"Medication/{reply.document['id']}"
-
-
-async def update(market: Market, path: str, **changes: Any) -> str:
-    """Writes a resource again, and returns its version."""
-    stored = (await market.harness.b.get(f"/{path}", who="service")).document
-    reply = await market.harness.b.put(f"/{path}", stored | changes)
-    assert reply.status == 200, reply.body
-    return str(reply.document["meta"]["versionId"])
-
-
 async def test_a_former_lot_is_possible_until_the_reference_changes(market: Market) -> None:
     async def cautions() -> list[list[str]]:
         return [it["cautions"] for it in (await listed(market, recall))[0].get("Ames", ())]
@@ -686,12 +638,6 @@ async def test_the_command_matches_dispensings_under_former_numbers(
     assert "before a merge" in result.out
     assert "Anna Ames" in result.out
     assert ("former number" in result.out) == (lot == "L2")
-
-
-async def dispense(market: Market, *numbers: str) -> None:
-    for each in numbers:
-        body = document(events.dispensing(B, [PACK], AT_MS) | {"eventID": f"urn:x:{each}"})
-        await market.b.post("/events", body, headers={"Medlock-Patient": each})
 
 
 @pytest.mark.parametrize("case", ["scope", "medication", "restricted", "erased"])
@@ -1148,11 +1094,6 @@ async def test_records_raise_an_alert_for_their_organization_only(market: Market
         harness.clock.now_s += 1
         answer = RecallAcknowledge(bytes.fromhex(recall), (), (), 1, 1)
         await harness.submit(harness.b.staff["service"], answer)
-
-
-async def alert_kinds(market: Market) -> list[str]:
-    reply = await market.b.get(market.harness.b.runner.url + SUPPLY_ALERTS.path)
-    return [each["kind"] for each in reply.document["alerts"]]
 
 
 @pytest.mark.parametrize("is_mixture", [False, True])

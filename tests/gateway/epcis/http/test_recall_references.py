@@ -12,7 +12,7 @@ from ledger.schema.care import ErasureApprove, ErasureRequest
 from ledger.schema.quality import RecallAcknowledge
 from ledger.schema.record import RecordRetract
 from tests.gateway.epcis.http.market import PRODUCT, Market
-from tests.gateway.epcis.http.test_recall_records import (
+from tests.gateway.epcis.http.recorded_goods import (
     DRUG,
     FIRST,
     MIXTURE,
@@ -201,12 +201,20 @@ async def test_an_implant_stays_listed_unless_it_was_an_error(market: Market) ->
     assert await listed(market, recall) == ({}, 0)
 
 
-async def test_another_hospitals_drug_of_another_patient_is_unknown(harness: Harness) -> None:
+@pytest.mark.parametrize("is_same_patient", [False, True])
+async def test_a_drug_in_another_hospitals_chart_is_unknown(
+    harness: Harness, is_same_patient: bool
+) -> None:
     reply = await harness.a.post("", transaction(patient("Ames"), BATCH, given(FIRST)))
     path = reply.document["entry"][1]["response"]["location"].partition("/_history")[0]
     await harness.settled()
     assert harness.a.gateway.record_index.former_goods() == []
-    reply = await harness.b.post("", transaction(patient("Bell"), given({"reference": path})))
+    dose = given({"reference": path})
+    bundle = transaction(patient("Bell"), dose)
+    if is_same_patient:
+        subject = {"reference": f"Patient/{owner_of(record_of(path)).hex()}"}
+        bundle = transaction(dose | {"subject": subject})
+    reply = await harness.b.post("", bundle)
     assert reply.status == 200, reply.body
     assert harness.b.gateway.record_index.former_goods() == [(record_of(path), 0, None)]
 

@@ -17,6 +17,7 @@ from ledger.schema.quality import RecallOpen
 from testnet.goods import events
 from tests.gateway.epcis.epcis_client import EpcisClient, encoded
 from tests.gateway.epcis.http.market import AT_MS, PACK, PRODUCT, B, Market, commissioning
+from tests.gateway.epcis.http.recorded_goods import add_visitor
 from tests.gateway.http.harness import Reply
 
 PATIENT = "CANARY, bed 12"
@@ -45,12 +46,6 @@ async def recall(market: Market) -> None:
 async def ask(client: EpcisClient, path: str, who: str = "clinician", **more: Any) -> Reply:
     method = "POST" if "body" in more else "GET"
     return await client.request(method, f"{client.hospital.runner.url}/v1/{path}", who=who, **more)
-
-
-def add_visitor(market: Market) -> None:
-    """Lets a clinician of a third member sign in at hospital B as "visitor"."""
-    there = market.harness.b
-    there.staff = {**there.staff, "visitor": market.third.hospital.staff["clinician"]}
 
 
 async def test_hidden_serial_numbers_are_resolved_only_for_own_staff(market: Market) -> None:
