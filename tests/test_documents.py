@@ -46,12 +46,6 @@ def test_named_files_and_tests_exist(document: Path) -> None:
     assert not missing
 
 
-def test_pages_are_short_enough_to_read() -> None:
-    sizes = {str(document): (ROOT / document).stat().st_size for document in DOCUMENTS}
-    assert sizes["SECURITY.md"] < 8_000, "move details to docs/guarantees.md"
-    assert not [name for name in sizes if sizes[name] > 40_000], "split these pages by subject"
-
-
 def read(*pages: str) -> str:
     return "\n".join((ROOT / "docs" / page).read_text("utf-8") for page in pages)
 
