@@ -63,7 +63,7 @@ class Demographics(Redacted, frozen=True):
         be the same person. The result is empty if the full birth date is unknown."""
         if len(self.birth_date) < len("1970-01-01"):
             return ()
-        return tuple(f"{family}|{self.birth_date}" for family in _spellings(self.families))
+        return tuple(f"{family}|{self.birth_date}" for family in spellings(self.families))
 
 
 def demographics_of(resource: dict[str, Value], at_ms: int) -> Demographics | None:
@@ -181,13 +181,14 @@ def includes(whole: Value, part: Value) -> bool:
 def _implies(detail: str, precise: Collection[str], vague: Collection[str]) -> bool:
     """Returns whether a value in `precise` equals one in `vague`, for a Patient `detail` such as
     `gender`. For a birth date or given name, it may also extend it, as `1980-05` does `1980`."""
-    precise, vague = _spellings(precise), _spellings(vague)
+    precise, vague = spellings(precise), spellings(vague)
     if detail in {"birthDate", "name.given"}:
         return any(value.startswith(vague) for value in precise)
     return not set(precise).isdisjoint(vague)
 
 
-def _spellings(values: Collection[str]) -> tuple[str, ...]:
+def spellings(values: Collection[str]) -> tuple[str, ...]:
+    """Returns every spelling of the names in `values`."""
     return tuple("|".join(values).split("|")) if values else ()
 
 
