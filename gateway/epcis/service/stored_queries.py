@@ -8,6 +8,7 @@ from chain.codec import Codec
 from chain.types import Milliseconds, PrincipalId, Unsigned
 from client.fhir_json import Value, parse
 from client.redacted import Redacted
+from gateway.core.webhooks import TARGET_CHARACTERS_MAX
 from gateway.epcis.model.documents import EpcFormat, instant
 from gateway.epcis.model.query import Query, QueryContext, from_document
 from gateway.epcis.model.schedule import Schedule, schedule_of
@@ -16,7 +17,6 @@ QUERY_BYTES_MAX: Final = 1 << 16
 NAME: Final = r"^[A-Za-z0-9_.~-]{1,64}\Z"
 RESERVED: Final = frozenset({"SimpleEventQuery", "SimpleMasterDataQuery", ".", ".."})
 SUBSCRIPTION_ID_BYTES: Final = 16
-TARGET_CHARACTERS_MAX: Final = 2_048
 TOKEN_CHARACTERS_MAX: Final = 512
 
 Name = Annotated[str, Meta(pattern=NAME)]

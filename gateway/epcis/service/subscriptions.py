@@ -9,24 +9,19 @@ import asyncio
 import base64
 import hmac
 import logging
-from collections.abc import AsyncIterator, Collection, Mapping
-from contextlib import asynccontextmanager
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping
 from functools import partial
 from hashlib import sha256
-from ipaddress import ip_address
 from typing import Final
-from urllib.parse import urlsplit
 
-import aiohttp
 from msgspec.structs import replace
 
-from chain.errors import InvalidMessage
 from chain.types import MILLISECONDS_MAX
 from client.fhir_json import Number, Value, canonical
 from gateway.core.chain import Chain
-from gateway.core.retry import backoff, run_with_retries
+from gateway.core.retry import run_with_retries
 from gateway.core.turns import Turns
+from gateway.core.webhooks import RETRY_S_MAX, DeliveryError, Fault, Terms, Webhooks, check_target
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.epcis.model.documents import EpcFormat, ResultEvent, instant, query_document
 from gateway.epcis.model.facets import time_ms
@@ -38,7 +33,6 @@ from gateway.epcis.service.queries import Queries
 from gateway.epcis.service.stored_queries import (
     SUBSCRIPTION,
     SUBSCRIPTION_ID_BYTES,
-    TARGET_CHARACTERS_MAX,
     TOKEN_CHARACTERS_MAX,
     NamedQuery,
     Subscription,
@@ -53,37 +47,20 @@ _LOG: Final = logging.getLogger("medlock.gateway")
 SUBSCRIPTIONS_MAX: Final = 256
 SENT_EVENTS_MAX: Final = 100
 """Maximum number of events per webhook request."""
-CONNECTIONS_MAX: Final = 32
-"""Maximum number of concurrent webhook connections, shared fairly among subscribers."""
-RESPONSE_TIMEOUT_S: Final = 10.0
-RETRY_S_MIN: Final = 1.0
-RETRY_S_MAX: Final = 600.0
 WAIT_S_MAX: Final = 1.0
 """The longest sleep before a scheduled subscription rechecks the clock, which can jump."""
 SIGNATURE: Final = "GS1-Signature"
 _FIELDS: Final = frozenset(
     {"dest", "signatureToken", "reportIfEmpty", "initialRecordTime", "schedule", "stream"}
 )
-
-
-@dataclass(frozen=True, slots=True)
-class DeliveryError:
-    """The error of a failing webhook delivery. `next_ms` is the time of the next attempt."""
-
-    code: str
-    detail: str
-    attempts: int
-    since_ms: int
-    next_ms: int
-
-    def to_json(self) -> dict[str, Value]:
-        return {
-            "code": self.code,
-            "detail": self.detail,
-            "attempts": Number(str(self.attempts)),
-            "since": instant(self.since_ms),
-            "nextAttemptAt": instant(self.next_ms),
-        }
+TERMS: Final = Terms(
+    setting="epcis_hosts",
+    field="dest",
+    target="epcis.target",
+    refused="epcis.receiver_",
+    slow="epcis.receiver_slow",
+    unreachable="epcis.receiver_unreachable",
+)
 
 
 class Subscriptions:
@@ -108,11 +85,9 @@ class Subscriptions:
         self._indexer = indexer
         self._subscriptions: dict[bytes, Subscription] = {}
         self._changing = Turns()
-        self._delivery_errors: dict[bytes, DeliveryError] = {}
+        self._webhooks = Webhooks(chain.clock, hosts, TERMS)
         self._tasks: dict[bytes, asyncio.Task[None]] = {}
         self._queue: asyncio.Queue[bytes] = asyncio.Queue()
-        self._connections = FairBudget(CONNECTIONS_MAX)
-        self._disconnected = asyncio.Condition()
 
     async def load(self) -> None:
         """Loads the stored subscriptions. Call it once, right after loading the queries."""
@@ -143,7 +118,7 @@ class Subscriptions:
 
     def failing(self) -> int:
         """Returns the number of subscriptions whose delivery is currently failing."""
-        return len(self._delivery_errors)
+        return len(self._webhooks.errors)
 
     # Requests.
 
@@ -184,7 +159,7 @@ class Subscriptions:
         target = document.get("dest")
         if not isinstance(target, str):
             raise invalid_controls("the webhook URL", "dest")
-        check_target(target, self._hosts)
+        check_target(target, self._hosts, TERMS)
         token = document.get("signatureToken", "")
         if not isinstance(token, str) or len(token) > TOKEN_CHARACTERS_MAX:
             raise invalid_controls(
@@ -235,9 +210,9 @@ class Subscriptions:
 
     def to_json(self, subscription: Subscription) -> dict[str, Value]:
         """Returns the subscription's API representation, including any delivery error."""
-        delivery_error = self._delivery_errors.get(subscription.id)
+        delivery_error = self._webhooks.errors.get(subscription.id)
         error: dict[str, Value] = (
-            {} if delivery_error is None else {"deliveryError": delivery_error.to_json()}
+            {} if delivery_error is None else {"deliveryError": _error_json(delivery_error)}
         )
         return {**subscription.to_json(), **error}
 
@@ -245,7 +220,7 @@ class Subscriptions:
         """Durably deletes a subscription and stops its deliveries."""
         await self._chain.in_thread(lambda: self._storage.remove(subscription.id))
         self._subscriptions.pop(subscription.id, None)
-        self._delivery_errors.pop(subscription.id, None)
+        self._webhooks.errors.pop(subscription.id, None)
         task = self._tasks.pop(subscription.id, None)
         if task is not None:
             task.cancel()
@@ -268,20 +243,14 @@ class Subscriptions:
     # Delivery.
 
     async def run(self) -> None:
-        session = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(limit=CONNECTIONS_MAX),
-            timeout=aiohttp.ClientTimeout(total=RESPONSE_TIMEOUT_S),
-            cookie_jar=aiohttp.DummyCookieJar(),
-            trust_env=False,
-        )
-        async with session, asyncio.TaskGroup() as tasks:
+        async with self._webhooks.opened(), asyncio.TaskGroup() as tasks:
             while True:
                 name = await self._queue.get()
                 if name in self._subscriptions:
-                    task = tasks.create_task(self._serve(session, name), name="subscription")
+                    task = tasks.create_task(self._serve(name), name="subscription")
                     self._tasks[name] = task
 
-    async def _serve(self, session: aiohttp.ClientSession, name: bytes) -> None:
+    async def _serve(self, name: bytes) -> None:
         schedule = self._subscriptions[name].times()
         await self._rewind_other_history(self._subscriptions[name])
         due_ms = self._chain.clock.wall_ms()
@@ -295,7 +264,7 @@ class Subscriptions:
                 due_ms = following
                 await until(self._chain.clock, due_ms)
             try:
-                await self._send_new(session, name)
+                await self._send_new(name)
             except Exception as error:  # noqa: BLE001 - one subscription does not end the node
                 kind = type(error).__name__
                 _LOG.error("a subscription failed with an unexpected error: %s", kind)
@@ -312,7 +281,7 @@ class Subscriptions:
             _LOG.warning("a subscription starts over, because the chain lacks its last event")
             self._subscriptions[subscription.id] = replace(subscription, sent=0, sent_ms=0)
 
-    async def _send_new(self, session: aiohttp.ClientSession, name: bytes) -> None:
+    async def _send_new(self, name: bytes) -> None:
         """Delivers the new results of the subscription with the ID `name`."""
         empty, maximum = True, SENT_EVENTS_MAX
         while (subscription := self._subscriptions.get(name)) is not None:
@@ -329,7 +298,7 @@ class Subscriptions:
             deliver = bool(page.events) or (report and bool(subscription.schedule))
             notified_ms = subscription.notified_ms
             if deliver:
-                if not await self._deliver(session, subscription, page.events):
+                if not await self._deliver(subscription, page.events):
                     maximum = max(1, maximum // 2)
                     continue
                 empty, notified_ms = False, self._chain.clock.wall_ms()
@@ -344,12 +313,7 @@ class Subscriptions:
             if page.next is None:
                 return
 
-    async def _deliver(
-        self,
-        session: aiohttp.ClientSession,
-        subscription: Subscription,
-        events: tuple[ResultEvent, ...],
-    ) -> bool:
+    async def _deliver(self, subscription: Subscription, events: tuple[ResultEvent, ...]) -> bool:
         """Posts `events` to the subscription's webhook, retrying until it accepts them. Returns
         False if it rejects two or more events as too large (413), so the caller can send fewer."""
         document = query_document(
@@ -360,67 +324,22 @@ class Subscriptions:
             subscription=subscription.id.hex(),
         )
         body = await self._chain.in_thread(lambda: canonical(document))
-        pauses = enumerate(backoff(RETRY_S_MIN, RETRY_S_MAX), 1)
-        since_ms = self._chain.clock.wall_ms()
-        while True:
-            code, detail = await self._attempt(session, subscription, body)
-            if not code:
-                self._delivery_errors.pop(subscription.id, None)
-                return True
-            if code == "epcis.receiver_413" and len(events) > 1:
+        while fault := await self._attempt(subscription, body):
+            if fault.code == "epcis.receiver_413" and len(events) > 1:
                 return False
-            attempts, pause_s = next(pauses)
-            next_ms = self._chain.clock.wall_ms() + int(pause_s * 1_000)
-            self._delivery_errors[subscription.id] = DeliveryError(
-                code, detail, attempts, since_ms, next_ms
-            )
-            _LOG.info("a webhook delivery failed and will be retried: %s", code)
-            await asyncio.sleep(pause_s)
+            await self._webhooks.back_off(subscription.id, fault)
+        self._webhooks.errors.pop(subscription.id, None)
+        return True
 
-    async def _attempt(
-        self, session: aiohttp.ClientSession, subscription: Subscription, body: bytes
-    ) -> tuple[str, str]:
-        """Posts `body` once. Returns (error code, message), or two empty strings on success."""
+    async def _attempt(self, subscription: Subscription, body: bytes) -> Fault | None:
+        """Posts `body` once. Returns None on success."""
         if not await self._chain.in_thread(lambda: self._is_authorized(subscription)):
-            return "epcis.caller_ended", "the subscriber was blocked or no longer has a valid key"
-        headers = {"Content-Type": "application/json"}
+            detail = "the subscriber was blocked or no longer has a valid key"
+            return Fault("epcis.caller_ended", detail)
+        headers = [("Content-Type", "application/json")]
         if subscription.signature_token:
-            headers[SIGNATURE] = signature(subscription.signature_token, body)
-        try:
-            check_target(subscription.target, self._hosts)
-            async with (
-                self._connection(subscription.caller),
-                session.post(
-                    subscription.target, data=body, headers=headers, allow_redirects=False
-                ) as response,
-            ):
-                if 200 <= response.status < 300:
-                    return "", ""
-                return (
-                    f"epcis.receiver_{response.status}",
-                    f"the receiver returned HTTP {response.status}; redirects are not followed",
-                )
-        except InvalidMessage:
-            return "epcis.target", "this node's configuration does not allow the webhook's URL"
-        except TimeoutError:
-            return "epcis.receiver_slow", f"no response within {RESPONSE_TIMEOUT_S:g} s"
-        except (aiohttp.ClientError, OSError, ValueError):
-            return "epcis.receiver_unreachable", "the connection to the receiver failed or was lost"
-
-    @asynccontextmanager
-    async def _connection(self, caller: bytes) -> AsyncIterator[None]:
-        """Holds one of the outgoing webhook connections that `caller` may use, waiting if none is
-        free. Each caller has a limit, so that one caller's slow webhooks delay no one else's."""
-        path = (caller,)
-        async with self._disconnected:
-            await self._disconnected.wait_for(lambda: self._connections.available(path) > 0)
-            self._connections.take(path, 1)
-        try:
-            yield
-        finally:
-            self._connections.give_back(path, 1)
-            async with self._disconnected:
-                self._disconnected.notify_all()
+            headers.append((SIGNATURE, signature(subscription.signature_token, body)))
+        return await self._webhooks.post(subscription.caller, subscription.target, headers, body)
 
     def _is_authorized(self, subscription: Subscription) -> bool:
         state, caller = self._chain.state, subscription.caller
@@ -466,34 +385,11 @@ def _initial(value: Value, now_ms: int) -> int:
     return at_ms
 
 
-def check_target(url: str, hosts: Collection[str]) -> None:
-    """Raises `InvalidMessage` unless `url` is on one of `hosts` and uses HTTPS or a loopback IP.
-
-    The node runs inside a hospital network, so a client's URL must not make it connect to internal
-    machines (server-side request forgery). Unlike a denylist, an allowlist cannot be bypassed with
-    another address notation or a DNS name. Redirects are never followed.
-    """
-    if len(url) > TARGET_CHARACTERS_MAX or not url.isascii() or not url.isprintable():
-        raise _invalid_target(f"at most {TARGET_CHARACTERS_MAX} printable characters")
-    try:
-        parts = urlsplit(url)
-        host, port = parts.hostname or "", parts.port
-    except ValueError:
-        raise _invalid_target("a URL") from None
-    if parts.username is not None or parts.password is not None or parts.fragment or port == 0:
-        raise _invalid_target("a URL without a user name, password or fragment")
-    if parts.scheme != "https" and not (parts.scheme == "http" and _is_loopback(host)):
-        raise _invalid_target("an https URL")
-    if host not in hosts:
-        raise _invalid_target("a host listed in [gateway] epcis_hosts")
-
-
-def _is_loopback(host: str) -> bool:
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return False
-
-
-def _invalid_target(expected: str) -> InvalidMessage:
-    return InvalidMessage("epcis.target", "dest", f"expected {expected}")
+def _error_json(error: DeliveryError) -> dict[str, Value]:
+    return {
+        "code": error.fault.code,
+        "detail": error.fault.detail,
+        "attempts": Number(str(error.attempts)),
+        "since": instant(error.since_ms),
+        "nextAttemptAt": instant(error.next_ms),
+    }

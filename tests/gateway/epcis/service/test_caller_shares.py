@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
+from gateway.core import webhooks
 from gateway.epcis.service import captures, jobs, queries, subscriptions
 from gateway.epcis.service.supply import EpcisSettings
 from tests.gateway.epcis.epcis_client import (
@@ -113,8 +114,8 @@ async def test_slow_receivers_do_not_delay_another_caller(
     hospitals: Hospitals, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The slow receivers keep their connections open and never respond."""
-    monkeypatch.setattr(subscriptions, "CONNECTIONS_MAX", LIMIT)
-    monkeypatch.setattr(subscriptions, "RESPONSE_TIMEOUT_S", 3_600.0)
+    monkeypatch.setattr(webhooks, "CONNECTIONS_MAX", LIMIT)
+    monkeypatch.setattr(webhooks, "RESPONSE_TIMEOUT_S", 3_600.0)
     held = 0
 
     async def never(_: web.Request) -> web.StreamResponse:

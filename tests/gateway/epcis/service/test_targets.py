@@ -3,7 +3,8 @@
 import pytest
 
 from chain.errors import InvalidMessage
-from gateway.epcis.service.subscriptions import check_target
+from gateway.core.webhooks import check_target
+from gateway.epcis.service.subscriptions import TERMS
 
 HOSTS = ("erp.example.org", "10.0.0.7", "2001:db8::7", "127.0.0.1")
 
@@ -19,9 +20,9 @@ HOSTS = ("erp.example.org", "10.0.0.7", "2001:db8::7", "127.0.0.1")
     ],
 )
 def test_accepts_listed_hosts(url: str) -> None:
-    check_target(url, HOSTS)
+    check_target(url, HOSTS, TERMS)
     with pytest.raises(InvalidMessage):
-        check_target(url, ())
+        check_target(url, (), TERMS)
 
 
 @pytest.mark.parametrize(
@@ -63,6 +64,6 @@ def test_accepts_listed_hosts(url: str) -> None:
 )
 def test_rejects_all_other_urls(url: str) -> None:
     with pytest.raises(InvalidMessage) as refused:
-        check_target(url, HOSTS)
+        check_target(url, HOSTS, TERMS)
     assert refused.value.code == "epcis.target"
     assert url not in str(refused.value) or not url
