@@ -19,11 +19,9 @@ from chain.errors import InvalidMessage
 from chain.types import DAY_MS
 from cli.arguments import FILE_OR_STDIN, PRINCIPAL_ID
 from cli.session import Session
-from client.categories import category_label
 from client.crypto.note import NOTE_BYTES_MAX, open_note
 from client.errors import ApiError, NotARecipient, Tampered
 from client.files import read_bounded
-from client.wallets.wallet import Wallet
 from ledger.schema.fields import Outcome, Purpose
 from node.operator.errors import InvalidArgument
 
@@ -158,10 +156,10 @@ def format_purposes(purposes: Iterable[Purpose], *, deny: bool = False) -> str:
     return ", ".join(f"{PURPOSES[each]} ({each})" for each in purposes) or unnamed
 
 
-def format_categories(
-    categories: Sequence[bytes], patient: bytes, wallet: Wallet, *, permits: bool = False
+async def format_categories(
+    categories: Sequence[bytes], patient: bytes, session: Session, *, permits: bool = False
 ) -> str:
-    names = [category_label(each, patient, wallet) for each in categories]
+    names = [await session.category_name(patient, each) for each in categories]
     return ", ".join(names) or ("all but restricted" if permits else "every category")
 
 

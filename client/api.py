@@ -10,6 +10,7 @@ import logging
 import re
 import ssl
 import time
+from base64 import b64encode
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
@@ -18,7 +19,7 @@ from hashlib import sha256
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any, Final, Literal, Protocol, TypeAlias, TypeVar
-from urllib.parse import quote
+from urllib.parse import parse_qs, quote, urlencode, urlsplit
 
 import aiohttp
 import msgspec
@@ -562,6 +563,23 @@ class Client:
         Privacy officers read this way because their wallets lack their organization's key."""
         path = f"/v1/patients/{patient.hex()}/notes/{digest.hex()}"
         return decode(_Note, await self.get_json(path)).text
+
+    async def patient_with_number(self, number: str) -> bytes:
+        """Asks a privacy officer's gateway who has a record `number`, which it logs as an access.
+        The number is posted, so that it stays out of the logs of proxies."""
+        escaped = re.sub(r"[\\$,]", r"\\\g<0>", number)
+        form = urlencode({"patient.identifier": escaped, "_count": 1}).encode()
+        headers = {"Content-Type": "application/x-www-form-urlencoded"}
+        request = Request("POST", "/fhir/R4/AuditEvent/_search", {}, form, headers)
+        bundle = (await self._transport.call(request)).document()
+        searched = parse_qs(urlsplit(bundle["link"][0]["url"]).query)
+        return bytes.fromhex(searched["patient"][0])
+
+    async def user_name(self, access: bytes) -> str | None:
+        """Asks a privacy officer's gateway for the user for whom a service made an `access`."""
+        fhir_id = b64encode(access, b"-.").decode().rstrip("=")
+        event = await self.get_json(f"/fhir/R4/AuditEvent/{fhir_id}")
+        return next((agent.get("name") for agent in event["agent"] if "altId" in agent), None)
 
     async def reference(self, record: bytes) -> bytes:
         """Asks the caller's gateway for the keyed hash by which other ledger entries, such as care

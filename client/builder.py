@@ -165,6 +165,8 @@ class AccessClaim:
     records: tuple[bytes, ...] = ()
     category: bytes | None = None
     author: bytes | None = None
+    user: bytes | None = None
+    """The ID of the person for whom a service reads."""
 
 
 @dataclass(slots=True)
@@ -446,6 +448,7 @@ class TransactionBuilder:
                 claim.basis,
                 claim.cited,
                 deferred,
+                claim.user,
             )
         )
         return access

@@ -1,8 +1,8 @@
 """Converts between the names and IDs of a patient's record categories.
 
 The IDs of the built-in categories, `emergency-summary` and `restricted`, are computed from the
-pseudonym. All other IDs are random, including that of a patient's general category. That category
-can therefore be identified only if the wallet has its key, or if the patient has no other category.
+pseudonym. All other IDs are random, including that of a patient's general category. The patient's
+ledger entry names that category.
 """
 
 import re
@@ -82,9 +82,9 @@ def _general_in_wallet(wallet: Wallet, patient: bytes) -> bytes | None:
     )
 
 
-def category_label(category: bytes, patient: bytes, wallet: Wallet) -> str:
-    """Returns a category's name if it is known, or else its hex ID."""
+def category_label(category: bytes, patient: bytes, general: bytes | None) -> str:
+    """Returns a category's name, or else its hex ID. `general` is the patient's general one."""
     for name, each in derived_categories(patient).items():
         if each == category:
             return name
-    return GENERAL if category == _general_in_wallet(wallet, patient) else category.hex()
+    return GENERAL if category == general else category.hex()

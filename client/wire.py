@@ -20,6 +20,8 @@ PATIENT_HEADER: Final = "Medlock-Patient"
 """The HTTP header that names the patient to whom every resource of a FHIR write must belong."""
 CORRECTION_HEADER: Final = "Medlock-Correction"
 """The HTTP header that, if `true`, lets a FHIR update change a Patient's identifying details."""
+USER_HEADER: Final = "Medlock-User"
+"""The HTTP header in which a service names the person for whom it reads."""
 BEHIND_HEADER: Final = "Medlock-Behind"
 """The response header that, if `true`, says that the node may have lacked recent blocks. A GET
 request that has it takes such a node's rejection as it is."""

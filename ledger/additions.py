@@ -12,11 +12,20 @@ from typing import Annotated, Any, Final, Literal, TypeVar, Union, get_args, get
 from msgspec import defstruct, field, structs
 
 from chain.codec import Codec, Record
+from ledger.schema.consent import AccessLog
+from ledger.schema.fields import BasisKind
 from ledger.schema.goods import EventStrike
 from ledger.schema.quality import RecallMatch
 
 T = TypeVar("T")
-ADDITIONS: Final[dict[int, tuple[object, ...]]] = {2: (EventStrike, RecallMatch)}
+ADDITIONS: Final[dict[int, tuple[object, ...]]] = {
+    2: (
+        EventStrike,
+        RecallMatch,
+        (BasisKind, "lookup"),
+        (AccessLog, "user"),
+    )
+}
 """What each rules version after the first adds: a member of a union, such as an action, as its
 class; a field or parameter as `(class, name)`; and a value of a `Literal` as `(Role, value)`."""
 

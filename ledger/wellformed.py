@@ -141,11 +141,15 @@ def _check_access(action: AccessLog, field: str) -> None:
     check_ordered(action.records, f"{field}.records")
     wholly = action.category is not None and action.author is not None
     partly = action.category is not None or action.author is not None
-    if wholly == bool(action.records) or partly != wholly:
+    if action.basis == "lookup":
+        is_clear = not (partly or action.records or action.deferred or action.user)
+    else:
+        is_clear = wholly != bool(action.records) and partly == wholly
+    if not is_clear:
         raise InvalidMessage(
             "access.unclear_target",
             f"{field}.records",
-            "specify either records, or a category and its author",
+            "specify either records, or a category and its author; a lookup has neither",
         )
     _check_owner(action.records, owner_of(action.access), field)
     if len(action.cited or b"") not in (_CITED_BYTES if action.basis in CITING else (0,)):

@@ -30,13 +30,18 @@ from cli.records.bundle_submission import ledger_ms
 from cli.session import Session, member_command, personal_command
 from client import endpoints
 from client.builder import Provision
-from client.categories import category_label
 from client.consents import add_grant
 from client.models.patients import ListedAccess
 from client.wallets.wallet import Wallet
 from ledger.identity.proxies import is_active
 from ledger.ids import organization_owner, owner_of
-from ledger.schema.consent import AccessDecide, AccessDispute, AccessResolve, DisputeEntry
+from ledger.schema.consent import (
+    AccessDecide,
+    AccessDispute,
+    AccessEntry,
+    AccessResolve,
+    DisputeEntry,
+)
 from ledger.schema.fields import Effect, Outcome, Purpose
 from node.operator.errors import InvalidArgument
 
@@ -91,7 +96,7 @@ async def requests_command(session: Session, patient: bytes | None) -> None:
     requests = [
         entry_document(
             each,
-            about=format_categories(each.entry.categories, owner, session.wallet, permits=True),
+            about=await format_categories(each.entry.categories, owner, session, permits=True),
             note=await decrypt_note(session, owner, each.entry.note),
         )
         for owner, each in await session.api.person_items(endpoints.REQUESTS, patient)
@@ -188,25 +193,39 @@ async def _consenting_id(session: Session, patient: bytes) -> bytes:
 
 @access.command()
 @patient_option
+@click.option("--number", help="The patient's record number, as VALUE or SYSTEM|VALUE.")
 @click.option("--actor", type=PRINCIPAL_ID, help="Show only reads by the principal with this ID.")
 @click.option("--from", "from_ms", type=timestamp, help="The first date or time to include.")
 @click.option("--until", "until_ms", type=end_timestamp, help="The last day to include, or a time.")
+@require(
+    lambda given: given["patient"] is None or given["number"] is None,
+    "the patient is named twice",
+    "pass either --patient or --number",
+)
 @member_command
 async def log(
     session: Session,
+    *,
     patient: bytes | None,
+    number: str | None,
     actor: bytes | None,
     from_ms: int | None,
     until_ms: int | None,
 ) -> None:
     """List every logged access to a patient's records, oldest first.
 
-    Auditors can omit --patient to list the reads by their own organization's staff, by default for
-    the last seven days. For new keys, merges and separations, see `medlock identity list`.
+    Auditors can pass --number instead of --patient, which the patient then sees in this log.
+    Without either, they list the reads by their own organization's staff, by default for the last
+    seven days. For new keys, merges and separations, see `medlock identity list`.
 
     A read is flagged if it was logged afterward and the ledger could not confirm its basis.
     """
     organization = session.wallet.organization
+    if number is not None:
+        if session.wallet.kind != "auditor" or not number:
+            cause = "--number needs a record number and a privacy officer's wallet"
+            raise InvalidArgument(cause, fix="pass --patient PSEUDONYM")
+        patient = await session.api.patient_with_number(number)
     if patient is None and session.wallet.kind == "auditor" and organization is not None:
         if from_ms is None:
             from_ms = max(await ledger_ms(session.api) - 7 * DAY_MS, 0)
@@ -284,15 +303,17 @@ async def _document(
     session: Session, each: ListedAccess, names: dict[bytes, str | None]
 ) -> dict[str, Any]:
     """Converts the access log entry `each` to JSON. `names` caches the decrypted name of each
-    reader, by the hash of the note that contains it."""
+    reader, by the hash of the note that contains it, or else by the ID of a service's user."""
     entry, patient = each.entry, owner_of(each.id)
     note = each.reader.name
     # A reader's name is sealed only to the patient and their proxies.
     if note is not None and note not in names and session.wallet.organization is None:
         names[note] = await decrypt_note(session, patient, note)
     name = None if note is None else names.get(note)
-    categories = [category_label(one.category, patient, session.wallet) for one in entry.contents]
-    count = len(entry.records)
+    if entry.user is not None and session.wallet.kind == "auditor":
+        if entry.named not in names and entry.organization == session.wallet.organization:
+            names[entry.named] = await session.api.user_name(each.id)
+        name = names.get(entry.named)
     return entry_document(
         each,
         patient=patient.hex(),
@@ -300,7 +321,7 @@ async def _document(
         who=_describe_reader(each, name, session.wallet),
         name=name,
         kind=each.reader.kind,
-        what=f"{count} record{'s' if count > 1 else ''}" if count else f"all of {categories[0]}",
+        what=await _extent(session, patient, entry),
         deferred=entry.had_no_quorum,
         flagged=entry.flagged,
         reads=entry.reads,
@@ -308,14 +329,26 @@ async def _document(
     )
 
 
+async def _extent(session: Session, patient: bytes, entry: AccessEntry) -> str:
+    """Describes what an access revealed."""
+    if count := len(entry.records):
+        return f"{count} record{'s' if count > 1 else ''}"
+    if entry.contents:
+        return f"all of {await session.category_name(patient, entry.contents[0].category)}"
+    return "this log, by record number" if entry.basis == "lookup" else "no records"
+
+
 def _describe_reader(each: ListedAccess, name: str | None, wallet: Wallet) -> str:
     """Describes the reader in the access log entry `each`, for the user of `wallet`. A patient or
     proxy sees the reader's `name`, whereas staff see the reader's principal ID."""
-    if each.entry.actor == wallet.principal:
+    if each.entry.actor == wallet.principal and each.entry.user is None:
         return "you"
     role = f"{READERS[each.reader.kind]} {each.reader.organization or ''}".strip()
     if wallet.organization is not None:
-        return f"{each.entry.actor.hex()}, {role}"
+        role = f"{each.entry.actor.hex()}, {role}"
+    if each.entry.user is not None:
+        user = f"user {each.entry.user.hex()}" if name is None else one_line(name)
+        return f"{user}, through {role}"
     return role if name is None else f"{one_line(name)}, {role}"
 
 

@@ -135,8 +135,8 @@ async def list_command(session: Session, *, patient: bytes | None, everything: b
         entry_document(
             each,
             grantee=_grantee(each.id, names),
-            about=format_categories(
-                each.entry.categories, owner, session.wallet, permits=each.entry.effect == "permit"
+            about=await format_categories(
+                each.entry.categories, owner, session, permits=each.entry.effect == "permit"
             ),
             status=_status(each.entry, at_ms),
         )

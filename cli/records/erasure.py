@@ -13,7 +13,6 @@ from cli.options import decrypt_note, entry_document, note_option, patient_optio
 from cli.output import column_table, print_document, print_list
 from cli.session import Session, administrator_command, member_command, personal_command
 from client import endpoints
-from client.categories import category_label
 from client.models.patients import ListedErasure
 from client.wallets.wallet import Wallet
 from ledger.ids import owner_of
@@ -285,7 +284,7 @@ async def _document(session: Session, parts: Sequence[ListedErasure]) -> dict[st
     records = sorted({it.hex() for part in parts for it in part.entry.records if entry.records})
     what = ", ".join(f"record {each}" for each in records) or "all records of the patient"
     if entry.category is not None:
-        what = f"category {category_label(entry.category, patient, session.wallet)}"
+        what = f"category {await session.category_name(patient, entry.category)}"
     erased = [each for each in parts if each.entry.status == "erased"]
     leading = min(parts, key=lambda it: (it.entry.ended_ms or 0, it.obstacle == "void"))
     outcome: str = "void" if leading.obstacle == "void" else leading.entry.status

@@ -13,7 +13,6 @@ from cli.options import (
 from cli.output import print_document, print_list
 from cli.session import Session, administrator_command, member_command
 from client import endpoints
-from client.categories import category_label
 from ledger.ids import owner_of
 from ledger.schema.care import HoldEntry, HoldLift
 
@@ -60,7 +59,7 @@ async def list_command(session: Session, patient: bytes | None) -> None:
     holds = [
         entry_document(
             each,
-            what=_scope(session, owner_of(each.id), each.entry),
+            what=await _scope(session, owner_of(each.id), each.entry),
             note=await decrypt_note(session, owner_of(each.id), each.entry.note),
         )
         async for each in session.api.items(endpoints.HOLDS, owner)
@@ -69,8 +68,8 @@ async def list_command(session: Session, patient: bytes | None) -> None:
     print_list("holds", holds, "no legal holds", hold="id", organization="organization", **columns)
 
 
-def _scope(session: Session, patient: bytes, hold: HoldEntry) -> str:
+async def _scope(session: Session, patient: bytes, hold: HoldEntry) -> str:
     what = "all records of the patient"
     if hold.category is not None:
-        what = category_label(hold.category, patient, session.wallet)
+        what = await session.category_name(patient, hold.category)
     return what if hold.author is None else f"{what}, if written by {hold.author}"

@@ -92,7 +92,7 @@ async def list_command(session: Session, patient: bytes | None) -> None:
         entry_document(
             each,
             patient=owner.hex(),
-            about=format_categories(each.entry.categories, owner, session.wallet),
+            about=await format_categories(each.entry.categories, owner, session),
             status=_status(each.entry, at_ms),
         )
         for owner, each in await session.api.person_items(endpoints.PROXIES, patient)

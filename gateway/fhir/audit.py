@@ -45,7 +45,7 @@ TypeOf = Callable[[bytes], str | None]
 """A function that returns a record's resource type, or None if the requester may not know it."""
 
 
-def audit_event(
+def audit_event(  # noqa: PLR0913 - one parameter for each source
     access: bytes,
     entry: AccessEntry,
     actor: Party,
@@ -54,12 +54,14 @@ def audit_event(
     signer: Party | None = None,
     dispute: DisputeEntry | None = None,
     type_of: TypeOf = lambda _: None,
+    user_name: str | None = None,
 ) -> Resource:
     """Returns the AuditEvent for the access log `entry` with the id `access`.
 
     `actor` is the person or service that read. `observer` is the actor's organization, or this
     node's if a patient read their own records. `signer` is listed too if it signed on behalf of
     `actor`. `dispute` is any complaint about the read, and `type_of` looks up a record's type.
+    `user_name` is the name of the user for whom a service read, if the caller may see it.
     """
     at_ms = logged_ms(access)
     found: Resource = {
@@ -76,7 +78,7 @@ def audit_event(
         "recorded": instant(at_ms),
         "outcome": SUCCESS,
         "purposeOfEvent": [concept(ACT_REASON, entry.purpose)],
-        "agent": list(_agents(entry, actor, observer, signer)),
+        "agent": [*_agents(entry, actor, observer, signer), *_user(entry, user_name)],
         "source": {"observer": reference_to(observer)},
         "entity": [_patient_entity(access, entry), *_entities(entry, type_of)],
     }
@@ -111,6 +113,14 @@ def _agents(
     if signer is not None and signer != actor:
         agents.append({"who": reference_to(signer), "requestor": False})
     return tuple(agents)
+
+
+def _user(entry: AccessEntry, name: str | None) -> tuple[Resource, ...]:
+    """Returns the agent for the user for whom a service read, if it named one."""
+    if entry.user is None:
+        return ()
+    agent: Resource = {"altId": entry.user.hex(), "requestor": False}
+    return (agent if name is None else {**agent, "name": name},)
 
 
 def _patient_entity(access: bytes, entry: AccessEntry) -> Resource:

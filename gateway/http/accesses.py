@@ -110,6 +110,8 @@ async def list_flagged_accesses(call: Call) -> web.Response:
 
         def flagged(each: ListedAccess) -> FlaggedAccess:
             name = names.get(each.entry.actor)
+            if each.entry.user is not None:
+                name = call.request.app[STAFF_NAMES].reader_of(each.entry)
             if each.reader.kind != "clinician":
                 return FlaggedAccess(each, name, ())
             person = person_of(view, owner_of(each.id)).ids

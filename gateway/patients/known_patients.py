@@ -19,6 +19,7 @@ from gateway.fhir.demographics import (
     Demographics,
     changes,
     contradictions,
+    format_number,
     identity_conflicts,
     issued_by,
     losses,
@@ -164,6 +165,18 @@ class KnownPatients:
         if not issued_by((number,), self._systems):
             return None
         return {patient for patient, _ in self._with_number(self._state(), number)}
+
+    def with_value(self, value: str, system: str | None = None) -> set[bytes]:
+        """Returns the people who have this number or else had it, with one pseudonym for each.
+        Without a `system`, it tries those that are configured for matching patients."""
+        systems = self._systems if system is None else {system}
+        numbers = [format_number(issuer, value) for issuer in systems]
+        state = self._state()
+        for find in (self._persons.patients_who_have, self._persons.patients_who_had):
+            owners = {owner_of(entry.record) for number in numbers for entry in find(number)}
+            if owners:
+                return {survivor(state, owner) for owner in owners}
+        return set()
 
     def check_mergeable(self, patient: bytes, other: bytes) -> None:
         """Raises `AnotherPerson` if the demographics show that these are two different people."""

@@ -201,6 +201,7 @@ def action_of(claim: AccessClaim, access: bytes) -> AccessLog:
         claim.basis,
         claim.cited,
         None,
+        claim.user,
     )
 
 

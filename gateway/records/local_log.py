@@ -494,6 +494,7 @@ def _read_line(raw: bytes, start: int, previous: bytes | None) -> _Line | None:
         access.basis,
         access.cited,
         None,
+        access.user,
     )
     line = _line(action, access.accessed_ms, previous or access.previous, access.repeats)
     return line if line.raw == raw[start:end] else None

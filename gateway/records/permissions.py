@@ -60,6 +60,8 @@ class Requester:
     principal: bytes
     purpose: Purpose
     consent: bytes | None = None
+    user: bytes | None = None
+    """The ID of the person for whom a service reads. It is logged, and changes no decision."""
     reserve: Callable[[int], None] = field(default=_unlimited, compare=False, repr=False)
     """Receives the size of a read before it is logged, and raises an error to refuse it."""
 

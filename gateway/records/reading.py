@@ -802,6 +802,7 @@ def _claim(requester: Requester, part: Sequence[ReadPlan]) -> AccessClaim:
         () if first.whole_group else tuple(plan.record for plan in part),
         first.category if first.whole_group else None,
         first.author if first.whole_group else None,
+        requester.user,
     )
 
 

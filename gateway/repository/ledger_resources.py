@@ -126,6 +126,7 @@ class _ResourceBuilder:
         self._is_auditing = context.caller.is_privacy_officer
         self._known: dict[bytes, bool] = {}
         self._permissions = context.permissions(state)
+        self._users = context.store.users
 
     def may_know_of(self, patient: bytes) -> bool:
         """Returns whether the requester may know that the ledger has data on this patient."""
@@ -180,6 +181,9 @@ class _ResourceBuilder:
     def access(self, access: bytes, entry: AccessEntry) -> Resource:
         has_read = entry.actor == self._reader
         observer = self.member(entry.organization or self.our_member)
+        user_name = None
+        if entry.user is not None and (self._is_auditing or has_read):
+            user_name = self._users.name_of(entry.actor, entry.user)
         return audit_event(
             access,
             self._without_restricted(access, entry) or entry,
@@ -187,6 +191,7 @@ class _ResourceBuilder:
             observer,
             signer=self.party(entry.signer),
             dispute=DISPUTE.get(self._state, access),
+            user_name=user_name,
             type_of=self._type_of if has_read or self._is_service else lambda _: None,
         )
 

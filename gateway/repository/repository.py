@@ -12,7 +12,7 @@ from gateway.fhir.identity import is_ledger_id
 from gateway.fhir.names import Resource
 from gateway.records.reading import Opened
 from gateway.records.writing import Destination
-from gateway.repository import history, ledger_resources, searchsets
+from gateway.repository import history, ledger_resources, number_lookup, searchsets
 from gateway.repository.client_ids import resolve_references
 from gateway.repository.context import Context
 from gateway.repository.errors import unknown
@@ -54,6 +54,8 @@ class Repository(Context):
 
     async def search(self, types: Sequence[str], pairs: Iterable[tuple[str, str]]) -> Resource:
         """Runs the search in `pairs` of (parameter, value), and returns one page as a Bundle."""
+        if self.caller.is_privacy_officer and tuple(types) == ("AuditEvent",):
+            pairs = await number_lookup.with_pseudonyms(self, pairs)
         now_ms = self.store.chain.clock.wall_ms()
         query = await self.in_search_thread(partial(searchsets.checked_query, self, types, pairs))
         position = searchsets.position_of(self, query, now_ms)

@@ -20,6 +20,7 @@ from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.patients.known_patients import KnownPatients
 from gateway.patients.persons import Persons
+from gateway.records.named_users import NamedUsers
 from gateway.records.reading import AuditedReader
 from gateway.records.writing import RecordWriter
 from gateway.repository.conditional_lock import ConditionalLock
@@ -60,6 +61,7 @@ class ResourceStore:
     time_zone: tzinfo
     category_rules: CategoryRules
     seeds: Seeds
+    users: NamedUsers
     uploads: FairTable[bytes, bytes, Upload] = field(
         default_factory=lambda: FairTable(UNFINISHED_MAX)
     )

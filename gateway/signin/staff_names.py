@@ -21,6 +21,7 @@ from gateway.database.encrypted_map import EncryptedMap
 from gateway.keys.key_grants import may_have_access
 from gateway.keys.resealing import KEY_CHANGES, principals_with_new_keys
 from gateway.keys.rights import changes_in
+from gateway.records.named_users import NamedUsers
 from gateway.signin.apps.registry import App
 from ledger import queries
 from ledger.access import patient_queries
@@ -30,7 +31,7 @@ from ledger.identity.links import person_of
 from ledger.identity.proxies import is_active
 from ledger.ids import access_id, owner_of
 from ledger.records.scopes import scope_of
-from ledger.schema.consent import ACCESS, APPOINTMENT, AccessLog, ReaderIntroduce
+from ledger.schema.consent import ACCESS, APPOINTMENT, AccessEntry, AccessLog, ReaderIntroduce
 from ledger.state import DecodedState
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -44,11 +45,16 @@ class StaffNames:
     provider, whose names are saved at sign-in. The names of patients' apps are included."""
 
     def __init__(
-        self, path: Path, signed_in: EncryptedMap, apps: Callable[[], Mapping[bytes, App]] = dict
+        self,
+        path: Path,
+        signed_in: EncryptedMap,
+        apps: Callable[[], Mapping[bytes, App]] = dict,
+        users: NamedUsers | None = None,
     ) -> None:
         self._signed_in = signed_in
         self._file = OperatorFile(path, read_names)
         self._apps = apps
+        self._users = users
 
     def current(self) -> Mapping[bytes, str]:
         """Returns all known staff names by principal ID. Blocking."""
@@ -66,6 +72,12 @@ class StaffNames:
             return name
         raw = self._signed_in.get(principal)
         return None if raw is None else raw.decode(errors="replace")
+
+    def reader_of(self, entry: AccessEntry) -> str | None:
+        """Returns the name of whoever made a logged access, or of their user. Blocking."""
+        if entry.user is None:
+            return self.name_of(entry.actor)
+        return None if self._users is None else self._users.name_of(entry.actor, entry.user)
 
     def keep(self, principal: bytes, name: str) -> None:
         """Stores a name supplied by the identity provider. Blocking."""
@@ -129,14 +141,14 @@ class ReaderIntroducer:
             patient = owner_of(access)
             entry = patient_queries.access(state, access)
             assert entry is not None, "a committed access is missing from the state"
-            actor = entry.actor
+            actor = entry.named
             if entry.organization != self._chain.member or (patient, actor) in seen:
                 continue
             seen.add((patient, actor))
             known = patient_queries.reader(state, patient, actor)
             if known is not None and known.introduced_ms > self._readers_since_ms(state, patient):
                 continue
-            if (name := self._staff.name_of(actor)) is None:
+            if (name := self._staff.reader_of(entry)) is None:
                 continue
             readers = self._readers(state, patient)
             if any(each.key for each in readers) and not scope_of(state, patient).erased:

@@ -19,12 +19,19 @@ from ledger.access.decision import (
     deciding,
     is_patient,
     is_proxy,
+    is_suspended,
     open_emergency,
     permits,
     reader_blocking_reason,
     target_of,
 )
-from ledger.authority import may_review, reviewer_of, reviewer_owner, treats_patients
+from ledger.authority import (
+    PRIVACY_OFFICER_KINDS,
+    may_review,
+    reviewer_of,
+    reviewer_owner,
+    treats_patients,
+)
 from ledger.identity.links import counterpart, person_of
 from ledger.identity.proxies import check_end, check_registered, require_governor
 from ledger.ids import access_id, grantee_of, logged_ms, organization_owner, owner_of
@@ -204,6 +211,11 @@ class Claim(Protocol):
         any."""
         ...
 
+    @property
+    def user(self) -> bytes | None:
+        """The id of the person for whom a service reads, if it names one."""
+        ...
+
 
 def log(request: Request, action: AccessLog) -> None:
     """Logs a read that is about to happen, if the grounds that the reader claims (the `basis`, such
@@ -214,7 +226,9 @@ def log(request: Request, action: AccessLog) -> None:
     found = _targets(state, action, patient)
     targets = [each for each in found if each is not None]
     flagged = False
-    if action.deferred is None:
+    if action.basis == "lookup":
+        _check_lookup(request, actor, patient)
+    elif action.deferred is None:
         check_registered(state, patient, "access")
         if None in found:
             raise Rejected("record.unknown", f"records[{found.index(None)}]")
@@ -244,6 +258,7 @@ def log(request: Request, action: AccessLog) -> None:
         action.cited,
         action.deferred,
         flagged,
+        action.user,
     )
     request.state.write(key, ACCESS, entry)
     if actor.organization is not None:
@@ -272,9 +287,23 @@ def _actor(request: Request, action: AccessLog) -> Actor:
     kind = request.principal.kind
     if not request.principal.gateway and action.actor != request.sender:
         raise Rejected("access.not_reader", "actor")
+    if not request.principal.gateway and action.user is not None:
+        raise Rejected("access.not_reader", "user")
     if kind in PROXY_KINDS:
         return Actor(action.actor, None)
     return Actor(action.actor, request.organization)
+
+
+def _check_lookup(request: Request, actor: Actor, patient: bytes) -> None:
+    """Checks that a lookup by record number is by an active privacy officer of the sender's member.
+    Officers cannot send `access.log`, so the sender is the gateway, which knows the numbers."""
+    check_registered(request.state, patient, "access")
+    officer = PRINCIPAL.get(request.state, actor.principal)
+    is_officer = officer is not None and officer.kind in PRIVACY_OFFICER_KINDS
+    if officer is None or not is_officer or officer.organization != actor.organization:
+        raise Rejected("access.not_reader", "actor")
+    if is_suspended(request.state, actor):
+        raise Rejected("access.reader_suspended", "actor")
 
 
 def _targets(state: EntryReader, action: AccessLog, patient: bytes) -> list[Target | None]:
@@ -358,8 +387,8 @@ def repeatable(
     """Returns the (category, author) pairs that `actor` may read at `at_ms` without waiting for a
     new access log entry, because the earlier access with the id `first` covers them.
 
-    That access must be under five minutes old, and be by `actor` with the same purpose and grounds
-    as `claim`.
+    That access must be under five minutes old, and be by `actor` with the same purpose, grounds
+    and user as `claim`.
     """
     entry = ACCESS.get(state, first)
     if (
@@ -367,6 +396,7 @@ def repeatable(
         or entry.deferred is not None
         or Actor(entry.actor, entry.organization) != actor
         or (entry.purpose, entry.basis, entry.cited) != (claim.purpose, claim.basis, claim.cited)
+        or entry.user != claim.user
         or not 0 <= at_ms - logged_ms(first) < REPEAT_MS
     ):
         return ()
@@ -456,5 +486,5 @@ def introduce(request: Request, action: ReaderIntroduce) -> None:
     if (access.flagged or not is_real) and not treats_patients(request.state, request.member):
         raise Rejected("owner.not_permitted", "access")
     entry = ReaderEntry(request.member, action.note, request.block.timestamp_ms)
-    READER.put(request.state, patient, access.actor, entry=entry)
+    READER.put(request.state, patient, access.named, entry=entry)
     keep_note(request, patient, action.note)

@@ -20,7 +20,8 @@ EMPTY: Final = LocalLogEntry(ZERO_HASH, 0)
 class LocalAccess(Record, frozen=True):
     """A read in a node's local log: the fields of its `access.log` action and the node's time.
 
-    The encoding is hashed, so adding a field would invalidate the logs that nodes have on disk.
+    The encoding is hashed, so a new field needs a default, which is not encoded. Otherwise, it
+    would invalidate the logs that nodes have on disk.
     """
 
     previous: Hash
@@ -34,6 +35,7 @@ class LocalAccess(Record, frozen=True):
     basis: BasisKind
     cited: Cited | None
     repeats: AccessId | None
+    user: PrincipalId | None = None
 
 
 LOCAL_ACCESS: Final = Codec[LocalAccess](LocalAccess, name="local_access", bytes_max=16_384)
@@ -54,6 +56,7 @@ def local_access(action: AccessLog, deferred: Deferred) -> LocalAccess:
         action.basis,
         action.cited,
         deferred.repeats,
+        action.user,
     )
 
 

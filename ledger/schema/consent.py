@@ -1,5 +1,6 @@
 """Proxies, consents, access requests, the access log and disputes."""
 
+from hashlib import sha256
 from typing import Annotated, Final, TypeAlias, get_args
 
 from msgspec import Meta
@@ -142,7 +143,9 @@ class AccessLog(Record, frozen=True, tag="access.log"):
     """Logs that `actor` is about to read up to 128 `records`, or a whole `category` of one
     `author`.
 
-    `basis` says why the read is allowed. For a consent or an emergency, `cited` is its id.
+    `basis` says why the read is allowed. For a consent or an emergency, `cited` is its id. The
+    basis `lookup` has no records: a privacy officer finds the patient's access log by record
+    number. `user` stands for the person for whom a service reads. Only a gateway can send either.
 
     Sender: the reader (a clinician, service, patient or proxy), or their organization's gateway.
     """
@@ -156,6 +159,7 @@ class AccessLog(Record, frozen=True, tag="access.log"):
     basis: BasisKind
     cited: Cited | None
     deferred: Deferred | None
+    user: PrincipalId | None = None
 
 
 class ReaderIntroduce(Record, frozen=True, tag="reader.introduce"):
@@ -335,6 +339,8 @@ class AccessEntry(Record, frozen=True):
 
     `flagged` marks a read from a local log whose grounds the ledger could not confirm. Such an
     entry permits nothing, and its patient, `records` and `cited` id need not exist.
+
+    `user` stands for the person for whom a service said that it read. It is not a principal.
     """
 
     actor: PrincipalId
@@ -347,6 +353,15 @@ class AccessEntry(Record, frozen=True):
     cited: Cited | None
     deferred: Deferred | None
     flagged: bool = False
+    user: PrincipalId | None = None
+
+    @property
+    def named(self) -> bytes:
+        """The id under which the reader's name is sealed to the patient. A user's depends on the
+        service, so that no member can choose one that replaces another reader's name."""
+        if self.user is None:
+            return self.actor
+        return sha256(b"user" + self.actor + self.user).digest()[: len(self.actor)]
 
     @property
     def reads(self) -> int:

@@ -54,7 +54,7 @@ health, and the patient's own request."""
 RESEARCH: Final[Purpose] = "HRESCH"
 
 Effect = Literal["permit", "deny"]
-BasisKind = Literal["author", "patient", "proxy", "consent", "emergency"]
+BasisKind = Literal["author", "patient", "proxy", "consent", "emergency", "lookup"]
 Permission = Literal["care", "consent", "erasure", "read"]
 """A proxy's permission: to respond to care plans, to manage consents and disputes, to request
 erasures, or to read records."""

@@ -6,11 +6,12 @@ from dataclasses import dataclass, replace
 from email.utils import formatdate
 from functools import partial
 from typing import Final, TypeVar
+from urllib.parse import unquote
 
 from aiohttp import web
 
 from client.fhir_json import Value, canonical, parse
-from client.wire import CORRECTION_HEADER, IDEMPOTENCY_HEADER, PATIENT_HEADER
+from client.wire import CORRECTION_HEADER, IDEMPOTENCY_HEADER, PATIENT_HEADER, USER_HEADER
 from gateway.fhir.bundles import Entry
 from gateway.fhir.identity import etag
 from gateway.fhir.names import Resource, source_of
@@ -31,6 +32,7 @@ from gateway.repository.caller import Caller
 from gateway.repository.limits import DOCUMENT_BYTES_MAX, GZIP_BYTES_MIN, SEARCH_FORM_BYTES_MAX
 from gateway.repository.repository import Repository
 from gateway.repository.store import ResourceStore
+from gateway.signin.staff_names import NAME_LENGTH_MAX
 from ledger import queries
 from ledger.access.decision import APP_PURPOSE, EMERGENCY_PURPOSE, Decision
 from node.api.server.bodies import json_text, read_bounded, read_pairs
@@ -187,6 +189,8 @@ def as_handler(
                 cause = "this node cannot reach enough validators to confirm the app's connection"
                 raise Busy("quorum.out_of_reach", cause)
             await call.recheck_access()
+        if USER_HEADER in call.request.headers:
+            caller = await _with_user(store, caller, call.request.headers.getall(USER_HEADER))
         context = RequestContext(call, Repository(store, caller), prefer)
         result = await work(context)
         response = (
@@ -240,6 +244,25 @@ def _caller_of(call: Call, prefer: Prefer) -> Caller:
         is_lenient=prefer.lenient,
         wants_demo_wallets=prefer.demo_wallet,
     )
+
+
+async def _with_user(store: ResourceStore, caller: Caller, values: list[str]) -> Caller:
+    """Returns `caller` with the user whom the `values` of its `Medlock-User` header name."""
+    place, name = "http.medlock-user", unquote(values[0], errors="surrogateescape").strip()
+    if not caller.is_service:
+        text, fix = "only a service can read for a user", f"omit the {USER_HEADER} header"
+        raise problem(400, "http.user", text, place, code="value", fix=fix)
+    if len(values) > 1 or not 1 <= len(name) <= NAME_LENGTH_MAX or not name.isprintable():
+        text = f"{USER_HEADER} must be one name of 1 to {NAME_LENGTH_MAX} printable characters"
+        fix = "percent-encode the UTF-8 of characters outside ASCII"
+        raise problem(400, "http.user", text, place, code="value", fix=fix)
+    register = partial(store.users.register, caller.requester.principal, name)
+    user = await store.chain.in_thread(register)
+    if user is None:
+        text = "this service has named too many different users"
+        fix = "enroll a new service, and send the same name in all of a user's requests"
+        raise problem(422, "http.user", text, place, code="too-costly", fix=fix)
+    return replace(caller, requester=replace(caller.requester, user=user))
 
 
 def compressed(body: bytes) -> bytes:

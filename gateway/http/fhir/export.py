@@ -151,7 +151,7 @@ def _requester(context: RequestContext) -> Requester:
         text = f"an export needs exactly one purpose of use, which cannot be {EMERGENCY_PURPOSE}"
         fix = f"name one of the service's purposes in the {PURPOSE_HEADER} header"
         raise problem(403, "export.purpose", text, f"http.{PURPOSE_HEADER.lower()}", fix=fix)
-    requester = Requester(service, purposes[0])
+    requester = Requester(service, purposes[0], user=context.caller.requester.user)
     check_purpose(context.call, requester)
     return requester
 

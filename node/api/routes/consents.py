@@ -131,7 +131,9 @@ def exemptions_of(
 
 def listed_access(state: StateReader, access: bytes, entry: AccessEntry) -> ListedAccess:
     """Returns the access log `entry`, whose ID is `access`, with its reader and any dispute."""
-    reader = describe_principal(state, owner_of(access), entry.actor, entry.organization)
+    reader = describe_principal(
+        state, owner_of(access), entry.actor, entry.organization, entry.named
+    )
     dispute = patient_queries.dispute(state, access)
     return ListedAccess(access, logged_ms(access), reader, entry, dispute)
 

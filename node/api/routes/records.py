@@ -160,14 +160,19 @@ async def list_key_grants(call: Call) -> Page[ListedKeyGrant]:
 
 
 def describe_principal(
-    state: StateReader, patient: bytes, principal: bytes, organization: str | None
+    state: StateReader,
+    patient: bytes,
+    principal: bytes,
+    organization: str | None,
+    named: bytes | None = None,
 ) -> Reader:
     """Returns the kind of a `principal` who read or wrote a patient's record, a reference to their
-    encrypted name, and the name of the `organization` for which they acted."""
+    encrypted name, and the name of the `organization` for which they acted. The name is that of
+    `named`, if given."""
     entry = queries.principal(state, principal)
     assert entry is not None, "the actor of a read or write is unknown"
     member = None if organization is None else queries.organization(state, organization)
-    name = patient_queries.reader(state, patient, principal)
+    name = patient_queries.reader(state, patient, named or principal)
     return Reader(
         entry.kind, None if member is None else member.name, None if name is None else name.note
     )

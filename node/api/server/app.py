@@ -62,7 +62,7 @@ _PREFLIGHT: Final = {
     "Access-Control-Allow-Headers": "Accept, Authorization, Cache-Control, Content-Type, "
     "GS1-Capture-Error-Behaviour, Idempotency-Key, If-Match, If-Modified-Since, If-None-Exist, "
     "If-None-Match, Medlock-Behind, Medlock-Check, Medlock-Correction, Medlock-Final, "
-    "Medlock-Intake, Medlock-Patient, Prefer, Purpose-Of-Use, X-Security-Context",
+    "Medlock-Intake, Medlock-Patient, Medlock-User, Prefer, Purpose-Of-Use, X-Security-Context",
     "Access-Control-Max-Age": "600",
 }
 _EXPOSED: Final = (

@@ -621,3 +621,36 @@ def test_hospital_cannot_resolve_a_dispute_about_itself(harness: Harness) -> Non
 def test_only_logged_accesses_can_be_disputed(harness: Harness) -> None:
     assert harness.submit("anna", AccessDispute(bytes(40), None)).code == "access.unknown"
     assert decision(harness, "doctor-b", everything()).permit
+
+
+LOOKUP = msgspec.structs.replace(
+    access("lookup", actor="auditor-a", purpose="HOPERAT", basis="lookup"),
+    category=None,
+    author=None,
+)
+
+
+@pytest.mark.parametrize(
+    ("sender", "changes", "code"),
+    [
+        ("gateway-a", {}, OK.code),
+        ("gateway-a", {"actor": person("doctor-a")}, "access.not_reader"),
+        ("gateway-a", {"actor": person("auditor-b")}, "access.not_reader"),
+        ("doctor-a", {"actor": person("doctor-a")}, "access.not_reader"),
+        ("doctor-a", {}, "access.not_reader"),
+        ("gateway-a", {"access": case_of("nobody", "lookup")}, "patient.unknown"),
+    ],
+)
+def test_only_a_gateway_logs_its_own_officers_lookup(
+    harness: Harness, sender: str, changes: dict[str, Any], code: str
+) -> None:
+    assert harness.submit(sender, msgspec.structs.replace(LOOKUP, **changes)).code == code
+
+
+def test_user_cannot_hide_a_reader_or_take_their_name(harness: Harness) -> None:
+    doctor = person("doctor-a")
+    read = msgspec.structs.replace(access("read", actor="doctor-a", basis="author"), user=doctor)
+    assert harness.submit("doctor-a", read) == Result("access.not_reader", "actions[0].user")
+    harness.submit("gateway-a", msgspec.structs.replace(read, actor=person("gateway-a")))
+    harness.submit("gateway-a", ReaderIntroduce(logged(harness, read), digest("a name")))
+    assert queries.reader(harness.state, ANNA, doctor) is None
