@@ -80,6 +80,7 @@ class Parameters(Record, frozen=True, array_like=False):
     duty_to_treat: Switch = 1
     emergency_beyond_summary: Switch = 0
     second_person_waived: Switch = 0
+    transfer_days: Unsigned = 0
 
 
 class Range(NamedTuple):
@@ -118,6 +119,7 @@ PARAMETER_RANGES: Final = {
     "retention_ms": Range(0, 150 * 366 * DAY_MS, "how long a member's records cannot be erased"),
     "emergency_ms": Range(HOUR_MS, DAY_MS, "how long emergency access lasts"),
     "emergency_review_ms": Range(DAY_MS, 30 * DAY_MS, "time allowed to review an emergency"),
+    "transfer_days": Range(0, 90, "how many days a transfer shares a record (0: no transfers)"),
     "emergencies_max": Range(50, 100_000, "maximum emergencies per member and day"),
 }
 """The allowed range and the description of each parameter that a vote can change, by name."""

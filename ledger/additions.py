@@ -12,7 +12,8 @@ from typing import Annotated, Any, Final, Literal, TypeVar, Union, get_args, get
 from msgspec import defstruct, field, structs
 
 from chain.codec import Codec, Record
-from ledger.schema.consent import AccessLog
+from chain.genesis import Parameters
+from ledger.schema.consent import AccessLog, AccessRequest, ConsentGrant
 from ledger.schema.fields import BasisKind
 from ledger.schema.goods import EventStrike
 from ledger.schema.quality import RecallMatch
@@ -22,6 +23,10 @@ ADDITIONS: Final[dict[int, tuple[object, ...]]] = {
     2: (
         EventStrike,
         RecallMatch,
+        (AccessRequest, "signed"),
+        (ConsentGrant, "request"),
+        (ConsentGrant, "reason"),
+        (Parameters, "transfer_days"),
         (BasisKind, "lookup"),
         (AccessLog, "user"),
     )

@@ -8,6 +8,7 @@ from types import MappingProxyType
 from typing import Final
 
 from chain.errors import InvalidMessage, MedlockError, Rejected
+from ledger.access.staff_codes import STAFF_CONSENT_REJECTIONS
 from ledger.explanation import Explanation
 from ledger.governance.codes import GOVERNANCE_REJECTIONS
 from ledger.identity.recovery_codes import RECOVERY_REJECTIONS
@@ -27,12 +28,13 @@ _RECORDS_AND_CARE: Final[Mapping[str, Explanation]] = MappingProxyType(
         "access.consent_mismatch": Explanation(
             (
                 "To approve an access request, the patient must cite an active consent that "
-                "permits the requester. To deny it, they must cite none."
+                "permits the requester. To deny it, they must cite none. A privacy officer "
+                "approves a signed request with consent.grant alone."
             ),
             "Grant the consent first, either earlier or in the same transaction.",
         ),
         "access.decided_already": Explanation(
-            "The patient has already responded to this request.",
+            "This request is already decided, or a signed request has replaced it.",
             "To change the outcome, revoke the consent or grant a new one.",
         ),
         "access.disputed_already": Explanation(
@@ -619,6 +621,7 @@ REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
                 **_RECORDS_AND_CARE,
                 **GOVERNANCE_REJECTIONS,
                 **RECOVERY_REJECTIONS,
+                **STAFF_CONSENT_REJECTIONS,
                 **SUPPLY_REJECTIONS,
                 **VIEW_CODES,
             }.items()

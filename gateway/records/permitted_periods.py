@@ -11,6 +11,7 @@ from itertools import pairwise
 from typing import Final, NamedTuple, TypeAlias
 
 from ledger import queries
+from ledger.access.care_relationships import named_authors
 from ledger.access.decision import Actor, Target, decide_for_staff, keys_cover, latest_emergencies
 from ledger.identity.links import counterparts, person_of
 from ledger.ids import derived_categories, organization_owner
@@ -103,17 +104,17 @@ class PermittedPeriods:
         self._ends = _ends(consents, at_ms)
         self._denial_ends = _ends([entry for entry in consents if entry.effect == "deny"], at_ms)
         # Categories that no consent or emergency names share a decision, as do all other authors
-        # that the same keys cover.
-        alike: dict[tuple[bytes | None, bool, bool, tuple[bytes, ...]], list[GroupKey]] = {}
+        # that no consent names and that the same keys cover.
+        authors = {own, *named_authors(consents)}
+        alike: dict[tuple[bytes | None, bytes | None, bool, tuple[bytes, ...]], list[GroupKey]] = {}
         self._scope = scope_of(state, patient)
         for group in groups:
             if not self._scope.erased:
                 category = group.category if group.category in named else None
                 covered = keys_cover(state, Target(*group, None, None))
                 governors = person.governors(patient, at_ms, group.author)
-                alike.setdefault((category, group.author == own, covered, governors), []).append(
-                    group
-                )
+                author = group.author if group.author in authors else None
+                alike.setdefault((category, author, covered, governors), []).append(group)
         self._alike = tuple(alike.values())
         each_period = max(1, len(alike)) * (_DECISION_COST + len(consents)) + len(groups)
         self.cost = sum(len(self._later_ends(start)) for start in self._ends) * each_period

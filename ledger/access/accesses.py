@@ -1,13 +1,13 @@
 """Rules for requesting, logging and disputing accesses (invariant 4 of docs/ledger.md)."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from itertools import product
 from typing import Final, Protocol
 
 from msgspec.structs import replace
 
 from chain.errors import Rejected
-from ledger.access import local_log
+from ledger.access import desk, local_log
 from ledger.access.cases import list_case
 from ledger.access.consents import denials
 from ledger.access.decision import (
@@ -67,7 +67,7 @@ from ledger.schema.consent import (
     StaffAccessEntry,
     StaffAccessesEntry,
 )
-from ledger.schema.fields import ALWAYS, BasisKind, Cited, Deferred, Purpose
+from ledger.schema.fields import BasisKind, Cited, Deferred, Purpose
 from ledger.schema.identity import PRINCIPAL, PROXY_KINDS
 from ledger.schema.record import CATEGORY
 from ledger.state import EntryReader
@@ -92,7 +92,13 @@ def request_access(request: Request, action: AccessRequest) -> None:
     if ACCESS_REQUEST.get(request.state, action.request) is not None:
         raise Rejected("access.exists", "request")
     check_may_ask(request.state, request.sender, request.member, action, request.block.timestamp_ms)
-    _check_none_open(request, patient)
+    until_ms = action.valid_until_ms
+    if action.signed:
+        until_ms = desk.check_request(request, action)
+    for case, earlier in _open_requests(request, patient):
+        if not action.signed:
+            raise Rejected("access.request_open", "request")
+        desk.end_request(request, case, replace(earlier, replaced=True), "deny")
     latest = LatestRequestEntry(action.request)
     REQUEST_LATEST.put(request.state, patient, request.author, entry=latest)
     entry = RequestEntry(
@@ -100,15 +106,16 @@ def request_access(request: Request, action: AccessRequest) -> None:
         request.sender,
         action.purposes,
         action.categories,
-        action.valid_until_ms,
+        until_ms,
         action.note,
         request.block.timestamp_ms,
         None,
         None,
         None,
         None,
+        action.signed,
     )
-    ACCESS_REQUEST.put(request.state, action.request, entry=entry)
+    desk.write_request(request, action.request, entry)
     keep_note_with_rest(request, patient, action.note)
 
 
@@ -134,15 +141,14 @@ def check_may_ask(
                 raise Rejected("access.sender_denied", "request")
 
 
-def _check_none_open(request: Request, patient: bytes) -> None:
-    """Rejects an access request while the organization's last one to this person is open."""
+def _open_requests(request: Request, patient: bytes) -> Iterator[tuple[bytes, RequestEntry]]:
+    """Yields (id, entry) for the open requests of the sender's organization to this person."""
     for each in person_of(request.state, patient).ids:
         if latest := REQUEST_LATEST.get(request.state, each, request.author):
             entry = ACCESS_REQUEST.get(request.state, latest.request)
             assert entry is not None, "an indexed access request is missing from the state"
-            end_ms = entry.valid_until_ms or ALWAYS.end_ms
-            if entry.effect is None and request.block.timestamp_ms < end_ms:
-                raise Rejected("access.request_open", "request")
+            if entry.effect is None and request.block.timestamp_ms < entry.open_until_ms:
+                yield latest.request, entry
 
 
 def decide_request(request: Request, action: AccessDecide) -> None:
@@ -158,14 +164,7 @@ def decide_request(request: Request, action: AccessDecide) -> None:
         raise Rejected("access.consent_mismatch", "consent")
     if action.consent is not None:
         _check_cited_consent(request, action.consent, patient, entry)
-    decided = replace(
-        entry,
-        effect=action.effect,
-        consent=action.consent,
-        decided_by=request.sender,
-        decided_ms=request.block.timestamp_ms,
-    )
-    ACCESS_REQUEST.put(request.state, action.request, entry=decided)
+    desk.end_request(request, action.request, entry, action.effect, action.consent)
 
 
 def _check_cited_consent(

@@ -3,10 +3,11 @@
 Anyone whom `ledger.access.decision` would let read something, for some purpose, may know of the
 patient. Having written records counts only for the patient's own hospital, because any hospital can
 write a record about any patient. Privacy officers read no records, but may know of their own
-hospital's patients and of patients whose emergencies they have to review.
+hospital's patients and of patients whose emergencies they have to review or whose consent their
+organization's staff can withdraw.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import product
 from typing import Final, get_args
 
@@ -47,6 +48,10 @@ def may_know_of(
             staff.organization == home
             or substitutes
             or _must_review(view, staff.organization, patient)
+            or any(
+                entry.by_staff and entry.is_active(at_ms)
+                for entry in _consents(view, actor, patient)
+            )
         )
     if staff.kind == "administrator":
         # Administrators read no records, but approve their patients' erasures and identity changes.
@@ -85,16 +90,23 @@ def _groups(
     even if it is still empty.
     """
     yield emergency_summary(patient), organization_owner(home)
-    named, own = named_categories(state, actor, patient), _own(actor)
-    seen: set[tuple[bytes | None, bool]] = set()
+    named, authors = named_categories(state, actor, patient), {_own(actor)}
+    for linked in person_of(state, patient).covering(patient):
+        authors |= named_authors(_consents(state, actor, linked))
+    seen: set[tuple[bytes | None, bytes | None]] = set()
     after: tuple[bytes, bytes] | None = None
     while page := queries.categories_of(state, patient, _PAGE, after):
         for category, author, _ in page:
-            group = category if category in named else None, author == own
+            group = category if category in named else None, author if author in authors else None
             if group not in seen:
                 seen.add(group)
                 yield category, author
         after = page[-1][:2]
+
+
+def named_authors(consents: Iterable[ConsentEntry]) -> set[bytes]:
+    """Returns the owner ids of the hospitals to whose records one of `consents` is limited."""
+    return {organization_owner(entry.by_staff.hospital) for entry in consents if entry.by_staff}
 
 
 def named_categories(state: EntryReader, actor: Actor, patient: bytes) -> set[bytes]:
@@ -146,7 +158,7 @@ def _must_review(state: StateReader, member: str, patient: bytes) -> bool:
     is_regulator = organization is not None and organization.role == "regulator"
     return is_regulator or any(
         entry.outcome is None
-        and reviewer_of(view, entry.reviewer, entry.organization) is None
+        and reviewer_of(view, entry.reviewer, entry.organization) in {None, member}
         and acting_for(view, entry.organization) != member
         and treats_patients(view, member)
         for _, entry in EMERGENCY.scan(view, patient)

@@ -27,10 +27,10 @@ CURSOR_BYTES: Final = TIME_BYTES + 32
 
 
 class Case(Record, frozen=True):
-    """The status of an emergency, a dispute or an erasure, without identifying the patient.
+    """The status of an emergency, transfer, dispute or erasure, without identifying the patient.
 
-    `organization` opened the emergency or made the disputed access. `outcome` is the review's
-    result (null until then), or an erasure's current status. Only emergencies have a deadline.
+    `organization` made the emergency, transfer or disputed access. `outcome` is the review's result
+    (null until then), or an erasure's status. Only emergencies and transfers have a deadline.
     """
 
     kind: CaseKind
@@ -72,11 +72,11 @@ def cases_of(
 
 
 def _case(state: EntryReader, listed: ListedCaseEntry) -> Case:
-    if listed.kind == "emergency":
+    if listed.kind in {"emergency", "transfer"}:
         emergency = EMERGENCY.get(state, listed.case)
         assert emergency is not None, "an indexed emergency is missing from the state"
         times = emergency.opened_ms, emergency.review_by_ms, emergency.reviewed_ms
-        return Case("emergency", emergency.organization, *times, emergency.outcome)
+        return Case(listed.kind, emergency.organization, *times, emergency.outcome)
     if listed.kind == "erasure":
         erasure = ERASURE.get(state, listed.case)
         assert erasure is not None, "an indexed erasure is missing from the state"

@@ -82,7 +82,7 @@ def grant(request: Request, action: ConsentGrant) -> None:
     if action.effect == "deny":
         for each, permission in _superseded(request, action.consent, entry)[:ENDED_MAX]:
             end_consent(request, each, permission)
-    _list(request, action.consent)
+    list_consent(request, action.consent)
     for index, key in enumerate(action.standing):
         _grant_key(request, action, key, organization, f"standing[{index}]")
     if action.effect == "deny":
@@ -98,7 +98,7 @@ def _superseded(
         (each, entry)
         for patient in person_of(state, owner).merged(owner)
         if owner in revokers(state, patient, now_ms)
-        for each, entry in _listed(state, patient, grantee_of(consent)).items()
+        for each, entry in listed_consents(state, patient, grantee_of(consent)).items()
         if _covers(_translated(state, denial, owner, patient), entry, now_ms)
     ]
 
@@ -133,7 +133,7 @@ def _check_not_denied(
     owner = owner_of(action.consent)
     for patient, denied in product(person_of(state, owner).covering(owner), grantees):
         permission = _translated(state, entry, owner, patient)
-        for each in _listed(state, patient, denied).values():
+        for each in listed_consents(state, patient, denied).values():
             if each.is_own_denial and (
                 _covers(each, permission, now_ms)
                 or (action.standing and _overlap(patient, each, permission, now_ms))
@@ -143,7 +143,7 @@ def _check_not_denied(
 
 def denials(state: EntryReader, patient: bytes, grantee: bytes, at_ms: int) -> list[ConsentEntry]:
     """Returns the patient's active denials for a clinician or an organization."""
-    found = _listed(state, patient, grantee).values()
+    found = listed_consents(state, patient, grantee).values()
     return [each for each in found if each.effect == "deny" and each.is_active(at_ms)]
 
 
@@ -168,7 +168,7 @@ def copy_denials(request: Request, patient: bytes, other: bytes) -> None:
         known = CONSENT.get(request.state, copy)
         if entry.effect == "deny" and (known is None or known.revoked_ms is not None):
             CONSENT.put(request.state, copy, entry=replace(entry, categories=(), data_period=None))
-            _list(request, copy)
+            list_consent(request, copy)
 
 
 def _organization_of(state: EntryReader, grantee: bytes) -> bytes:
@@ -181,7 +181,10 @@ def _organization_of(state: EntryReader, grantee: bytes) -> bytes:
     raise Rejected("consent.grantee_unknown", "consent")
 
 
-def _listed(state: EntryReader, patient: bytes, grantee: bytes) -> dict[bytes, ConsentEntry]:
+def listed_consents(
+    state: EntryReader, patient: bytes, grantee: bytes
+) -> dict[bytes, ConsentEntry]:
+    """Returns, by id, the patient's unrevoked consents for `grantee`. Some may have expired."""
     listed, found = ACTIVE_CONSENTS.get(state, patient, grantee), {}
     for each in () if listed is None else listed.consents:
         entry = CONSENT.get(state, each)
@@ -247,23 +250,29 @@ def overriding(
         prefix = ACTIVE_CONSENTS.key(patient, b"")
         for grantee in (key.removeprefix(prefix) for key, _ in state.scan(prefix)):
             organization = _organization_of(state, grantee)
-            listed = _listed(state, patient, grantee) if denied in {grantee, organization} else {}
+            listed = (
+                listed_consents(state, patient, grantee)
+                if denied in {grantee, organization}
+                else {}
+            )
             for each, entry in listed.items():
                 is_narrower = specificity(entry, clinician=grantee != organization) > rank
-                yields = denial.is_own_denial and entry.mandate is not None
-                wins = entry.effect == "permit" and is_narrower and not yields
+                wins = entry.effect == "permit" and is_narrower and not entry.yields_to(denial)
                 if wins and _overlap(
                     patient, _translated(state, denial, owner, patient), entry, at_ms
                 ):
                     yield each
 
 
-def _list(request: Request, consent: bytes) -> None:
+def list_consent(request: Request, consent: bytes) -> None:
     """Adds a consent to the patient's list of active consents for its grantee, and drops expired
     consents from that list."""
     # The index must change together with the consent entries; see `end_consent`.
     patient, grantee, now_ms = owner_of(consent), grantee_of(consent), request.block.timestamp_ms
-    key, listed = ACTIVE_CONSENTS.key(patient, grantee), _listed(request.state, patient, grantee)
+    key, listed = (
+        ACTIVE_CONSENTS.key(patient, grantee),
+        listed_consents(request.state, patient, grantee),
+    )
     kept = [each for each, entry in listed.items() if now_ms < entry.remaining(now_ms).end_ms]
     if len(kept) >= ACTIVE_CONSENTS_MAX:
         raise Rejected("consent.too_many", "consent")
@@ -310,9 +319,9 @@ def revoke(request: Request, action: ConsentRevoke) -> None:
 
 
 def revoke_permissions(request: Request, patient: bytes) -> None:
-    """Revokes all permissions of a patient whose provisional keys are being withdrawn."""
+    """Revokes all permissions that rest on a patient's provisional keys, as they are withdrawn."""
     listed = request.state.scan(ACTIVE_CONSENTS.prefix_for(patient), ACTIVE_CONSENTS)
     for consent in [each for _, entry in listed for each in entry.consents]:
         entry = CONSENT.get(request.state, consent)
-        if entry is not None and entry.effect == "permit":
+        if entry is not None and entry.effect == "permit" and entry.by_staff is None:
             end_consent(request, consent, entry)

@@ -6,7 +6,8 @@ specific wins, compared by grantee, category, purpose and data period; a denial 
 also stops the author, unless the author has a duty to treat. Access is denied by default. Only the
 consents that name the reader or their organization are loaded.
 
-A proxy's permission does not apply where one of the patient's own denials does.
+A permission by a proxy or from the desk does not apply where one of the patient's own denials does,
+and a transfer does not apply where any denial does.
 An app can read only under a consent that names the app itself.
 """
 
@@ -343,9 +344,7 @@ def applicable_consents(
     """Returns the active consents that apply when `actor` reads the records in `target`, sorted by
     most specific, then denials, then id. Includes those of linked ids, as far as they reach."""
     assert actor.organization is not None, "only an organization's staff can use a consent"
-    found: list[Considered] = []
-    by_proxies: list[Considered] = []
-    patient_denies = False
+    fitting: list[tuple[Considered, ConsentEntry]] = []
     person = person_of(state, target.patient)
     governors = person.governors(target.patient, at_ms, target.author)
     grantees = [(actor.principal, True)]
@@ -356,21 +355,37 @@ def applicable_consents(
         for consent in listed.consents if listed is not None else ():
             entry = CONSENT.get(state, consent)
             assert entry is not None, "an indexed consent is missing from the state"
-            applies = entry.effect == "deny" or (
-                keys_cover(state, target) if patient == target.patient else patient in governors
+            applies = entry.effect == "deny" or _has_authority(
+                state, entry, patient, target, governors
             )
             if applies and entry.is_active(at_ms) and _fits(state, entry, patient, target, purpose):
                 rank = specificity(entry, clinician=clinician)
-                yields = entry.effect == "permit" and entry.mandate is not None
-                (by_proxies if yields else found).append(Considered(consent, entry.effect, rank))
-                patient_denies |= entry.is_own_denial
-    if not patient_denies:
-        found += by_proxies
+                fitting.append((Considered(consent, entry.effect, rank), entry))
+    denials = [entry for _, entry in fitting if entry.effect == "deny"]
+    found = [
+        considered
+        for considered, entry in fitting
+        if entry.effect == "deny" or not any(map(entry.yields_to, denials))
+    ]
     # The second sort is stable, so denials stay ahead of equally specific permissions. `permits`
     # and `deciding` depend on that.
     found.sort(key=lambda each: (each.effect == "permit", each.consent))
     found.sort(key=lambda each: each.specificity, reverse=True)
     return tuple(found) if len(person.ids) == 1 else _strictest(person, target.patient, found)
+
+
+def _has_authority(
+    state: EntryReader,
+    entry: ConsentEntry,
+    giver: bytes,
+    target: Target,
+    governors: Sequence[bytes],
+) -> bool:
+    """Returns True if whoever gave the permission `entry`, under the id `giver`, can decide about
+    `target`. `governors` are the ids that govern it."""
+    if entry.by_staff is not None:
+        return giver in governors and target.author == organization_owner(entry.by_staff.hospital)
+    return keys_cover(state, target) if giver == target.patient else giver in governors
 
 
 def _strictest(person: Person, patient: bytes, found: list[Considered]) -> tuple[Considered, ...]:

@@ -94,6 +94,34 @@ def open_emergency(request: Request, action: EmergencyOpen) -> None:
     keep_note_with_rest(request, patient, action.note)
 
 
+def review_transfer(
+    request: Request, case: bytes, consent: bytes, receiver: str, reason: bytes
+) -> None:
+    """Lists a transfer as an emergency that has ended, so that `receiver` must review it, and so
+    that it counts toward a surge."""
+    now_ms = request.block.timestamp_ms
+    entry = EmergencyEntry(
+        organization=request.member,
+        reviewer=receiver,
+        recent=_count_recent(request) + 1,
+        opened_by=request.sender,
+        opened_ms=now_ms,
+        ends_ms=now_ms,
+        review_by_ms=now_ms + request.parameters.emergency_review_ms,
+        categories=(),
+        note=reason,
+        closed_by=request.sender,
+        outcome=None,
+        reviewed_by=None,
+        reviewed_ms=None,
+        review=None,
+        transfer=consent,
+    )
+    _write(request, case, entry)
+    _index_unreviewed(request, case, entry, CaseEntry(case))
+    list_case(request, "transfer", case, request.member, receiver)
+
+
 def _index_unreviewed(
     request: Request, emergency: bytes, entry: EmergencyEntry, case: CaseEntry | None
 ) -> None:

@@ -26,11 +26,18 @@ from ledger.schema.care import (
 )
 from ledger.schema.consent import (
     ACCESS,
+    ACCESS_REQUEST,
+    CONSENT,
     DISPUTE,
     DISPUTE_OPEN,
+    SIGNED_REQUEST,
     STAFF_ACCESS,
     STAFF_ACCESSES,
+    TRANSFER_FROM,
+    TRANSFER_TO,
     AccessEntry,
+    ConsentEntry,
+    RequestEntry,
 )
 from ledger.schema.fields import BasisKind, Period, Purpose
 from ledger.schema.identity_change import (
@@ -182,6 +189,37 @@ def identity_changes_open(
     hospitals = [organization_owner(each) for each in (member, *predecessors(view, member))]
     cursors = _cursors(view, CHANGE_OPEN, hospitals, after)
     return tuple(islice(_indexed(view, cursors, IDENTITY_CHANGE), limit))
+
+
+def signed_requests(
+    state: StateReader, member: str, limit: int, after: bytes = b"", *, at_ms: int
+) -> tuple[tuple[bytes, bytes, RequestEntry], ...]:
+    """Returns up to `limit` signed requests about the patients of `member` and its predecessors
+    that are open at `at_ms`, as (cursor, id, entry) tuples, earliest deadline first."""
+    view = decoded(state)
+    hospitals = [organization_owner(name) for name in (member, *predecessors(view, member))]
+    cursors = _cursors(view, SIGNED_REQUEST, hospitals, max(after, time_bytes(at_ms + 1)))
+    return tuple(islice(_indexed(view, cursors, ACCESS_REQUEST), limit))
+
+
+def transfers_to(
+    state: StateReader, member: str, after: bytes, at_ms: int
+) -> Iterator[tuple[bytes, bytes, ConsentEntry]]:
+    """Yields (cursor, id, entry) for the open transfers to `member`, earliest end first."""
+    view, start = decoded(state), max(after, time_bytes(at_ms + 1))
+    cursors = _cursors(view, TRANSFER_TO, [organization_owner(member)], start)
+    return (row for row in _indexed(view, cursors, CONSENT) if row[2].revoked_ms is None)
+
+
+def transfers_from(
+    state: StateReader, member: str, limit: int, after: bytes = b"", *, period: Period
+) -> tuple[tuple[bytes, bytes, ConsentEntry], ...]:
+    """Returns up to `limit` transfers that `member` made in `period`, as (cursor, id, entry)
+    tuples, oldest first."""
+    view, start = decoded(state), max(after, time_bytes(period.start_ms))
+    cursors = _cursors(view, TRANSFER_FROM, [organization_owner(member)], start)
+    found = islice(_indexed(view, cursors, CONSENT), limit)
+    return tuple(takewhile(lambda row: row[2].granted_ms < period.end_ms, found))
 
 
 def _indexed(

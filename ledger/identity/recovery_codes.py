@@ -116,8 +116,8 @@ RECOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
             "Fetch the patient's current key and the time it changed, and seal to that key.",
         ),
         "patient.has_keys": Explanation(
-            "The patient already has keys.",
-            "If the keys are lost, start a recovery with medlock recovery open.",
+            "The patient already has keys, under this id or a linked one.",
+            "Ask the patient. If the keys are lost, start a recovery with medlock recovery open.",
         ),
         "patient.has_no_keys": Explanation(
             "The patient has no keys, so there is nothing to recover.",

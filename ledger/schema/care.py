@@ -20,6 +20,7 @@ from ledger.schema.fields import (
     Answer,
     CaseId,
     Categories,
+    ConsentId,
     ItemId,
     Mandate,
     Outcome,
@@ -227,6 +228,9 @@ class EmergencyEntry(Record, frozen=True):
     organization must review it. The review is due at `review_by_ms`. `recent` counts the
     organization's unreviewed emergencies within the period set by `EMERGENCY_SURGE_MS`,
     including this one.
+
+    If `transfer` is set, this is only the review of that consent, which the receiver owes. It ends
+    as it opens, has no categories, and permits nothing.
     """
 
     organization: MemberId
@@ -243,6 +247,7 @@ class EmergencyEntry(Record, frozen=True):
     reviewed_by: PrincipalId | None
     reviewed_ms: Milliseconds | None
     review: Hash | None
+    transfer: ConsentId | None = None
 
 
 class CaseEntry(Record, frozen=True):
@@ -251,7 +256,7 @@ class CaseEntry(Record, frozen=True):
     case: CaseId
 
 
-CaseKind = Literal["emergency", "dispute", "erasure"]
+CaseKind = Literal["emergency", "dispute", "erasure", "transfer"]
 
 
 class ListedCaseEntry(Record, frozen=True):

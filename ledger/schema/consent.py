@@ -1,13 +1,14 @@
 """Proxies, consents, access requests, the access log and disputes."""
 
 from hashlib import sha256
-from typing import Annotated, Final, TypeAlias, get_args
+from typing import Annotated, Final, Literal, TypeAlias, get_args
 
 from msgspec import Meta
 
 from chain.codec import Record
 from chain.keys import EncryptionKey
 from chain.types import (
+    DAY_MS,
     CategoryId,
     Hash,
     MemberId,
@@ -17,6 +18,7 @@ from chain.types import (
     RecordId,
     Unsigned,
 )
+from ledger.schema.care import CaseEntry
 from ledger.schema.fields import (
     ACCESSED_RECORDS_MAX,
     ALWAYS,
@@ -42,6 +44,10 @@ from ledger.schema.table import Table, binary, uint64
 
 _ALL_PURPOSES: Final[tuple[Purpose, ...]] = get_args(Purpose)
 _GENERAL_PURPOSES: Final = tuple(each for each in _ALL_PURPOSES if each != RESEARCH)
+STAFF_PURPOSES: Final[tuple[Purpose, ...]] = ("TREAT",)
+"""The purposes of every consent that staff record."""
+SIGNED_WAIT_MS: Final = 30 * DAY_MS
+"""How long a signed request waits for a privacy officer."""
 
 
 class ProxyKeys(Record, frozen=True):
@@ -91,7 +97,12 @@ class ConsentGrant(Record, frozen=True, tag="consent.grant"):
     A denial also revokes each earlier permission for this grantee that it completely contradicts.
     A proxy's permission ends with their appointment, and never overrides the patient's own denial.
 
-    Sender: the patient or a proxy.
+    Staff can only permit TREAT to an organization, from now on and without other terms. With
+    `request`, this approves that signed request, whose end it must repeat. With a sealed `reason`,
+    it is a transfer, which lasts `transfer_days` unless it names an earlier end.
+
+    Sender: the patient or a proxy. With `request`, an auditor with a wallet, of the patient's
+    hospital or of a regulator. With `reason`, a clinician of the patient's hospital.
     """
 
     consent: ConsentId
@@ -102,12 +113,15 @@ class ConsentGrant(Record, frozen=True, tag="consent.grant"):
     valid_from_ms: Milliseconds | None
     valid_until_ms: Milliseconds | None
     standing: Annotated[tuple[StandingKey, ...], Meta(max_length=STANDING_KEYS_MAX)]
+    request: CaseId | None = None
+    reason: Hash | None = None
 
 
 class ConsentRevoke(Record, frozen=True, tag="consent.revoke"):
     """Ends a consent. If it permitted access, later records in its categories get new keys.
 
-    Sender: the patient or a proxy.
+    Sender: the patient or a proxy. If staff recorded the consent, also a clinician, administrator
+    or auditor of the patient's hospital or of the grantee.
     """
 
     consent: ConsentId
@@ -118,7 +132,11 @@ class AccessRequest(Record, frozen=True, tag="access.request"):
 
     An organization can have one open request to a patient. A denied sender cannot ask.
 
-    Sender: a clinician or a service.
+    `signed` says that a patient without keys has signed a form, which the `note` names. Such a
+    request is for TREAT, without categories, and for 90 days unless it names an earlier end. It
+    replaces the open request, and a privacy officer decides it.
+
+    Sender: a clinician or a service. If `signed`, a clinician of another hospital or clinic.
     """
 
     request: CaseId
@@ -126,12 +144,14 @@ class AccessRequest(Record, frozen=True, tag="access.request"):
     categories: Categories
     valid_until_ms: Milliseconds | None
     note: Hash | None
+    signed: bool = False
 
 
 class AccessDecide(Record, frozen=True, tag="access.decide"):
     """Approves or denies an access request. An approval cites a consent that is already granted.
 
-    Sender: the patient or a proxy.
+    Sender: the patient or a proxy. An auditor who could approve a signed request with
+    `consent.grant` can deny it.
     """
 
     request: CaseId
@@ -236,9 +256,23 @@ class ProxyForEntry(Record, frozen=True):
     patient: PrincipalId
 
 
+class StaffGrant(Record, frozen=True):
+    """The grounds of a consent that staff recorded. It covers only what `hospital` wrote.
+
+    `clinician` saw the signed form, or made the transfer. `case` is the signed request, or the
+    transfer's review among the emergencies. `note` names the form, or has the transfer's reason.
+    """
+
+    kind: Literal["desk", "transfer"]
+    hospital: MemberId
+    clinician: PrincipalId
+    case: CaseId
+    note: Hash
+
+
 class ConsentEntry(Record, frozen=True):
     """A patient's consent as stored in the state. `revoked_ms` is set when it is revoked.
-    `mandate` is set if a proxy signed it."""
+    `mandate` is set if a proxy signed it, and `by_staff` if staff recorded it."""
 
     effect: Effect
     purposes: Purposes
@@ -251,11 +285,18 @@ class ConsentEntry(Record, frozen=True):
     revoked_by: PrincipalId | None
     revoked_ms: Milliseconds | None
     mandate: Mandate | None = None
+    by_staff: StaffGrant | None = None
 
     @property
     def is_own_denial(self) -> bool:
         """Whether this is a denial that the patient signed, which no proxy can override."""
         return self.effect == "deny" and self.mandate is None
+
+    def yields_to(self, denial: "ConsentEntry") -> bool:
+        """Returns True if `denial` wins over this permission, however specific either is."""
+        if self.by_staff is not None and self.by_staff.kind == "transfer":
+            return True
+        return denial.is_own_denial and (self.mandate is not None or self.by_staff is not None)
 
     @property
     def covered_purposes(self) -> tuple[Purpose, ...]:
@@ -284,7 +325,8 @@ class ConsentsEntry(Record, frozen=True):
 
 
 class RequestEntry(Record, frozen=True):
-    """An access request and the patient's decision."""
+    """An access request and the decision on it. If a signed request has `replaced` it, it counts as
+    denied by the sender of that one."""
 
     organization: MemberId
     requested_by: PrincipalId
@@ -297,6 +339,27 @@ class RequestEntry(Record, frozen=True):
     consent: ConsentId | None
     decided_by: PrincipalId | None
     decided_ms: Milliseconds | None
+    signed: bool = False
+    replaced: bool = False
+
+    @property
+    def open_until_ms(self) -> int:
+        """The block time at which the request ends if nobody decides it."""
+        end_ms = self.valid_until_ms or ALWAYS.end_ms
+        return min(end_ms, self.requested_ms + SIGNED_WAIT_MS) if self.signed else end_ms
+
+
+class TransferEntry(Record, frozen=True):
+    """An index entry that points to the consent of a transfer."""
+
+    consent: ConsentId
+
+
+class TransferCountEntry(Record, frozen=True):
+    """How many transfers a clinician made on the UTC `day` (since 1970) of their last one."""
+
+    day: Unsigned
+    count: Unsigned
 
 
 class LatestRequestEntry(Record, frozen=True):
@@ -428,6 +491,20 @@ REQUEST_LATEST: Final = Table(
     "request-latest/", LatestRequestEntry, binary("patient") + binary("organization")
 )
 """Each organization's latest access request to a patient, the only one that can be open."""
+SIGNED_REQUEST: Final = Table(
+    "signed-request/", CaseEntry, binary("hospital") + uint64("deadline") + binary("request")
+)
+"""Undecided signed requests, by the patient's hospital and the time at which they end."""
+TRANSFER_FROM: Final = Table(
+    "transfer-from/", TransferEntry, binary("hospital") + uint64("time") + binary("consent")
+)
+"""Transfers, by the sending hospital and the time at which they were made."""
+TRANSFER_TO: Final = Table(
+    "transfer-to/", TransferEntry, binary("receiver") + uint64("end") + binary("consent")
+)
+"""Transfers, by the receiver and the time at which they expire."""
+TRANSFER_COUNT: Final = Table("transfer-count/", TransferCountEntry, binary("clinician"))
+"""The number of each clinician's transfers in a day."""
 ACCESS: Final = Table("access/", AccessEntry, binary("access"))
 """The access log. Each patient's accesses are in chronological order."""
 DISPUTE: Final = Table("access-dispute/", DisputeEntry, binary("access"))

@@ -21,6 +21,7 @@ NEW_NETWORK: Final = Parameters(
     transaction_bytes_max=512 << 10,
     transaction_weight_max=4_608,
     block_weight_max=6_144,
+    transfer_days=14,
 )
 """The default parameters of a new network. They fit a FHIR transaction that registers 1,000
 patients, and still leave capacity in its block for urgent transactions."""

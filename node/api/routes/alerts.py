@@ -16,6 +16,7 @@ from typing import Final, NamedTuple, TypeAlias, get_args
 from chain.block import Result
 from chain.codec import Record
 from chain.transaction import BODY, SIGNED, Transaction
+from ledger.access.patient_queries import consent as stored_consent
 from ledger.access.patient_queries import emergency, in_surge, is_flagged
 from ledger.actions import Action, decode_action, kind_of
 from ledger.ids import access_id, owner_of
@@ -60,7 +61,7 @@ from node.containment import in_short, is_local
 
 _LOG: Final = logging.getLogger("medlock.api")
 SURGE: Final = "emergency.surge"
-"""The kind of alert for an organization with unusually many recent break-glass accesses."""
+"""The kind of alert for an organization with unusually many recent emergencies and transfers."""
 ALERTING: Final[tuple[type[Action], ...]] = (
     AccessLog,
     AccessRequest,
@@ -178,11 +179,22 @@ def _patient_alerts(
     for subject in subjects_of(action, timestamp_ms, state):
         patient = owner_of(subject)
         yield PatientAlert(str(action.__struct_config__.tag), patient, subject)
-        if isinstance(action, EmergencyOpen):
-            opened = emergency(state, subject)
+        if (case := _case_to_review(action, state)) is not None:
+            opened = emergency(state, case)
             assert opened is not None, "a committed emergency is missing from the state"
             if in_surge(opened):
-                yield PatientAlert(SURGE, patient, subject)
+                yield PatientAlert(SURGE, patient, case)
+
+
+def _case_to_review(action: Action, state: StateReader) -> bytes | None:
+    """Returns the ID among the emergencies that an emergency or a transfer has added."""
+    if isinstance(action, EmergencyOpen):
+        return action.emergency
+    if isinstance(action, ConsentGrant) and action.reason is not None:
+        entry = stored_consent(state, action.consent)
+        assert entry is not None, "a committed consent is missing from the state"
+        return entry.by_staff.case if entry.by_staff else None
+    return None
 
 
 def _goods_alerts(

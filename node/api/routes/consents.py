@@ -50,7 +50,7 @@ async def list_consents(call: Call) -> Page[ListedConsent]:
 
     def rows(state: StateSnapshot, limit: int, after: bytes) -> list[tuple[bytes, ListedConsent]]:
         found = CONSENT.page(state, owner, limit, after)
-        return [(row[0], _consent(state, *row)) for row in found]
+        return [(row[0], listed_consent(state, *row)) for row in found]
 
     return await read_page(call, rows, lambda _, item: item)
 
@@ -62,7 +62,7 @@ async def get_consent(call: Call) -> ListedConsent:
 
     def read(state: StateSnapshot) -> ListedConsent | None:
         entry = CONSENT.get(decoded(state), consent)
-        return None if entry is None else _consent(state, consent, entry)
+        return None if entry is None else listed_consent(state, consent, entry)
 
     found = or_404(await read_state(call, read), "consent", "path.id")
     if caller.kind in PROXY_KINDS or not is_grantee(consent, caller.principal, caller.member):
@@ -138,7 +138,8 @@ def listed_access(state: StateReader, access: bytes, entry: AccessEntry) -> List
     return ListedAccess(access, logged_ms(access), reader, entry, dispute)
 
 
-def _consent(state: StateSnapshot, consent: bytes, entry: ConsentEntry) -> ListedConsent:
+def listed_consent(state: StateSnapshot, consent: bytes, entry: ConsentEntry) -> ListedConsent:
+    """Returns the consent `entry`, whose ID is `consent`, with its grantee and exemptions."""
     grantee_id = grantee_of(consent)
     clinician = queries.principal(state, grantee_id)
     named = clinician or OWNER.get(decoded(state), grantee_id)

@@ -1,23 +1,34 @@
 """Routes for privacy officers: their open tasks across all patients, and their staff's accesses."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, TypeVar
 
 from client import endpoints
 from client.models.paging import Page
-from client.models.patients import AccessCountPage, ListedAccess, ListedChange, PendingErasure
+from client.models.patients import (
+    AccessCountPage,
+    ListedAccess,
+    ListedChange,
+    ListedConsent,
+    PendingErasure,
+)
 from ledger.access import task_queries
+from ledger.access.care_relationships import may_know_of
 from ledger.access.cases import CURSOR_BYTES, Case, cases_of
+from ledger.ids import owner_of
 from ledger.records.erasure_requests import obstacle_of
+from ledger.schema.fields import ALWAYS, Period
+from ledger.schema.identity import PROXY_KINDS
 from ledger.schema.identity_change import CHANGE_CURSOR_BYTES
 from ledger.state import ScannedState, StateReader, decoded
-from node.api.auth.access import Scope, scoped
+from node.api.auth.access import PATIENT_DATA, Scope, scoped
 from node.api.auth.visibility import own_organization
-from node.api.routes.consents import listed_access
+from node.api.routes.consents import listed_access, listed_consent
 from node.api.server.calls import Call
 from node.api.server.paging import read_page, read_state
 from node.api.server.parameters import LIMIT, MEMBER, NEXT, cursor, number, paginated
+from node.api.server.problems import not_found
 from node.api.server.routing import Router
 from storage.protocols import StateSnapshot
 
@@ -51,6 +62,50 @@ async def list_reviews_due(call: Call) -> Page[Any]:
 async def list_unreviewed(call: Call) -> Page[Any]:
     """Lists an organization's own break-glass accesses that await review, oldest first."""
     return await _task_page(call, task_queries.unreviewed_of, endpoints.UNREVIEWED.item)
+
+
+@ROUTES.get(endpoints.SIGNED_REQUESTS, _AUDIT, MEMBER, *paginated(40))
+async def list_signed_requests(call: Call) -> Page[Any]:
+    """Lists the open requests that a hospital's patients signed on paper, most urgent first."""
+
+    def rows(state: StateSnapshot, *arguments: Any) -> Sequence[tuple[Any, ...]]:
+        return task_queries.signed_requests(state, *arguments, at_ms=call.next_block_ms(state))
+
+    return await _task_page(call, rows, endpoints.SIGNED_REQUESTS.item)
+
+
+@ROUTES.get(endpoints.TRANSFERS, _AUDIT, MEMBER, *PERIOD, *paginated(56))
+async def list_transfers(call: Call) -> Page[ListedConsent]:
+    """Lists the transfers that a hospital's clinicians made, oldest first, including ended ones."""
+    until_ms = call.arguments["until"]
+    period = Period(call.arguments["from"], ALWAYS.end_ms if until_ms is None else until_ms)
+
+    def rows(state: StateSnapshot, *arguments: Any) -> list[tuple[bytes, ListedConsent]]:
+        found = task_queries.transfers_from(state, *arguments, period=period)
+        return [(place, listed_consent(state, consent, entry)) for place, consent, entry in found]
+
+    return await _task_page(call, rows, lambda item: item)
+
+
+@ROUTES.get(endpoints.INCOMING_TRANSFERS, PATIENT_DATA, MEMBER, *paginated(56))
+async def list_incoming_transfers(call: Call) -> Page[ListedConsent]:
+    """Lists the open transfers to an organization, earliest end first. Staff get only those whose
+    patient they may know of."""
+    caller = call.authenticated
+    if caller.kind in PROXY_KINDS:
+        raise not_found("organization", "path.member")
+
+    def rows(state: StateSnapshot, member: str, limit: int, after: bytes) -> list[tuple[Any, ...]]:
+        now_ms, found = call.next_block_ms(state), list[tuple[Any, ...]]()
+        for place, consent, entry in task_queries.transfers_to(state, member, after, now_ms):
+            patient = owner_of(consent)
+            if call.may(Scope.LEDGER_READ) or may_know_of(state, caller.principal, patient, now_ms):
+                found.append((place, listed_consent(state, consent, entry)))
+            if len(found) == limit:
+                break
+        return found
+
+    return await _task_page(call, rows, lambda item: item)
 
 
 @ROUTES.get(endpoints.OPEN_DISPUTES, _AUDIT, MEMBER, *paginated(48))

@@ -334,7 +334,8 @@ def test_only_the_patient_grants_or_revokes(harness: Harness) -> None:
             "patient.not_sender", "actions[0].consent"
         )
     harness.submit("anna", grant(FOR_B))
-    assert harness.bars(revoke(FOR_B), "doctor-a", "doctor-b")
+    for staff in ("doctor-a", "doctor-b"):
+        assert harness.submit(staff, revoke(FOR_B)).code == "consent.not_revoker"
     for stranger in ("ben", "guardian-a"):
         assert harness.submit(stranger, revoke(FOR_B)).code == "patient.not_sender"
 
