@@ -80,6 +80,7 @@ class Parameters(Record, frozen=True, array_like=False):
     duty_to_treat: Switch = 1
     emergency_beyond_summary: Switch = 0
     second_person_waived: Switch = 0
+    discoveries_max: Unsigned = 500
     transfer_days: Unsigned = 0
 
 
@@ -121,6 +122,7 @@ PARAMETER_RANGES: Final = {
     "emergency_review_ms": Range(DAY_MS, 30 * DAY_MS, "time allowed to review an emergency"),
     "transfer_days": Range(0, 90, "how many days a transfer shares a record (0: no transfers)"),
     "emergencies_max": Range(50, 100_000, "maximum emergencies per member and day"),
+    "discoveries_max": Range(50, 100_000, "maximum patient searches per member, purpose and day"),
 }
 """The allowed range and the description of each parameter that a vote can change, by name."""
 FIXED_PARAMETERS: Final = {

@@ -14,6 +14,7 @@ from msgspec import defstruct, field, structs
 from chain.codec import Codec, Record
 from chain.genesis import Parameters
 from ledger.schema.consent import AccessLog, AccessRequest, ConsentGrant
+from ledger.schema.discovery import DiscoveryAction
 from ledger.schema.fields import BasisKind
 from ledger.schema.goods import EventStrike
 from ledger.schema.quality import RecallMatch
@@ -23,6 +24,8 @@ ADDITIONS: Final[dict[int, tuple[object, ...]]] = {
     2: (
         EventStrike,
         RecallMatch,
+        *get_args(DiscoveryAction),
+        (Parameters, "discoveries_max"),
         (AccessRequest, "signed"),
         (ConsentGrant, "request"),
         (ConsentGrant, "reason"),

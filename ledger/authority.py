@@ -12,6 +12,7 @@ from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.request import Request, is_blocked
 from ledger.schema.care import ErasureAttest
 from ledger.schema.consortium import DECISION, OrganizationSuspend, StorageDeclare
+from ledger.schema.discovery import DiscoveryClose
 from ledger.schema.identity import (
     ORGANIZATION,
     PRINCIPAL,
@@ -33,9 +34,10 @@ OUTSIDERS: Final = bytes(OWNER_BYTES)
 """The all-zero id under which emergencies and disputes are indexed if the patient's hospital cannot
 review them, so that any uninvolved member may."""
 
-ALLOWED_WHILE_SUSPENDED: Final = (ErasureAttest, StorageDeclare, HandoverOffer)
+ALLOWED_WHILE_SUSPENDED: Final = (ErasureAttest, StorageDeclare, HandoverOffer, DiscoveryClose)
 """The actions that a suspended organization can still send, as duties to patients: attesting an
-erasure, declaring its object store (which erasures need), and handing over its keys."""
+erasure, declaring its object store (which erasures need), handing over its keys, and erasing the
+questions that it asked other hospitals."""
 
 
 def organization_of(state: EntryReader, member: str) -> OrganizationEntry:

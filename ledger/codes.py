@@ -8,6 +8,7 @@ from types import MappingProxyType
 from typing import Final
 
 from chain.errors import InvalidMessage, MedlockError, Rejected
+from ledger.access.discovery_codes import DISCOVERY_REJECTIONS
 from ledger.access.staff_codes import STAFF_CONSENT_REJECTIONS
 from ledger.explanation import Explanation
 from ledger.governance.codes import GOVERNANCE_REJECTIONS
@@ -619,6 +620,7 @@ REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         sorted(
             {
                 **_RECORDS_AND_CARE,
+                **DISCOVERY_REJECTIONS,
                 **GOVERNANCE_REJECTIONS,
                 **RECOVERY_REJECTIONS,
                 **STAFF_CONSENT_REJECTIONS,
@@ -747,6 +749,10 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "A field has the wrong type, length or number of elements.",
             "Correct the field named in the error.",
         ),
+        "discovery.unclear_grades": Explanation(
+            "An answer with several hits must grade them all as possible.",
+            "Name a single certain or probable hit, or only possible ones.",
+        ),
         "erasure.unclear_scope": Explanation(
             (
                 "An erasure covers either one category, some of the patient's records, or all of "
@@ -855,7 +861,7 @@ INVALID: Final[Mapping[str, Explanation]] = MappingProxyType(
             "The transaction lists an attachment twice.", "List each attachment once."
         ),
         "transaction.shared_attachment": Explanation(
-            "The attachment of a handover or of key shares is also used by another action.",
+            "The attachment of a handover, a question or key shares is used by another action.",
             "Give each action its own attachment.",
         ),
         "transaction.too_heavy": Explanation(

@@ -22,6 +22,7 @@ from ledger.ids import (
 from ledger.prepare import Prepared
 from ledger.schema import care, consent, identity, identity_change, person, quality, recovery
 from ledger.schema.consortium import OrganizationAdmit, ProposalOpen
+from ledger.schema.discovery import DiscoveryAsk
 from ledger.schema.record import RecordPut
 from ledger.state import EntryReader
 
@@ -45,6 +46,7 @@ NEW_IDS: Final[Mapping[type[Record], str]] = {
     care.GoalReport: "report",
     care.ErasureRequest: "erasure",
     care.HoldPlace: "hold",
+    DiscoveryAsk: "question",
     quality.RecallOpen: "recall",
     quality.SuspectReport: "report",
     quality.VerificationRequest: "verification",

@@ -20,6 +20,7 @@ from ledger.schema.consortium import (
     ParametersChange,
     ProposalOpen,
 )
+from ledger.schema.discovery import DiscoveryAnswer, DiscoveryAsk
 from ledger.schema.fields import BasisKind
 from ledger.schema.goods import LotAmend, ProductRegister, SupplyCapture
 from ledger.schema.identity import (
@@ -74,6 +75,10 @@ def check_action(action: Action, field: str) -> None:  # noqa: C901, PLR0912, PL
             _check_access(action, field)
         case EmergencyOpen():
             check_ordered(action.categories, f"{field}.categories")
+        case DiscoveryAsk():
+            check_ordered(action.members, f"{field}.members")
+        case DiscoveryAnswer():
+            _check_hits(action, f"{field}.hits")
         case ErasureRequest():
             _check_erasure(action, field)
         case PatientSeparate():
@@ -165,6 +170,12 @@ def _check_owner(records: Sequence[bytes], patient: bytes, field: str) -> None:
         raise InvalidMessage(
             "access.foreign_record", f"{field}.records", "the record belongs to another patient"
         )
+
+
+def _check_hits(action: DiscoveryAnswer, field: str) -> None:
+    check_ordered([hit.patient for hit in action.hits], field)
+    if len(action.hits) > 1 and any(hit.grade != "possible" for hit in action.hits):
+        raise InvalidMessage("discovery.unclear_grades", field, "several hits are only possible")
 
 
 def _check_erasure(action: ErasureRequest, field: str) -> None:

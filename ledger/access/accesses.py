@@ -67,7 +67,7 @@ from ledger.schema.consent import (
     StaffAccessEntry,
     StaffAccessesEntry,
 )
-from ledger.schema.fields import BasisKind, Cited, Deferred, Purpose
+from ledger.schema.fields import BasisKind, Cited, Deferred, LoggedBasis, Purpose
 from ledger.schema.identity import PRINCIPAL, PROXY_KINDS
 from ledger.schema.record import CATEGORY
 from ledger.state import EntryReader
@@ -199,7 +199,7 @@ class Claim(Protocol):
         ...
 
     @property
-    def basis(self) -> BasisKind:
+    def basis(self) -> LoggedBasis:
         """The claimed grounds for the access: `author`, `patient`, `proxy`, `consent` or
         `emergency`."""
         ...
@@ -241,9 +241,6 @@ def log(request: Request, action: AccessLog) -> None:
         if flagged and reader_blocking_reason(state, actor, action.purpose) == "reader.unknown":
             # A gateway must not be able to blame a read on someone outside its organization.
             actor = Actor(request.sender, actor.organization)
-    key = ACCESS.key(access_id(action.access, now_ms))
-    if request.state.read(key, ACCESS) is not None:
-        raise Rejected("access.exists", "access")
     # A dict rather than a set, because the order of the contents is stored in the state.
     contents = dict.fromkeys(AccessedContent(each.category, each.author) for each in targets)
     entry = AccessEntry(
@@ -259,25 +256,32 @@ def log(request: Request, action: AccessLog) -> None:
         flagged,
         action.user,
     )
+    write_access(request, access_id(action.access, now_ms), entry, "access")
+
+
+def write_access(request: Request, access: bytes, entry: AccessEntry, field: str) -> None:
+    """Adds `entry` to the patient's access log, and to the list of the reader's organization."""
+    key = ACCESS.key(access)
+    if request.state.read(key, ACCESS) is not None:
+        raise Rejected("access.exists", field)
     request.state.write(key, ACCESS, entry)
-    if actor.organization is not None:
-        _list_for_staff(
-            request, StaffAccessEntry(access_id(action.access, now_ms), actor.principal)
-        )
+    if entry.organization is not None:
+        owner = organization_owner(entry.organization)
+        _list_for_staff(request, owner, StaffAccessEntry(access, entry.actor))
 
 
-def _list_for_staff(request: Request, entry: StaffAccessEntry) -> None:
-    """Adds a read to the list of reads by the sender's organization. If the list is full, drops the
+def _list_for_staff(request: Request, owner: bytes, entry: StaffAccessEntry) -> None:
+    """Adds a read to the list of reads by the organization `owner`. If the list is full, drops the
     oldest read."""
     # Accesses are numbered so that the oldest can be found without a scan. A block can have many
     # accesses, and each scan would iterate over all of the block's changes.
-    known = STAFF_ACCESSES.get(request.state, request.author)
+    known = STAFF_ACCESSES.get(request.state, owner)
     number = 0 if known is None else known.count
-    STAFF_ACCESS.put(request.state, request.author, number, entry=entry)
-    STAFF_ACCESSES.put(request.state, request.author, entry=StaffAccessesEntry(number + 1))
+    STAFF_ACCESS.put(request.state, owner, number, entry=entry)
+    STAFF_ACCESSES.put(request.state, owner, entry=StaffAccessesEntry(number + 1))
     last = number - STAFF_ACCESSES_MAX
     if last >= 0:
-        STAFF_ACCESS.put(request.state, request.author, last, entry=None)
+        STAFF_ACCESS.put(request.state, owner, last, entry=None)
 
 
 def _actor(request: Request, action: AccessLog) -> Actor:

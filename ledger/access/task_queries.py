@@ -39,7 +39,7 @@ from ledger.schema.consent import (
     ConsentEntry,
     RequestEntry,
 )
-from ledger.schema.fields import BasisKind, Period, Purpose
+from ledger.schema.fields import LoggedBasis, Period, Purpose
 from ledger.schema.identity_change import (
     CHANGE_HISTORY,
     CHANGE_OPEN,
@@ -85,7 +85,7 @@ class AccessCount(Record, frozen=True):
     for reads that were made without a quorum and committed later."""
 
     purpose: Purpose
-    basis: BasisKind
+    basis: LoggedBasis
     deferred: bool
     count: Unsigned
 
@@ -347,7 +347,7 @@ def all_staff_accesses(
 
 def access_counts(page: StaffAccesses) -> tuple[AccessCount, ...]:
     """Counts the reads in `page`, grouped by purpose, grounds and whether there was a quorum."""
-    counted = Counter[tuple[Purpose, BasisKind, bool]]()
+    counted = Counter[tuple[Purpose, LoggedBasis, bool]]()
     for _, entry in page.accesses:
         counted[entry.purpose, entry.basis, entry.had_no_quorum] += entry.reads
     return tuple(AccessCount(*group, count) for group, count in sorted(counted.items()))

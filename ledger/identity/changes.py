@@ -15,6 +15,7 @@ from chain.types import DAY_MS, MILLISECONDS_MAX
 from ledger.access.care_relationships import named_categories
 from ledger.access.consents import copy_denials, denials
 from ledger.access.decision import Actor, Target, decide
+from ledger.access.hiding import copy_hiding
 from ledger.authority import (
     PRIVACY_OFFICER_KINDS,
     is_data_controller,
@@ -255,6 +256,7 @@ def _finish(request: Request, change: bytes, entry: IdentityChangeEntry) -> Iden
         case "separation":
             if entry.records:
                 copy_denials(request, patient, entry.patients[1])
+                copy_hiding(request, patient, entry.patients[1])
             for merge in persons.separate(request, change, entry):
                 _withdraw_unconfirmed(request, merge)
         case "join":

@@ -32,6 +32,7 @@ from ledger.schema.fields import (
     ConsentId,
     Deferred,
     Effect,
+    LoggedBasis,
     Mandate,
     Outcome,
     Period,
@@ -400,6 +401,8 @@ class AccessEntry(Record, frozen=True):
     records, or is empty if a whole category was read. `actor` is the reader, and `signer` is the
     reader or their gateway. The time of the access is part of its id.
 
+    With the basis `discovery`, the reader only found the patient, and both lists are empty.
+
     `flagged` marks a read from a local log whose grounds the ledger could not confirm. Such an
     entry permits nothing, and its patient, `records` and `cited` id need not exist.
 
@@ -412,7 +415,7 @@ class AccessEntry(Record, frozen=True):
     contents: Annotated[tuple[AccessedContent, ...], Meta(max_length=ACCESSED_RECORDS_MAX)]
     records: Annotated[tuple[RecordId, ...], Meta(max_length=ACCESSED_RECORDS_MAX)]
     purpose: Purpose
-    basis: BasisKind
+    basis: LoggedBasis
     cited: Cited | None
     deferred: Deferred | None
     flagged: bool = False

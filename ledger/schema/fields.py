@@ -55,6 +55,8 @@ RESEARCH: Final[Purpose] = "HRESCH"
 
 Effect = Literal["permit", "deny"]
 BasisKind = Literal["author", "patient", "proxy", "consent", "emergency", "lookup"]
+LoggedBasis = Literal[BasisKind, "discovery"]
+"""The basis of a logged access. No reader can claim `discovery`: only an answer logs it."""
 Permission = Literal["care", "consent", "erasure", "read"]
 """A proxy's permission: to respond to care plans, to manage consents and disputes, to request
 erasures, or to read records."""

@@ -21,6 +21,7 @@ from ledger.schema.consent import (
     ProxyKeys,
 )
 from ledger.schema.custodians import KeySplit, Share, ShareGrant, Split
+from ledger.schema.discovery import DiscoveryAnswer, DiscoveryAsk, DiscoverySet, Hit
 from ledger.schema.fields import (
     BasisKind,
     Deferred,
@@ -145,6 +146,29 @@ def rotation(epoch: int, owner: bytes = ANNA, category: bytes = GENERAL) -> Cate
 
 def emergency(name: str, patient: str = "anna", categories: Sequence[bytes] = ()) -> EmergencyOpen:
     return EmergencyOpen(case_of(patient, name), tuple(sorted(categories)), digest(f"why {name}"))
+
+
+def question(
+    name: str = "question",
+    actor: str = "doctor-b",
+    purpose: Purpose = "TREAT",
+    members: tuple[str, ...] = ("hospital-a",),
+) -> DiscoveryAsk:
+    return DiscoveryAsk(person(name), person(actor), purpose, members, digest(f"who is {name}"))
+
+
+def answer(*patients: str, name: str = "question") -> DiscoveryAnswer:
+    grade = "certain" if len(patients) == 1 else "possible"
+    hits = tuple(Hit(patient, grade) for patient in sorted(map(person, patients)))
+    return DiscoveryAnswer(person(name), hits)
+
+
+def hide(patient: str) -> DiscoverySet:
+    return DiscoverySet(person(patient), False)
+
+
+def unhide(patient: str) -> DiscoverySet:
+    return DiscoverySet(person(patient), True)
 
 
 def plan(name: str, patient: str = "anna") -> CarePlanPropose:
