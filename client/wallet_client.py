@@ -6,7 +6,7 @@ import math
 import os
 import re
 import ssl
-from collections.abc import AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, asynccontextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -32,6 +32,7 @@ from client.crypto.sealing import seeded
 from client.errors import ApiError, CommitRejected, OutcomeUnknown, UsageError
 from client.fhir_json import canonical, parse
 from client.fhir_writing import Destination, Written, WrittenRecord, put_bundle, written
+from client.finding import Found, find_patient
 from client.genesis_file import load_genesis
 from client.inbox import (
     DISMISS_PATH,
@@ -157,6 +158,18 @@ class WalletClient(Client):
                 "use write_record for other records",
             )
         return await self.write_record(patient, idempotency_key=idempotency_key)
+
+    async def find_patient(
+        self,
+        resource: Mapping[str, Any] | bytes,
+        purpose: Purpose = "TREAT",
+        members: Sequence[str] = (),
+    ) -> Found:
+        """Asks other hospitals whether they know the person in a FHIR Patient. Needs a clinician's
+        wallet. Name one to three `members`, or none to ask all for the purpose ETREAT."""
+        if not isinstance(resource, bytes):
+            resource = _JSON.encode(_finite({"resourceType": "Patient", **resource}))
+        return await find_patient(self._transport, parse(resource), purpose, members)
 
     async def write_record(
         self,

@@ -1,14 +1,17 @@
 """`medlock patient`: gives patients their first keys, and repairs duplicate or mixed-up records."""
 
+from pathlib import Path
 from typing import Any
 
 import click
 
-from cli.arguments import PRINCIPAL_ID, hex_id
+from cli.arguments import EXISTING_FILE, PRINCIPAL_ID, hex_id
 from cli.keys.identity import print_proposal, propose_keys
 from cli.keys.invitations import fingerprint_option
 from cli.output import format_time, print_document, table
 from cli.session import Session, member_command, personal_command
+from client.fhir_json import DOCUMENT_BYTES_MAX
+from client.files import read_bounded
 from ledger.schema.recovery import PatientActivate
 
 _ROUTES = "/v1/gateway/patients"
@@ -28,6 +31,30 @@ async def activate(session: Session, patient: bytes, expected: str | None) -> No
     decrypt the patient's other records too.
     """
     await propose_keys(session, PatientActivate, patient, expected)
+
+
+@patient.command()
+@click.argument("file", type=EXISTING_FILE)
+@click.option("--at", "members", multiple=True, metavar="MEMBER", help="A hospital to ask.")
+@click.option("--emergency", is_flag=True, help="Ask in an emergency: without --at, all hospitals.")
+@personal_command
+async def find(session: Session, *, file: Path, members: tuple[str, ...], emergency: bool) -> None:
+    """Ask other hospitals whether they know a person, as a clinician.
+
+    FILE is a FHIR Patient with a birth date, and a full name or an identifier. Outside an
+    emergency, repeat --at for one to three hospitals. They learn the name, and the patients who are
+    found see that you asked. A hit permits nothing.
+    """
+    raw = read_bounded(file, DOCUMENT_BYTES_MAX)
+    found = await session.api.find_patient(raw, "ETREAT" if emergency else "TREAT", members)
+    hits = [
+        {"patient": hit.patient.hex(), "member": hit.member, "grade": hit.grade}
+        for hit in found.hits
+    ]
+    rows = [(hit.member, hit.patient.hex(), hit.grade) for hit in found.hits]
+    rows += [(member, "-", "no answer: it may know this person") for member in found.missing]
+    text = table(("hospital", "patient", "match"), rows, empty="no asked hospital has a match")
+    print_document({"hits": hits, "missing": list(found.missing)}, text)
 
 
 @patient.command()

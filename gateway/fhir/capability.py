@@ -13,6 +13,7 @@ FORMATS: Final = ("application/fhir+json", "json")
 _SECURITY: Final = "http://terminology.hl7.org/CodeSystem/restful-security-service"
 _OAUTH_URIS: Final = "http://fhir-registry.smarthealthit.org/StructureDefinition/oauth-uris"
 _EVERYTHING: Final = "http://hl7.org/fhir/OperationDefinition/Patient-everything"
+_MATCH: Final = "http://hl7.org/fhir/OperationDefinition/Patient-match"
 _SUMMARY: Final = "http://hl7.org/fhir/uv/ips/OperationDefinition/summary"
 _BULK_DATA: Final = "http://hl7.org/fhir/uv/bulkdata"
 _DOCREF: Final = "http://hl7.org/fhir/us/core/OperationDefinition/docref"
@@ -132,6 +133,7 @@ def _operations(name: str, support: Support) -> list[Value]:
         operations.append({"name": "validate", "definition": _VALIDATE})
     if name == "Patient":
         operations.append({"name": "everything", "definition": _EVERYTHING})
+        operations.append({"name": "match", "definition": _MATCH})
         operations.append({"name": "summary", "definition": _SUMMARY})
     if name in {"Group", "Patient"}:
         definition = f"{_BULK_DATA}/OperationDefinition/{name.lower()}-export"

@@ -6,7 +6,7 @@ it in the same way as the asking one, because it cannot trust the sender.
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -21,9 +21,8 @@ from gateway.fhir.demographics import (
 )
 from gateway.fhir.outcome import FhirProblem, problem
 from gateway.fhir.validation import validate
+from ledger.schema.discovery import HITS_MAX, Grade
 
-Grade: TypeAlias = Literal["certain", "probable", "possible"]
-HITS_MAX: Final = 4
 IDENTIFIERS_MAX: Final = 4
 QUESTION_BYTES_MAX: Final = 4_000
 

@@ -27,10 +27,14 @@ from node.api.server.routing import Route
 
 
 def _await_complete_index(route: Route) -> Route:
-    """Returns a copy of `route` that first waits until the record index is complete. Public routes
-    and reads by ID do not need the index, and are returned unchanged."""
+    """Returns a copy of `route` that first waits until the record index is complete. Public routes,
+    reads by ID and questions to other hospitals do not need it, and are returned unchanged."""
     is_read = route.method == "GET" and route.path.endswith(("{id}", "{version}"))
-    if is_read or (route.access is not None and route.access.public):
+    if (
+        is_read
+        or route.path.endswith("$match")
+        or (route.access is not None and route.access.public)
+    ):
         return route
 
     async def respond(call: Call) -> web.StreamResponse:

@@ -8,7 +8,7 @@ from aiohttp import web
 from client.wire import DISCOVERY_PATH
 from gateway.fhir.names import Resource
 from gateway.fhir.patches import JSON_PATCH
-from gateway.http.fhir import binaries, bundles, export, operations, reads, writes
+from gateway.http.fhir import binaries, bundles, export, match, operations, reads, writes
 from gateway.http.fhir.context import BASE, RequestContext, as_handler
 from gateway.http.fhir.negotiation import JSON_TYPES, check_binary_format
 from gateway.http.fhir.read_interactions import READ_INTERACTIONS, ReadInteraction
@@ -231,6 +231,15 @@ FHIR_ROUTES: Final = (
         )
     ),
     *_EXPORT_ROUTES,
+    _route(
+        "POST",
+        "/Patient/$match",
+        "matchPatient",
+        "Ask other hospitals whether they know a person",
+        as_handler(match.match),
+        fhir("s", "Patient"),
+        body=_JSON_BODY,
+    ),
     *map(_read_route, READ_INTERACTIONS),
     _route(
         "POST",

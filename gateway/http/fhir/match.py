@@ -1,0 +1,133 @@
+"""`POST Patient/$match`, which asks other hospitals whether they know a person."""
+
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
+
+from chain.errors import Rejected
+from client.fhir_json import Number, Value
+from gateway.fhir.names import Member, Resource, reference_to
+from gateway.fhir.outcome import FhirProblem, Issue, outcome, problem
+from gateway.fhir.questions import question_of
+from gateway.fhir.search.query import PARAMETERS_MAX
+from gateway.http.fhir.context import RequestContext, as_resource
+from gateway.http.fhir.reads import unknown_parameter
+from gateway.repository.discovery.asking import ask
+from gateway.repository.resources import url_of
+from ledger import queries
+from ledger.access.discovery import check_asker
+from ledger.codes import explanation_of
+from ledger.schema.discovery import Hit, QuestionEntry
+
+_MATCH_GRADE: Final = "http://hl7.org/fhir/StructureDefinition/match-grade"
+_SCORES: Final = {"certain": "1", "probable": "0.8", "possible": "0.5"}
+_USED_UP: Final = frozenset({"discovery.share_used", "discovery.too_many"})
+
+
+@dataclass(slots=True, repr=False)
+class _Parameters:
+    resource: Value = None
+    members: list[str] = field(default_factory=list)
+    only_certain: bool | None = None
+    count: int | None = None
+
+
+async def match(context: RequestContext) -> Resource:
+    """Handles `POST Patient/$match`."""
+    chain, asker = context.store.chain, context.caller.requester
+    try:
+        with chain.snapshot() as state:
+            check_asker(state, chain.member, asker.principal, asker.purpose)
+    except Rejected as error:
+        raise _refusal(403, error) from None
+    if context.query:
+        raise unknown_parameter()
+    sent = await context.body(_parameters)
+    question = await context.in_thread(partial(question_of, sent.resource, chain.next_block_ms()))
+    try:
+        answered = await ask(chain, asker, question, sent.members)
+    except Rejected as error:
+        if error.code in _USED_UP:
+            raise _refusal(429, error) from None
+        raise
+    return _bundle(context, answered, sent)
+
+
+def _refusal(status: int, error: Rejected) -> FhirProblem:
+    rule, fix = explanation_of(error)
+    return problem(status, error.code, rule, "http.request", fix=fix)
+
+
+def _parameters(body: Value) -> _Parameters:
+    listed = as_resource(body, "Parameters").get("parameter", [])
+    if not isinstance(listed, list) or len(listed) > PARAMETERS_MAX:
+        raise _wrong_parameter("Parameters.parameter")
+    sent = _Parameters()
+    for index, parameter in enumerate(listed):
+        match parameter:
+            case {"name": "resource", "resource": dict(resource)} if sent.resource is None:
+                sent.resource = resource
+            case {"name": "member", "valueString": str(member)}:
+                sent.members.append(member)
+            case {"name": "onlyCertainMatches", "valueBoolean": bool(only)} if (
+                sent.only_certain is None
+            ):
+                sent.only_certain = only
+            case {"name": "count", "valueInteger": Number(text=text)} if (
+                sent.count is None and text.isdigit() and text != "0" and len(text) <= 9
+            ):
+                sent.count = int(text)
+            case _:
+                raise _wrong_parameter(f"Parameters.parameter[{index}]")
+    return sent
+
+
+def _wrong_parameter(expression: str) -> FhirProblem:
+    text = "expected one resource, members, and at most one onlyCertainMatches and positive count"
+    return problem(400, "fhir.wrong_parameter", text, expression, code="structure")
+
+
+def _bundle(context: RequestContext, answered: QuestionEntry, sent: _Parameters) -> Resource:
+    hits = [(answer.member, hit) for answer in answered.answers for hit in answer.hits]
+    if sent.only_certain:
+        hits = [(member, hit) for member, hit in hits if hit.grade == "certain"]
+    hits.sort(key=lambda found: (-float(_SCORES[found[1].grade]), found[0]))
+    entries = [_entry(context, member, hit) for member, hit in hits[: sent.count]]
+    bundle: Resource = {"resourceType": "Bundle", "type": "searchset"}
+    if answered.missing:
+        # There is no total, because clients would take 0 for "not found".
+        warnings = outcome(map(_no_answer, answered.missing))
+        entries.append({"resource": warnings, "search": {"mode": "outcome"}})
+    else:
+        bundle["total"] = Number(str(len(hits)))
+    if entries:
+        bundle["entry"] = entries
+    return bundle
+
+
+def _entry(context: RequestContext, member: str, hit: Hit) -> Value:
+    organization = queries.organization(context.store.chain.state, member)
+    assert organization is not None, "a member that has answered is on the ledger"
+    patient: Resource = {
+        "resourceType": "Patient",
+        "id": hit.patient.hex(),
+        "managingOrganization": reference_to(Member(member, organization.name)),
+    }
+    search: Resource = {
+        "extension": [{"url": _MATCH_GRADE, "valueCode": hit.grade}],
+        "mode": "match",
+        "score": Number(_SCORES[hit.grade]),
+    }
+    return {"fullUrl": url_of(context.caller.base, patient), "resource": patient, "search": search}
+
+
+def _no_answer(member: str) -> Issue:
+    return Issue(
+        "incomplete",
+        "search.incomplete",
+        f"{member} did not answer, so it may know this person",
+        ("http.request",),
+        "ask again, with an identifier or further given names if you can, or call that hospital",
+        "warning",
+        members=(("awaited-member", member),),
+    )

@@ -1,0 +1,1 @@
+"""Finds a person at other hospitals (`Patient/$match`), and answers their questions."""
