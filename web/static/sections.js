@@ -42,6 +42,7 @@ export const SECTIONS = {
       find: {},
       desk: {},
       inbox: {},
+      open: { unlisted: true },
       read: { unlisted: true },
       emergency: { unlisted: true },
       plan: { unlisted: true },

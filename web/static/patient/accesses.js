@@ -90,7 +90,15 @@ function Body({ data, view }) {
   /** @param {any[]} ofDay */
   const lines = (ofDay) =>
     groupedBy(ofDay, ({ access, owner }) =>
-      [owner, access.actor, access.purpose, access.basis, access.cited, access.flagged].join(),
+      [
+        owner,
+        access.actor,
+        access.user,
+        access.purpose,
+        access.basis,
+        access.cited,
+        access.flagged,
+      ].join(),
     )
       .sort(([, a], [, b]) => rank(a) - rank(b))
       .map(([key, reads]) => html`<${Line} key=${key} ...${{ reads, data, view }} />`);
@@ -189,7 +197,7 @@ function Line({ reads, data, view }) {
 /** @param {Patient} patient @param {any[]} reads @param {BodyProps<typeof load>["data"]} data */
 function titlesOf(patient, reads, { labels, parts }) {
   const whole = reads
-    .filter(({ access }) => !access.records.length)
+    .filter(({ access }) => !access.records.length && access.contents.length)
     .map(({ id, access }) =>
       t("patient.accesses.whole", {
         part: partsInWords([patient.ownCategory(access.contents[0].category, id)], parts),

@@ -29,7 +29,7 @@ export const untilInWords = (ms) =>
 
 /** @param {{kind: string, organization: string | null}} reader @param {string} [name] */
 export function readerInWords(reader, name) {
-  const named = reader.kind === "app" ? "named_app" : "named";
+  const named = ["app", "service"].includes(reader.kind) ? `named_${reader.kind}` : "named";
   return t(`patient.readers.${name ? named : reader.kind}`, { ...reader, name });
 }
 

@@ -27,8 +27,14 @@ export function supervised(session) {
   return session.organizations.filter(({ role }) => role !== "regulator").map(({ id }) => id);
 }
 
-/** Describes how many records an access opened. @param {{records: string[]}} access */
-export const extentOf = ({ records }) => t("privacy.extent", { count: records.length });
+/**
+ * Describes how many records an access opened.
+ * @param {{records: string[], contents: unknown[]}} access
+ */
+export const extentOf = ({ records, contents }) =>
+  records.length || contents.length
+    ? t("privacy.extent", { count: records.length })
+    : t("privacy.no_extent");
 
 /**
  * Calls its child with the first `items`, and offers a button that shows more.
