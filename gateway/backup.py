@@ -28,6 +28,7 @@ from gateway.epcis.service.jobs import JobStore
 from gateway.epcis.service.supply import QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE
 from gateway.keys.vault import GATEWAY_FOLDER, VAULT_KEY, open_vault_key
 from gateway.records.local_log import set_aside
+from gateway.repository.subscriptions.stored import NAMESPACE as FHIR_SUBSCRIPTIONS
 from gateway.signin.staff_names import STAFF_NAMESPACE
 from node.api.auth.assertions import latest_expiry_s
 from node.operator.config import SETTINGS, NodeConfig
@@ -44,7 +45,12 @@ from node.operator.last_backup import key_files, record_backup
 from node.operator.software import VERSION, is_newer
 from storage.disk import RealDisk
 
-NAMESPACES: Final = (STAFF_NAMESPACE, QUERIES_NAMESPACE, SUBSCRIPTIONS_NAMESPACE)
+NAMESPACES: Final = (
+    STAFF_NAMESPACE,
+    QUERIES_NAMESPACE,
+    SUBSCRIPTIONS_NAMESPACE,
+    FHIR_SUBSCRIPTIONS,
+)
 _KIND: Final = "medlock-backup"
 _OTHER_VERSION: Final = ("database.too_new", "database.too_old")
 _PUBLIC_FILES: Final = (

@@ -129,6 +129,7 @@ def extension_of(gateway: Gateway) -> Extension:
         app[app_keys.RESOURCES] = gateway.resources
         app[app_keys.FAILURES] = gateway.failures
         app[app_keys.EXPORTS] = gateway.exports
+        app[app_keys.SUBSCRIPTIONS] = gateway.subscriptions
         app[app_keys.REPAIRS] = gateway.repairs
         app[app_keys.IDENTITY_FEEDS] = gateway.identity_feeds
         app[app_keys.SOURCES] = gateway.intake.sources
@@ -189,6 +190,7 @@ def open_plugin(
                 category_rules=category_rules_of(config),
                 identity_feeds=tuple(map(bytes.fromhex, config.gateway_identity_feeds)),
                 recall_check_s=config.gateway_recall_check_s,
+                subscription_hosts=config.gateway_subscription_hosts,
             ),
         )
     if gateway is not None:

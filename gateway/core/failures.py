@@ -6,7 +6,7 @@ stored, the oldest failure of the transaction sender with the most failures is d
 
 import asyncio
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from itertools import islice
 from typing import Annotated, Any, Final, NamedTuple
@@ -117,6 +117,12 @@ class Failures:
     async def remove(self, place: FailurePosition, sender: bytes) -> None:
         await run_with_retries(self._chain, lambda: self._storage.remove(_POSITION.encode(place)))
         self._waiting.pop(sender, place)
+
+    async def drop(self, is_gone: Callable[[str], bool]) -> None:
+        """Removes the failures of each consumer that `is_gone`, which nobody would retry."""
+        for sender, place, _ in list(self._all()):
+            if is_gone(place.consumer):
+                await self.remove(place, sender)
 
     def next(self, consumer: str) -> tuple[float, FailurePosition, bytes] | None:
         """Returns the failed action that `consumer` must retry next, or None, as a tuple of (event

@@ -22,7 +22,6 @@ from gateway.core.chain import Chain, NoQuorum
 from gateway.core.failures import FailurePosition, Failures
 from gateway.core.retry import backoff, run_with_retries
 from gateway.database import DatabaseProblem
-from gateway.database.cursors import Cursors
 from ledger.actions import Action, decode_action, kind_of
 from node.backend import Busy, FollowedAction, FreshBlock
 from node.containment import failing, in_short, is_local
@@ -80,6 +79,14 @@ class BatchConsumer(Protocol):
 
     batch_actions: int
     """The maximum number of actions in a batch of merged blocks. A single block may have more."""
+
+
+class CursorStore(Protocol):
+    """Durably keeps the last height that each block consumer has processed. Blocking."""
+
+    def cursor(self, name: str) -> int: ...
+
+    def advance(self, name: str, height: int) -> None: ...
 
 
 class _ConsumerState:
@@ -158,7 +165,7 @@ class Follower:
     def __init__(
         self,
         chain: Chain,
-        cursors: Cursors,
+        cursors: CursorStore,
         consumers: Sequence[BlockConsumer],
         failures: Failures,
         lag_s: float = 0.0,

@@ -18,6 +18,16 @@ _SUMMARY: Final = "http://hl7.org/fhir/uv/ips/OperationDefinition/summary"
 _BULK_DATA: Final = "http://hl7.org/fhir/uv/bulkdata"
 _DOCREF: Final = "http://hl7.org/fhir/us/core/OperationDefinition/docref"
 _VALIDATE: Final = "http://hl7.org/fhir/OperationDefinition/Resource-validate"
+_SUBSCRIPTION: Final[Resource] = {
+    "type": "Subscription",
+    "documentation": (
+        "For services: rest-hook without a payload, to the hosts that the operator allows. A "
+        "search has no parameters, and lists the caller's own."
+    ),
+    "interaction": [{"code": code} for code in ("read", "delete", "create", "search-type")],
+    "versioning": "no-version",
+}
+"""Subscriptions are not records, so they share no interaction with the `SUPPORTED` types."""
 
 
 class SearchParameter(Protocol):
@@ -88,7 +98,7 @@ def capability_statement(  # noqa: PLR0913 - one argument per fact about the nod
                     "service": [{"coding": [{"system": _SECURITY, "code": "SMART-on-FHIR"}]}],
                     "description": "SMART Backend Services, and SMART App Launch for patients.",
                 },
-                "resource": resources,
+                "resource": [*resources, _SUBSCRIPTION],
                 "interaction": [{"code": each} for each in SYSTEM_INTERACTIONS],
                 "compartment": ["http://hl7.org/fhir/CompartmentDefinition/patient"],
             }

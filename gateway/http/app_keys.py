@@ -16,6 +16,7 @@ from gateway.patients.repairs import PatientRepairs
 from gateway.records.sources import Remapped, Sources
 from gateway.repository.export.jobs import Exports
 from gateway.repository.store import ResourceStore
+from gateway.repository.subscriptions.service import FhirSubscriptions
 from gateway.signin.apps.connections import Connections
 from gateway.signin.oidc.sessions import StaffSessions
 from gateway.signin.staff_names import StaffNames
@@ -24,6 +25,7 @@ CHAIN: Final = web.AppKey[Chain]("chain")
 RESOURCES: Final = web.AppKey[ResourceStore]("resources")
 FAILURES: Final = web.AppKey[Failures]("failures")
 EXPORTS: Final = web.AppKey[Exports]("exports")
+SUBSCRIPTIONS: Final = web.AppKey[FhirSubscriptions]("subscriptions")
 REPAIRS: Final = web.AppKey[PatientRepairs]("repairs")
 IDENTITY_FEEDS: Final = web.AppKey[set[bytes]]("identity_feeds")
 SOURCES: Final = web.AppKey[Sources]("sources")

@@ -91,6 +91,13 @@ class OmittedRecords:
             if isinstance(error, Unavailable):
                 raise error
 
+    def raise_if_unopened(self, records: Iterable[bytes]) -> None:
+        """Raises the error of any omitted one of `records`, unless it is too large to search."""
+        for record in records:
+            error = self._errors.get(record)
+            if error is not None and not isinstance(error, TooLarge):
+                raise error
+
     def check_empty_list(self) -> None:
         """Like `raise_if_unavailable`, for a list without results. A key that was not granted only
         causes a warning, so that another member's outage does not take this one's lists away."""

@@ -522,6 +522,10 @@ class NodeConfig:
         tuple[str, ...],
         Setting("gateway.epcis_hosts", _hosts, "the hosts to which subscriptions may send events"),
     ] = ()
+    gateway_subscription_hosts: Annotated[
+        tuple[str, ...],
+        Setting("gateway.subscription_hosts", _hosts, "the hosts that FHIR Subscriptions notify"),
+    ] = ()
     gateway_parties_file: Annotated[
         Path | None,
         Setting(

@@ -23,7 +23,7 @@ from gateway.repository.summary.operation import summary
 from node.api.auth.apps import AUTHORIZE_PATH
 from node.api.server.calls import Call
 
-STATEMENT_DATE: Final = "2026-12-27"
+STATEMENT_DATE: Final = "2027-01-06"
 """The date on which the capability statement last changed."""
 _MODES: Final = frozenset({"create", "update", "delete"})
 _SUMMARY_OF_CARE: Final = "http://loinc.org|34133-9"

@@ -8,7 +8,16 @@ from aiohttp import web
 from client.wire import DISCOVERY_PATH
 from gateway.fhir.names import Resource
 from gateway.fhir.patches import JSON_PATCH
-from gateway.http.fhir import binaries, bundles, export, match, operations, reads, writes
+from gateway.http.fhir import (
+    binaries,
+    bundles,
+    export,
+    match,
+    operations,
+    reads,
+    subscriptions,
+    writes,
+)
 from gateway.http.fhir.context import BASE, RequestContext, as_handler
 from gateway.http.fhir.negotiation import JSON_TYPES, check_binary_format
 from gateway.http.fhir.read_interactions import READ_INTERACTIONS, ReadInteraction
@@ -177,6 +186,45 @@ _EXPORT_ROUTES: Final = (
         (ResponseSpec(200, "one resource per line", (Media(export.NDJSON, _OCTETS),)),),
     ),
 )
+_SUBSCRIBERS: Final = fhir("")
+"""A subscription needs the scope to search its criteria's types, which the handler checks."""
+_SUBSCRIPTION_ROUTES: Final = (
+    _route(
+        "POST",
+        "/Subscription",
+        "createFhirSubscription",
+        "Subscribe to new and changed resources",
+        as_handler(subscriptions.create),
+        _SUBSCRIBERS,
+        (_CREATED,),
+        _JSON_BODY,
+    ),
+    _route(
+        "GET",
+        "/Subscription",
+        "listFhirSubscriptions",
+        "List the caller's Subscriptions",
+        as_handler(subscriptions.search),
+        _SUBSCRIBERS,
+    ),
+    _route(
+        "GET",
+        "/Subscription/{id}",
+        "readFhirSubscription",
+        "Read a Subscription and its status",
+        as_handler(subscriptions.read),
+        _SUBSCRIBERS,
+    ),
+    _route(
+        "DELETE",
+        "/Subscription/{id}",
+        "deleteFhirSubscription",
+        "Delete a Subscription",
+        as_handler(subscriptions.delete),
+        _SUBSCRIBERS,
+        (ResponseSpec(204, "deleted"),),
+    ),
+)
 
 FHIR_ROUTES: Final = (
     _route(
@@ -231,6 +279,7 @@ FHIR_ROUTES: Final = (
         )
     ),
     *_EXPORT_ROUTES,
+    *_SUBSCRIPTION_ROUTES,
     _route(
         "POST",
         "/Patient/$match",

@@ -301,7 +301,13 @@ async def hospital(
     backend.me, backend.registry = member, CollectorRegistry()
     staff = hospitals.staff[member]
     directory, clock = path / member, WallClock(solo.clock)
-    settings = GatewaySettings(directory / "patients", ("urn:hospital-a",), epcis, oidc=oidc)
+    settings = GatewaySettings(
+        directory / "patients",
+        ("urn:hospital-a",),
+        epcis,
+        oidc=oidc,
+        subscription_hosts=("127.0.0.1",),
+    )
     gateway = await asyncio.to_thread(
         open_gateway, directory, staff["service"], backend, clock, settings, engine
     )

@@ -1,0 +1,161 @@
+"""Creates, lists and deletes the gateway's FHIR subscriptions, and runs a notifier for each."""
+
+import asyncio
+from collections.abc import Collection
+from functools import partial
+from typing import Final
+
+from gateway.core.failures import Failures
+from gateway.core.retry import RETRY_S_MAX, run_with_retries
+from gateway.core.turns import Turns
+from gateway.core.webhooks import Webhooks
+from gateway.database.encrypted_map import EncryptedMap
+from gateway.fhir.names import Resource
+from gateway.fhir.outcome import problem
+from gateway.repository.context import Context
+from gateway.repository.errors import unknown
+from gateway.repository.store import ResourceStore
+from gateway.repository.subscriptions import stored
+from gateway.repository.subscriptions.notifier import CONSUMER_PREFIX, Notifier
+from gateway.repository.subscriptions.stored import NAMESPACE, STORED, TERMS, FhirSubscription
+from limits.budget import FairBudget
+from limits.usage import Producer, Usage
+from node.backend import Busy
+
+SUBSCRIPTIONS_MAX: Final = 32
+
+
+class FhirSubscriptions:
+    """The gateway's FHIR subscriptions, whose receivers must be on `hosts`. Without any, nothing
+    follows the chain."""
+
+    name = "subscriptions"
+
+    def __init__(self, store: ResourceStore, failures: Failures, hosts: Collection[str]) -> None:
+        self._store = store
+        self._chain = store.chain
+        self._failures = failures
+        self._hosts = hosts
+        self._storage = EncryptedMap(store.vault.database, NAMESPACE)
+        self._webhooks = Webhooks(store.chain.clock, hosts, TERMS)
+        self._notifiers: dict[bytes, Notifier] = {}
+        self._new: asyncio.Queue[Notifier] = asyncio.Queue()
+        self._changing = Turns()
+        self._is_loaded = False
+
+    def __len__(self) -> int:
+        return len(self._notifiers)
+
+    def usage(self) -> Usage:
+        return self._quota().usage("FHIR subscriptions", Producer.CALLERS)
+
+    def _quota(self) -> FairBudget:
+        callers = [notifier.subscription.caller for notifier in self._notifiers.values()]
+        return FairBudget.among(SUBSCRIPTIONS_MAX, callers)
+
+    def is_failing(self) -> bool:
+        return bool(self._webhooks.errors)
+
+    def heights(self) -> dict[str, int]:
+        """Returns the height that all subscriptions have examined, if there are any."""
+        notifiers = tuple(self._notifiers.values())
+        heights = [notifier.follower.heights()[notifier.name] for notifier in notifiers]
+        return {self.name: min(heights)} if heights else {}
+
+    # Requests. They raise `Busy` while the database is down.
+
+    async def create(self, context: Context, resource: Resource) -> Resource:
+        """Subscribes the caller, and returns the Subscription. Raises `FhirProblem`."""
+        await self._load()
+        # Otherwise, blocks from before the request would count.
+        if not await self._chain.is_current():
+            raise self._chain.unanswered("confirm the latest block")
+        read = partial(stored.from_resource, context, resource, self._hosts)
+        subscription = await context.in_search_thread(read)
+        async with self._changing:
+            if self._quota().available((subscription.caller,)) < 1:
+                text = (
+                    f"you have used your share of this gateway's {SUBSCRIPTIONS_MAX} subscriptions"
+                )
+                fix = "delete one of your subscriptions first"
+                raise problem(429, "subscription.too_many", text, "http.request", fix=fix)
+            raw = STORED.encode_checked(subscription)
+            await self._chain.in_thread(partial(self._storage.add, subscription.id, raw))
+            self._start(subscription)
+        return stored.to_resource(subscription, None)
+
+    async def of_caller(self, caller: bytes) -> dict[str, Resource]:
+        """Returns the Subscriptions that `caller` has created, by id, oldest first."""
+        await self._load()
+        return {
+            name.hex(): stored.to_resource(notifier.subscription, self._webhooks.errors.get(name))
+            for name, notifier in self._notifiers.items()
+            if notifier.subscription.caller == caller
+        }
+
+    async def read(self, caller: bytes, fhir_id: str) -> Resource:
+        """Returns a Subscription of `caller`, or raises `FhirProblem` (404)."""
+        found = (await self.of_caller(caller)).get(fhir_id)
+        if found is None:
+            raise unknown()
+        return found
+
+    async def delete(self, caller: bytes, fhir_id: str) -> None:
+        """Durably deletes a subscription of `caller`, or raises `FhirProblem` (404)."""
+        await self.read(caller, fhir_id)
+        name = bytes.fromhex(fhir_id)
+        await self._chain.in_thread(partial(self._storage.remove, name))
+        if notifier := self._notifiers.pop(name, None):
+            notifier.stop()
+
+    def forget(self, owner: bytes, category: bytes | None, record: bytes | None) -> None:
+        """Deletes the stored subscriptions that name an erased patient, before the erasure is
+        attested. Their notifiers end by themselves. Blocking."""
+        if category is None and record is None:
+            for subscription in self._storage.values(STORED.decode):
+                if owner in subscription.patients:
+                    self._storage.remove(subscription.id)
+
+    # Background work.
+
+    async def run(self) -> None:
+        while not self._is_loaded:
+            try:
+                await self._load()
+            except Busy:
+                await asyncio.sleep(RETRY_S_MAX)
+        await self._drop_failures_of_deleted()
+        async with self._webhooks.opened(), asyncio.TaskGroup() as tasks:
+            while True:
+                notifier = await self._new.get()
+                tasks.create_task(self._serve(notifier), name=notifier.name)
+
+    async def _load(self) -> None:
+        async with self._changing:
+            if not self._is_loaded:
+                found = await self._chain.in_thread(partial(self._storage.values, STORED.decode))
+                for subscription in found:
+                    self._start(subscription)
+                self._is_loaded = True
+
+    def _start(self, subscription: FhirSubscription) -> None:
+        notifier = Notifier(
+            subscription, self._store, self._storage, self._webhooks, self._failures
+        )
+        self._notifiers[subscription.id] = notifier
+        self._new.put_nowait(notifier)
+
+    async def _serve(self, notifier: Notifier) -> None:
+        name = notifier.subscription.id
+        await notifier.run()
+        await run_with_retries(self._chain, partial(self._storage.remove, name))
+        self._notifiers.pop(name, None)
+        self._webhooks.errors.pop(name, None)
+        await self._drop_failures_of_deleted()
+
+    async def _drop_failures_of_deleted(self) -> None:
+        await self._failures.load()
+        current = {notifier.name for notifier in self._notifiers.values()}
+        await self._failures.drop(
+            lambda name: name.startswith(CONSUMER_PREFIX) and name not in current
+        )
