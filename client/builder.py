@@ -46,9 +46,25 @@ from client.errors import UsageError
 from client.transfers import transfer_s
 from client.wallets.wallet import Wallet
 from ledger.actions import ACTION, Action
-from ledger.ids import RANDOM_BYTES, event_record, new_case_id, new_consent_id, new_record_id
+from ledger.ids import (
+    RANDOM_BYTES,
+    event_record,
+    new_case_id,
+    new_consent_id,
+    new_record_id,
+    organization_owner,
+    owner_of,
+)
 from ledger.schema.care import CarePlanPropose, EmergencyOpen, ErasureRequest, HoldPlace
-from ledger.schema.consent import AccessLog, AccessRequest, ConsentGrant, ProxyAppoint, ProxyKeys
+from ledger.schema.consent import (
+    STAFF_PURPOSES,
+    AccessLog,
+    AccessRequest,
+    ConsentGrant,
+    ProxyAppoint,
+    ProxyKeys,
+    RequestEntry,
+)
 from ledger.schema.consortium import ProposalOpen, ProposalVote, Subject
 from ledger.schema.custodians import KeySplit, ShareGrant, Split
 from ledger.schema.fields import (
@@ -460,14 +476,40 @@ class TransactionBuilder:
         categories: tuple[bytes, ...] = (),
         valid_until_ms: int | None = None,
         note: bytes | None = None,
+        *,
+        signed: bool = False,
     ) -> bytes:
         """Requests the patient's consent for the sender's organization, and returns the request's
-        ID. `note` is the hash of a note that explains the request."""
+        ID. `note` is the hash of a note that explains the request. `signed` says that a patient
+        without keys has signed a form, which the note must name."""
         request = self.new_case(patient)
         named = tuple(sorted(set(categories)))
         wanted = tuple(sorted(set(purposes)))
-        self._actions.append(AccessRequest(request, wanted, named, valid_until_ms, note))
+        self._actions.append(AccessRequest(request, wanted, named, valid_until_ms, note, signed))
         return request
+
+    def approve_signed(self, request: bytes, entry: RequestEntry) -> bytes:
+        """Permits the signed `request`, whose ledger entry is `entry`, as a privacy officer.
+        Returns the ID of the consent."""
+        patient = owner_of(request)
+        return self._record_consent(
+            patient, entry.organization, entry.valid_until_ms, request=request
+        )
+
+    def transfer(
+        self, patient: bytes, receiver: str, reason: bytes, valid_until_ms: int | None = None
+    ) -> bytes:
+        """Transfers a patient of the sender's hospital to the member `receiver`, and returns the ID
+        of the consent. `reason` is the hash of a note. By default, it lasts `transfer_days`."""
+        return self._record_consent(patient, receiver, valid_until_ms, reason=reason)
+
+    def _record_consent(
+        self, patient: bytes, member: str, valid_until_ms: int | None, **grounds: bytes
+    ) -> bytes:
+        provision = Provision("permit", STAFF_PURPOSES, valid_until_ms=valid_until_ms)
+        consent = self.grant_consent(patient, organization_owner(member), provision)
+        self._actions[-1] = replace(self._actions[-1], **grounds)
+        return consent
 
     def open_emergency(
         self, patient: bytes, note: bytes, categories: tuple[bytes, ...] = ()

@@ -41,6 +41,7 @@ from ledger.schema.consent import (
     AccessEntry,
     AccessResolve,
     DisputeEntry,
+    RequestEntry,
 )
 from ledger.schema.fields import Effect, Outcome, Purpose
 from node.operator.errors import InvalidArgument
@@ -65,6 +66,7 @@ access = click.Group("access")
 @category_option
 @until_options
 @note_option
+@click.option("--signed", is_flag=True, help="A patient without keys has signed a consent form.")
 @member_command
 async def request(
     session: Session,
@@ -74,15 +76,21 @@ async def request(
     categories: tuple[str, ...],
     expiry: Expiry,
     note: str | None,
+    signed: bool,
 ) -> None:
     """Ask a patient for consent, as a clinician or a service.
 
-    The request is recorded on the chain.
+    The request is recorded on the chain. With --signed, a privacy officer of the patient's hospital
+    decides it. Such a request needs a clinician, and a note that names the form and the ID document
+    that you checked. It is for treatment, and for 90 days unless you ask for fewer.
     """
     until_ms = await expiry.resolve(session)
     covered, builder = await session.categories(patient, categories), session.api.builder()
-    sealed = await session.note(builder, note, patient)
-    requested = builder.request_access(patient, purposes or ("TREAT",), covered, until_ms, sealed)
+    deciders = [(await session.api.principal(patient)).organization] if signed else []
+    sealed = await session.note(builder, note, patient, *deciders, regulators=signed)
+    requested = builder.request_access(
+        patient, purposes or ("TREAT",), covered, until_ms, sealed, signed=signed
+    )
     made = await session.submit(builder, request=requested, patient=patient)
     print_document(made, f"request {made['request']}\nrecorded at height {made['height']}")
 
@@ -91,15 +99,25 @@ async def request(
 @patient_option
 @member_command
 async def requests_command(session: Session, patient: bytes | None) -> None:
-    """List the requests for access to a patient's records, and their decisions."""
-    patient = session.patient(patient)
+    """List the requests for access to a patient's records, and their decisions.
+
+    For an auditor who omits --patient, lists the signed requests that their hospital must decide.
+    """
+    api, organization = session.api, session.wallet.organization
+    if patient is None and session.wallet.kind == "auditor" and organization is not None:
+        waiting = api.items(endpoints.SIGNED_REQUESTS, organization)
+        found = [(owner_of(listed.id), listed) async for listed in waiting]
+    else:
+        found = await api.person_items(endpoints.REQUESTS, session.patient(patient))
+    at_ms = await ledger_ms(api)
     requests = [
         entry_document(
             each,
             about=await format_categories(each.entry.categories, owner, session, permits=True),
             note=await decrypt_note(session, owner, each.entry.note),
+            decision=_decision(each.entry, at_ms),
         )
-        for owner, each in await session.api.person_items(endpoints.REQUESTS, patient)
+        for owner, each in found
     ]
     print_list(
         "requests",
@@ -109,9 +127,17 @@ async def requests_command(session: Session, patient: bytes | None) -> None:
         purposes=lambda each: [PURPOSES[purpose] for purpose in each["purposes"]],
         categories="about",
         requested="requested_ms",
-        decision=lambda each: each["effect"] or "pending",
+        decision="decision",
         note="note",
     )
+
+
+def _decision(entry: RequestEntry, at_ms: int) -> str:
+    if entry.replaced:
+        return "replaced"
+    if entry.effect is not None:
+        return entry.effect
+    return "expired" if entry.signed and entry.open_until_ms <= at_ms else "pending"
 
 
 @access.command()
@@ -141,12 +167,19 @@ async def decide(  # noqa: PLR0913 - one parameter per option
     """Permit or deny an access request.
 
     --permit grants a consent in the same transaction. The consent's purposes, categories and expiry
-    default to those of the request.
+    default to those of the request. An auditor can decide only a signed request, and cannot change
+    its terms.
     """
     until_ms = await expiry.resolve(session)
     entry = (await session.find(endpoints.REQUESTS, request, "request")).entry
     builder, granted = session.api.builder(), None
-    if effect == "permit":
+    is_approval = effect == "permit" and session.wallet.kind == "auditor"
+    if is_approval:
+        if clinician or purposes or categories or until_ms is not None or standing:
+            cause = "a signed request can be permitted only on its own terms"
+            raise InvalidArgument(cause, fix="pass only --permit, or deny the request")
+        granted = builder.approve_signed(request, entry)
+    elif effect == "permit":
         patient = await _consenting_id(session, owner_of(request))
         links = (await session.api.get(endpoints.IDENTITY, patient)).linked
         own = {
@@ -166,7 +199,8 @@ async def decide(  # noqa: PLR0913 - one parameter per option
         granted = await add_grant(
             session.api, builder, patient, grantee, provision, standing=standing
         )
-    builder.add(AccessDecide(request, effect, granted))
+    if not is_approval:
+        builder.add(AccessDecide(request, effect, granted))
     made = await session.submit(
         builder, request=request, effect=effect, organization=entry.organization, consent=granted
     )

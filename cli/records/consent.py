@@ -33,6 +33,7 @@ from ledger.schema.consent import ConsentEntry
 from ledger.schema.fields import Period, Purpose
 
 REVOCATION_EFFECT: Final = "This consent allows no further reads. Earlier reads cannot be undone."
+_BY_STAFF: Final = {"desk": "permit, recorded at the desk", "transfer": "permit, for a transfer"}
 
 
 consent = click.Group("consent")
@@ -117,7 +118,11 @@ async def grant(  # noqa: PLR0913 - one parameter per option
 @click.argument("consent", type=hex_id(48))
 @personal_command
 async def revoke(session: Session, consent: bytes) -> None:
-    """Revoke a consent, starting with the next block."""
+    """Revoke a consent, starting with the next block.
+
+    A clinician, administrator or auditor of either hospital can revoke a transfer, or a consent
+    that was signed at the desk.
+    """
     done = await session.api.revoke_consent(consent)
     made = {"consent": consent.hex(), "transaction": done.id.hex(), "height": done.height}
     print_document(made, f"revoked at height {made['height']}. {REVOCATION_EFFECT}")
@@ -147,7 +152,7 @@ async def list_command(session: Session, *, patient: bytes | None, everything: b
         [each for each in consents if everything or each["status"] != "ended"],
         consent="id",
         grantee="grantee",
-        effect="effect",
+        effect=_effect,
         purposes=lambda each: (
             [PURPOSES[purpose] for purpose in each["purposes"]]
             or ("any but research" if each["effect"] == "permit" else "any")
@@ -217,6 +222,12 @@ async def explain(
         text.append(f"  {each['consent']} {verb} {each['grantee']}; it specifies {parts}")
     extra = {"actor": actor.hex(), "purpose": purpose, "considered": considered}
     print_document(to_document(found) | extra, "\n".join(text))
+
+
+def _effect(listed: dict[str, Any]) -> str:
+    if listed["by_staff"] is None:
+        return str(listed["effect"])
+    return _BY_STAFF[listed["by_staff"]["kind"]]
 
 
 def _status(entry: ConsentEntry, at_ms: int) -> str:

@@ -71,9 +71,9 @@ async def close(session: Session, emergency: bytes) -> None:
 @note_option
 @personal_command
 async def review(session: Session, emergency: bytes, outcome: Outcome, note: str | None) -> None:
-    """Review another organization's emergency access after it has ended.
+    """Review another organization's emergency access after it has ended, or its transfer.
 
-    Requires an auditor of the patient's hospital or of a regulator.
+    Requires an auditor of a regulator, or of the patient's hospital or the transfer's receiver.
     """
     builder, sealed = session.api.builder(), None
     if note is not None:
@@ -92,7 +92,7 @@ async def review(session: Session, emergency: bytes, outcome: Outcome, note: str
 )
 @member_command
 async def list_command(session: Session, *, patient: bytes | None, opened: bool) -> None:
-    """List emergency accesses to a patient's records, with reasons and reviews.
+    """List emergency accesses to a patient's records and transfers, with reasons and reviews.
 
     For an auditor who omits --patient, lists those that their organization must review, earliest
     deadline first.
@@ -112,7 +112,7 @@ async def list_command(session: Session, *, patient: bytes | None, opened: bool)
         opened_by="opened_by",
         opened="opened_ms",
         ends="ends_ms",
-        status="status",
+        status=lambda each: "transfer" if each["transfer"] else each["status"],
         review=_review_status,
         reason="reason",
     )

@@ -5,11 +5,14 @@ from typing import Any
 
 import click
 
-from cli.arguments import EXISTING_FILE, PRINCIPAL_ID, hex_id
+from cli.arguments import EXISTING_FILE, PRINCIPAL_ID, hex_id, require
 from cli.keys.identity import print_proposal, propose_keys
 from cli.keys.invitations import fingerprint_option
+from cli.options import DAYS_MAX, Expiry
 from cli.output import format_time, print_document, table
 from cli.session import Session, member_command, personal_command
+from client import endpoints
+from client.crypto.note import NOTE_BYTES_MAX
 from client.fhir_json import DOCUMENT_BYTES_MAX
 from client.files import read_bounded
 from ledger.schema.recovery import PatientActivate
@@ -90,6 +93,37 @@ def _advice(duplicate: dict[str, Any]) -> str:
             f"{', '.join(duplicate['differs'])}"
         )
     return "merge them" if duplicate["number"] else "merge the patients if they are the same person"
+
+
+@patient.command()
+@click.argument("patient", type=PRINCIPAL_ID)
+@click.option("--to", "member", required=True, help="The hospital or clinic that takes over.")
+@click.option("--reason", required=True, help="Why the patient is transferred. Stored encrypted.")
+@click.option("--days", type=click.IntRange(1, DAYS_MAX), help="Duration (default: transfer_days).")
+@require(
+    lambda given: 0 < len(given["reason"].strip().encode(errors="replace")) <= NOTE_BYTES_MAX,
+    f"--reason must be 1 to {NOTE_BYTES_MAX} bytes long",
+)
+@personal_command
+async def transfer(
+    session: Session, patient: bytes, member: str, reason: str, days: int | None
+) -> None:
+    """Share your hospital's records with the hospital that takes a patient over, as a clinician.
+
+    This needs no consent, and takes effect at once. It never covers restricted records. The patient
+    can see and revoke the transfer, and the receiver's privacy officer reviews it.
+    """
+    until_ms, builder = await Expiry(None, days).resolve(session), session.api.builder()
+    readers = await session.note_readers(patient, member, regulators=True)
+    note = builder.note(reason.strip(), patient, readers)
+    consent = builder.transfer(patient, member, note, until_ms)
+    made = await session.submit(builder, consent=consent, patient=patient, receiver=member)
+    ends_ms = (await session.api.get(endpoints.CONSENT, consent)).entry.valid_until_ms
+    print_document(
+        {**made, "valid_until_ms": ends_ms},
+        f"consent {made['consent']}\nas of height {made['height']}, {member} may read your "
+        f"hospital's unrestricted records for treatment, until {format_time(ends_ms)}",
+    )
 
 
 @patient.command()

@@ -32,6 +32,7 @@ from gateway.fhir.names import (
     PRINCIPAL,
     Member,
     Party,
+    Principal,
     Resource,
     coding,
     concept,
@@ -44,7 +45,7 @@ from gateway.fhir.outcome import FhirProblem, Issue, problem
 from gateway.fhir.references import relative
 from gateway.fhir.search.ranges import DateRange, parse_date
 from ledger.ids import organization_owner, owner_of
-from ledger.schema.consent import ConsentEntry, RequestEntry
+from ledger.schema.consent import ConsentEntry, RequestEntry, StaffGrant
 from ledger.schema.fields import CATEGORIES_MAX, Effect, Period, Purpose
 
 SCOPE: Final = "http://terminology.hl7.org/CodeSystem/consentscope"
@@ -108,7 +109,7 @@ def consent_resource(
         dates = period(entry.data_period.start_ms, entry.data_period.end_ms)
         # A period open at both ends excludes nothing, but still ranks as more specific than none.
         provision["dataPeriod"] = dates or {"start": instant(0)}
-    return {
+    found: Resource = {
         **_frame(patient, entry.granted_ms),
         "id": consent_id(consent),
         "meta": _meta(
@@ -125,13 +126,37 @@ def consent_resource(
         ],
         "provision": {**provision, **_scope(entry.purposes, entry.categories)},
     }
+    if entry.by_staff is not None:
+        _show_staff(found, entry.by_staff, granted_by)
+    return found
 
 
-def request_resource(request: bytes, entry: RequestEntry, organization: Member) -> Resource:
-    """Returns the FHIR Consent for an access `request`. Its status is `proposed`, then `rejected`
-    if the patient declines, or `inactive` (with a link to the new consent) if they agree."""
+def _show_staff(consent: Resource, by_staff: StaffGrant, granted_by: Party) -> None:
+    """Changes the resource `consent` to say who recorded it, and whose records it covers."""
+    author = concept(PARTICIPATION, "AUT", "author (originator)")
+    hospital = reference_to(Member(by_staff.hospital, ""))
+    consent["provision"]["actor"].append({"role": author, "reference": hospital})
+    consent["extension"] = [extension("recorded-by-staff", valueCode=by_staff.kind)]
+    if by_staff.kind == "transfer":
+        consent["verification"] = [{"verified": False}]  # Nobody has asked the patient.
+        return
+    clinician = reference_to(Principal(by_staff.clinician, "clinician"))
+    consent["performer"] = [consent["patient"], clinician]
+    # In R4, `verifiedWith` cannot be a Practitioner.
+    officer = extension("verified-by", valueReference=cast("Value", reference_to(granted_by)))
+    consent["verification"][0] |= {"verifiedWith": consent["patient"], "extension": [officer]}
+
+
+def request_resource(
+    request: bytes, entry: RequestEntry, organization: Member, at_ms: int
+) -> Resource:
+    """Returns the FHIR Consent for an access `request` at `at_ms`. It is `proposed`, then
+    `rejected` if it is declined, or else `inactive`, with a link to any consent that it led to."""
     patient = owner_of(request)
     status = {None: "proposed", "deny": "rejected", "permit": "inactive"}[entry.effect]
+    has_lapsed = entry.signed and entry.effect is None and entry.open_until_ms <= at_ms
+    if entry.replaced or has_lapsed:
+        status = "inactive"
     changed_ms = entry.requested_ms if entry.decided_ms is None else entry.decided_ms
     provision: Resource = {"type": "permit", "actor": [_actor(organization)]}
     if entry.valid_until_ms is not None:

@@ -176,7 +176,7 @@ class _ResourceBuilder:
         return consent_resource(consent, entry, grantee, granted_by, self.at_ms)
 
     def request(self, request: bytes, entry: RequestEntry) -> Resource:
-        return request_resource(request, entry, self.member(entry.organization))
+        return request_resource(request, entry, self.member(entry.organization), self.at_ms)
 
     def access(self, access: bytes, entry: AccessEntry) -> Resource:
         has_read = entry.actor == self._reader

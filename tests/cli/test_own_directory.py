@@ -78,6 +78,7 @@ BY_PERSONS = {
     "patient doubtful",
     "patient join",
     "patient separate",
+    "patient transfer",
 }
 """Commands for patients, proxies, clinicians and auditors, whose wallets a node does not have."""
 WITHOUT_DIRECTORY = {"bench", "wallet cosign", "genesis create", "recovery restore", "simulate"}

@@ -19,16 +19,14 @@ from ledger.access.cases import CURSOR_BYTES, Case, cases_of
 from ledger.ids import owner_of
 from ledger.records.erasure_requests import obstacle_of
 from ledger.schema.fields import ALWAYS, Period
-from ledger.schema.identity import PROXY_KINDS
 from ledger.schema.identity_change import CHANGE_CURSOR_BYTES
 from ledger.state import ScannedState, StateReader, decoded
-from node.api.auth.access import PATIENT_DATA, Scope, scoped
+from node.api.auth.access import COMMON_DATA, Scope, scoped
 from node.api.auth.visibility import own_organization
 from node.api.routes.consents import listed_access, listed_consent
 from node.api.server.calls import Call
 from node.api.server.paging import read_page, read_state
 from node.api.server.parameters import LIMIT, MEMBER, NEXT, cursor, number, paginated
-from node.api.server.problems import not_found
 from node.api.server.routing import Router
 from storage.protocols import StateSnapshot
 
@@ -87,13 +85,11 @@ async def list_transfers(call: Call) -> Page[ListedConsent]:
     return await _task_page(call, rows, lambda item: item)
 
 
-@ROUTES.get(endpoints.INCOMING_TRANSFERS, PATIENT_DATA, MEMBER, *paginated(56))
+@ROUTES.get(endpoints.INCOMING_TRANSFERS, COMMON_DATA, MEMBER, *paginated(56))
 async def list_incoming_transfers(call: Call) -> Page[ListedConsent]:
     """Lists the open transfers to an organization, earliest end first. Staff get only those whose
     patient they may know of."""
     caller = call.authenticated
-    if caller.kind in PROXY_KINDS:
-        raise not_found("organization", "path.member")
 
     def rows(state: StateSnapshot, member: str, limit: int, after: bytes) -> list[tuple[Any, ...]]:
         now_ms, found = call.next_block_ms(state), list[tuple[Any, ...]]()

@@ -52,6 +52,7 @@ WRITING = {
     *("patient activate", "recovery sheet", "recovery restore"),
     *("recovery open", "identity approve", "identity cancel", "identity complete"),
     "identity overrule",
+    "patient transfer",
 }
 ELSEWHERE = {
     *("patient duplicates", "patient doubtful", "access disputes"),

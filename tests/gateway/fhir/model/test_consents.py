@@ -225,7 +225,7 @@ def request(**members: Any) -> RequestEntry:
 
 
 def test_request_round_trips_as_a_proposed_consent() -> None:
-    resource = consents.request_resource(PATIENT + b"q" * 16, request(), HOSPITAL)
+    resource = consents.request_resource(PATIENT + b"q" * 16, request(), HOSPITAL, 0)
     assert validate(resource) is None
     assert resource["status"] == "proposed"
     assert consents.to_draft(resource, "hospital-b") == consents.Draft(
@@ -237,7 +237,7 @@ def test_answered_request_shows_the_outcome() -> None:
     denied = request(effect="deny", decided_by=PATIENT, decided_ms=NOW_MS + 1)
     permitted = request(effect="permit", consent=CONSENT, decided_by=PATIENT, decided_ms=NOW_MS + 1)
     for found, status in ((denied, "rejected"), (permitted, "inactive")):
-        resource = consents.request_resource(PATIENT + b"q" * 16, found, HOSPITAL)
+        resource = consents.request_resource(PATIENT + b"q" * 16, found, HOSPITAL, 0)
         assert validate(resource) is None
         assert resource["status"] == status
         assert ("extension" in resource) == (found is permitted)
