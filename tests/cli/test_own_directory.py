@@ -76,6 +76,7 @@ BY_PERSONS = {
     *("identity approve", "identity overrule", "patient activate", "patient merge"),
     "inbox show",
     "patient doubtful",
+    "patient find",
     "patient join",
     "patient separate",
     "patient transfer",

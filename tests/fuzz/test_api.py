@@ -82,6 +82,8 @@ ELSEWHERE: Final = {
     *("openRejectedMessage", "retryRejectedMessage", "dismissRejectedMessage"),
     # This needs a second hospital's patient with a card; see the gateway's join tests.
     "joinPatients",
+    # This needs a second hospital that is on; see the gateway's tests of $match.
+    "matchPatient",
     # This needs two patients who were merged; see the gateway's tests of undone merges.
     "listDoubtful",
     # These need a service that the operator has listed; see the gateway's export tests.

@@ -78,6 +78,7 @@ NOT_READING = {
     *("readNote", "readReference", "getFhirSmartConfiguration"),
     *("updateResourceByCondition", "deleteResourceByCondition"),
     *("patchResource", "patchResourceByCondition", "listDoubtful"),
+    "matchPatient",  # It opens no record. See test_match.py.
 }
 """Routes tested elsewhere: identity in `test_repairs` and `test_undone_merges`, notes and
 references in `test_records`, and information leaks through writes in `test_patch`."""

@@ -56,6 +56,7 @@ WRITING = {
 }
 ELSEWHERE = {
     *("patient duplicates", "patient doubtful", "access disputes"),
+    "patient find",  # In test_finding.py.
     *("inbox list", "inbox show", "inbox retry", "inbox dismiss"),
 }
 """Commands tested elsewhere: in `test_repairs`, `test_undone_merges`, the command-line tests and

@@ -25,6 +25,8 @@ WITHOUT_RECORDS = {
     "getFhirSmartConfiguration",
     "validateResource",
     "createBinary",
+    # The hospital that is asked logs each hit (test_match.py).
+    "matchPatient",
     # People get only the history of what organizations own (test_lists.py).
     "readSystemHistory",
     "readTypeHistory",

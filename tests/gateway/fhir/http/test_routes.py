@@ -19,6 +19,7 @@ NEEDS = {
     "readEverythingByPost": "rs",
     "readSummary": "rs",
     "readSummaryByPost": "rs",
+    "matchPatient": "s",
     "findSummary": "rs",
     "findSummaryByPost": "rs",
     "exportPatients": "r",
