@@ -45,6 +45,7 @@ nav:
           - hl7v2.md
           - hl7v2-mapping.md
           - hl7v2-sources.md
+          - hospital-systems.md
           - inbox.md
           - epcis.md
           - outside-partners.md

@@ -4,7 +4,7 @@ import { patientOf, shortId } from "../lib/cases.js";
 import { Details, Field, Form, Page, Table, href, html, useLoad } from "../lib/ui.js";
 import { date, dateTime, number, t } from "../lib/i18n.js";
 import { DAY_MS, ShowMore, extentOf } from "./parts.js";
-import { NIGHT, SERIES, byReader, countPatients, unusualFirst } from "./unusual.js";
+import { NIGHT, SERIES, countPatients, unusualFirst } from "./unusual.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 /** @import {Access} from "./unusual.js" */
@@ -186,9 +186,11 @@ function Changes({ listed }) {
 
 /** Shows totals by person, purpose and hour. @param {{accesses: Access[], period: Filter}} props */
 function Totals({ accesses, period }) {
-  const people = [...byReader(accesses)].sort(
-    ([, a], [, b]) => unusual(b) - unusual(a) || b.length - a.length,
+  const byUser = Map.groupBy(
+    accesses,
+    ({ logged: { access } }) => access.actor + (access.user ?? ""),
   );
+  const people = [...byUser].sort(([, a], [, b]) => unusual(b) - unusual(a) || b.length - a.length);
   const purposes = [...Map.groupBy(accesses, ({ logged }) => logged.access.purpose)];
   const hours = [...Map.groupBy(accesses, ({ atMs }) => new Date(atMs).getHours())].sort(
     ([a], [b]) => a - b,
@@ -203,8 +205,10 @@ function Totals({ accesses, period }) {
   return [
     table(
       "who",
-      people.map(([actor, own]) => [
-        html`<a href=${href("privacy/accesses", { ...period, actor })}>${readerOf(own[0])}</a>`,
+      people.map(([, own]) => [
+        html`<a href=${href("privacy/accesses", { ...period, actor: own[0].logged.access.actor })}
+          >${readerOf(own[0])}</a
+        >`,
         own,
       ]),
     ),
