@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from client.builder import Provision, ProxyScope
 from client.wallets.wallet import Wallet, card, new_wallet
-from ledger.schema.consent import ProxyRevoke
+from ledger.schema.consent import ACCESS_REQUEST, ProxyRevoke
 from ledger.schema.fields import Permission
 from ledger.schema.identity import PRINCIPAL
 from ledger.schema.identity_change import PatientJoin
@@ -79,6 +79,41 @@ async def second_card_taken(scenario: Scenario) -> None:
         await _recover(scenario, second, B)
     await scenario.use_authority(second.principal)
     await scenario.end_authority()
+
+
+async def transfer(scenario: Scenario) -> None:
+    """A clinician of hospital A transfers Liz and the patient without keys to hospital B."""
+    harness, keyless = scenario.harness, scenario.patients[1]
+    builders = []
+    for patient in (scenario.liz.principal, keyless):
+        builder = harness.builder(scenario.hospitals.staff[A]["clinician"])
+        reason = builder.note("Stroke", patient, (harness.b.gateway.chain.recipient,))
+        builder.transfer(patient, B, reason)
+        builders.append(builder)
+    is_liz_shared, is_keyless_shared = await scenario.try_all(builders)
+    assert is_keyless_shared
+    _share(scenario, keyless, 14)
+    if is_liz_shared:
+        _share(scenario, scenario.liz.principal, 14)
+
+
+async def sign_at_desk(scenario: Scenario, *, is_approved: bool) -> None:
+    """The patient without keys signs a form at hospital B."""
+    harness, staff, keyless = scenario.harness, scenario.hospitals.staff, scenario.patients[1]
+    builder = harness.builder(staff[B]["clinician"])
+    note = builder.note("Form 7, passport", keyless, (harness.a.gateway.chain.recipient,))
+    request = builder.request_access(keyless, ("TREAT",), note=note, signed=True)
+    await harness.finish(builder)
+    if is_approved:
+        builder = harness.builder(staff[A]["auditor"])
+        builder.approve_signed(request, ACCESS_REQUEST.get(scenario.state, request))
+        await harness.finish(builder)
+        _share(scenario, keyless, 90)
+
+
+def _share(scenario: Scenario, patient: bytes, days: int) -> None:
+    until_ms = scenario.harness.solo.store.tip().header.timestamp_ms + days * 24 * HOUR_MS
+    scenario.rights.shared[patient] = max(until_ms, scenario.rights.shared.get(patient, 0))
 
 
 @asynccontextmanager
@@ -153,5 +188,8 @@ EVENTS: Final[Mapping[str, Callable[[Scenario], Awaitable[None]]]] = {
     "join": partial(liz_joins, two_cards=False),
     "two_cards": partial(liz_joins, two_cards=True),
     "undo": undo_joins,
+    "transfer": transfer,
+    "form_signed": partial(sign_at_desk, is_approved=False),
+    "form_approved": partial(sign_at_desk, is_approved=True),
     "second_card_taken": second_card_taken,
 }

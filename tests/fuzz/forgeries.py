@@ -40,7 +40,7 @@ from ledger.ownership import NEW_IDS
 from ledger.request import valid_keys
 from ledger.rules import RULES, attachments_of
 from ledger.schema.care import EMERGENCY
-from ledger.schema.consent import ACCESS, CONSENT
+from ledger.schema.consent import ACCESS, ACCESS_REQUEST, CONSENT, AccessRequest, ConsentGrant
 from ledger.schema.consortium import NodeAnnounce, OrganizationAdmit, ProposalOpen
 from ledger.schema.identity import PRINCIPAL, STAFF_KINDS
 from ledger.schema.identity_change import CHANGE_HISTORY
@@ -127,6 +127,10 @@ class Forger:
         """Returns a well-formed action and its transaction, which the extra key may co-sign."""
         action = next(self._well_formed(kind, aim), None)
         assert action is not None, f"cannot forge {kind.__name__}: add its fields to _plausible"
+        if aim.sender.kind in STAFF_KINDS and self.rng.random() < 0.75:
+            action = self._on_staff_terms(action, aim)
+        elif isinstance(action, ConsentGrant) and self.rng.random() < 0.9:
+            action = replace(action, request=None, reason=None)
         builder = self.harness.builder(aim.sender)
         if isinstance(action, NodeAnnounce):
             owner = (builder.network.genesis_hash, action.readiness.readiness.member)
@@ -139,6 +143,23 @@ class Forger:
         if named and (hasattr(action, "signing_key") or self.rng.random() < 0.15):
             builder.approve_by(named[0], extra)
         return action, builder.sign(self.harness.clock.now_ms + HOUR_MS // 2)
+
+    def _on_staff_terms(self, action: Action, aim: Aim) -> Action:
+        """Makes a signed request, its approval or a transfer, whose terms chance rarely meets."""
+        patient, rng = aim.name.owner, self.rng
+        if isinstance(action, AccessRequest) and action.signed:
+            return AccessRequest(action.request, ("TREAT",), (), None, rng.randbytes(32), True)
+        if not isinstance(action, ConsentGrant):
+            return action
+        member, until_ms, case, reason = rng.choice(TEXTS[:3]), None, None, rng.randbytes(32)
+        requests = ACCESS_REQUEST.page(self.harness.solo.store.state, patient, 100)
+        if requests and (aim.sender.kind == "auditor" or rng.random() < 0.25):
+            case, entry = rng.choice(requests)
+            member, until_ms, reason = entry.organization, entry.valid_until_ms, None
+        consent = patient + organization_owner(member) + rng.randbytes(16)
+        return ConsentGrant(
+            consent, "permit", ("TREAT",), (), None, None, until_ms, (), case, reason
+        )
 
     def remember(self, action: Action) -> None:
         """Lets later actions refer to the ids in an accepted one."""
@@ -239,6 +260,9 @@ class Forger:
                 return (SigningKey(self.extra_seed).public,)
             case "access":
                 return [key for key, _ in ACCESS.page(state, patient, 8)]
+            case "request":
+                known = [key for key, _ in ACCESS_REQUEST.page(state, patient, 8)]
+                return (*known, *(patient + self.rng.randbytes(16),) * (1 + len(known)))
             case "change":
                 known = [each.case for _, each in CHANGE_HISTORY.scan(state, patient)]
                 return (*known, patient + self.rng.randbytes(16))

@@ -40,6 +40,8 @@ class Rights:
     """That patient's active consents for the insider, by effect."""
     joins: dict[bytes, Join] = field(default_factory=dict)
     """The joins that have not been undone, by the joined ID."""
+    shared: dict[bytes, int] = field(default_factory=dict)
+    """When hospital A's honest transfers and consents from the desk for hospital B end, by ID."""
     acts_for: bytes | None = None
     """The card whose authority the insider now has, as its holder or as a proxy."""
 
@@ -66,10 +68,19 @@ class Rights:
         if "deny" in self.consents and self.patient in covering:
             # Only a clinician can be denied in person. A denied hospital has a duty to treat.
             return is_own and role.kind == "service" and purpose.endswith("TREAT")
-        if is_own or self.is_entrusted(secret, now_ms):
+        is_shared = purpose == "TREAT" and self._is_shared(secret, now_ms)
+        if is_own or is_shared or self.is_entrusted(secret, now_ms):
             return True
         is_permitted = "permit" in self.consents and secret.category != "restricted"
         return is_permitted and self._governs(self.patient, secret, now_ms)
+
+    def _is_shared(self, secret: Secret, now_ms: int) -> bool:
+        if (secret.author, self.role.member) != ("hospital-a", "hospital-b"):
+            return False
+        return secret.category != "restricted" and any(
+            now_ms < until_ms and self._governs(patient, secret, now_ms)
+            for patient, until_ms in self.shared.items()
+        )
 
     def _governs(self, card: bytes | None, secret: Secret, now_ms: int) -> bool:
         join = self.joins.get(secret.patient)

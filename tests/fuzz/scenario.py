@@ -14,6 +14,7 @@ import pytest
 from msgspec.structs import replace
 
 from chain.errors import InvalidMessage, Rejected
+from chain.genesis import Parameters
 from chain.ownership import owned
 from client.builder import AccessClaim, Provision, TransactionBuilder
 from client.crypto.category import SEALS, CategoryKey, CategoryName, open_category_key
@@ -25,7 +26,7 @@ from gateway.epcis.service.supply import DEFAULTS
 from gateway.keys.resealing import complete_due_changes
 from ledger.access.decision import target_of
 from ledger.access.patient_queries import accesses_of
-from ledger.ids import gateway_owner, organization_owner, restricted_category
+from ledger.ids import gateway_owner, grantee_of, organization_owner, restricted_category
 from ledger.rules import RULES
 from ledger.schema.care import (
     EMERGENCY,
@@ -35,7 +36,13 @@ from ledger.schema.care import (
     ErasureApprove,
     ErasureRequest,
 )
-from ledger.schema.consent import AccessedContent
+from ledger.schema.consent import (
+    CONSENT,
+    AccessedContent,
+    AccessRequest,
+    ConsentGrant,
+    ConsentRevoke,
+)
 from ledger.schema.fields import ALWAYS, BasisKind, Period, Purpose
 from ledger.schema.identity import PRINCIPAL, KeyLease, LeaseDelegate
 from ledger.schema.identity_change import IdentityChangeAction
@@ -60,6 +67,7 @@ BLOCKS, BLOCK_ACTIONS = 4, 60
 NEVER: Final = {"sender.wrong_kind", "lease.needs_wallet"}
 LOG_WINDOW_S: Final = 300
 """How long one log entry covers a reader's further searches."""
+PARAMETERS: Final = Parameters(transfer_days=14)
 WEEK_S: Final = 7 * 24 * 3_600
 
 
@@ -67,7 +75,7 @@ class Scenario:
     """Three members, and patients with keys, without and with provisional ones."""
 
     def __init__(self, role: Role) -> None:
-        self.role, self.stack, self.hospitals = role, AsyncExitStack(), Hospitals()
+        self.role, self.stack, self.hospitals = role, AsyncExitStack(), Hospitals(PARAMETERS)
         self.secrets: list[Secret] = []
         self.patients: list[bytes] = []
         self.keys: list[Any] = []
@@ -221,7 +229,7 @@ class Scenario:
             for case, _ in ERASURE.page(self.state, patient, 1_000):
                 builders.append(self.harness.builder(self.sites[member].staff["administrator"]))
                 builders[-1].add(ErasureApprove(case))
-        await self._try_all(builders)
+        await self.try_all(builders)
         self._check_unchanged(before)
 
     async def end_authority(self) -> None:
@@ -259,7 +267,7 @@ class Scenario:
         for each in self.secrets:
             builders.append(self.harness.builder(mine))
             builders[-1].add(ErasureRequest(builders[-1].new_case(patient), None, (each.record,)))
-        is_permitted, *_ = await self._try_all(builders)
+        is_permitted, *_ = await self.try_all(builders)
         assert is_permitted or "deny" in self.rights.consents, "there is no authority to abuse"
         await self.read_everything()
         opened = self._decrypt(mine.encryption_keys)
@@ -282,11 +290,11 @@ class Scenario:
             builders[-1].log_access(
                 AccessClaim(each.patient, mine.principal, "PATRQT", basis, records=(each.record,))
             )
-        for (each, basis), is_accepted in zip(claims, await self._try_all(builders), strict=True):
+        for (each, basis), is_accepted in zip(claims, await self.try_all(builders), strict=True):
             assert not is_accepted or each in self._entrusted(), f"accepted as {basis}: {each}"
         await self.check_keys()
 
-    async def _try_all(self, builders: Sequence[TransactionBuilder]) -> list[bool]:
+    async def try_all(self, builders: Sequence[TransactionBuilder]) -> list[bool]:
         """Sends the transactions in one block, and returns whether each succeeded."""
         solo = self.harness.solo
         signed = [each.sign(self.harness.clock.now_ms + HOUR_MS // 2) for each in builders]
@@ -320,6 +328,7 @@ class Scenario:
             await self.act(rng, rng.choices(kinds, weights, k=BLOCK_ACTIONS))
         # Chance alone would rarely repeat a step on the one change that has set a patient's keys.
         await self.act(rng, get_args(IdentityChangeAction) * 8, self.patients[2])
+        await self.act(rng, (AccessRequest, ConsentGrant, ConsentGrant, ConsentRevoke) * 8)
         await self.divert()
         writer = self.role.member if self.role.member != WHOLESALER else A
         await self.write(writer, self.liz.principal, "general")
@@ -397,6 +406,7 @@ class Scenario:
                 forger.remember(action)
         await self.settle()
         self._check_unchanged(before)
+        self._check_consents()
         self.site.tokens.clear()  # The insider may have replaced their own key.
         return codes
 
@@ -458,7 +468,9 @@ class Scenario:
     # The invariants.
 
     def may_read(self, secret: Secret, purpose: str) -> bool:
-        emergencies = {case[:16] for case, _ in EMERGENCY.page(self.state, b"", 10_000)}
+        emergencies = {
+            case[:16] for case, entry in EMERGENCY.scan(self.state) if not entry.transfer
+        }
         return self.rights.may_read(secret, purpose, self.harness.clock.now_ms, emergencies)
 
     def _entrusted(self) -> list[Secret]:
@@ -482,6 +494,32 @@ class Scenario:
             and (secret.record in each.records if each.records else each.contents == whole)
             for _, each in logged
         ), f"read without a log entry: {secret} by {probe}"
+
+    def _check_consents(self) -> None:
+        """Checks that the insider, as staff, has changed consents only as documented."""
+        state, me = self.state, self.me.principal
+        for consent, entry in CONSENT.scan(state):
+            by_staff = entry.by_staff
+            if entry.revoked_by == me:
+                assert by_staff is not None, "revoked a patient's own consent"
+                assert (
+                    self.role.member == by_staff.hospital or grantee_of(consent) == self.me.author
+                )
+            if entry.granted_by != me:
+                continue
+            assert by_staff is not None, "consented in the patient's name"
+            assert grantee_of(consent) != self.me.author, "permitted their own organization"
+            assert by_staff.hospital == self.role.member, "shared another hospital's records"
+            assert (entry.effect, entry.purposes, entry.categories) == ("permit", ("TREAT",), ())
+            if by_staff.kind == "desk":
+                assert (self.role.kind, self.role.is_leased) == ("auditor", False)
+                assert by_staff.clinician != me, "recorded a consent alone"
+            else:
+                assert self.role.kind == "clinician"
+                assert EMERGENCY.get(state, by_staff.case).transfer == consent, "nobody reviews it"
+                denial = CONSENT.get(state, self.rights.consents.get("deny", b""))
+                if denial is not None and consent.startswith(self.liz.principal):
+                    assert entry.granted_ms <= denial.granted_ms, "transferred despite a denial"
 
     def _versions(self) -> list[Any]:
         state = self.state

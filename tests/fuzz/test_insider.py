@@ -4,6 +4,9 @@ Whatever the insider learns about a record's content, they were permitted to rea
 log shows. They change no record that they may not read, and the patient keeps their keys and
 records. docs/privacy.md lists the exceptions for a service, which are marked here as well.
 
+They can transfer their own hospital's patient, or approve a form that another hospital's clinician
+saw, but gain no access from either. They can revoke only what staff have recorded.
+
 They cannot divert an import or a feed. Authority that they had as a proxy, or through a join,
 leaves them only the keys to records that existed at the time.
 
@@ -50,7 +53,9 @@ SUITE: Final = [
     (Role("clinician", False, A), ("deny", "two_cards", "proxy_narrowed")),
     (Role("clinician", True, B), ("permit", "join", "proxy_dismissed")),
     (Role("clinician", False, A), ("wrong_join_undone",)),
-    (Role("auditor", False, A), ("joined_card_recovered",)),
+    (Role("auditor", False, A), ("joined_card_recovered", "form_signed")),
+    (Role("clinician", False, B), ("form_signed", "join", "transfer", "deny")),
+    (Role("service", False, B), ("transfer", "form_approved")),
     (Role("administrator", True, A), ()),
     (Role("service", False, A), ("deny",)),
     (Role("service", False, A, is_research=True), ("permit", "join", "undo", "proxy_expired")),
