@@ -13,6 +13,7 @@ from chain.types import PrincipalId
 from client.models import (
     blocks,
     consortium,
+    discovery,
     findings,
     node,
     patients,
@@ -95,6 +96,11 @@ PROXIES: Final = Listing(
 APPOINTMENTS: Final = Listing("/v1/principals/{id}/appointments", patients.Appointment)
 PLAN_VERSIONS: Final = Listing("/v1/careplans/{id}/versions", CarePlanEntry)
 GOAL_REPORTS: Final = Listing("/v1/careplans/{id}/goals", listed("report", GoalReportEntry, ItemId))
+
+# Finding patients at other hospitals
+FINDABLE: Final = Endpoint(f"{_PATIENT}/findable", discovery.Findable)
+DISCOVERY_MEMBERS: Final = Endpoint("/v1/discovery/members", discovery.DiscoveryMembers)
+QUESTIONS: Final = Listing("/v1/discovery/questions", discovery.ListedQuestion)
 
 # Lists for an organization's privacy officers
 _MEMBER: Final = "/v1/organizations/{member}"

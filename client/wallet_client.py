@@ -57,6 +57,7 @@ from client.wallets.wallet import Wallet
 from client.writing import category_target
 from ledger.ids import RANDOM_BYTES, new_record_id
 from ledger.schema.consent import ConsentRevoke
+from ledger.schema.discovery import DiscoverySet
 from ledger.schema.fields import Purpose
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import RECALLED_MAX, RecallClass
@@ -170,6 +171,19 @@ class WalletClient(Client):
         if not isinstance(resource, bytes):
             resource = _JSON.encode(_finite({"resourceType": "Patient", **resource}))
         return await find_patient(self._transport, parse(resource), purpose, members)
+
+    async def set_findable(self, findable: bool, patient: bytes | None = None) -> Submitted:  # noqa: FBT001 - the name says what it is
+        """Hides a patient from other hospitals' searches, or lets those find the patient again.
+
+        A proxy or the staff of the patient's hospital must name the `patient`. Only the patient can
+        unhide or, if they have no keys, that hospital's privacy officer.
+        """
+        _check_patient(patient)
+        if not isinstance(findable, bool):
+            raise UsageError("codec.wrong_type", "findable must be a bool", "pass True or False")
+        builder = self.builder()
+        builder.add(DiscoverySet(patient or self.wallet.principal, findable))
+        return await self.commit(builder)
 
     async def write_record(
         self,

@@ -12,6 +12,8 @@ from client.api import Client
 from client.builder import Network, TransactionBuilder
 from client.transport import Request
 from client.wallets.wallet import Wallet, card
+from ledger.ids import organization_owner
+from ledger.schema.discovery import DiscoverySet
 from node.operator.errors import NetworkNotReady
 from testnet.creation import ADMINISTRATOR
 from testnet.custodians import name_custodians
@@ -65,7 +67,8 @@ async def ensure_staff(testnet: Testnet) -> None:
 
 
 async def enroll_staff(testnet: Testnet, *, custodians: bool = True) -> None:
-    """Gives each member a user of each kind, named MEMBER-KIND, and each hospital `custodians`."""
+    """Gives each member a user of each kind, named MEMBER-KIND, and each hospital `custodians`.
+    Turns on finding patients at the hospitals."""
     network = Network(testnet.chain_id, bytes.fromhex(testnet.genesis_hash))
     hospitals = [node.name for node in testnet.nodes if node.role == "hospital"]
 
@@ -74,6 +77,8 @@ async def enroll_staff(testnet: Testnet, *, custodians: bool = True) -> None:
         builder = TransactionBuilder(network, administrator, os.urandom)
         for kind in _STAFF:
             builder.enroll(card(testnet.new_wallet(f"{member}-{kind}", kind, member)))
+        if member in hospitals:
+            builder.add(DiscoverySet(organization_owner(member), findable=True))
         if custodians and member in hospitals:
             name_custodians(testnet, builder)
         async with operating(testnet, hospitals[0], READY_S, administrator) as transport:

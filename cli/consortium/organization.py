@@ -19,6 +19,7 @@ from cli.session import Invocation, Session, administrator_command, member_comma
 from client import endpoints
 from client.models.consortium import Consortium
 from ledger.governance.departures import missing_keys
+from ledger.ids import organization_owner
 from ledger.records.custodians import joined_pairs
 from ledger.schema.consortium import (
     OrganizationAdmit,
@@ -38,11 +39,19 @@ from ledger.schema.custodians import (
     CustodiansEntry,
     CustodiansName,
 )
+from ledger.schema.discovery import DiscoverySet
 from ledger.schema.identity import ORGANIZATION_KEY, OrganizationEntry
 from ledger.schema.record import SHARES
 from ledger.schema.succession import FormerMemberEntry, KeyRange
 from node.operator.directory import Directory, read_card
 from node.operator.errors import InvalidArgument, InvalidMemberCard, TransactionRejected
+
+_DISCOVERY_WARNING: Final = (
+    "Warning: every hospital that is asked learns the name in the question. With its service key, "
+    "it can tie that name to the pseudonyms found, also yours, and so to their metadata, including "
+    "that restricted records exist. If your organization's name alone reveals a condition, run "
+    "`medlock consortium organization discovery off`."
+)
 
 
 @click.group()
@@ -134,6 +143,14 @@ def restore(invocation: Invocation, name: str, path: Path, expected: str | None)
     """
     card = _confirmed_card(path, expected)
     invocation.run(lambda session: propose(session, OrganizationRestore(name, card)))
+
+
+def _own_member(session: Session) -> str:
+    if session.wallet.organization is None:
+        raise InvalidArgument(
+            "this wallet has no organization", fix="use an administrator's wallet"
+        )
+    return session.wallet.organization
 
 
 def _confirmed_card(path: Path, expected: str | None) -> Card:
@@ -304,6 +321,23 @@ async def _check_has_keys(
 
 
 @organization.command()
+@click.argument("switch", type=click.Choice(["on", "off"]))
+@administrator_command
+async def discovery(session: Session, switch: str) -> None:
+    """Turn finding patients on or off for your hospital or clinic.
+
+    While it is on, your clinicians can ask the other members that are on for a person, and theirs
+    can ask you. Every asked hospital learns the name. Stay off if your organization's name alone
+    reveals a condition.
+    """
+    owner = organization_owner(_own_member(session))
+    done = await session.submit(DiscoverySet(owner, switch == "on"), discovery=switch)
+    if switch == "on":
+        print_progress(_DISCOVERY_WARNING)
+    print_document(done, f"finding patients is {switch} from height {done['height']}")
+
+
+@organization.command()
 @click.argument("members", metavar="[ORG ORG]", nargs=-1)
 @click.option(
     "--coverage",
@@ -335,11 +369,7 @@ async def custodians(
     repeats the command with --approve. Custodians grant keys while your node is down. If they
     collude, they can read all covered records without a log entry.
     """
-    own = session.wallet.organization
-    if own is None:
-        raise InvalidArgument(
-            "this wallet has no organization", fix="use an administrator's wallet"
-        )
+    own = _own_member(session)
     entry = await session.api.value(CUSTODIANS.key(own), CUSTODIANS)
     entry = entry or CustodiansEntry((), "summaries")
     if members or dismiss:

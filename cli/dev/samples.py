@@ -34,8 +34,9 @@ from client.event_capture import EventToCapture, add_event
 from client.files import write_atomically
 from client.wallets.wallet import card, card_code, new_wallet
 from ledger.actions import Action
-from ledger.ids import device_of
+from ledger.ids import device_of, organization_owner
 from ledger.schema.consortium import ParametersChange, ParameterValue
+from ledger.schema.discovery import DiscoverySet
 from ledger.schema.goods import PartyRegister, ProductRegister
 from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.quality import RecallAcknowledge, RecallOpen, SuspectReport
@@ -180,7 +181,8 @@ def _start_page(
 
 async def _enroll(users: Users, member: str) -> None:
     """Registers a sample member's GLN, and enrolls its staff, patient app or temperature logger.
-    Hospitals name key custodians, and hospital B opens a sample proposal and votes for it."""
+    Hospitals name key custodians and turn on finding patients, and hospital B opens a sample
+    proposal and votes for it."""
     administrator = await users.session(member + ADMINISTRATOR)
     builder = administrator.api.builder()
     builder.add(PartyRegister(names.gln(member)))
@@ -194,6 +196,7 @@ async def _enroll(users: Users, member: str) -> None:
     else:
         users.enroll_staff(builder, member)
         name_custodians(users.network, builder)
+        builder.add(DiscoverySet(organization_owner(member), findable=True))
     if member == HOSPITAL:
         users.enroll_app(builder)
     if member == OTHER:

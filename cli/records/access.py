@@ -369,6 +369,8 @@ async def _extent(session: Session, patient: bytes, entry: AccessEntry) -> str:
         return f"{count} record{'s' if count > 1 else ''}"
     if entry.contents:
         return f"all of {await session.category_name(patient, entry.contents[0].category)}"
+    if entry.basis == "discovery":
+        return "no records: a search found the patient"
     return "this log, by record number" if entry.basis == "lookup" else "no records"
 
 

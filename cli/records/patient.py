@@ -5,16 +5,18 @@ from typing import Any
 
 import click
 
+from chain.document import to_document
 from cli.arguments import EXISTING_FILE, PRINCIPAL_ID, hex_id, require
 from cli.keys.identity import print_proposal, propose_keys
 from cli.keys.invitations import fingerprint_option
-from cli.options import DAYS_MAX, Expiry
-from cli.output import format_time, print_document, table
+from cli.options import DAYS_MAX, Expiry, patient_option
+from cli.output import format_time, print_document, print_list, table
 from cli.session import Session, member_command, personal_command
 from client import endpoints
 from client.crypto.note import NOTE_BYTES_MAX
 from client.fhir_json import DOCUMENT_BYTES_MAX
 from client.files import read_bounded
+from ledger.schema.discovery import DiscoverySet
 from ledger.schema.recovery import PatientActivate
 
 _ROUTES = "/v1/gateway/patients"
@@ -58,6 +60,53 @@ async def find(session: Session, *, file: Path, members: tuple[str, ...], emerge
     rows += [(member, "-", "no answer: it may know this person") for member in found.missing]
     text = table(("hospital", "patient", "match"), rows, empty="no asked hospital has a match")
     print_document({"hits": hits, "missing": list(found.missing)}, text)
+
+
+@patient.command()
+@patient_option
+@personal_command
+async def hide(session: Session, patient: bytes | None) -> None:
+    """Hide a patient from other hospitals' searches, even in an emergency.
+
+    The patient, a proxy who may consent, or a clinician, administrator or privacy officer of their
+    hospital can do this. Consents and emergency access by the patient's card keep working.
+    """
+    owner = session.patient(patient)
+    done = await session.submit(DiscoverySet(owner, findable=False), patient=owner, findable=False)
+    print_document(done, f"patient {owner.hex()} is hidden from height {done['height']}")
+
+
+@patient.command()
+@patient_option
+@personal_command
+async def unhide(session: Session, patient: bytes | None) -> None:
+    """Let other hospitals find a hidden patient again.
+
+    Only the patient can do this or, if they have no keys, their hospital's privacy officer.
+    """
+    owner = session.patient(patient)
+    done = await session.submit(DiscoverySet(owner, findable=True), patient=owner, findable=True)
+    print_document(done, f"patient {owner.hex()} can be found from height {done['height']}")
+
+
+@patient.command()
+@personal_command
+async def discoveries(session: Session) -> None:
+    """List every member's searches for patients at other hospitals, as a privacy officer.
+
+    Shows who asked which hospitals and how many patients they found, but not whom they asked for.
+    """
+    print_list(
+        "discoveries",
+        [to_document(question) async for question in session.api.items(endpoints.QUESTIONS)],
+        time="asked_ms",
+        organization="organization",
+        clinician="clinician",
+        purpose="purpose",
+        asked="members",
+        unanswered="missing",
+        hits="hits",
+    )
 
 
 @patient.command()

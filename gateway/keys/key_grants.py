@@ -27,9 +27,11 @@ from gateway.keys.keyring import Keyring
 from gateway.keys.rights import needed_epochs, reader_of
 from ledger import queries
 from ledger.access import patient_queries
+from ledger.access.discovery import hit_accesses
 from ledger.actions import Action
 from ledger.ids import access_id, owner_of
 from ledger.schema.consent import ACCESS, AccessedContent, AccessEntry, AccessLog
+from ledger.schema.discovery import DiscoveryAnswer
 from ledger.state import DecodedState, StateReader, decoded
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -240,6 +242,8 @@ def logged_accesses(block: FollowedBlock) -> Iterator[bytes]:
     for each in block.actions:
         if isinstance(each.action, AccessLog):
             yield access_id(each.action.access, block.timestamp_ms)
+        elif isinstance(each.action, DiscoveryAnswer):
+            yield from hit_accesses(each.action, block.timestamp_ms)
 
 
 def _emergencies(block: FollowedBlock) -> list[bytes]:

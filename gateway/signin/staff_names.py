@@ -18,7 +18,7 @@ from gateway.core.chain import Chain
 from gateway.core.follower import FollowedBlock
 from gateway.core.operator_file import OperatorFile, by_principal
 from gateway.database.encrypted_map import EncryptedMap
-from gateway.keys.key_grants import may_have_access
+from gateway.keys.key_grants import logged_accesses, may_have_access
 from gateway.keys.resealing import KEY_CHANGES, principals_with_new_keys
 from gateway.keys.rights import changes_in
 from gateway.records.named_users import NamedUsers
@@ -29,9 +29,10 @@ from ledger.actions import Action
 from ledger.identity.key_changes import changed_ms
 from ledger.identity.links import person_of
 from ledger.identity.proxies import is_active
-from ledger.ids import access_id, owner_of
+from ledger.ids import owner_of
 from ledger.records.scopes import scope_of
 from ledger.schema.consent import ACCESS, APPOINTMENT, AccessEntry, AccessLog, ReaderIntroduce
+from ledger.schema.discovery import DiscoveryAnswer
 from ledger.state import DecodedState
 
 _LOG: Final = logging.getLogger("medlock.gateway")
@@ -110,7 +111,7 @@ class ReaderIntroducer:
     """A block consumer that discloses readers' names to the patients whose records they read."""
 
     name = "introduce"
-    kinds: frozenset[type[Action]] = KEY_CHANGES | {AccessLog}
+    kinds: frozenset[type[Action]] = KEY_CHANGES | {AccessLog, DiscoveryAnswer}
 
     def __init__(self, chain: Chain, staff: StaffNames) -> None:
         self._chain = chain
@@ -206,9 +207,7 @@ class ReaderIntroducer:
 def _accesses(state: DecodedState, block: FollowedBlock) -> Iterator[bytes]:
     """Yields the access ID of each read whose reader's name may have to be sealed to the
     patient: the reads logged in `block`, and all reads of people with new keys or links."""
-    for each in block.actions:
-        if isinstance(each.action, AccessLog):
-            yield access_id(each.action.access, block.timestamp_ms)
+    yield from logged_accesses(block)
     changed = principals_with_new_keys(state, block)
     changed += [
         it.patients[0]

@@ -9,7 +9,7 @@ from chain.types import DAY_MS
 from ledger.access.accesses import write_access
 from ledger.access.decision import TREATMENT
 from ledger.access.hiding import is_on, may_name
-from ledger.ids import access_id
+from ledger.ids import access_id, owner_of
 from ledger.records.scopes import set_tombstone
 from ledger.request import Request, is_blocked
 from ledger.schema.care import TOMBSTONE, TombstoneEntry
@@ -110,12 +110,17 @@ def answer(request: Request, action: DiscoveryAnswer) -> None:
         cited=None,
         deferred=None,
     )
-    for index, hit in enumerate(action.hits):
-        if not may_name(state, question, request.member, hit.patient, now_ms):
+    for index, logged in enumerate(hit_accesses(action, now_ms)):
+        if not may_name(state, question, request.member, owner_of(logged), now_ms):
             raise Rejected("discovery.not_findable", f"hits[{index}].patient")
-        write_access(request, access_id(hit.patient + action.question, now_ms), access, "question")
+        write_access(request, logged, access, "question")
     answers = (*question.answers, MemberAnswer(request.member, action.hits))
     QUESTION.put(state, action.question, entry=replace(question, answers=answers))
+
+
+def hit_accesses(action: DiscoveryAnswer, timestamp_ms: int) -> tuple[bytes, ...]:
+    """Returns the ids of the accesses that an answer logs in a block with this timestamp."""
+    return tuple(access_id(hit.patient + action.question, timestamp_ms) for hit in action.hits)
 
 
 def close(request: Request, action: DiscoveryClose) -> None:

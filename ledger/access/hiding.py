@@ -78,8 +78,10 @@ def _set_member(request: Request, action: DiscoverySet) -> None:
         raise Rejected("discovery.not_administrator", "owner")
     if not treats_patients(request.state, request.member):
         raise Rejected("discovery.not_treating", "owner")
-    entry = FindableEntry(action.findable, request.sender, request.block.timestamp_ms)
-    FINDABLE.put(request.state, action.owner, entry=entry)
+    # Only a member that has taken part has an entry.
+    if action.findable != is_on(request.state, request.member):
+        entry = FindableEntry(action.findable, request.sender, request.block.timestamp_ms)
+        FINDABLE.put(request.state, action.owner, entry=entry)
 
 
 def _hide(request: Request, patient: bytes) -> None:

@@ -16,6 +16,7 @@ from typing import Final, NamedTuple, TypeAlias, get_args
 from chain.block import Result
 from chain.codec import Record
 from chain.transaction import BODY, SIGNED, Transaction
+from ledger.access.discovery import hit_accesses
 from ledger.access.patient_queries import consent as stored_consent
 from ledger.access.patient_queries import emergency, in_surge, is_flagged
 from ledger.actions import Action, decode_action, kind_of
@@ -41,6 +42,7 @@ from ledger.schema.consent import (
     ConsentGrant,
     ConsentRevoke,
 )
+from ledger.schema.discovery import DiscoveryAnswer
 from ledger.schema.goods import SupplyCapture
 from ledger.schema.identity_change import IDENTITY_CHANGE, ChangeStep
 from ledger.schema.person import RecordMove
@@ -70,6 +72,7 @@ ALERTING: Final[tuple[type[Action], ...]] = (
     CarePlanRevise,
     ConsentGrant,
     ConsentRevoke,
+    DiscoveryAnswer,
     EmergencyClose,
     EmergencyOpen,
     EmergencyReview,
@@ -225,6 +228,8 @@ def subjects_of(action: Action, timestamp_ms: int, state: StateReader) -> tuple[
         and not is_flagged(state, action, timestamp_ms)
     ):
         return ()  # The patient was told about the first access.
+    if isinstance(action, DiscoveryAnswer):
+        return hit_accesses(action, timestamp_ms)
     if not isinstance(action, ChangeStep | RecordMove):
         subject = _subject_of(action, timestamp_ms)
         if isinstance(action, ErasureApprove | ErasureAttest | ErasureCancel):

@@ -25,6 +25,7 @@ from node.api.routes import (
     consents,
     consortium,
     cosigning,
+    discovery,
     events,
     findings,
     items,
@@ -50,7 +51,7 @@ from node.backend import Backend
 
 _MODULES: Final = (
     *(web_app, transactions, batch, blocks, attachments, events, records, consents, patients),
-    *(cosigning, privacy, verdict, items, registers),
+    *(cosigning, privacy, discovery, verdict, items, registers),
     *(recalls, findings, stock, supply_alerts, consortium, operations),
 )
 ROUTES: Final = tuple(route for module in _MODULES for route in module.ROUTES)

@@ -14,6 +14,7 @@ from client.builder import AccessClaim
 from client.wallets.wallet import card, new_wallet
 from gateway.patients import webhook as patient_webhook
 from gateway.patients.webhook import SIGNATURE, SIGNED_PREFIX, PatientWebhook
+from ledger.schema.discovery import DiscoveryAnswer, DiscoveryAsk, DiscoverySet, Hit
 from ledger.schema.person import PatientMerge
 from tests.gateway.following import Consumers, log
 from tests.gateway.harness import Harness
@@ -63,6 +64,26 @@ async def test_patients_hospital_gets_a_signed_notification_without_content(
     )
     for _, body, signature in receiver.received:
         key.verify(base64.b64decode(signature), SIGNED_PREFIX + body)
+
+
+async def test_found_patient_is_notified(harness: Harness, receiver: Receiver) -> None:
+    await harness.register(b"{}")
+    for hospital in (harness.a, harness.b):
+        administrator = harness.hospitals.staff[hospital.chain.member]["administrator"]
+        assert (await harness.submit(administrator, DiscoverySet(hospital.chain.owner, True))).ok
+    builder, anna = harness.b.chain.builder(), harness.anna.principal
+    question = builder.new_id()
+    note = builder.note("Anna", question, (harness.a.chain.recipient,))
+    clinician = harness.b.clinician.principal
+    builder.add(DiscoveryAsk(question, clinician, "TREAT", ("hospital-a",), note))
+    assert (await harness.finish(builder)).ok
+    answer = DiscoveryAnswer(question, (Hit(anna, "probable"),))
+    assert (await harness.submit(harness.a.chain.wallet, answer)).ok
+    consumers = Consumers(harness, harness.a)
+    async with consumers.following(PatientWebhook(harness.a.chain, receiver.url)):
+        await consumers.settled()
+    notified = [json.loads(body) for _, body, _ in receiver.received]
+    assert notified == [{"height": harness.height(), "patients": [anna.hex()]}]
 
 
 async def test_merged_patient_is_notified(harness: Harness, receiver: Receiver) -> None:
