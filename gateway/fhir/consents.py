@@ -2,7 +2,7 @@
 
 A ledger consent is one permission or denial for one grantee. A Consent that expresses more is
 rejected rather than partly stored. Only a `proposed` or `draft` Consent can be posted, and it
-becomes an access request. Patients grant consent with their own keys, not through FHIR.
+becomes an access request. Consents are granted on the ledger, not through FHIR.
 """
 
 import re

@@ -75,9 +75,9 @@ SUPPORTED: Final[Mapping[str, Support]] = MappingProxyType(
         ),
         "Consent": Support(
             _RECORD,
-            "The ledger owns the scope patient-privacy: only the patient can grant or revoke such "
-            "a Consent, and posting one creates an access request. Other Consents are stored as "
-            "documents with the tag not-enforced.",
+            "The ledger owns the scope patient-privacy: such a Consent cannot be granted or "
+            "revoked through FHIR, and posting one creates an access request. Other Consents are "
+            "stored as documents with the tag not-enforced.",
         ),
         "Provenance": Support(
             _RECORD,

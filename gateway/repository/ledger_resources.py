@@ -298,7 +298,7 @@ def exists(state: EntryReader, resource_type: str, fhir_id: str) -> bool:
 def to_access_request(context: Context, step: Step) -> AccessRequest:
     """Converts the planned write `step`, a POST of a `proposed` Consent, to an access request.
     Raises `FhirProblem` for any other write of a Consent, AuditEvent or Provenance on the ledger,
-    because only patients grant consent."""
+    because no consent is granted through FHIR."""
     expression, request = step.entry.resource_expression, step.entry.request
     if step.type != "Consent" or not request or request.method != "POST" or step.resource is None:
         raise ledger_only(step.entry.request_expression("method"))
@@ -307,7 +307,7 @@ def to_access_request(context: Context, step: Step) -> AccessRequest:
         raise problem(
             403,
             "consent.not_patient",
-            "only the patient can grant consent, using their own key",
+            "a consent cannot be granted through FHIR; the patient signs it with their own key",
             f"{expression}.status",
             fix="set the status to proposed to request the patient's consent",
         )
