@@ -39,6 +39,7 @@ nav:
       - python-api.md
   - Guides:
       - Operators: [operating.md, runbooks.md, clocks.md, hardening.md, membership.md, gateway.md, regions.md]
+      - finding.md
       - transfers.md
       - Administrators: [keys.md, sign-in.md]
       - Integrators:
