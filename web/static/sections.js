@@ -46,6 +46,7 @@ export const SECTIONS = {
       read: { unlisted: true },
       emergency: { unlisted: true },
       plan: { unlisted: true },
+      transfer: { unlisted: true },
       repair: { unlisted: true },
       join: { unlisted: true },
     },

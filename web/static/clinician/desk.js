@@ -7,6 +7,7 @@ import { Invitation } from "../lib/invitation.js";
 import { Button, Choice, Details, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
 import { PatientSearch, aboutPatient, identify } from "./patients.js";
+import { SharedByStaff } from "./shared.js";
 /** @import {Card} from "../lib/cosigning.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 /** @import {PatientProps} from "./patients.js" */
@@ -168,6 +169,6 @@ function Connect({ session, patient }) {
     title=${t("clinician.desk.one_title")}
     load=${load}
     answer=${() => t(`clinician.desk.states.${state}`, load.data)}
-    >${next}<//
+    >${() => html`${next()}<${SharedByStaff} ...${{ session, patient }} />`}<//
   >`;
 }

@@ -6,6 +6,7 @@ import { Problem } from "../lib/problems.js";
 import { Scanner } from "../lib/scanner.js";
 import { Page, href, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
+import { IncomingTransfers } from "./incoming.js";
 import { PatientSearch } from "./patients.js";
 /** @import {PageProps} from "../lib/ui.js" */
 
@@ -24,6 +25,7 @@ export default function Find({ session }) {
   }
 
   return html`<${Page} title=${t("clinician.find.title")} answer=${t("clinician.find.answer")}>
+    <${IncomingTransfers} session=${session} />
     <section class="card">
       <h2>${t("clinician.find.by_card")}</h2>
       <${Scanner}

@@ -2,23 +2,23 @@
 
 import { createContext } from "preact";
 import { useContext, useEffect, useMemo, useRef, useState } from "preact/hooks";
-import { NoteField, patientOf, submitWithNote, useSuccess } from "../lib/cases.js";
+import { patientOf } from "../lib/cases.js";
 import { Resource } from "../lib/fhir.js";
 import { Problem } from "../lib/problems.js";
-import { Button, Details, Failure, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
+import { Button, Details, Failure, Page, href, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { Files } from "../record/files.js";
 import { applies, itemOf } from "../record/summary.js";
 import { all, text } from "../record/values.js";
 import { RecordView } from "../record/view.js";
 import { aboutPatient, awaitedMembers, everything, personOf, unstoredEntries } from "./patients.js";
+import { Ask } from "./ask.js";
 import { EntryLinks } from "./inbox-links.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {FileProps} from "../record/files.js" */
 /** @import {Item} from "../record/summary.js" */
 /** @import {Found, PatientProps} from "./patients.js" */
 
-const ASKED_DAYS = [30, 7, 365];
 const BinaryReader = createContext(/** @type {FileProps["read"] | null} */ (null));
 
 export default aboutPatient(Read);
@@ -83,7 +83,7 @@ function Read({ session, patient, query }) {
     ${awaitedMembers(outcomes, "custodian").map((id) => html`<p class="notice warning">${t("clinician.read.awaited_custodian", { member: session.nameOf(id) })}</p>`)}
     <div class="actions">
       ${link("emergency", resources ? "secondary" : "danger")}
-      ${resources && !isEmergency && [link("plan"), link("repair"), query.home && link("join")]}
+      ${resources && !isEmergency && [link("plan"), link("transfer"), link("repair"), query.home && link("join")]}
       ${resources === null && html`<${Button} kind="secondary" action=${load.reload}>${t("clinician.read.again")}<//>`}
     </div>
     ${
@@ -138,31 +138,3 @@ function itemFor(session, resource) {
 const Entry = ({ item: { resource, author } }) =>
   html`<${Resource} resource=${resource} source=${t("patient.record.source", { author })} />
     <${Files} resource=${resource} read=${useContext(BinaryReader)} />`;
-
-/** @param {{session: Session, patient: string}} props */
-function Ask({ session, patient }) {
-  const { notice, succeed } = useSuccess();
-  /** @param {{noteText: string, days: string}} values */
-  async function ask({ noteText, days }) {
-    const request = {
-      type: "access.request",
-      request: await session.newId(patient),
-      purposes: ["TREAT"],
-      categories: [],
-      valid_until_ms: session.nowMs() + Number(days) * 86_400_000,
-    };
-    await submitWithNote(session, request, { noteText, patient });
-    await succeed(t("clinician.ask.done"));
-  }
-  return (
-    notice ||
-    html`<${Form} submit=${t("clinician.ask.submit")} action=${ask}>
-      <${NoteField} required label=${t("clinician.ask.why")} />
-      <${Field}
-        name="days"
-        label=${t("clinician.ask.how_long")}
-        options=${ASKED_DAYS.map((count) => [count, t("clinician.ask.days", { count })])}
-      />
-    <//>`
-  );
-}

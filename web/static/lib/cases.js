@@ -22,11 +22,12 @@ export const regulators = (session) =>
 
 /**
  * Submits `action` with an optional note. The note is sealed to the patient, the author, the
- * author's organization and `others`.
+ * author's organization and `others`. Its hash goes into the action's `field`.
  * @param {Session} session @param {Action} action
- * @param {{noteText: string, patient: string, others?: string[]}} note
+ * @param {{noteText: string, patient: string, others?: string[], field?: string}} note
  */
-export async function submitWithNote(session, action, { noteText, patient, others = [] }) {
+export async function submitWithNote(session, action, note) {
+  const { noteText, patient, others = [], field = "note" } = note;
   if (!noteText) return session.submit([action]);
   const { principal, organization } = session.wallet;
   const { governors } = session.member(patient)
@@ -40,7 +41,7 @@ export async function submitWithNote(session, action, { noteText, patient, other
   ]);
   const { sealNote } = await import("./notes.js");
   const { raw, hash } = await sealNote(session, noteText, patient, recipients);
-  return session.submit([{ ...action, note: hash }], { attachments: [raw] });
+  return session.submit([{ ...action, [field]: hash }], { attachments: [raw] });
 }
 
 /** The form field for a note's text. @param {Record<string, any>} props As for `Field`. */

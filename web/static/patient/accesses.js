@@ -168,7 +168,11 @@ function Line({ reads, data, view }) {
       !isBlocked &&
       html`<${Button} kind="secondary" action=${block}>${t("patient.accesses.block")}<//>`,
   ];
-  const right = isMoved ? "moved" : cited ? "dated_consent" : access.basis;
+  const right = isMoved
+    ? "moved"
+    : cited
+      ? (cited.by_staff?.kind ?? "dated_consent")
+      : access.basis;
   return html`<li class="access">
     <h3>${readerInWords(reader, data.names[reader.name])}</h3>
     ${access.basis === "emergency" && html`<span class="badge bad">${t("patient.accesses.emergency")}</span>`}

@@ -2,6 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { unreachable } from "../lib/problems.js";
+import { openUntilMs } from "../lib/requests.js";
 import { Button, Loaded, href, html, useLoad } from "../lib/ui.js";
 import { date, dateTime, t } from "../lib/i18n.js";
 import { DAY_MS, purposesInWords, readerInWords } from "./consents.js";
@@ -24,9 +25,10 @@ export default patientPage({
     if (!patient.sees("consent") && !patient.sees("care")) return t("patient.acting.not_covered");
     const count = requests.length + plans.length;
     const waiting = t("patient.home.answer", { count });
-    return emergencies.some(({ emergency }) => !emergency.outcome)
-      ? `${t("patient.home.emergency")} ${waiting}`
-      : waiting;
+    const news = emergencies
+      .filter(({ emergency }) => !emergency.outcome)
+      .map(({ emergency }) => t(`patient.home.${emergency.transfer ? "transfer" : "emergency"}`));
+    return [...new Set(news), waiting].join(" ");
   },
   Body,
   isLive: true,
@@ -53,7 +55,7 @@ async function load(patient) {
   const actors = reads.map(({ access }) => access.actor);
   return {
     requests: requests
-      .filter(({ request }) => !request.effect && nowMs < (request.valid_until_ms ?? Infinity))
+      .filter(({ request }) => !request.effect && nowMs < openUntilMs(request))
       .sort((a, b) => a.request.requested_ms - b.request.requested_ms),
     emergencies: emergencies.filter(
       ({ emergency }) => nowMs < (emergency.reviewed_ms ?? nowMs) + SETTLED_MS,

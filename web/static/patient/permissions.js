@@ -23,6 +23,9 @@ export default patientPage({
   load,
   answer({ permissions }) {
     const names = [...new Set(permissions.map(({ who }) => who))];
+    // The patient was not asked about a transfer, so it is not their permission.
+    if (permissions.some(({ consent }) => consent.by_staff?.kind === "transfer"))
+      return t("patient.permissions.may_read", { who: listed(names) });
     return t("patient.permissions.answer", { count: names.length, who: listed(names) });
   },
   Body,
@@ -51,6 +54,7 @@ async function load(patient) {
         who: clinician
           ? readerInWords({ kind: is_app ? "app" : "clinician", organization }, known)
           : organization,
+        author: each.consent.by_staff && patient.session.nameOf(each.consent.by_staff.hospital),
       };
     });
   const nowMs = patient.session.nowMs();
@@ -112,16 +116,19 @@ function Body({ data: { permissions, blocks, ended, proxies, parts }, view }) {
   `;
 }
 
-/** @param {{who: string, consent: any}} listed @param {Map<string, string>} parts @param {"present" | "past"} tense */
-function sentenceOf({ who, consent }, parts, tense) {
+/** @param {{who: string, author?: string, consent: any}} listed @param {Map<string, string>} parts @param {"present" | "past"} tense */
+function sentenceOf({ who, author, consent }, parts, tense) {
   const { effect, data_period: period, valid_from_ms: startMs } = consent;
   return [
     t(`patient.permissions.${effect}.${tense}`, {
       who,
-      parts: partsInWords(consent.categories, parts, effect === "permit"),
+      parts: author
+        ? t("patient.parts.written_by", { name: author })
+        : partsInWords(consent.categories, parts, effect === "permit"),
       purposes: purposesInWords(consent.purposes, effect),
       until: untilInWords(consent.revoked_ms ?? consent.valid_until_ms),
     }),
+    consent.by_staff && t(`patient.permissions.${consent.by_staff.kind}`),
     startMs > consent.granted_ms && t("patient.permissions.start", { date: date(startMs) }),
     period &&
       t("patient.permissions.period", {

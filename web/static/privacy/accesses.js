@@ -4,6 +4,7 @@ import { patientOf, shortId } from "../lib/cases.js";
 import { Details, Field, Form, Page, Table, href, html, useLoad } from "../lib/ui.js";
 import { date, dateTime, number, t } from "../lib/i18n.js";
 import { DAY_MS, ShowMore, extentOf } from "./parts.js";
+import { Transfers } from "./transfers.js";
 import { NIGHT, SERIES, countPatients, unusualFirst } from "./unusual.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
@@ -39,7 +40,7 @@ export default function Accesses({ session, query }) {
       : t("privacy.accesses.none");
 
   return html`<${Page} title=${t("privacy.accesses.title")} answer=${answer} load=${load}>
-    ${(/** @type {Found} */ { accesses, changes, cutMs }) => html`
+    ${(/** @type {Found} */ { accesses, changes, transfers, names, cutMs }) => html`
       ${
         cutMs &&
         html`<p class="notice warning">
@@ -73,6 +74,7 @@ export default function Accesses({ session, query }) {
       </div>
       ${query.actor && html`<p>${t("privacy.accesses.one_person")} <a href=${href("privacy/accesses", period)}>${t("privacy.accesses.everybody")}</a></p>`}
       ${accesses.length > 0 && html`<${List} accesses=${accesses} /><${Totals} accesses=${accesses} period=${period} />`}
+      ${transfers.length > 0 && html`<${Transfers} ...${{ session, transfers, names }} reload=${load.reload} />`}
       ${changes.length > 0 && html`<${Changes} listed=${changes} />`}
     `}
   <//>`;
@@ -100,6 +102,10 @@ async function loadAccesses(session, { from, until, actor }, startMs) {
   const changes = (await session.list(`/v1/gateway/identity-changes?${query}`))
     .filter(({ change }) => !actor || change.proposer.principal === actor)
     .reverse();
+  const own = `/v1/organizations/${session.wallet.organization}`;
+  const transfers = (await session.list(`${own}/transfers?${query}`))
+    .filter(({ consent }) => !actor || consent.granted_by === actor)
+    .reverse();
   if (actor) query.set("actor", actor);
   const listed = [];
   let page;
@@ -111,6 +117,8 @@ async function loadAccesses(session, { from, until, actor }, startMs) {
   return {
     accesses: unusualFirst(listed),
     changes,
+    transfers,
+    names: new Map(listed.map(({ name, logged }) => [logged.access.actor, name])),
     cutMs: page.next && listed.at(-1).logged.logged_ms,
   };
 }

@@ -111,11 +111,11 @@ function figures({ counts, cases, madeMs }, member) {
       t(`privacy.${group}.${value}`),
       sum(alike),
     ]);
-  /** @param {string} kind @param {"ours" | "others"} whose */
+  /** @param {string} kind @param {"ours" | "others" | "all"} whose */
   function outcomes(kind, whose, names = ["justified", "unjustified"]) {
-    const found = cases.filter(
-      (each) => each.kind === kind && (each.organization === member) === (whose === "ours"),
-    );
+    const found = cases
+      .filter((each) => each.kind === kind)
+      .filter((each) => whose === "all" || (each.organization === member) === (whose === "ours"));
     const late = found.filter(
       (each) => (each.settled_ms ?? madeMs) > (each.due_ms ?? answerDueMs(each.opened_ms)),
     );
@@ -135,6 +135,7 @@ function figures({ counts, cases, madeMs }, member) {
     ],
     our_emergencies: outcomes("emergency", "ours"),
     their_emergencies: outcomes("emergency", "others"),
+    transfers: outcomes("transfer", "all"),
     our_disputes: outcomes("dispute", "ours"),
     their_disputes: outcomes("dispute", "others"),
     erasures: outcomes("erasure", "others", [

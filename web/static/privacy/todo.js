@@ -14,6 +14,7 @@ import {
 } from "../lib/cases.js";
 import { Fingerprint } from "../lib/cosigning.js";
 import { Problem } from "../lib/problems.js";
+import { openUntilMs } from "../lib/requests.js";
 import {
   Button,
   Choice,
@@ -28,6 +29,7 @@ import {
 } from "../lib/ui.js";
 import { date, dateTime, t } from "../lib/i18n.js";
 import { DAY_MS, ShowMore, answerDueMs, extentOf, supervised } from "./parts.js";
+import { SignedRequest } from "./signed-request.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
@@ -106,13 +108,15 @@ async function loadChanges(session) {
  */
 async function loadCases(session) {
   const judges = session.wallet.kind === "auditor" ? [String(session.wallet.organization)] : [];
-  const [reviews, disputes, erasures, holds] = await Promise.all([
+  const [signed, reviews, disputes, erasures, holds] = await Promise.all([
+    all(session, judges.length ? supervised(session) : [], "signed-requests"),
     all(session, judges, "reviews"),
     all(session, judges, "disputes"),
     all(session, supervised(session), "erasures"),
     all(session, supervised(session), "holds"),
   ]);
   const tasks = [
+    ...signed.map((each) => ({ ...each, Card: Signed, dueMs: openUntilMs(each.request) })),
     ...reviews.map((each) => ({ ...each, Card: Review, dueMs: each.emergency.review_by_ms })),
     ...disputes.map((each) => ({
       ...each,
@@ -207,14 +211,26 @@ function Change(props) {
 }
 
 /** @param {CaseProps} props */
+const Signed = (props) =>
+  html`<${Case}
+    ...${props}
+    title=${t("privacy.signed.title")}
+    by=${props.item.request.requested_by}
+  >
+    <${SignedRequest} ...${props} />
+  <//>`;
+
+/** @param {CaseProps} props */
 function Review(props) {
   const {
     session,
     item: { id, emergency },
   } = props;
   const name = session.nameOf(emergency.organization);
-  return html`<${Case} ...${props} title=${t("privacy.review.title")} by=${emergency.opened_by}>
-    <p>${t("privacy.review.what", { name, when: dateTime(emergency.opened_ms) })}</p>
+  const texts = emergency.transfer ? "privacy.review.transfer" : "privacy.review";
+  const receiver = session.nameOf(emergency.reviewer);
+  return html`<${Case} ...${props} title=${t(`${texts}.title`)} by=${emergency.opened_by}>
+    <p>${t(`${texts}.what`, { name, receiver, when: dateTime(emergency.opened_ms) })}</p>
     <${StaffNote} session=${session} patient=${patientOf(id)} hash=${emergency.note} />
     ${emergency.recent > 1 && html`<p>${t("privacy.review.recent", { name, count: emergency.recent })}</p>`}
     ${

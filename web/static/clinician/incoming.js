@@ -1,0 +1,50 @@
+/** Lists the open transfers to the user's organization. */
+
+import { useState } from "preact/hooks";
+import { StaffNote, patientOf, shortId } from "../lib/cases.js";
+import { Button, Failure, href, html, useLoad } from "../lib/ui.js";
+import { dateTime, t } from "../lib/i18n.js";
+import { personOf, search } from "./patients.js";
+/** @import {Session} from "../lib/session.js" */
+
+/** @param {{session: Session}} props */
+export function IncomingTransfers({ session }) {
+  const path = `/v1/organizations/${session.wallet.organization}/incoming-transfers?limit=200`;
+  const { data, error, reload } = useLoad(() => session.list(path));
+  if (!error && !data?.length) return null;
+  const newestFirst = data?.toSorted((a, b) => b.consent.granted_ms - a.consent.granted_ms);
+  return html`<section class="card" aria-labelledby="incoming">
+    <h2 id="incoming">${t("transfers.incoming.title")}</h2>
+    <p class="muted">${t("transfers.incoming.logged")}</p>
+    ${error && html`<${Failure} error=${error} retry=${reload} />`}
+    <ul class="list">
+      ${newestFirst?.map(({ id, consent }) => html`<${Row} key=${id} ...${{ session, id, consent }} />`)}
+    </ul>
+  </section>`;
+}
+
+/**
+ * Showing a name is a logged read, so it waits for a click.
+ * @param {{session: Session, id: string, consent: any}} props
+ */
+function Row({ session, id, consent: { by_staff, granted_ms } }) {
+  const patient = patientOf(id);
+  const [person, setPerson] = useState("");
+  async function show() {
+    const { resources } = await search(session, "Patient", [["_id", patient]]);
+    setPerson(personOf(patient, resources));
+  }
+  return html`<li>
+    <h3 aria-live="polite">${person || t("cases.patient", { id: shortId(id) })}</h3>
+    <p>
+      ${t("transfers.incoming.from", { name: session.nameOf(by_staff.hospital), when: dateTime(granted_ms) })}
+    </p>
+    ${person && html`<${StaffNote} ...${{ session, patient }} hash=${by_staff.note} />`}
+    <div class="actions">
+      <a class="button" href=${href("clinician/read", { patient })}
+        >${t("transfers.incoming.open")}</a
+      >
+      ${!person && html`<${Button} kind="secondary" action=${show}>${t("transfers.incoming.show")}<//>`}
+    </div>
+  </li>`;
+}

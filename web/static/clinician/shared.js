@@ -1,0 +1,46 @@
+/** Lists a patient's open transfers and signed forms, which staff can withdraw. */
+
+import { ifUnavailable, useSuccess } from "../lib/cases.js";
+import { Withdraw } from "../lib/staff-consents.js";
+import { Failure, html, useLoad } from "../lib/ui.js";
+import { date, t } from "../lib/i18n.js";
+/** @import {Session} from "../lib/session.js" */
+
+/** @param {{session: Session, patient: string}} props */
+export function SharedByStaff({ session, patient }) {
+  const load = useLoad(() => loadShared(session, patient));
+  const { notice, succeed } = useSuccess(load.reload);
+  if (load.error) return html`<${Failure} error=${load.error} retry=${load.reload} />`;
+  /** @param {any} listed */
+  function card({ id, grantee, consent: { by_staff, valid_until_ms } }) {
+    const values = {
+      from: session.nameOf(by_staff.hospital),
+      to: grantee.organization_name,
+      date: date(valid_until_ms),
+    };
+    return html`<div class="card" key=${id}>
+      <p id=${id}>${t(`transfers.shared.${by_staff.kind}`, values)}</p>
+      <${Withdraw} ...${{ session, id, succeed }} />
+    </div>`;
+  }
+  return html`${notice}${load.data?.map(card)}`;
+}
+
+/**
+ * Loads those to which the user's organization is a party, under all of the person's IDs.
+ * @param {Session} session @param {string} patient
+ */
+async function loadShared(session, patient) {
+  const identity = session.get(`/v1/patients/${patient}/identity`);
+  const { linked } = await identity.catch(ifUnavailable({ linked: [] }));
+  const lists = [{ id: patient }, ...linked].map(({ id }) =>
+    session.list(`/v1/patients/${id}/consents?limit=200`).catch(ifUnavailable([])),
+  );
+  return (await Promise.all(lists)).flat().filter(({ consent, grantee }) => {
+    if (!consent.by_staff || consent.revoked_ms) return false;
+    const parties = [session.actingFor(consent.by_staff.hospital), grantee.organization];
+    return (
+      session.nowMs() < consent.valid_until_ms && parties.includes(session.wallet.organization)
+    );
+  });
+}

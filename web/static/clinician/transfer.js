@@ -1,0 +1,66 @@
+/** Transfers a patient, which lets the receiver read what this hospital wrote. */
+
+import { NoteField, ifUnavailable, regulators, submitWithNote, useSuccess } from "../lib/cases.js";
+import { staffGrant } from "../lib/staff-consents.js";
+import { Field, Form, Page, html, useLoad } from "../lib/ui.js";
+import { t } from "../lib/i18n.js";
+import { BackToRecord, aboutPatient, identify } from "./patients.js";
+import { SharedByStaff } from "./shared.js";
+/** @import {Session} from "../lib/session.js" */
+/** @import {PatientProps} from "./patients.js" */
+
+export default aboutPatient(Transfer);
+
+/** @param {PatientProps} props */
+function Transfer({ session, patient }) {
+  const load = useLoad(() => loadPatient(session, patient));
+  const { notice, succeed } = useSuccess();
+  const ownId = load.data?.ownId;
+  const receivers = session.members
+    .filter(({ role }) => ["hospital", "clinic"].includes(role))
+    .filter(({ id }) => id !== session.wallet.organization)
+    .map(({ id, name }) => [id, name]);
+
+  /** @param {{receiver: string, noteText: string}} values */
+  async function transfer({ receiver, noteText }) {
+    const grant = await staffGrant(session, ownId, receiver);
+    const others = [receiver, ...regulators(session)];
+    await submitWithNote(session, grant, { noteText, patient: ownId, others, field: "reason" });
+    await succeed(t("clinician.transfer.done", { name: session.nameOf(receiver) }));
+  }
+
+  const form = html`<${Form} submit=${t("clinician.transfer.submit")} action=${transfer}>
+    <${Field}
+      name="receiver"
+      required
+      label=${t("clinician.transfer.receiver")}
+      options=${[["", ""], ...receivers]}
+    />
+    <${NoteField}
+      required
+      label=${t("clinician.transfer.why")}
+      hint=${t("clinician.transfer.why_hint")}
+    />
+  <//>`;
+  const answer = () => t(`clinician.transfer.${ownId ? "answer" : "elsewhere"}`, load.data);
+  return html`<${Page} title=${t("clinician.transfer.title")} answer=${answer} load=${load}>
+    ${ownId && (notice || form)}
+    <${SharedByStaff} key=${Boolean(notice)} ...${{ session, patient }} />
+    <${BackToRecord} patient=${patient} />
+  <//>`;
+}
+
+/**
+ * A hospital transfers under its own ID, which differs from `patient` if that is another's card.
+ * @param {Session} session @param {string} patient
+ */
+async function loadPatient(session, patient) {
+  const [person, { principal }, { linked }] = await Promise.all([
+    identify(session, patient),
+    session.get(`/v1/principals/${patient}`),
+    session.get(`/v1/patients/${patient}/identity`).catch(ifUnavailable({ linked: [] })),
+  ]);
+  const ids = [{ id: patient, organization: principal.organization }, ...linked];
+  const own = ids.find(({ organization }) => organization === session.wallet.organization);
+  return { person, ownId: own?.id, hospital: session.nameOf(principal.organization) };
+}
