@@ -54,6 +54,11 @@ from client.transport import Transport
     help="Benchmark only the search for a recalled lot among this many indexed records.",
 )
 @click.option(
+    "--find-among",
+    type=click.IntRange(100),
+    help="Benchmark only finding a person at three hospitals with this many patients each.",
+)
+@click.option(
     "--expired-lots",
     type=click.IntRange(1, 5_000_000),
     help="Benchmark only the stock list and alerts, among this many expired lots of others.",
@@ -89,6 +94,7 @@ def bench(  # noqa: PLR0913 - one parameter per option
     entries_to: int | None,
     recall_among: int | None,
     recall_records: int | None,
+    find_among: int | None,
     expired_lots: int | None,
     packs_among: int | None,
     startup: bool,
@@ -97,6 +103,7 @@ def bench(  # noqa: PLR0913 - one parameter per option
     bundles: tuple[Path, ...],
     plots: Path | None,
 ) -> None:
+    from testnet.bench.finding import measure_finding  # noqa: PLC0415
     from testnet.bench.main import (  # noqa: PLC0415
         measure,
         message_history,
@@ -112,14 +119,18 @@ def bench(  # noqa: PLR0913 - one parameter per option
     from testnet.bench.state_tree import measure_state_tree  # noqa: PLC0415
 
     report: dict[str, Any]
-    recalls = recall_among, recall_records
-    unplotted = startup, truckload, hl7v2, *recalls, expired_lots, packs_among, entries_to
+    searches = {
+        measure_recall: recall_among,
+        measure_recall_records: recall_records,
+        measure_finding: find_among,
+    }
+    unplotted = startup, truckload, hl7v2, *searches.values(), expired_lots, packs_among, entries_to
     chosen = *unplotted, resources_to, grow_to or items_to or bundles
     if sum(map(bool, chosen)) > 1 or (plots and any(unplotted)):
         raise click.UsageError("these options select different benchmarks, and cannot be combined")
-    if count := recall_among or recall_records:
-        recall = measure_recall if recall_among else measure_recall_records
-        report = {"figures": [figure.document() for figure in recall(count, print_progress)]}
+    if any(searches.values()):
+        search, count = next((search, count) for search, count in searches.items() if count)
+        report = {"figures": [figure.document() for figure in search(count, print_progress)]}
     elif expired_lots is not None:
         report = {"figures": [each.document() for each in stock_reports(expired_lots)]}
     elif packs_among is not None:

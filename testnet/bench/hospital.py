@@ -6,7 +6,7 @@ few state entries that indexing and searches read.
 
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
-from datetime import date, timedelta
+from datetime import UTC, date, timedelta, tzinfo
 from hashlib import sha256
 from pathlib import Path
 from random import Random
@@ -50,15 +50,16 @@ def written_ms(number: int) -> int:
     return _START_MS + 1_000 * number
 
 
-def records_of(number: int) -> list[IndexItem]:
-    """Returns the records of synthetic patient `number`. Every tenth patient's records are written
-    by another hospital."""
+def records_of(number: int, count: int = PATIENT_RESOURCES) -> list[IndexItem]:
+    """Returns the first `count` records of synthetic patient `number`. Every tenth patient's
+    records are written by another hospital."""
     random, owner = Random(number), pseudonym(number)  # noqa: S311 - the same data in each run
     records = [owner + random.randbytes(16) for _ in range(PATIENT_RESOURCES)]
+    resources = _resources(number, records, random)
     author = organization_owner(_THEIRS if number % 10 == 9 else OURS)
     return [
         IndexItem(record, 1, CATEGORY, author, written_ms(number), resource)
-        for record, resource in zip(records, _resources(number, records, random), strict=True)
+        for record, resource in zip(records[:count], resources, strict=False)
     ]
 
 
@@ -117,7 +118,10 @@ class Hospital:
     records, and another one the rest. The service `READER` may see all of the hospital's own
     records, and half of the others."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(
+        self, folder: Path, member: str = OURS, secret: bytes = b"k" * 32, zone: tzinfo = UTC
+    ) -> None:
+        """The arguments after `folder` open the index of a real node that is stopped."""
         key = EncryptionKey(ENCRYPTION_SUITE, b"e" * ENCRYPTION_KEY_BYTES)
         reader = PrincipalEntry(
             OURS, "service", (ValidKey(ED25519 + b"k" * 32, None),), key, gateway=True
@@ -126,15 +130,15 @@ class Hospital:
         self._staff[PARAMETERS.key()] = PARAMETERS.encode(Parameters(rules_version=2))
         self._state = _State(self._staff)
         without_chain = SimpleNamespace(
-            member=OURS,
-            owner=organization_owner(OURS),
+            member=member,
+            owner=organization_owner(member),
             snapshot=lambda: nullcontext(self.state()),
             tip=lambda: SimpleNamespace(height=0, timestamp_ms=NOW_MS),
             next_block_ms=lambda: NOW_MS,
         )
         chain = cast("Chain", without_chain)
-        self._vault = Vault(open_database(folder, b"k" * 32), chain.owner)
-        self.record_index = RecordIndex(chain, self._vault, Keyring(chain, self._vault))
+        self._vault = Vault(open_database(folder, secret), chain.owner)
+        self.record_index = RecordIndex(chain, self._vault, Keyring(chain, self._vault), zone)
 
     def state(self) -> DecodedState:
         return DecodedState(self._state)

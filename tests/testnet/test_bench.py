@@ -74,6 +74,16 @@ def test_benchmark_finds_a_recalled_lot_among_records() -> None:
 
 @pytest.mark.long
 @pytest.mark.network
+def test_benchmark_finds_people_at_three_hospitals() -> None:
+    command = [sys.executable, "-m", "medlock", "bench", "--find-among", "100", "--json"]
+    # The command fails if a hospital's hit is missing.
+    typical, _ = json.loads(subprocess.check_output(command))["figures"]
+    assert typical["name"] == "finding a person at three hospitals with 100 patients each, p50"
+    assert (typical["unit"], typical["aim"]) == ("ms", 1_000)
+
+
+@pytest.mark.long
+@pytest.mark.network
 def test_benchmark_times_the_startup_of_a_network(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("testnet.bench.startup.ROUNDS", 1)
     figure = network_startup(lambda _: None)  # It raises if the FHIR write fails.
