@@ -40,6 +40,8 @@ PEOPLE: Final = (
     Person("Lucia", "Ferraro", "female", "1995-02-18", "hospital-b"),
 )
 """The sample patients. The first is the demo patient, with five years of hospital visits."""
+STRANGER: Final = PEOPLE[2]
+"""A patient of hospital A who has an allergy and no keys, for hospital B to find by name."""
 
 
 class _Measure(NamedTuple):
@@ -132,6 +134,12 @@ def history_at(hospital: str, subject: Resource, now: dt.datetime) -> Iterator[R
             when = now - dt.timedelta(days=6 + (_VISITS - 1 - number) * _DAYS_BETWEEN_VISITS)
             visit, *results = _visit(subject, hospital, when, number, (*_LABORATORY, _WEIGHT))
             yield from (visit, *results, _bill(visit, 96.5 + 7 * number))
+
+
+def drug_reaction(patient: Resource, now: dt.datetime) -> Resource:
+    """Returns the allergy that another hospital needs to know of in an emergency."""
+    since = (now - dt.timedelta(days=14)).date().isoformat()
+    return _allergy(reference(patient), {"text": "Allergy to cefazolin"}, since)
 
 
 def gout_attack(patient: Resource, now: dt.datetime) -> Iterator[Resource]:
@@ -240,14 +248,7 @@ def _summary(subject: Resource, now: dt.datetime) -> Iterator[Resource]:
         subject=subject,
         created=now.date().isoformat(),
     )
-    yield _resource(
-        "AllergyIntolerance",
-        clinicalStatus=_concept(_HL7 + "allergyintolerance-clinical", "active"),
-        code=_concept(_SNOMED, "91936005", "Allergy to penicillin"),
-        criticality="high",
-        patient=subject,
-        recordedDate=since,
-    )
+    yield _allergy(subject, _concept(_SNOMED, "91936005", "Allergy to penicillin"), since)
     for diagnosis, drug, dosage in (
         (("44054006", "Type 2 diabetes"), ("861007", "Metformin 500 mg"), "One tablet twice a day"),
         (("55822004", "High cholesterol"), ("617310", "Atorvastatin 20 mg"), "One tablet at night"),
@@ -268,6 +269,17 @@ def _summary(subject: Resource, now: dt.datetime) -> Iterator[Resource]:
             authoredOn=since,
             dosageInstruction=[{"text": dosage}],
         )
+
+
+def _allergy(subject: Resource, code: Resource, since: str) -> Resource:
+    return _resource(
+        "AllergyIntolerance",
+        clinicalStatus=_concept(_HL7 + "allergyintolerance-clinical", "active"),
+        code=code,
+        criticality="high",
+        patient=subject,
+        recordedDate=since,
+    )
 
 
 def _resource(kind: str, **content: Any) -> Resource:

@@ -18,8 +18,10 @@ from ledger.schema.care import EmergencyClose
 from testnet.network import READY_S
 from testnet.patients import (
     PEOPLE,
+    STRANGER,
     Person,
     bundle,
+    drug_reaction,
     gout_attack,
     history_at,
     mismatched_result,
@@ -74,6 +76,8 @@ async def _register(
         resources += records
         if person == PEOPLE[0]:
             resources += gout_attack(records[0], now)
+        if person == STRANGER:
+            resources.append(drug_reaction(records[0], now))
     raw = bundle(resources)
     return list((await session.api.write_record(raw, demo_wallet=with_keys)).records)
 

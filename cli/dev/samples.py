@@ -45,7 +45,7 @@ from testnet.creation import ADMINISTRATOR
 from testnet.custodians import name_custodians
 from testnet.goods import events, names
 from testnet.links import link_key
-from testnet.patients import PEOPLE
+from testnet.patients import PEOPLE, STRANGER
 from testnet.state import Testnet
 
 WHOLESALER: Final = "wholesaler"
@@ -153,14 +153,21 @@ async def load_samples(network: Testnet) -> None:
         "recall": recall.hex(),
         "recipient": PATIENT,
         "app_request": app_request(network),
+        "strangers": [],
     }
+    if any(node.name == OTHER for node in network.nodes):
+        demo["colleague"] = {
+            "name": STAFF[OTHER]["demo-emergency-doctor"][1],
+            "key": link_key(network.load_wallet("demo-emergency-doctor")),
+            "api": network.node(OTHER).api,
+        }
+    stranger = {"given": STRANGER.given, "family": STRANGER.family, "birthDate": STRANGER.born}
     for node in network.nodes:
         own = demo
         if node.name == OTHER:
             # This start page must work while hospital A, with the duplicate and the app, is down.
-            own = (
-                demo | _start_page(network, OTHER, at_other) | {"duplicate": "", "app_request": ""}
-            )
+            own = demo | _start_page(network, OTHER, at_other)
+            own |= {"duplicate": "", "app_request": "", "strangers": [stranger]}
         write_atomically(network.directory(node.name).demo_path, json.dumps(own).encode())
 
 

@@ -44,6 +44,7 @@ export const SECTIONS = {
       inbox: {},
       open: { unlisted: true },
       read: { unlisted: true },
+      found: { unlisted: true },
       emergency: { unlisted: true },
       plan: { unlisted: true },
       transfer: { unlisted: true },

@@ -9,9 +9,11 @@ import SignIn from "./sign-in.js";
 
 /**
  * Returns each user's suggestions, as a page and its query. The first is the user's start page.
- * @param {Demo} demo @returns {Record<string, Record<string, [string, Record<string, string>?]>>}
+ * A third element is another user, at whose node the page opens.
+ * @param {Demo} demo
+ * @returns {Record<string, Record<string, [string, Record<string, string>?, Demo["colleague"]?]>>}
  */
-const suggestions = ({ patient, duplicate, packs, recall, scarce, app_request }) => ({
+const suggestions = ({ patient, duplicate, packs, recall, scarce, app_request, colleague }) => ({
   patient: {
     start: ["patient/home"],
     results: ["patient/record"],
@@ -22,6 +24,7 @@ const suggestions = ({ patient, duplicate, packs, recall, scarce, app_request })
   clinician: {
     start: ["clinician/find"],
     read: ["clinician/read", { patient }],
+    ...(colleague && { stranger: ["clinician/find", {}, colleague] }),
     ...(duplicate && { repair: ["clinician/repair", { patient: duplicate }] }),
     inbox: ["clinician/inbox"],
     desk: ["clinician/desk"],
@@ -60,7 +63,10 @@ export default function Start(props) {
         if (!users[role]) return null;
         const { name, key } = users[role];
         /** @param {typeof start} target */
-        const link = ([page, query]) => base + href(page, { ...query, key });
+        const link = ([page, query, other]) =>
+          other
+            ? `${other.api}/app/${href(page, { ...query, key: other.key })}`
+            : base + href(page, { ...query, key });
         return html`<section class="card">
           <h2>${t(`demo.${role}.title`)}</h2>
           <p class="muted">${t(`demo.${role}.who`, { name, hospital: users.operator.name })}</p>

@@ -3,6 +3,7 @@
 import { useEffect, useState } from "preact/hooks";
 import { patientOf } from "../lib/cases.js";
 import { Fingerprint } from "../lib/cosigning.js";
+import { HideSwitch } from "../lib/findable.js";
 import { Invitation } from "../lib/invitation.js";
 import { Button, Choice, Details, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
@@ -169,6 +170,6 @@ function Connect({ session, patient }) {
     title=${t("clinician.desk.one_title")}
     load=${load}
     answer=${() => t(`clinician.desk.states.${state}`, load.data)}
-    >${() => html`${next()}<${SharedByStaff} ...${{ session, patient }} />`}<//
+    >${() => html`${next()}<${SharedByStaff} ...${{ session, patient }} />${state !== "elsewhere" && html`<${HideSwitch} ...${{ session, patient }} />`}`}<//
   >`;
 }

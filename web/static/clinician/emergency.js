@@ -24,21 +24,9 @@ function Emergency({ session, patient }) {
   const { notice, succeed } = useSuccess(load.reload);
   const reading = href("clinician/read", { patient, purpose: "ETREAT" });
 
-  /** @param {string} noteText @param {string} home @param {string} card */
-  async function begin(noteText, home, card) {
-    const action = {
-      type: "emergency.open",
-      emergency: await session.newId(card),
-      categories: [],
-    };
-    await submitWithNote(session, action, {
-      noteText,
-      patient: card,
-      others: [home, ...regulators(session)],
-    }).catch((error) => {
-      // A colleague has already opened an emergency, which covers the whole hospital.
-      if (error.code !== "emergency.open_already") throw error;
-    });
+  /** @param {{noteText: string}} values */
+  async function begin({ noteText }) {
+    await openEmergency(session, /** @type {State} */ (load.data), noteText);
     location.assign(reading);
   }
 
@@ -58,11 +46,11 @@ function Emergency({ session, patient }) {
       : t("clinician.emergency.answer");
 
   return html`<${Page} title=${t("clinician.emergency.title")} answer=${answer} load=${load}>
-    ${(/** @type {State} */ { home, open, card }) => html`
+    ${(/** @type {State} */ { home, open }) => html`
       ${notice}
       <p class="muted">${t("cases.patient", { id: shortId(patient) })}</p>
       <p>
-        ${home === session.wallet.organization ? t("clinician.emergency.outside_review") : t("clinician.emergency.review", { name: session.nameOf(home) })}
+        ${reviewInWords(session, home)}
         ${open && ` ${t("clinician.emergency.review_by", { date: date(open.emergency.review_by_ms) })}`}
       </p>
       ${
@@ -73,29 +61,48 @@ function Emergency({ session, patient }) {
                 >${t("clinician.emergency.end")}<//
               >
             </div>`
-          : html`<${Form}
-              kind="danger"
-              submit=${t("clinician.emergency.open")}
-              action=${(/** @type {any} */ { noteText }) => begin(noteText, home, card)}
-            >
-              <${NoteField}
-                required
-                label=${t("clinician.emergency.why")}
-                hint=${t("clinician.emergency.why_hint")}
-              />
-            <//>`
+          : html`<${EmergencyForm} action=${begin} />`
       }
     `}
   <//>`;
 }
 
+/** @param {Session} session @param {string} home */
+export const reviewInWords = (session, home) =>
+  home === session.wallet.organization
+    ? t("clinician.emergency.outside_review")
+    : t("clinician.emergency.review", { name: session.nameOf(home) });
+
+/** @param {{action: (values: {noteText: string}) => unknown}} props */
+export const EmergencyForm = ({ action }) =>
+  html`<${Form} kind="danger" submit=${t("clinician.emergency.open")} action=${action}>
+    <${NoteField}
+      required
+      label=${t("clinician.emergency.why")}
+      hint=${t("clinician.emergency.why_hint")}
+    />
+  <//>`;
+
+/** @param {Session} session @param {State} state @param {string} noteText */
+export async function openEmergency(session, { home, card }, noteText) {
+  const action = { type: "emergency.open", emergency: await session.newId(card), categories: [] };
+  await submitWithNote(session, action, {
+    noteText,
+    patient: card,
+    others: [home, ...regulators(session)],
+  }).catch((error) => {
+    // A colleague has already opened an emergency, which covers the whole hospital.
+    if (error.code !== "emergency.open_already") throw error;
+  });
+}
+
 /**
- * Returns the ID on the patient's card, which covers the whole person, with its hospital and this
- * organization's open emergency, if any.
+ * Returns the ID on the patient's card, which covers the whole person, with its hospital (`home`)
+ * and this organization's open emergency, if any. `hospital` is that of `patient` itself.
  * @param {Session} session @param {string} patient
  */
-async function loadEmergency(session, patient) {
-  const { card } = await session.get(`/v1/principals/${patient}`);
+export async function loadEmergency(session, patient) {
+  const { card, principal: own } = await session.get(`/v1/principals/${patient}`);
   const [{ principal }, all] = await Promise.all([
     session.get(`/v1/principals/${card}`),
     session.list(`/v1/patients/${card}/emergencies`).catch(ifUnavailable([])),
@@ -104,5 +111,5 @@ async function loadEmergency(session, patient) {
     ({ emergency: { organization, closed_by, ends_ms } }) =>
       organization === session.wallet.organization && !closed_by && session.nowMs() < ends_ms,
   );
-  return { home: principal.organization, open, card };
+  return { home: principal.organization, open, card, patient, hospital: own.organization };
 }

@@ -7,6 +7,7 @@ import { Scanner } from "../lib/scanner.js";
 import { Page, href, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { IncomingTransfers } from "./incoming.js";
+import { AskOthers } from "./others.js";
 import { PatientSearch } from "./patients.js";
 /** @import {PageProps} from "../lib/ui.js" */
 
@@ -42,5 +43,6 @@ export default function Find({ session }) {
         ${(/** @type {string} */ patient, /** @type {string} */ person) => html`<a href=${href("clinician/read", { patient })}>${person}</a>`}
       <//>
     </section>
+    <${AskOthers} session=${session} />
   <//>`;
 }

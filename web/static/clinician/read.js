@@ -6,7 +6,7 @@ import { patientOf } from "../lib/cases.js";
 import { Resource } from "../lib/fhir.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Details, Failure, Page, href, html, useLoad } from "../lib/ui.js";
-import { t } from "../lib/i18n.js";
+import { hasText, t } from "../lib/i18n.js";
 import { Files } from "../record/files.js";
 import { applies, itemOf } from "../record/summary.js";
 import { all, text } from "../record/values.js";
@@ -23,8 +23,8 @@ const BinaryReader = createContext(/** @type {FileProps["read"] | null} */ (null
 
 export default aboutPatient(Read);
 
-/** @param {PatientProps} props */
-function Read({ session, patient, query }) {
+/** `Frame` lets another page embed the record. @param {PatientProps & {Frame?: typeof Page}} props */
+export function Read({ session, patient, query, Frame = Page }) {
   const isEmergency = query.purpose === "ETREAT";
   const purpose = isEmergency ? "ETREAT" : "TREAT";
   const { whole, load } = useRecord(session, patient, purpose);
@@ -61,7 +61,8 @@ function Read({ session, patient, query }) {
 
   // The emergency link is outside the page content, so that it remains if reading fails.
   return html`
-    <${Page} title=${t("clinician.read.title")} answer=${answer} load=${load}>
+    <${Frame} title=${t("clinician.read.title")} answer=${answer} load=${load}>
+      ${isEmergency && resources && html`<${Identity} resources=${resources} />`}
       ${load.data?.isIncomplete && html`<p class="notice bad">${t("clinician.read.missing")}</p>`}
       ${
         unstored.length > 0 &&
@@ -125,6 +126,21 @@ function useRecord(session, patient, purpose) {
     whole,
     load: soFar && !("data" in whole) ? { data: soFar, reload: whole.reload } : whole,
   };
+}
+
+/** Lets the clinician check that the record is about their patient. @param {{resources: any[]}} props */
+function Identity({ resources }) {
+  const people = resources
+    .filter(({ resourceType }) => resourceType === "Patient")
+    .map((resource) => {
+      const sex = `clinician.desk.sexes.${text(resource, "gender")}`;
+      return t("clinician.read.identity", {
+        person: personOf(patientOf(resource.id), [resource]),
+        sex: t(hasText(sex) ? sex : "clinician.desk.sexes.unknown"),
+      });
+    });
+  if (!people.length) return html`<p class="notice warning">${t("clinician.read.no_identity")}</p>`;
+  return [...new Set(people)].map((person) => html`<p class="notice">${person}</p>`);
 }
 
 /** @param {Session} session @param {any} resource */

@@ -13,6 +13,8 @@ import { decodeWallet, encodeWallet } from "./wallet.js";
  * @property {string} member The organization of the demo users, whose node is at `api`.
  * @property {string} api
  * @property {Record<string, {name: string, key: string}>} users
+ * @property {{name: string, key: string, api: string}} [colleague] A clinician of hospital B.
+ * @property {Record<string, string>[]} strangers People whom only another hospital knows.
  * @property {string} patient
  * @property {string} duplicate
  * @property {string} card

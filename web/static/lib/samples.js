@@ -5,32 +5,41 @@ import { Button, html } from "./ui.js";
 import { t } from "./i18n.js";
 /** @import {Demo} from "./demo.js" */
 
-/** The label and value of each sample, by kind. @type {Record<string, (demo: Demo) => string[][]>} */
+/** The label and value of each sample, by kind. @type {Record<string, (demo: Demo) => [string, string | Record<string, string>][]>} */
 const SAMPLES = {
   cards: ({ users, card }) => [[t("demo.card", users.patient), card]],
   cases: ({ cases }) => cases.map((code, index) => [t("demo.case", { number: index + 1 }), code]),
   names: ({ names }) => names.map((name) => [name, name]),
   packs: ({ packs }) =>
     Object.entries(packs).map(([each, code]) => [t(`demo.packs.${each}`), code]),
+  strangers: ({ strangers }) =>
+    strangers.map((person) => [
+      `${person.given} ${person.family}`,
+      { ...person, purpose: "ETREAT" },
+    ]),
   recipients: ({ recipient }) => [[recipient, recipient]],
 };
 
 /**
  * Buttons that each put a value into the enclosing form's field `name`, and submit the form.
- * @param {{kind: string, name: string}} props
+ * A value that is an object fills in several fields.
+ * @param {{kind: string, name?: string}} props
  */
-export function Samples({ kind, name }) {
-  /** @param {HTMLFormElement} form @param {string} value */
+export function Samples({ kind, name = "" }) {
+  /** @param {HTMLFormElement} form @param {string | Record<string, string>} value */
   function submit(form, value) {
     form.reset();
-    /** @type {HTMLInputElement} */ (form.elements.namedItem(name)).value = value;
+    const values = typeof value === "string" ? { [name]: value } : value;
+    for (const [field, text] of Object.entries(values))
+      /** @type {HTMLInputElement} */ (form.elements.namedItem(field)).value = text;
     form.requestSubmit();
   }
+  const samples = demo ? SAMPLES[kind](demo) : [];
   return (
-    demo &&
+    samples.length > 0 &&
     html`<div class="samples" role="group" aria-label=${t("demo.samples")}>
       <span class="muted">${t("demo.samples")}</span>
-      ${SAMPLES[kind](demo).map(([label, value]) => html`<${Button} kind="secondary" onClick=${(/** @type {any} */ event) => submit(event.currentTarget.form, value)}>${label}<//>`)}
+      ${samples.map(([label, value]) => html`<${Button} kind="secondary" onClick=${(/** @type {any} */ event) => submit(event.currentTarget.form, value)}>${label}<//>`)}
     </div>`
   );
 }

@@ -52,7 +52,8 @@ async function load(patient) {
       : ["proposed", "waiting"].includes(status),
   );
   const reads = (log?.items ?? []).filter(({ access }) => access.actor !== patient.id);
-  const actors = reads.map(({ access }) => access.actor);
+  // A search must not take the place of the same person's read.
+  const actors = reads.map(({ access }) => [access.actor, access.basis === "discovery"].join());
   return {
     requests: requests
       .filter(({ request }) => !request.effect && nowMs < openUntilMs(request))
@@ -62,7 +63,7 @@ async function load(patient) {
     ),
     plans: plans.filter(({ plan }) => !plan.answer),
     latest: reads
-      .filter(({ access }, index) => index === actors.indexOf(access.actor))
+      .filter((_, index) => index === actors.indexOf(actors[index]))
       .slice(0, READERS_SHOWN),
     changes,
     notices: changes.length ? await import("./change-notice.js").catch(unreachable) : null,
@@ -91,7 +92,7 @@ function Body({ data: { requests, emergencies, plans, latest, changes, notices }
       html`<section class="card">
         <h2>${t("patient.home.latest")}</h2>
         <ul class="list">
-          ${latest.map(({ reader, logged_ms }) => html`<li>${readerInWords(reader)}, ${dateTime(logged_ms)}</li>`)}
+          ${latest.map(({ access, reader, logged_ms }) => html`<li>${readerInWords(reader)}, ${dateTime(logged_ms)}${access.basis === "discovery" && `: ${t("patient.home.found")}`}</li>`)}
         </ul>
         <div class="actions">
           <a class="button secondary" href=${href("patient/accesses")}

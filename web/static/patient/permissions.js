@@ -1,5 +1,6 @@
 /** Shows and changes a patient's consents, blocks and proxies. */
 
+import { HideSwitch } from "../lib/findable.js";
 import { Button, Details, Field, Form, Loaded, href, html, useLoad } from "../lib/ui.js";
 import { date, dateTime, listed, t } from "../lib/i18n.js";
 import {
@@ -93,6 +94,7 @@ function Body({ data: { permissions, blocks, ended, proxies, parts }, view }) {
     <h2>${t("patient.permissions.blocks")}</h2>
     ${blocks.length ? cards(blocks) : html`<p>${t("patient.permissions.no_blocks")}</p>`}
     ${offer(t("patient.permissions.block"), BlockForm)}
+    ${patient.may("consent") && html`<${HideSwitch} session=${patient.session} patient=${patient.id} />`}
     <h2>${t("patient.proxies.heading")}</h2>
     ${!proxies.length && html`<p>${t("patient.proxies.none")}</p>`}
     ${proxies.map((each) => html`<${Appointment} key=${each.id + each.owner} ...${{ ...each, parts, view }} />`)}
