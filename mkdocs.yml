@@ -43,7 +43,7 @@ nav:
       - transfers.md
       - Administrators: [keys.md, sign-in.md]
       - Integrators:
-          - FHIR: [fhir.md, fhir-search.md, fhir-patients.md, fhir-apps.md, fhir-bulk.md]
+          - FHIR: [fhir.md, fhir-search.md, fhir-patients.md, fhir-apps.md, fhir-subscriptions.md, fhir-bulk.md]
           - hl7v2.md
           - hl7v2-mapping.md
           - hl7v2-sources.md

@@ -89,6 +89,8 @@ ELSEWHERE: Final = {
     # These need a service that the operator has listed; see the gateway's export tests.
     *("exportPatients", "exportPatientsByPost", "exportGroup", "exportGroupByPost"),
     *("getExport", "deleteExport", "downloadExport"),
+    # These need a listed host; see the gateway's tests of FHIR Subscriptions.
+    *("createFhirSubscription", "readFhirSubscription", "deleteFhirSubscription"),
     # This needs a shipment from this member; see the gateway's tests of shipment files.
     "getShipmentFile",
     # This needs the sample data; see the tests of the web app's routes.

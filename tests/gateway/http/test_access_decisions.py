@@ -78,6 +78,9 @@ NOT_READING = {
     *("readNote", "readReference", "getFhirSmartConfiguration"),
     *("updateResourceByCondition", "deleteResourceByCondition"),
     *("patchResource", "patchResourceByCondition", "listDoubtful"),
+    # These open no record. For what a subscription reads later, see test_subscriptions.py.
+    *("createFhirSubscription", "listFhirSubscriptions"),
+    *("readFhirSubscription", "deleteFhirSubscription"),
     "matchPatient",  # It opens no record. See test_match.py.
 }
 """Routes tested elsewhere: identity in `test_repairs` and `test_undone_merges`, notes and

@@ -276,6 +276,10 @@ async def subscriptions(callers: Callers, table: Table) -> None:
     await posts(callers, path, lambda _: SUBSCRIPTION, table.limit + EXCESS)
 
 
+async def fhir_subscriptions(callers: Callers, table: Table) -> None:
+    await posts(callers, "/fhir/R4/Subscription", lambda _: FHIR_SUBSCRIPTION, table.limit + EXCESS)
+
+
 async def searches(callers: Callers, _: Table) -> None:
     """Runs searches that each read all patients, and so log one access per patient.
 
@@ -348,6 +352,14 @@ async def subscribes(callers: Callers, number: int) -> None:
     await callers.request("POST", path, 201, json=SUBSCRIPTION)
 
 
+async def subscribes_to_fhir(callers: Callers, _: int) -> None:
+    reply = await callers.gateways.request(
+        AT, "POST", f"{callers.network.base(AT)}/fhir/R4/Subscription", json=FHIR_SUBSCRIPTION
+    )
+    assert reply.status == 201, reply.body
+    await callers.request("DELETE", f"/fhir/R4/Subscription/{reply.document['id']}", 204)
+
+
 async def reads(callers: Callers, _: int) -> None:
     await callers.request("GET", f"/fhir/R4/Patient/{callers.patients[0]}", 200)
 
@@ -355,6 +367,13 @@ async def reads(callers: Callers, _: int) -> None:
 # Request bodies.
 
 SUBSCRIPTION: Final = {"dest": "http://127.0.0.1:1/", "stream": True}
+FHIR_SUBSCRIPTION: Final = {
+    "resourceType": "Subscription",
+    "status": "requested",
+    "reason": "Nothing matches, so nothing is posted",
+    "criteria": "Flag?",
+    "channel": {"type": "rest-hook", "endpoint": SUBSCRIPTION["dest"]},
+}
 
 
 def invitation(callers: Callers) -> Any:
@@ -399,6 +418,7 @@ PRODUCERS: Final = {
     "named queries": Producer(queries, names_a_query),
     "co-signings": Producer(cosignings, invites),
     "subscriptions": Producer(subscriptions, subscribes),
+    "FHIR subscriptions": Producer(fhir_subscriptions, subscribes_to_fhir),
     "accesses to log": Producer(searches, reads),
     "capture jobs": Producer(captures, captures_an_event, needs_quorum=False),
     "mempool": Producer(transactions, submits, needs_quorum=False),

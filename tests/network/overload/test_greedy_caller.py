@@ -125,7 +125,8 @@ def callers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callers]:
     script = folder / "limits.py"
     script.write_text(LOWER_LIMITS if rounds(1) > 1 else SMALLER_TABLES + LOWER_LIMITS)
     network = Testnet(folder / "testnet")
-    network.up("--set", "gateway.epcis_hosts=127.0.0.1", "--launcher", zygote.launcher(script))
+    hosts = [f"--set=gateway.{kind}_hosts=127.0.0.1" for kind in ("epcis", "subscription")]
+    network.up(*hosts, "--launcher", zygote.launcher(script))
     gateways = Gateways(network)
     made = Callers(gateways)
     try:

@@ -160,6 +160,8 @@ async def test_every_announced_interaction_works(harness: Harness, way: str) -> 
     await client.read({*rest["compartment"], *(each["code"] for each in rest["interaction"])}, made)
     by_promises: dict[str, Any] = {}
     for each in rest["resource"]:
+        if each["type"] == "Subscription":  # It is no record. See test_subscriptions.py.
+            continue
         promises = [
             value for name, value in each.items() if not name.startswith(("type", "search"))
         ]
