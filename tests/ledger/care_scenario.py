@@ -4,7 +4,7 @@ from hashlib import sha256
 
 from msgspec.structs import replace
 
-from ledger.ids import access_id, restricted_category
+from ledger.ids import access_id, organization_owner, restricted_category
 from ledger.prepare import Prepared
 from ledger.schema.care import (
     CarePlanRespond,
@@ -26,6 +26,7 @@ from ledger.schema.consent import (
 )
 from ledger.schema.consortium import GatewayFence, GatewayMark, StorageDeclare
 from ledger.schema.custodians import CustodiansApprove, CustodiansName
+from ledger.schema.discovery import DiscoveryClose, DiscoverySet
 from ledger.schema.fields import StandingKey
 from ledger.schema.identity import (
     KeyLease,
@@ -50,16 +51,19 @@ from ledger.schema.succession import HandoverAccept, HandoverOffer, KeyInherited
 from tests.ledger.consent_harness import (
     HOSPITAL_A,
     access,
+    answer,
     appointment,
     case_of,
     consent_of,
     emergency,
     erasure,
     grant,
+    hide,
     hold,
     key_grant,
     key_split,
     plan,
+    question,
     request,
     revoke,
     rotation,
@@ -249,6 +253,12 @@ def _care_and_erasure(harness: Harness) -> list[list[Prepared]]:
                 CarePlanRespond(knee, 2, "accept", digest("gladly")),
                 GoalReport(knee, person("report"), digest("it bends")),
             ),
+            harness.prepared("admin-a", DiscoverySet(organization_owner("hospital-a"), True)),
+            harness.prepared("admin-b", DiscoverySet(organization_owner("hospital-b"), True)),
+            harness.prepared("gateway-b", question(), question("unanswered")),
+            harness.prepared("gateway-a", answer("anna")),
+            harness.prepared("gateway-b", DiscoveryClose(person("question"))),
+            harness.prepared("anna", hide("anna")),
         ],
         [
             harness.prepared(

@@ -74,6 +74,8 @@ SHARED: Final = DECISIONS | {
     "category.rotate": "category.epoch_out_of_order",
     "consent.revoke": "consent.revoked_already",
     "custodians.approve": "custodians.not_proposed",
+    "discovery.answer": "discovery.not_awaited",
+    "discovery.close": "discovery.closed",
     "emergency.close": "emergency.not_open",
     "erasure.attest": "erasure.attested_already",
     "gateway.fence": "gateway.fenced",

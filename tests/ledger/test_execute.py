@@ -56,7 +56,7 @@ def test_scenario_covers_all_care_actions_and_both_outcomes() -> None:
         ["ok", "ok", "ok", "ok"],
         ["ok", "ok", "ok", "ok", "ok"],
         ["ok", "ok", "ok", "identity.not_due", "ok"],
-        ["ok", "ok", "ok", "ok", "ok"],
+        ["ok"] * 11,
         ["ok", "ok", "erasure.on_hold", "ok", "ok", "ok", "ok", "ok", "storage.declared", "ok"],
         ["ok", "proposal.concerned", "ok", "ok"],
         ["ok", "ok", "ok", "validator.not_ready", "ok", "proposal.ended"],

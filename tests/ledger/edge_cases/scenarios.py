@@ -49,6 +49,7 @@ from ledger.schema.consortium import (
     StorageDeclare,
 )
 from ledger.schema.custodians import CUSTODIAN_NAMING, CustodiansApprove, CustodiansName
+from ledger.schema.discovery import DiscoveryClose, DiscoverySet
 from ledger.schema.fields import Deferred, Period, StandingKey
 from ledger.schema.goods import (
     ClaimDecide,
@@ -91,20 +92,24 @@ from ledger.state import decoded
 from ledger.supply.events.facts import facts_of
 from tests.ledger.consent_harness import (
     access,
+    answer,
     appointment,
     case_of,
     consent_of,
     emergency,
     erasure,
     grant,
+    hide,
     hold,
     key_grant,
     key_split,
     plan,
+    question,
     request,
     revoke,
     rotation,
     share_grant,
+    unhide,
 )
 from tests.ledger.edge_cases.harness import (
     COLD,
@@ -666,6 +671,47 @@ def review_emergency(_: EdgeCaseHarness, run: str) -> Scenario:
     yield example("hospital-a-auditor", EmergencyReview(crash, "justified", digest("fine")))
 
 
+def turn_discovery_on(_: EdgeCaseHarness, __: str) -> Scenario:
+    yield example("hospital-a-admin", DiscoverySet(organization_owner("hospital-a"), True))
+
+
+def hide_patient(_: EdgeCaseHarness, run: str) -> Scenario:
+    patient, step = registered(run)
+    yield step
+    yield example(NURSE, hide(patient))
+
+
+def unhide_patient(_: EdgeCaseHarness, run: str) -> Scenario:
+    patient, step = registered(run)
+    yield step
+    yield by(NURSE, hide(patient))
+    yield example(patient, unhide(patient))
+
+
+def with_discovery() -> Scenario:
+    for name in ("hospital-a", "hospital-b"):
+        yield by(f"{name}-admin", DiscoverySet(organization_owner(name), True))
+
+
+def ask_hospitals(_: EdgeCaseHarness, run: str) -> Scenario:
+    yield from with_discovery()
+    yield example("hospital-b-service", question(run, "hospital-b-nurse"))
+
+
+def answer_question(_: EdgeCaseHarness, run: str) -> Scenario:
+    patient, step = registered(run)
+    yield step
+    yield from with_discovery()
+    yield by("hospital-b-service", question(run, "hospital-b-nurse", "ETREAT"))
+    yield example("hospital-a-service", answer(patient, name=run))
+
+
+def close_question(_: EdgeCaseHarness, run: str) -> Scenario:
+    yield from with_discovery()
+    yield by("hospital-a-service", question(run, NURSE, members=("hospital-b",)))
+    yield example("hospital-a-service", DiscoveryClose(person(run)))
+
+
 def propose_plan(_: EdgeCaseHarness, run: str) -> Scenario:
     patient, step = registered(run)
     yield step
@@ -1185,6 +1231,12 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     open_emergency,
     close_emergency,
     review_emergency,
+    turn_discovery_on,
+    hide_patient,
+    unhide_patient,
+    ask_hospitals,
+    answer_question,
+    close_question,
     propose_plan,
     revise_plan,
     respond_to_plan,

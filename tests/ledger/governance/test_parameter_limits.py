@@ -15,12 +15,13 @@ from ledger.governance.membership import READY_MS_MAX
 from ledger.rules import RULES, Lane, weight_of
 from ledger.schema.consent import AccessLog, ConsentGrant
 from ledger.schema.consortium import ProposalRecount, ProposalVote
+from ledger.schema.discovery import HITS_MAX, DiscoveryAnswer
 from ledger.schema.fields import ACCESSED_RECORDS_MAX, STANDING_KEYS_MAX
 from ledger.schema.identity import KeyRotate, OrganizationRekey
 from ledger.schema.quality import RecallOpen
 from ledger.schema.supply_fields import RECALLED_MAX
 from supply_view.order import SKEW_MS
-from tests.ledger.consent_harness import ANNA, access, consent_of, grant
+from tests.ledger.consent_harness import ANNA, access, answer, consent_of, grant
 from tests.ledger.governance_harness import change, recount, vote
 from tests.ledger.harness import ENCRYPTION, GENERAL, Harness, genesis, key, person
 from tests.ledger.supply.harness import SupplyHarness, lot, pack
@@ -34,6 +35,7 @@ LARGEST = {
     RecallOpen: recall(*(lot(str(each)) for each in range(RECALLED_MAX))),
     ProposalVote: replace(vote("v"), readiness=(None,) * VALIDATORS_MAX),
     ProposalRecount: replace(recount("v"), readiness=(None,) * VALIDATORS_MAX),
+    DiscoveryAnswer: replace(answer(), hits=(None,) * HITS_MAX),
     AccessLog: replace(access("read"), records=(None,) * ACCESSED_RECORDS_MAX),
     ConsentGrant: replace(
         grant(consent_of("anna", "hospital-b")), effect="deny", standing=(None,) * STANDING_KEYS_MAX

@@ -16,11 +16,14 @@ import pytest
 from msgspec.structs import replace
 
 from ledger import queries
+from ledger.access.hiding import hiding_of, may_name
 from ledger.actions import Action
+from ledger.identity.persons import survivor
 from ledger.ids import emergency_summary, restricted_category
 from ledger.records.scopes import revoked_ms, scope_of
 from ledger.rules import RULES
 from ledger.schema import care, consent, identity
+from ledger.schema.discovery import QuestionEntry
 from ledger.schema.identity_change import ChangeStep, IdentityApprove, IdentityComplete
 from ledger.schema.record import RecordAmend, RecordRetract
 from ledger.state import decoded
@@ -217,6 +220,34 @@ def denial_of_a_category_without_counterpart(world: World, x: str, y: str) -> bo
     return is_denied
 
 
+def is_hidden(world: World, y: str) -> bool:
+    return hiding_of(decoded(world.state), person(y)) is not None
+
+
+@probe("covers", "discovery.set")
+def hiding(world: World, x: str, y: str) -> bool:
+    world.does(staff("doctor", x), acts.hide(x))
+    return is_hidden(world, y)
+
+
+@probe("revokes", "discovery.set")
+def unhiding(world: World, x: str, y: str) -> bool:
+    world.does(staff("doctor", y), acts.hide(y))
+    is_accepted = world.tries(x, acts.unhide(y))
+    assert is_accepted != is_hidden(world, y)
+    return is_accepted
+
+
+@probe("covers", "discovery.answer")
+def denial_prevents_a_hit(world: World, x: str, y: str) -> bool:
+    """Only the id in use can be a hit, so that one stands in for `y`."""
+    world.does(x, grant(consent_of(x, "nurse-a"), "deny"))
+    state, nurse = decoded(world.state), person("nurse-a")
+    asked = QuestionEntry("hospital-a", nurse, nurse, "ETREAT", (), digest("note"), 0)
+    in_use = survivor(state, person(y))
+    return not may_name(state, asked, staff("hospital", y), in_use, world.timestamp_ms)
+
+
 @probe("revokes", "consent.revoke")
 def revocation(world: World, x: str, y: str) -> bool:
     world.does(y, grant(consent_of(y, "nurse-a"), "deny"))
@@ -379,7 +410,8 @@ WITHOUT_LINKS = {
     ),
     "no existing patient is concerned": (
         "patient.register principal.enroll key.lease lease.delegate organization.rekey "
-        "principal.block custodians.name custodians.approve handover.offer handover.accept"
+        "principal.block custodians.name custodians.approve handover.offer handover.accept "
+        "discovery.ask discovery.close"
     ),
 }
 """The actions that have no probe, by the reason why."""

@@ -23,6 +23,7 @@ from ledger.schema.consent import (
     AccessDispute,
     ProxyRevoke,
 )
+from ledger.schema.discovery import FINDABLE
 from ledger.schema.fields import StandingKey
 from ledger.schema.identity import KeyRotate
 from ledger.schema.identity_change import IdentityCancel
@@ -39,6 +40,7 @@ from tests.ledger.consent_harness import (
     erasure,
     everything,
     grant,
+    hide,
     plan,
     request,
     revoke,
@@ -101,6 +103,7 @@ ARRANGEMENTS = {
     "revocation": Arrangement(
         revoke(FOR_B), lambda it: not reads(it), True, (("anna", grant(FOR_B)),)
     ),
+    "hiding": Arrangement(hide("anna"), lambda it: bool(FINDABLE.page(it.state, ANNA, 1)), True),
     "logged read": Arrangement(READ, lambda it: bool(ACCESS.page(it.state, ANNA, 1)), True),
     "dispute": Arrangement(
         AccessDispute(access_id(READ.access, appointed().next_block.timestamp_ms), None),
