@@ -29,11 +29,11 @@ from testnet.patients import (
 )
 
 
-async def load_care(users: Users, enrolled: Awaitable[object]) -> tuple[bytes, bytes]:
+async def load_care(users: Users, enrolled: Awaitable[object]) -> tuple[bytes, bytes, bytes]:
     """Commits the sample patients with their records, consents and requests.
 
     The sample staff in `users` act only after `enrolled`, the task that enrolls them, is done.
-    Returns two pseudonyms: the web app's demo patient, and a patient who is registered twice.
+    Returns the pseudonyms of the demo patient, one who is registered twice, and one to transfer.
     """
     has_other = any(node.name == OTHER for node in users.network.nodes)
     # Some patients have no keys yet, so that the demo's front desk can connect their phones.
@@ -58,7 +58,8 @@ async def load_care(users: Users, enrolled: Awaitable[object]) -> tuple[bytes, b
         pharmacist.api.content(first["MedicationRequest"], None, "TREAT"),
         *(doctor.api.content(each, None, "TREAT") for each in seen[:2]),
     )
-    return patient, owner_of(seen[-1])
+    registered = list(dict.fromkeys(owner_of(each.id) for each in others))
+    return patient, owner_of(seen[-1]), registered[1]
 
 
 async def _register(

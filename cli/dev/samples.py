@@ -126,7 +126,7 @@ async def load_samples(network: Testnet) -> None:
     async with AsyncExitStack() as stack:
         users = Users(network, stack)
         enrolled = asyncio.gather(*(_enroll(users, each) for each in (HOSPITAL, OTHER, WHOLESALER)))
-        (patient, duplicate), recall = await asyncio.gather(
+        (patient, duplicate, keyless), recall = await asyncio.gather(
             load_care(users, enrolled), _load_goods(users, enrolled)
         )
     people = {
@@ -146,6 +146,7 @@ async def load_samples(network: Testnet) -> None:
         **_start_page(network, HOSPITAL, people),
         "patient": patient.hex(),
         "duplicate": duplicate.hex(),
+        "keyless": keyless.hex(),
         "card": card_code(patient, patient_card.encryption_key),
         "packs": {state: pack.barcode for state, pack in PACKS.items()},
         "cases": [f"(00){each.removeprefix('00/')}" for each in CASES],
@@ -167,7 +168,7 @@ async def load_samples(network: Testnet) -> None:
         if node.name == OTHER:
             # This start page must work while hospital A, with the duplicate and the app, is down.
             own = demo | _start_page(network, OTHER, at_other)
-            own |= {"duplicate": "", "app_request": "", "strangers": [stranger]}
+            own |= {"duplicate": "", "keyless": "", "app_request": "", "strangers": [stranger]}
         write_atomically(network.directory(node.name).demo_path, json.dumps(own).encode())
 
 

@@ -22,7 +22,7 @@ CONTENT = "li, tbody tr, article, dl, option + option, .samples, .card:not(:has(
 FORMS = {
     *(f"account/{each}" for each in ("join", "restore", "new-key", "sheet", "stolen", "replace")),
     *("account/organization", "patient/appoint", "patient/erase"),
-    *("clinician/emergency", "privacy/proof", "account/proof"),
+    *("clinician/emergency", "clinician/transfer", "privacy/proof", "account/proof"),
 }
 """The pages that only take input, and look the same with and without data."""
 

@@ -13,7 +13,16 @@ import SignIn from "./sign-in.js";
  * @param {Demo} demo
  * @returns {Record<string, Record<string, [string, Record<string, string>?, Demo["colleague"]?]>>}
  */
-const suggestions = ({ patient, duplicate, packs, recall, scarce, app_request, colleague }) => ({
+const suggestions = ({
+  patient,
+  duplicate,
+  packs,
+  recall,
+  scarce,
+  app_request,
+  colleague,
+  keyless,
+}) => ({
   patient: {
     start: ["patient/home"],
     results: ["patient/record"],
@@ -25,6 +34,11 @@ const suggestions = ({ patient, duplicate, packs, recall, scarce, app_request, c
     start: ["clinician/find"],
     read: ["clinician/read", { patient }],
     ...(colleague && { stranger: ["clinician/find", {}, colleague] }),
+    ...(colleague &&
+      keyless && {
+        transfer: ["clinician/transfer", { patient: keyless }],
+        transferred: ["clinician/find", {}, colleague],
+      }),
     ...(duplicate && { repair: ["clinician/repair", { patient: duplicate }] }),
     inbox: ["clinician/inbox"],
     desk: ["clinician/desk"],

@@ -17,6 +17,7 @@ import { decodeWallet, encodeWallet } from "./wallet.js";
  * @property {Record<string, string>[]} strangers People whom only another hospital knows.
  * @property {string} patient
  * @property {string} duplicate
+ * @property {string} keyless
  * @property {string} card
  * @property {string[]} names
  * @property {Record<string, string>} packs
