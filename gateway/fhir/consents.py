@@ -135,7 +135,8 @@ def _show_staff(consent: Resource, by_staff: StaffGrant, granted_by: Party) -> N
     """Changes the resource `consent` to say who recorded it, and whose records it covers."""
     author = concept(PARTICIPATION, "AUT", "author (originator)")
     hospital = reference_to(Member(by_staff.hospital, ""))
-    consent["provision"]["actor"].append({"role": author, "reference": hospital})
+    actors = cast("dict[str, list[Resource]]", consent["provision"])["actor"]
+    actors.append({"role": author, "reference": hospital})
     consent["extension"] = [extension("recorded-by-staff", valueCode=by_staff.kind)]
     if by_staff.kind == "transfer":
         consent["verification"] = [{"verified": False}]  # Nobody has asked the patient.
@@ -144,7 +145,9 @@ def _show_staff(consent: Resource, by_staff: StaffGrant, granted_by: Party) -> N
     consent["performer"] = [consent["patient"], clinician]
     # In R4, `verifiedWith` cannot be a Practitioner.
     officer = extension("verified-by", valueReference=cast("Value", reference_to(granted_by)))
-    consent["verification"][0] |= {"verifiedWith": consent["patient"], "extension": [officer]}
+    (verification,) = cast("list[Resource]", consent["verification"])
+    verification["verifiedWith"] = consent["patient"]
+    verification["extension"] = [officer]
 
 
 def request_resource(

@@ -52,6 +52,8 @@ from tests.ledger.harness import ENCRYPTION, DictState, key, person
 TWIN: Final = "twin"
 """A colleague with all of the victim's rights or, for a patient, a proxy with every permission."""
 DECISIONS: Final = {
+    "access.decide": "access.decided_already",
+    "consent.revoke": "consent.revoked_already",
     "access.resolve": "access.resolved_already",
     "emergency.review": "emergency.reviewed_already",
     "erasure.approve": "erasure.not_pending",
@@ -72,7 +74,6 @@ SHARED: Final = DECISIONS | {
     "access.dispute": "access.disputed_already",
     "careplan.revise": "careplan.version_out_of_order",
     "category.rotate": "category.epoch_out_of_order",
-    "consent.revoke": "consent.revoked_already",
     "custodians.approve": "custodians.not_proposed",
     "discovery.answer": "discovery.not_awaited",
     "discovery.close": "discovery.closed",

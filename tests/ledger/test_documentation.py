@@ -29,6 +29,7 @@ from ledger.schema.stock import NoticePost
 from ledger.state import DecodedState, Overlay
 from tests.ledger.care_scenario import care_scenario
 from tests.ledger.consent_harness import erasure
+from tests.ledger.desk_harness import signed, transfer, with_otto
 from tests.ledger.governance_harness import agree, card_of, change, decide, joining, leave
 from tests.ledger.harness import Harness, digest, key, person, put, record_of
 from tests.ledger.supply.harness import (
@@ -113,6 +114,9 @@ def test_every_table_is_used_with_its_entry_type(monkeypatch: pytest.MonkeyPatch
     assert Harness().submit("admin-a", blocking).ok
     supply_scenario(SupplyHarness())
     erase_letter(Harness())
+    sharing = with_otto()
+    assert sharing.submit("doctor-b", signed()).ok
+    assert sharing.submit("doctor-a", transfer()).ok
     changing = Harness()
     agree(changing, joining("in", card_of("clinic")), "clinic")
     leave(changing, "hospital-a", "clinic")

@@ -43,7 +43,7 @@ from ledger.schema.record import CATEGORY, KEY_GRANT, RECORD, CategoryOpen, Cate
 from ledger.state import decoded
 from tests.ledger.consent_harness import HOSPITAL_A, access, grant
 from tests.ledger.edge_cases.harness import KINDS, EdgeCaseHarness, Step
-from tests.ledger.edge_cases.scenarios import SCENARIOS, enrolled_service, founding
+from tests.ledger.edge_cases.scenarios import BY_STAFF, SCENARIOS, enrolled_service, founding
 from tests.ledger.edge_cases.trials import tag_of
 from tests.ledger.harness import (
     ENCRYPTION,
@@ -168,7 +168,7 @@ def accepted() -> list[Accepted]:
     for scenario in SCENARIOS:
         harness.state, harness.timestamp_ms = DictState(founded.entries), founded_ms
         step = harness.run_until_example(scenario(harness, ""))
-        if tag_of(step) not in seen or tag_of(step) == "access.log":
+        if tag_of(step) not in seen or tag_of(step) == "access.log" or scenario in BY_STAFF:
             seen.add(tag_of(step))
             found += try_senders(harness, f"{tag_of(step)} ({scenario.__name__})", step)
     return found

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from chain.card import sign_card
 from chain.errors import InvalidMessage, Rejected
-from chain.genesis import Genesis, Member, NodeEntry
+from chain.genesis import Genesis, Member, NodeEntry, Parameters
 from chain.keys import ED25519, SigningKey
 from chain.readiness import Readiness, SignedReadiness, sign_readiness
 from chain.transaction import (
@@ -109,7 +109,7 @@ class EdgeCaseHarness(SupplyHarness):
     """`SupplyHarness` with the members of a test network, and real signatures."""
 
     def __init__(self) -> None:
-        Harness.__init__(self)
+        Harness.__init__(self, Parameters(transfer_days=14))
         genesis = Genesis("net", START_MS, self.parameters, members(), "hospital-a")
         self.genesis_hash = genesis.hash
         self.state = DictState(dict(genesis_writes(genesis)))

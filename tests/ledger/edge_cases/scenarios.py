@@ -34,6 +34,7 @@ from ledger.schema.consent import (
     AccessDecide,
     AccessDispute,
     AccessResolve,
+    ConsentGrant,
     ProxyRevoke,
     ReaderIntroduce,
 )
@@ -111,6 +112,7 @@ from tests.ledger.consent_harness import (
     share_grant,
     unhide,
 )
+from tests.ledger.desk_harness import signed, transfer
 from tests.ledger.edge_cases.harness import (
     COLD,
     FORMER,
@@ -554,6 +556,54 @@ def decide_request(_: EdgeCaseHarness, run: str) -> Scenario:
     yield by("hospital-b-nurse", request("please", patient))
     answered = AccessDecide(case_of(patient, "please"), "permit", consent)
     yield example(patient, grant(consent), answered)
+
+
+def request_signed(harness: EdgeCaseHarness, run: str) -> Scenario:
+    patient = f"otto {run}"
+    yield by("hospital-a-service", registration(patient))
+    yield example("hospital-b-nurse", signed("form", patient, harness.timestamp_ms + HOUR_MS))
+
+
+def form_signed(harness: EdgeCaseHarness, run: str) -> Generator[Step, int, ConsentGrant]:
+    """Lets a patient without keys sign a form at hospital B. Returns the consent for it."""
+    patient, until_ms = f"otto {run}", harness.timestamp_ms + HOUR_MS
+    yield by("hospital-a-service", registration(patient))
+    yield by("hospital-b-nurse", signed("form", patient, until_ms))
+    action = grant(consent_of(patient, "hospital-b"), purposes=("TREAT",), until_ms=until_ms)
+    return replace(action, request=case_of(patient, "form"))
+
+
+def approve_signed(harness: EdgeCaseHarness, run: str) -> Scenario:
+    action = yield from form_signed(harness, run)
+    yield example("hospital-a-auditor", action)
+
+
+def decline_signed(harness: EdgeCaseHarness, run: str) -> Scenario:
+    action = yield from form_signed(harness, run)
+    yield example("hospital-a-auditor", AccessDecide(action.request, "deny", None))
+
+
+def withdraw_signed(harness: EdgeCaseHarness, run: str) -> Scenario:
+    action = yield from form_signed(harness, run)
+    yield by("hospital-a-auditor", action)
+    yield example("hospital-b-nurse", revoke(action.consent))
+
+
+def transfer_patient(harness: EdgeCaseHarness, run: str) -> Scenario:
+    patient, step = registered(run)
+    yield step
+    until_ms = harness.timestamp_ms + HOUR_MS
+    yield example("hospital-a-nurse", transfer(f"transfer {run}", patient, until_ms=until_ms))
+
+
+BY_STAFF: Final = (
+    request_signed,
+    approve_signed,
+    decline_signed,
+    withdraw_signed,
+    transfer_patient,
+)
+"""Second examples of actions, for which other senders are accepted."""
 
 
 def consented(run: str) -> Generator[Step, int, tuple[str, bytes, bytes]]:
@@ -1218,6 +1268,7 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     revoke_consent,
     request_access,
     decide_request,
+    *BY_STAFF,
     log_access_to_records,
     log_access_to_a_category,
     grant_key,
