@@ -71,6 +71,7 @@ from client.transport import Transport
 @click.option("--startup", is_flag=True, help="Benchmark only the startup of a test network.")
 @click.option("--truckload", is_flag=True, help="Benchmark only the capture of a large EPCIS file.")
 @click.option("--hl7v2", is_flag=True, help="Benchmark only HL7 v2 messages about a long chart.")
+@click.option("--notifications", is_flag=True, help="Benchmark only FHIR Subscriptions.")
 @click.option(
     "--bundle",
     "bundles",
@@ -100,6 +101,7 @@ def bench(  # noqa: PLR0913 - one parameter per option
     startup: bool,
     truckload: bool,
     hl7v2: bool,
+    notifications: bool,
     bundles: tuple[Path, ...],
     plots: Path | None,
 ) -> None:
@@ -108,6 +110,7 @@ def bench(  # noqa: PLR0913 - one parameter per option
         measure,
         message_history,
         network_startup,
+        notification_figures,
         stock_reports,
         truckload_figures,
     )
@@ -124,7 +127,12 @@ def bench(  # noqa: PLR0913 - one parameter per option
         measure_recall_records: recall_records,
         measure_finding: find_among,
     }
-    unplotted = startup, truckload, hl7v2, *searches.values(), expired_lots, packs_among, entries_to
+    scaled = {
+        truckload_figures: truckload,
+        message_history: hl7v2,
+        notification_figures: notifications,
+    }
+    unplotted = startup, *scaled.values(), *searches.values(), expired_lots, packs_among, entries_to
     chosen = *unplotted, resources_to, grow_to or items_to or bundles
     if sum(map(bool, chosen)) > 1 or (plots and any(unplotted)):
         raise click.UsageError("these options select different benchmarks, and cannot be combined")
@@ -136,9 +144,9 @@ def bench(  # noqa: PLR0913 - one parameter per option
     elif packs_among is not None:
         figures = asyncio.run(measure_packs(packs_among, print_progress))
         report = {"figures": [figure.document() for figure in figures]}
-    elif truckload or hl7v2:
-        scaled = truckload_figures if truckload else message_history
-        figures = asyncio.run(scaled(scale, print_progress))
+    elif any(scaled.values()):
+        benchmark = next(benchmark for benchmark, is_chosen in scaled.items() if is_chosen)
+        figures = asyncio.run(benchmark(scale, print_progress))
         report = {"figures": [each.document() for each in figures]}
     elif startup:
         report = {"figures": [network_startup(print_progress).document()]}

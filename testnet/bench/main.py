@@ -40,6 +40,7 @@ from testnet.bench.measures import (
     throughput,
     under_load,
 )
+from testnet.bench.notification import notification_ms
 from testnet.bench.search import PAGE_EVENTS, audit_page_cpu_ms, search_cpu_ms
 from testnet.bench.startup import startup_ms
 from testnet.bench.stock import FOREIGN_LOTS, STOCK_LOTS, stock_reports_ms
@@ -100,6 +101,7 @@ LOG_ENTRIES: Final = (500, 50_000)
 EARLIER_MESSAGES: Final = 10_000
 HISTORY_FACTOR: Final = 1.2
 SEARCH_FACTOR: Final = 2.0
+NOTIFICATION_MS: Final = 1_000.0
 STARTUP_V: Final = 30_000.0
 
 Progress = Callable[[str], None]
@@ -184,6 +186,7 @@ async def measure(
         figures += await patient_search(Path(directory_name) / "search", scale, progress)
         figures += await audit_page(Path(directory_name) / "audit", scale, progress)
         figures += await message_history(scale, progress)
+        figures += await notification_figures(scale, progress)
     return {
         "machine": {"cores": cores(), "native_library": is_native},
         "scale": scale,
@@ -436,6 +439,17 @@ async def message_history(scale: float, progress: Progress) -> list[Figure]:
         Figure(f"CPU time of an HL7 v2 message after {many:,}", costs.many_ms, "ms"),
         Figure(ratio, costs.many_ms / costs.few_ms, "×", HISTORY_FACTOR, at_most=True),
         Figure(replay, costs.replay_ms, "ms"),
+    ]
+
+
+async def notification_figures(scale: float, progress: Progress) -> list[Figure]:
+    """Measures how soon a subscriber hears of an admission, on a separate test network."""
+    progress("measuring the time from a write to its notification")
+    with tempfile.TemporaryDirectory(prefix="medlock-bench-") as folder:
+        taken = await notification_ms(Path(folder), AUTHOR, READER, max(3, int(40 * scale)))
+    return [
+        Figure(f"write to notification, {name}", ms, "ms", NOTIFICATION_MS, at_most=True)
+        for name, ms in (("p50", taken[len(taken) // 2]), ("slowest", taken[-1]))
     ]
 
 

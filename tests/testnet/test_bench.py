@@ -14,7 +14,13 @@ import pytest
 from ledger.access.decision import decide
 from testnet.bench.decision import decision_ms
 from testnet.bench.machine import VerificationMeter, peak_with_children_mb
-from testnet.bench.main import audit_page, network_startup, patient_search, truckload_figures
+from testnet.bench.main import (
+    audit_page,
+    network_startup,
+    notification_figures,
+    patient_search,
+    truckload_figures,
+)
 from testnet.bench.plots import write_plots
 from testnet.bench.resources import measure_resources
 
@@ -42,6 +48,13 @@ async def test_search_by_patient_costs_the_same_for_a_longer_record(tmp_path: Pa
     *_, ratio = await patient_search(tmp_path / "search", 0.02, lambda _: None)
     assert ratio.name == "search cost at 2,000 records relative to 100"
     assert ratio.document()["met"], ratio
+
+
+@pytest.mark.long
+async def test_benchmark_times_the_notification_of_an_admission() -> None:
+    middle, slowest = await notification_figures(0.01, lambda _: None)
+    assert (middle.name, middle.aim) == ("write to notification, p50", 1_000)
+    assert 0 < middle.value <= slowest.value
 
 
 @pytest.mark.long
