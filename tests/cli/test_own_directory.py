@@ -52,6 +52,7 @@ BY_ADMINISTRATORS = {
     *(
         "consortium organization admit",
         "consortium organization custodians",
+        "consortium organization discovery",
         "consortium organization prefixes",
         "consortium organization reinstate",
         "consortium organization remove",
@@ -75,6 +76,7 @@ BY_PERSONS = {
     *("proxy appoint", "proxy revoke", "recovery open", "recovery sheet"),
     *("identity approve", "identity overrule", "patient activate", "patient merge"),
     "inbox show",
+    *("patient discoveries", "patient hide", "patient unhide"),
     "patient doubtful",
     "patient find",
     "patient join",

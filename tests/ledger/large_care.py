@@ -16,6 +16,7 @@ from ledger.ids import new_consent_id, organization_owner
 from ledger.schema import care, consent
 from ledger.schema.consent import ACTIVE_CONSENTS_MAX
 from ledger.schema.consortium import OrganizationRemove, ProposalOpen
+from ledger.schema.discovery import DiscoverySet
 from ledger.schema.fields import ACCESSED_RECORDS_MAX, CATEGORIES_MAX, Period, Purpose
 from ledger.schema.identity import PrincipalEnroll
 from ledger.schema.identity_change import IdentityComplete
@@ -113,6 +114,10 @@ class LargeCare:
         self.submit(f"{HOME}-service", [build.key_grant(self.accesses[0])])
         self.submit(READER, [build.request("please", categories=SCOPE)])
         self.submit(READER, [build.emergency("crash")])
+        self.submit(f"{HOME}-admin", [DiscoverySet(AUTHOR, True)])
+        self.submit(f"{CLINIC} admin", [DiscoverySet(organization_owner(CLINIC), True)])
+        asked = build.question(actor=f"{HOME}-nurse", members=(CLINIC,))
+        self.submit(f"{HOME}-service", [asked])
         for each in OTHERS:
             opener = f"opener of {each}"
             enroll = PrincipalEnroll(person(opener), "clinician", key(opener).public, ENCRYPTION)
@@ -177,6 +182,8 @@ class LargeCare:
             (f"{HOME}-service", build.key_grant(self.accesses[1], CATEGORIES[-2])),
             ("proxy", build.grant(build.consent_of("anna", READER, name), categories=SCOPE)),
             ("anna", build.revoke(PERMIT)),
+            (nurse, build.hide(duplicate)),
+            ("anna", build.unhide("anna")),
             ("anna", consent.AccessDispute(self.accesses[1], None)),
             ("anna", consent.AccessDecide(case_of("anna", "please"), "deny", None)),
             ("anna", build.erasure(name, record=RECORDS[-2])),
@@ -206,6 +213,7 @@ class LargeCare:
             "/v1/principals/": [[person("proxy").hex()], [person(READER).hex()]],
             "/v1/organizations": [[HOME], [CLINIC]],
             "/v1/members": [[]],
+            "/v1/discovery/": [[]],
             "/v1/proposals": [[person(each).hex()] for each in ("admission", "removal", "0")],
         }
         declared = [it for it in vars(endpoints).values() if isinstance(it, endpoints.Endpoint)]

@@ -42,7 +42,7 @@ LISTING_COMMANDS = {
 """Commands that show ledger data about a patient to callers with a care relationship."""
 WRITING = {
     *("record put", "patient merge", "patient separate", "consent grant", "consent revoke"),
-    *("patient join", "fhir import"),
+    *("patient join", "patient hide", "patient unhide", "fhir import"),
     *("access decide", "access dispute", "access request", "access resolve"),
     *("emergency close", "emergency open", "emergency review"),
     *("careplan propose", "careplan respond", "careplan revise"),
@@ -57,6 +57,7 @@ WRITING = {
 ELSEWHERE = {
     *("patient duplicates", "patient doubtful", "access disputes"),
     "patient find",  # In test_finding.py.
+    "patient discoveries",  # In test_hiding.py.
     *("inbox list", "inbox show", "inbox retry", "inbox dismiss"),
 }
 """Commands tested elsewhere: in `test_repairs`, `test_undone_merges`, the command-line tests and

@@ -232,7 +232,7 @@ def hiding(world: World, x: str, y: str) -> bool:
 
 @probe("revokes", "discovery.set")
 def unhiding(world: World, x: str, y: str) -> bool:
-    world.does(staff("doctor", y), acts.hide(y))
+    world.does(y, acts.hide(y))
     is_accepted = world.tries(x, acts.unhide(y))
     assert is_accepted != is_hidden(world, y)
     return is_accepted

@@ -46,7 +46,16 @@ from ledger.schema.supply_fields import (
 from ledger.supply.events.steps import Effect, rule_of
 from ledger.supply.naming import names_in
 from node.api.auth.registered_keys import RegisteredKeys
-from node.api.routes import consents, items, patients, privacy, recalls, records, registers
+from node.api.routes import (
+    consents,
+    discovery,
+    items,
+    patients,
+    privacy,
+    recalls,
+    records,
+    registers,
+)
 from node.api.routes import consortium as consortium_routes
 from node.api.server.app import make_app
 from node.api.server.limits import STATE_KEY_BYTES_MAX
@@ -389,5 +398,5 @@ async def test_largest_care_and_governance_state_can_be_read_by_every_rule_and_r
         for move in care.moves():
             chain.make(move, commit=False)
         await read_everything()
-    modules = (consents, consortium_routes, patients, privacy, records)
+    modules = (consents, consortium_routes, discovery, patients, privacy, records)
     assert filled == {route.path for each in modules for route in each.ROUTES}
