@@ -12,7 +12,7 @@ from client.transport import Request, Transport
 from ledger.ids import owner_of
 from testnet.bench.gateway import BASE, WAIT_S, permitted_read
 from testnet.creation import Settings, make_testnet
-from testnet.network import await_ready, operating, start, stop_all
+from testnet.network import await_ready, kill_started, operating, start, stop_all
 
 HOST: Final = "127.0.0.1"
 
@@ -51,8 +51,7 @@ async def notification_ms(path: Path, home: str, away: str, count: int) -> list[
                 taken.append((await asyncio.wait_for(told.get(), WAIT_S) - sent) * 1_000)
     finally:
         stop_all(testnet)
-        for process in started.values():
-            process.wait()
+        kill_started(started)
         await receiver.cleanup()
     return sorted(taken)
 

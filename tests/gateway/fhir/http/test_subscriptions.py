@@ -29,6 +29,7 @@ from tests.gateway.http.harness import (
     observation,
     patient,
     settled,
+    transaction,
 )
 from tests.gateway.http.helpers import erase
 from tests.support.waiting import async_until
@@ -258,6 +259,31 @@ async def test_follows_one_patient_across_types_and_opens_no_other(ward: Ward) -
     measured = updated(await ward.write(observation(f"Patient/{ward.liz.hex()}")))
     await ward.told_of(measured)
     assert (ward.told, ward.reads_of_b(other)) == ([measured], 0)
+
+
+async def test_fetches_every_match_of_a_backlog_and_posts_the_earliest(ward: Ward) -> None:
+    await ward.subscribe()
+    await ward.b.stop()
+    await ward.write(encounter(ward.liz, "planned"))
+    first = await ward.admit()
+    await ward.admit()
+    many = await ward.harness.a.post("", transaction(*[encounter(ward.liz)] * 130))
+    assert many.status == 200
+    async with ward.restarted():
+        await ward.harness.settled()
+        await ward.told_of(first)
+        found = await ward.get(f"/{ADMISSIONS}&_lastUpdated=ge{first}&_summary=count")
+    assert (ward.told[0], found.document["total"]) == (first, 132)
+
+
+@pytest.mark.parametrize("criteria", ["Patient?", "Patient?_id={}"])
+async def test_tells_of_a_changed_patient(ward: Ward, criteria: str) -> None:
+    await ward.subscribe(criteria=criteria.format(ward.liz.hex()))
+    await ward.harness.a.gateway.writer.put(ward.liz, b"not FHIR")
+    liz = (await ward.harness.a.get(f"/Patient/{ward.liz.hex()}")).document
+    changed = updated(await ward.write(liz | {"active": False}))
+    await ward.told_of(changed)
+    assert (ward.told, len(ward.b.gateway.failures)) == ([changed], 0)
 
 
 async def test_neither_posts_nor_reads_what_does_not_count(ward: Ward) -> None:
