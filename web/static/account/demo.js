@@ -33,7 +33,7 @@ const suggestions = ({
   clinician: {
     start: ["clinician/find"],
     read: ["clinician/read", { patient }],
-    ...(colleague && { stranger: ["clinician/find", {}, colleague] }),
+    ...(colleague && { stranger: ["clinician/find", { ask: "others" }, colleague] }),
     ...(colleague &&
       keyless && {
         transfer: ["clinician/transfer", { patient: keyless }],

@@ -12,7 +12,7 @@ import { PatientSearch } from "./patients.js";
 /** @import {PageProps} from "../lib/ui.js" */
 
 /** @param {PageProps} props */
-export default function Find({ session }) {
+export default function Find({ session, query }) {
   /** @param {string} text */
   async function open(text) {
     const card = readCardCode(text);
@@ -43,6 +43,6 @@ export default function Find({ session }) {
         ${(/** @type {string} */ patient, /** @type {string} */ person) => html`<a href=${href("clinician/read", { patient })}>${person}</a>`}
       <//>
     </section>
-    <${AskOthers} session=${session} />
+    <${AskOthers} session=${session} isWanted=${query.ask === "others"} />
   <//>`;
 }

@@ -47,7 +47,7 @@ export default function Found({ session, query }) {
     ${(/** @type {Person[]} */ people) => html`
       ${closed.length > 0 && html`<${EmergencyForm} action=${begin} />`}
       ${people.map((person) => html`<${Section} key=${person.card} ...${{ session, person }}>${content(person)}<//>`)}
-      <p><a href=${href("clinician/find")}>${t("clinician.found.back")}</a></p>
+      <p><a href=${href("clinician/find", { ask: "others" })}>${t("clinician.found.back")}</a></p>
     `}
   <//>`;
 }

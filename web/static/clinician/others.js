@@ -1,6 +1,6 @@
 /** Asks other hospitals whether they know a person, and lists their answers. */
 
-import { useId, useState } from "preact/hooks";
+import { useEffect, useId, useState } from "preact/hooks";
 import { shortId } from "../lib/cases.js";
 import { Samples } from "../lib/samples.js";
 import { Choices, Details, Field, Form, Loaded, href, html, useLoad } from "../lib/ui.js";
@@ -21,11 +21,17 @@ const PURPOSES = ["ETREAT", "TREAT"];
  */
 const latest = new WeakMap();
 
-/** @param {{session: Session}} props */
-export function AskOthers({ session }) {
+/** @param {{session: Session, isWanted: boolean}} props */
+export function AskOthers({ session, isWanted }) {
   const heading = useId();
   const [answer, setAnswer] = useState(latest.get(session));
   const load = useLoad(() => session.get("/v1/discovery/members"));
+  const [hasAsked, setAsked] = useState(false);
+  // The card is low on its page, and the answers are at its end.
+  useEffect(() => {
+    if (isWanted || hasAsked)
+      document.getElementById(heading)?.parentElement?.scrollIntoView({ block: "end" });
+  }, [load.data, answer]);
   const own = session.wallet.organization;
 
   /** @param {Answer | null} found */
@@ -36,6 +42,7 @@ export function AskOthers({ session }) {
   /** @param {Record<string, string>} values @param {FormData} form */
   async function ask(values, form) {
     show(null);
+    setAsked(true);
     show(await match(session, describe(values), values.purpose, form.getAll("member")));
   }
   /** @param {{members: string[]}} takingPart */
@@ -147,8 +154,7 @@ function Answers({ session, answer: { person, askedMs, purpose, hits, missing } 
         >${t(`clinician.others.grades.${hit.grade}`)}</span
       >
       <p>
-        ${t("cases.patient", { id: shortId(hit.patient) })}:
-        ${t(`clinician.others.meanings.${hit.grade}`)}
+        ${t("cases.patient", { id: shortId(hit.patient) })}:${" "}${t(`clinician.others.meanings.${hit.grade}`)}
       </p>
       <a class="button secondary" href=${opening([hit])}
         >${t(`clinician.others.open.${purpose}`)}</a

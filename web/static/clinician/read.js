@@ -2,11 +2,11 @@
 
 import { createContext } from "preact";
 import { useContext, useEffect, useMemo, useRef, useState } from "preact/hooks";
-import { patientOf } from "../lib/cases.js";
+import { patientOf, shortId } from "../lib/cases.js";
 import { Resource } from "../lib/fhir.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Details, Failure, Page, href, html, useLoad } from "../lib/ui.js";
-import { hasText, t } from "../lib/i18n.js";
+import { t } from "../lib/i18n.js";
 import { Files } from "../record/files.js";
 import { applies, itemOf } from "../record/summary.js";
 import { all, text } from "../record/values.js";
@@ -62,7 +62,6 @@ export function Read({ session, patient, query, Frame = Page }) {
   // The emergency link is outside the page content, so that it remains if reading fails.
   return html`
     <${Frame} title=${t("clinician.read.title")} answer=${answer} load=${load}>
-      ${isEmergency && resources && html`<${Identity} resources=${resources} />`}
       ${load.data?.isIncomplete && html`<p class="notice bad">${t("clinician.read.missing")}</p>`}
       ${
         unstored.length > 0 &&
@@ -96,7 +95,7 @@ export function Read({ session, patient, query, Frame = Page }) {
     }
     ${items && whole.error && html`<${Failure} error=${whole.error} retry=${whole.reload} />`}
     <${BinaryReader.Provider} value=${readBinary}>
-      ${items && html`<${RecordView} items=${items} total=${load.data?.total} Entry=${Entry} />`}
+      ${items && html`<${RecordView} label=${t("cases.patient", { id: shortId(patient) })} items=${items} total=${load.data?.total} Entry=${Entry} />`}
     <//>
     ${resources && html`<${Details} summary=${t("clinician.ask.more")}>${ask}<//>`}
   `;
@@ -126,21 +125,6 @@ function useRecord(session, patient, purpose) {
     whole,
     load: soFar && !("data" in whole) ? { data: soFar, reload: whole.reload } : whole,
   };
-}
-
-/** Lets the clinician check that the record is about their patient. @param {{resources: any[]}} props */
-function Identity({ resources }) {
-  const people = resources
-    .filter(({ resourceType }) => resourceType === "Patient")
-    .map((resource) => {
-      const sex = `clinician.desk.sexes.${text(resource, "gender")}`;
-      return t("clinician.read.identity", {
-        person: personOf(patientOf(resource.id), [resource]),
-        sex: t(hasText(sex) ? sex : "clinician.desk.sexes.unknown"),
-      });
-    });
-  if (!people.length) return html`<p class="notice warning">${t("clinician.read.no_identity")}</p>`;
-  return [...new Set(people)].map((person) => html`<p class="notice">${person}</p>`);
 }
 
 /** @param {Session} session @param {any} resource */

@@ -36,7 +36,8 @@ export default patientPage({
       return organization ?? t(`patient.accesses.${kind === "proxy" ? "a_proxy" : "a_person"}`);
     });
     const who = [...new Set(readers)];
-    return t("patient.accesses.answer", {
+    const wasFound = accesses.some(({ access }) => access.basis === "discovery");
+    return t(wasFound ? "patient.accesses.answer_found" : "patient.accesses.answer", {
       count: who.length,
       who: listed(who),
       date: date(accesses.at(-1)?.logged_ms ?? 0),

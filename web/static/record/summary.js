@@ -16,6 +16,7 @@ import { all, dayOf, text, texts } from "./values.js";
  * @typedef {object} ViewProps
  * @property {Item[]} items
  * @property {(props: {item: Item}) => Children} Entry Renders one item in full.
+ * @property {string} [label] Tells several records on one page apart.
  * @property {number} [total] The number of items once all are decrypted.
  * @property {boolean} [isWhole] Whether the user's access covers the whole record.
  */

@@ -46,7 +46,7 @@ const searchText = ({ resource, kind, author, title }, around) =>
   );
 
 /** @param {ViewProps & {isFlat?: boolean}} props */
-function Browser({ items, Entry, isFlat }) {
+function Browser({ items, Entry, isFlat, label }) {
   const around = useContext(Around);
   const [filter, setFilter] = useState(NO_FILTER);
   const { search, group, author, from, to } = filter;
@@ -138,7 +138,7 @@ function Browser({ items, Entry, isFlat }) {
       items.filter(({ error }) => error),
       false,
     )}
-    <div role="search" class="no-print">
+    <div role="search" aria-label=${label} class="no-print">
       ${field("search", { type: "search", autocomplete: "off", spellcheck: false })}
       <${Details} summary=${t("record.filter")}>
         <div class="filter">
