@@ -29,6 +29,7 @@ from gateway.fhir.demographics import contradictions, demographics_of
 from gateway.fhir.identity import IMPORT_ID_DIGITS, to_record
 from gateway.fhir.meta import is_ledgers, last_updated_ms, with_meta, with_source_time
 from gateway.fhir.names import CATEGORY, IMPORTED
+from gateway.fhir.opt_outs import denial_marker, denies
 from gateway.fhir.ownership import (
     PRIVATE,
     PUBLIC,
@@ -72,6 +73,9 @@ _PUT: Final = """
 REPLACE INTO resource VALUES (?, ?, ?, ?, ?, ?, ?, NULL, 0, ?);
 REPLACE INTO body VALUES (?, ?);
 DELETE FROM link WHERE source = ?"""
+# A patient must be hidden before a visit makes them findable, in case the import stops in between.
+_SEND_FIRST: Final = """
+UPDATE resource SET rowid = (SELECT min(rowid) - 1 FROM resource) WHERE name = ?"""
 _RESOLVE: Final = """
 UPDATE link SET target = (SELECT name FROM alias a
     WHERE a.scope = '' AND a.text = substr(link.text, instr(link.text, '/Binary/')))
@@ -158,6 +162,8 @@ class Spool:
         self.kept: list[str] = []
         """The input locations of the resources that would have undone a later change."""
         self.skipped: Counter[str] = Counter()
+        self.denials = 0
+        """How many skipped Consents hide their patient."""
         self._source, self._report, self._is_incomplete = source, report, False
         with tempfile.NamedTemporaryFile(prefix="medlock-import-") as file:
             self._db = apsw.Connection(file.name)
@@ -236,6 +242,8 @@ class Spool:
                 if kind not in SUPPORTED or is_ledgers(it):
                     self.skipped[kind] += 1
                     self._put(name, item.place, "done", None)
+                    if denies(it):
+                        self._hide(name, item, it)
                 else:
                     if kind == "Patient" and self._is_reused(name, it):
                         self.run("REPLACE INTO reused VALUES (?)", name)
@@ -247,6 +255,17 @@ class Spool:
                     self._link(name, item.scope, it)
             case _:
                 raise InvalidMessage("fhir.not_a_resource", "", "expected a FHIR R4 resource")
+
+    def _hide(self, consent: str, item: Item, resource: Resource) -> None:
+        """Adds the marker with which the gateway hides the patient of a Consent that denies."""
+        if not isinstance(resource.get("patient"), dict):
+            raise InvalidMessage("reference.unknown", "", "a Consent that denies names no patient")
+        name, marker = self._name("Basic", consent), denial_marker(resource["patient"])
+        marker = _with_labels(_with_labels(marker, resource.get("meta")), item.meta)
+        self._put(name, item.place, "new", marker)
+        self._link(name, item.scope, marker)
+        self.run(_SEND_FIRST, name)
+        self.denials += 1
 
     def _has_newer(self, name: str, resource: Resource) -> bool:
         """Returns whether the import already has a version of `resource` that is dated later."""

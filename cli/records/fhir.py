@@ -62,6 +62,11 @@ async def import_command(session: Session, path: Path, source: str) -> None:
             print_progress(f"{place} was not imported, because it could undo a later change.")
     if counts["erased"] and not wants_json():
         print_progress(f"Erased data was left out. If any of it is new, {NEW_CARE}.")
+    if spool.denials and not wants_json():
+        print_progress(
+            f"Privacy Consents that deny: {spool.denials}. Each hides its patient from other "
+            "hospitals' searches, but denies nothing else: patients must enter their choices again."
+        )
     if unresolved and not wants_json():
         print_progress(
             "Some references were stored without their targets. To restore them, add the missing "

@@ -318,6 +318,7 @@ async def read_endpoint(
     """Returns a decoded response. A client must be able to receive a full page of such items."""
     path = re.sub(r"{\w+}", "{}", endpoint.path).format(*(quote(it, safe="") for it in arguments))
     is_audit = endpoint.path.startswith("/v1/organizations/{") and endpoint is not endpoints.STAFF
+    is_audit |= endpoint is endpoints.QUESTIONS
     reader = node.cast.auditor if is_audit else node.cast.administrator
     reply = await node.get(path, reader, params=query)
     assert reply.status == 200, (endpoint.path, reply.body)

@@ -23,7 +23,11 @@ from cli.output import SHOW_PROGRESS_AFTER_S
 from client.transport import Request, Response, Transport
 from gateway.core import index_status
 from gateway.database.errors import DatabaseProblem
+from gateway.fhir.opt_outs import denies
 from ledger.schema.custodians import KEY_SPLIT
+from ledger.schema.discovery import FINDABLE, DiscoverySet
+from ledger.schema.record import RECORD
+from ledger.state import decoded
 from node.backend import Busy
 from tests.gateway.fhir.bundles.entries import cycle, deletions, made, prescription, to
 from tests.gateway.fhir.bundles.importer import Importer
@@ -86,6 +90,64 @@ async def test_export_is_filed_by_owner_and_importing_again_changes_nothing(
     counts = await importer.counts("deleted.ndjson:1:entry[4] reference.in_use")
     assert counts == {"created": 1, "existing": 1, "deleted": 4, "rejected": 1}
     assert [len(await importer.stored(it)) for it in ("Condition", "Observation")] == [0, 1]
+
+
+PRIVACY = {"scope": {"coding": [{"code": "patient-privacy"}]}, "status": "active"}
+DENIAL = PRIVACY | {"provision": {"type": "deny"}}
+
+
+@pytest.mark.parametrize(
+    ("elements", "expected"),
+    [
+        (DENIAL, True),
+        (PRIVACY | {"provision": {"provision": [{"provision": [{"type": "deny"}]}]}}, True),
+        (PRIVACY | {"policyRule": {"coding": [{"code": "OPTOUT"}]}}, True),
+        (PRIVACY | {"status": "rejected", "provision": {"type": "permit"}}, True),
+        (PRIVACY | {"provision": {"type": "permit"}}, False),
+        (PRIVACY | {"provision": 7, "policyRule": [], "status": {}}, False),
+        (DENIAL | {"status": "inactive"}, False),
+        (DENIAL | {"status": "entered-in-error"}, False),
+        (DENIAL | {"scope": {"coding": [{"code": "treatment"}]}}, False),
+    ],
+)
+def test_which_consents_deny(elements: dict[str, Any], expected: bool) -> None:
+    assert denies(made("Consent/c", **elements)) == expected
+
+
+@pytest.mark.slow
+async def test_f17_denying_consent_hides_its_patient_before_their_first_visit_is_stored(
+    importer: Importer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sending, "RESOURCES_MAX", 2)
+    harness, state = importer.harness, importer.harness.solo.store.state
+    visit = {"status": "finished", "class": {"code": "AMB"}}
+    lines = [
+        patient("Liz", id="1"),
+        patient("Ann", id="2"),
+        made("Encounter/e", subject=to("Patient/1"), **visit),
+        made("Consent/no", patient=to("Patient/1"), **DENIAL),
+        made("Consent/yes", patient=to("Patient/2"), provision={"type": "permit"}, **PRIVACY),
+    ]
+    importer.write("a.ndjson", lines)
+    assert await importer.counts() == {"created": 4, "skipped": {"Consent": 2}}
+    ((liz, hiding),) = FINDABLE.scan(state)
+    (encounter,) = await importer.stored("Encounter")
+    assert encounter["subject"]["reference"].startswith(f"Patient/{liz.hex()}")
+    assert hiding.set_ms < RECORD.get(decoded(state), bytes.fromhex(encounter["id"])).timestamp_ms
+
+    await harness.submit(harness.wallet(liz), DiscoverySet(liz, True))
+    assert await importer.counts() == {"existing": 4, "skipped": {"Consent": 2}}
+    assert not list(FINDABLE.scan(state))
+
+    later = [
+        made("Consent/later", patient=to("Patient/2"), **DENIAL),
+        made("Consent/lost", patient=to("Patient/9"), **DENIAL),
+        made("Consent/nobody", **DENIAL),
+    ]
+    importer.write("a.ndjson", later)
+    await importer.counts("a.ndjson:2 reference.unknown", "a.ndjson:3 reference.unknown")
+    ((ann, _),) = FINDABLE.scan(state)
+    assert ann != liz
 
 
 @pytest.mark.slow

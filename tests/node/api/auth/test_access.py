@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from client.wallets.wallet import Wallet
+from ledger.schema.discovery import DiscoverySet
 from node.api.auth.access import Access, Scope
 from node.api.server.app import ROUTES, make_app
 from node.api.server.routing import InvalidRouteError, Route, check_table
@@ -171,6 +172,9 @@ async def test_protected_routes_deny_missing_and_invalid_tokens(node: Node, rout
 async def test_every_route_admits_exactly_the_expected_callers(node: Node) -> None:
     registration, _ = node.transactions.register(node.cast.patient)
     await node.solo.committed_now(registration)
+    builder = node.transactions.builder(node.cast.administrator)
+    builder.add(DiscoverySet(node.cast.administrator.author, True))  # For `listQuestions`.
+    await node.solo.committed_now(node.transactions.finish(builder))
     for name in EVERYONE:
         wallet: Wallet = getattr(node.cast, name)
         for route in GUARDED:
