@@ -15,6 +15,7 @@ from typing import Final
 from gateway.core.chain import Chain
 from gateway.core.follower import BlockReader, FollowedBlock
 from gateway.index.search.index import IndexedRecord
+from gateway.records.emergency_details import original_of
 from gateway.records.permissions import PAGE, Permissions, ReadPlan
 from gateway.records.permitted_periods import GroupKey
 from ledger import queries
@@ -43,6 +44,8 @@ class _Holdings:
     samples: dict[GroupKey, bytes] | None = None
     unindexed: dict[GroupKey, set[bytes]] = field(default_factory=dict)
     changed: set[bytes] = field(default_factory=set)
+    copies: set[bytes] = field(default_factory=set)
+    """The copies of Patients' details. They are no samples, because most readers omit them."""
     size: int = 0
     lock: threading.Lock = field(default_factory=threading.Lock)
 
@@ -65,7 +68,7 @@ class Inventory:
         """Returns the records of `owner` that the requester may read, but whose current version is
         not in the record index."""
         groups = permissions.readable_groups(owner)
-        _, unindexed = self._look(owner, [GroupKey(owner, *each) for each in groups])
+        _, unindexed, _ = self._look(owner, [GroupKey(owner, *each) for each in groups])
         return tuple(each.record for each in permissions.plans_of(owner, sorted(unindexed)))
 
     def covering(self, permissions: Permissions, owner: bytes) -> list[ReadPlan]:
@@ -73,12 +76,12 @@ class Inventory:
         `owner`: one per category and author or, if access is partial, one per readable record."""
         groups = permissions.readable_groups(owner)
         if all(each.permit for each in groups.values()):
-            samples, _ = self._look(owner, ())
+            samples, _, copies = self._look(owner, ())
             wanted = {group: record for group, record in samples.items() if group[1:] in groups}
             plans = permissions.plans_of(owner, wanted.values())
             # The samples can be newer than the state that `permissions` uses.
             if {(owner, each.category, each.author) for each in plans} == wanted.keys():
-                return plans
+                return plans + permissions.plans_of(owner, copies)
         return permissions.plans_of(owner)
 
     def forget(self, owner: bytes) -> None:
@@ -125,10 +128,10 @@ class Inventory:
 
     def _look(
         self, owner: bytes, groups: Sequence[GroupKey]
-    ) -> tuple[dict[GroupKey, bytes], list[bytes]]:
+    ) -> tuple[dict[GroupKey, bytes], list[bytes], list[bytes]]:
         """Updates the cached list of the records of `owner`. Returns a map from each (owner,
-        category, author) group to the ID of any one of its records, and the IDs of the unindexed
-        records in `groups`."""
+        category, author) group to the ID of any one of its records, the IDs of the unindexed
+        records in `groups`, and those of the copies of Patients' details."""
         self._catch_up()
         with self._lock:
             if owner not in self._owners:
@@ -155,11 +158,15 @@ class Inventory:
                     known = self._known(list(page))
                     for record, entry in page.items():
                         if entry is not None and (group := _group(state, record, entry)):
-                            samples.setdefault(group, record)
+                            if original_of(state, record, entry):
+                                held.copies.add(record)
+                            else:
+                                samples.setdefault(group, record)
                             if record not in known or known[record].version != entry.version:
                                 held.unindexed.setdefault(group, set()).add(record)
             held.samples, held.size = samples, len(samples) + sum(map(len, held.unindexed.values()))
-            return dict(samples), [it for each in groups for it in held.unindexed.get(each, ())]
+            unindexed = [it for each in groups for it in held.unindexed.get(each, ())]
+            return dict(samples), unindexed, sorted(held.copies)
 
 
 def _group(state: DecodedState, record: bytes, entry: RecordEntry | None) -> GroupKey | None:

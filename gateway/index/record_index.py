@@ -43,7 +43,7 @@ from gateway.fhir.supported import USED_TYPES
 from gateway.index import visibility
 from gateway.index.former_goods import NO_GOODS, Former, FormerGoods, only_goods
 from gateway.index.inventory import Inventory
-from gateway.index.record_index_view import View
+from gateway.index.record_index_view import DETAILS_COPY, View
 from gateway.index.search.index import Index, IndexedRecord, PastVersion
 from gateway.index.search.search import SEARCH_S_MAX
 from gateway.index.search.tables import CURSOR
@@ -51,6 +51,7 @@ from gateway.index.visibility import Visibility
 from gateway.keys.keyring import Keyring
 from gateway.keys.vault import Vault
 from gateway.patients.persons import Persons
+from gateway.records.emergency_details import original_of
 from gateway.records.permissions import Permissions, Requester
 from gateway.records.permitted_periods import GroupKey
 from ledger import queries
@@ -324,13 +325,15 @@ class RecordIndex:
             groups = self.visibility.groups(rows, {each.group for each in listings})
             self._index.add(rows, listings, groups)
             for item, listing in current:
-                self._store_person(item)
+                is_copy = listing.entry is not None and DETAILS_COPY in listing.entry.tokens
+                if not is_copy:
+                    self._store_person(item)
                 if listing.entry and (listing.public or item.author == self._chain.owner):
                     self._former.add_unknown(rows, state, listing.entry)
                 if listing.entry is not None and listing.entry.type == "Patient":
                     owner = owner_of(item.record)
                     self._index.relink(rows, owner, person_of(state, owner).ids)
-                if item.version > 1:
+                if item.version > 1 and not is_copy:
                     earlier = _history(state, item.record, item.category, item.version - 1)
                     self._index.set_history(rows, item.record, earlier)
             self._withdraw_outdated(rows, outdated)
@@ -374,7 +377,8 @@ class RecordIndex:
                     self._index.withdraw_keeping_names(rows, known)
                 else:
                     self._index.withdraw(rows, known)
-                last = entry.version if entry.retracted else 0
+                is_listed = entry.retracted and not original_of(state, record, entry)
+                last = entry.version if is_listed else 0
                 self._index.set_history(rows, record, _history(state, record, known.category, last))
 
     def forget(
@@ -570,7 +574,8 @@ class RecordIndex:
         with self._chain.snapshot() as state:
             for record in dict.fromkeys(records):
                 entry, known = queries.record(state, record), indexed.get(record)
-                if entry is None:
+                # Only a read in an emergency adds the copy of a Patient's details to the index.
+                if entry is None or (not known and original_of(state, record, entry)):
                     continue
                 may_be_used = entry.version > 1 and (
                     not known or _may_be_used(state, record, known)
@@ -672,6 +677,8 @@ def _listing(
             # A patient could claim another person's number, and take over the searches by it.
             resource = {name: each for name, each in resource.items() if name != "identifier"}
         entry = _without_other_subjects(state, extractor.entry(resource), owner)
+        if entry.type == "Patient" and original_of(state, item.record):
+            entry = replace(entry, tokens={**entry.tokens, DETAILS_COPY: (("", "true"),)})
     move = MOVED.get(state, item.record)
     moved = move is not None and move.moved_ms == item.updated_ms
     version = item.record, item.version, item.category, item.author, item.updated_ms

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Sequence
 from copy import copy
 from functools import cached_property
+from typing import Final
 
 from gateway.database import Rows
 from gateway.fhir.search.index import History, Position, SearchResult
@@ -14,10 +15,13 @@ from gateway.index.visibility import RowFilter, group_numbers
 from gateway.records.permissions import Permissions
 from gateway.records.permitted_periods import GroupKey
 from ledger import queries
-from ledger.access.decision import author_of
+from ledger.access.decision import EMERGENCY_PURPOSE, author_of
 from ledger.identity.links import person_of
 from ledger.ids import OWNER_BYTES, owner_of
 from ledger.state import DecodedState
+
+DETAILS_COPY: Final = "details$copy"
+"""The name under which the code `true` is indexed for the copy of a Patient's details."""
 
 
 class View:
@@ -124,10 +128,30 @@ class View:
 
     def _condition(self, table: str) -> str:
         permitted = self.row_filter.condition(table)
+        if self._omitted_copies is not None:
+            copies = exists("terms dc", f"dc.id = {table}.id AND {self._omitted_copies}")
+            permitted = f"({permitted}) AND NOT {copies}"
         if self._only is None:
             return permitted
         own = exists("resource own", f"own.id = {table}.id AND (own.public = 1 OR {self._listed})")
         return f"({permitted}) AND {own}"
+
+    @cached_property
+    def _omitted_copies(self) -> str | None:
+        """Returns an SQL condition for the terms `dc` of the copies of Patients' details that the
+        requester must not find, or None if the index has no copy."""
+        key = self._index.keys.value("Patient", DETAILS_COPY, "true")
+        if not self._index.has_term(self._rows, key):
+            return None
+        if self.permissions.purpose != EMERGENCY_PURPOSE:
+            return f"dc.key = {key:d}"
+        permitted = self._rows.all(
+            "SELECT r.id, r.record FROM terms t JOIN resource r ON r.id = t.id"  # noqa: S608
+            f" WHERE t.key = ? AND {self.row_filter.condition('t')}",
+            (key,),
+        )
+        omitted = [number for number, record in permitted if self.permissions.omits(record)]
+        return f"dc.key = {key:d} AND {one_of('dc.id', omitted)}" if omitted else None
 
     @cached_property
     def _listed(self) -> str:

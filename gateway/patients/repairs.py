@@ -37,6 +37,7 @@ from gateway.keys.rights import IDENTITY_ACTIONS, changes_in
 from gateway.keys.vault import Vault
 from gateway.patients.known_patients import AnotherPerson
 from gateway.patients.persons import Persons
+from gateway.records.emergency_details import copy_id, copy_of, original_of
 from gateway.records.permissions import Requester
 from gateway.records.reading import AuditedReader, Opened
 from gateway.records.writing import Destination, Draft, RecordWriter
@@ -296,7 +297,8 @@ class PatientRepairs:
             for record, version in opened
         )
         division = await self._chain.in_thread(lambda: separate_records([*stored], chosen))
-        moved, changes = sorted(division.moved), []
+        moved = await self._chain.in_thread(lambda: sorted(self._with_copies(division.moved)))
+        changes = []
         async with self._proposing:
             for start in range(0, len(moved) or 1, MOVED_RECORDS_MAX):
                 part = tuple(moved[start : start + MOVED_RECORDS_MAX])
@@ -362,12 +364,18 @@ class PatientRepairs:
         in_thread = self._chain.in_thread
         for patient in set(map(owner_of, records)):
             for change, entry in await in_thread(partial(self._changes, patient, "separation")):
-                listed = [each for each in records if each in entry.records]
+                wanted = await in_thread(partial(self._with_copies, records))
+                listed = [each for each in wanted if each in entry.records]
                 if listed and entry.patients[1] == to and self._moves_records(entry):
                     await self._move(
                         await in_thread(partial(self._move_for, change, entry)), listed
                     )
         return [each for each in records if is_record_erased(decoded(self._chain.state), each)]
+
+    def _with_copies(self, records: Collection[bytes]) -> list[bytes]:
+        """Returns `records`, and the emergency summary's copies of the Patients among them."""
+        state, author = decoded(self._chain.state), self._chain.owner
+        return [*records, *filter(None, (copy_of(state, record, author) for record in records))]
 
     def _moves_records(self, entry: IdentityChangeEntry) -> bool:
         is_own = entry.organization == self._chain.member
@@ -388,7 +396,7 @@ class PatientRepairs:
     def _in_order(self, entry: IdentityChangeEntry) -> list[bytes]:
         """Returns the records of a separation with the Patients first, so that new data for their
         numbers reaches the right person while the rest is moving."""
-        patients = dict(self._persons.patients_of(entry.patients[0]))
+        patients = self._with_copies(dict(self._persons.patients_of(entry.patients[0])))
         return sorted(entry.records, key=lambda each: each not in patients)
 
     def _uncopied(self, move: _Move, record: bytes) -> range:
@@ -467,6 +475,8 @@ class PatientRepairs:
         The new ID keeps the old one's suffix, a hash of the client-assigned id. Otherwise, the
         client's next PUT would create the resource again under the old pseudonym.
         """
+        if original := original_of(decoded(self._chain.state), record):
+            return copy_id(self._moved_id(original, owner), self._chain.owner)
         digest = hmac.digest(self._vault.derive_for_ids(IDS_KEY), owner + record, "sha256")
         chosen = digest[: 16 - SUFFIX_BYTES] + record[-SUFFIX_BYTES:]
         return new_record_id(owner, chosen, self._chain.owner)
@@ -494,6 +504,7 @@ class PatientRepairs:
                 if entry.organization in (authors or {self._chain.member})
                 and not is_record_erased(state, record)
                 and not is_unfinished_copy(state, record)
+                and not original_of(state, record, entry)
             ]
 
     async def _read(
@@ -540,14 +551,16 @@ class PatientRepairs:
         def compose(draft: Draft) -> None:
             for record in readable:
                 new, last = ids[record.id], record.versions[-1]
+                copy = ids.get(copy_id(record.id, self._chain.owner))
+                also = () if copy is None else (copy,)
                 for version in (opened[each] for each in record.sealed()):
                     destination = destinations[version.name]
                     content = with_new_ids(version.content, ids)
                     content = with_new_subject(content, owner_of(record.id), subject)
                     if version.entry.version == 1:
-                        draft.put(destination, content, new)
+                        draft.put(destination, content, new, also)
                     else:
-                        draft.amend(destination, new, version.entry.version, content)
+                        draft.amend(destination, new, version.entry.version, content, also)
                 if last.retracted:
                     draft.retract(new, last.version)
                 access = opened[reads[record.id][-1]].access

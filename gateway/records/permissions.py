@@ -10,10 +10,12 @@ from typing import Final
 
 from chain.types import PrincipalKind
 from gateway.core.errors import Denied, Erased, ReadError, Retracted, TooLarge, Unknown
+from gateway.records.emergency_details import original_of
 from gateway.records.permitted_periods import GroupKey
 from ledger import queries
 from ledger.access import patient_queries
 from ledger.access.decision import (
+    EMERGENCY_PURPOSE,
     TREATMENT,
     Actor,
     Decision,
@@ -129,6 +131,10 @@ class Permissions:
         self._actor = Actor(requester.principal, member)
         self._at_ms = at_ms
         self._groups: dict[bytes, dict[tuple[bytes, bytes], Group]] = {}
+
+    @property
+    def purpose(self) -> Purpose:
+        return self._requester.purpose
 
     def may_ask_about(self, patient: bytes, author: bytes | None = None) -> bool:
         """Returns whether the requester may ask for records of `patient`, or for those that
@@ -297,6 +303,19 @@ class Permissions:
             return True
         return is_restricted(self._state, record) and not self._is_record_permitted(record)
 
+    def omits(self, record: bytes, entry: RecordEntry | None = None) -> bool:
+        """Returns whether lists must leave out `record`, because it copies a Patient's details.
+        Only in an emergency does an up-to-date copy stand in for a Patient that is denied."""
+        original = original_of(self._state, record, entry)
+        if original is None:
+            return False
+        if self._requester.purpose != EMERGENCY_PURPOSE or self._is_record_permitted(original):
+            return True
+        copy, patient = RECORD.get(self._state, record), RECORD.get(self._state, original)
+        assert copy is not None, "a copy is missing from the state"
+        assert patient is not None, "a copy's Patient is missing from the state"
+        return patient.timestamp_ms > copy.timestamp_ms or is_record_erased(self._state, original)
+
     def hides_display(self, record: bytes) -> bool:
         """Returns whether a reference to `record` must not say what it is about: it is restricted
         and the requester may not read it, or it has moved, and may have been restricted since."""
@@ -362,7 +381,9 @@ class Permissions:
             if entry is None or entry.content is None:
                 continue
             group = groups.get((entry.content.category, author_of(record, entry)))
-            if group is not None and (plan := self._plan_in(group, record, entry)) is not None:
+            if group is None or self.omits(record, entry):
+                continue
+            if (plan := self._plan_in(group, record, entry)) is not None:
                 plans.append(plan)
         return plans
 
@@ -428,6 +449,8 @@ class Permissions:
             raise Denied(Decision(False, None, None, why, ()))
         current, owner = queries.record(self._state, record), owner_of(record)
         if current is None or (current.retracted and current.version != version):
+            return None
+        if self.omits(record, current):
             return None
         entry = current
         if current.version != version:

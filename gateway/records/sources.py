@@ -18,6 +18,7 @@ from gateway.core.chain import Chain
 from gateway.core.errors import Unreadable
 from gateway.keys.inheritance import Inheritance
 from gateway.keys.vault import Vault
+from gateway.records.emergency_details import original_of
 from ledger import queries
 from ledger.ids import OWNER_BYTES, organization_owner, owner_of
 from ledger.records.scopes import is_record_erased
@@ -141,7 +142,9 @@ def files_of(state: DecodedState, records: Collection[bytes]) -> set[bytes]:
         for entry in entries
         if entry and entry.content
         for file in entry.content.files
-        if (stored := RECORD.get(state, file)) and stored.organization == entry.organization
+        if (stored := RECORD.get(state, file))
+        and stored.organization == entry.organization
+        and original_of(state, file, stored) is None
     }
 
 

@@ -16,6 +16,7 @@ from gateway.fhir.meta import labeled
 from gateway.fhir.planning import Step
 from gateway.fhir.search.extract import SECURITY_CONTEXT
 from gateway.index.outside_names import ClientId
+from gateway.records.emergency_details import copy_of
 from gateway.records.reading import Opened
 from gateway.records.writing import Destination, Draft
 from gateway.repository.addenda import NOTE, descendants
@@ -152,7 +153,10 @@ class Moves:
 
     def _with_addenda(self, hidden: Mapping[bytes, Step]) -> Iterator[tuple[bytes, int]]:
         self._addenda = self._stored.addenda(hidden)
-        yield from self._stored.versions([*hidden, *sorted(self._addenda)])
+        state, author = self._stored.state, self._context.store.chain.owner
+        patients = (record for record, step in hidden.items() if step.type == "Patient")
+        copies = filter(None, (copy_of(state, record, author) for record in patients))
+        yield from self._stored.versions([*hidden, *sorted(self._addenda), *copies])
 
     def _written_to(self, category: Callable[[bytes], bytes]) -> Iterator[tuple[bytes, bytes]]:
         for record, (to, content) in self._written.items():

@@ -26,6 +26,7 @@ from gateway.fhir.categories import categories
 from gateway.fhir.identity import is_ledger_id, record_id, to_pseudonym, to_record
 from gateway.fhir.meta import is_ledgers
 from gateway.fhir.names import Resource
+from gateway.fhir.opt_outs import is_denial_marker
 from gateway.fhir.outcome import FhirProblem, Issue, problem, problem_for
 from gateway.fhir.ownership import KnownPatient, NewPatient, Owner, OwnOrganization
 from gateway.fhir.patient_links import without_links
@@ -34,6 +35,7 @@ from gateway.fhir.references import references, relative
 from gateway.fhir.search.extract import VALUES_MAX, extract, referenced_records
 from gateway.index.record_index import IndexItem
 from gateway.index.used_keys import KeyUse, key_reused
+from gateway.records.emergency_details import original_of
 from gateway.records.reading import Opened
 from gateway.records.writing import Destination, Draft
 from gateway.repository import addenda, client_ids, ledger_resources, naming
@@ -41,6 +43,7 @@ from gateway.repository.client_ids import VERSION_CONFLICT
 from gateway.repository.conditional_lock import StepAside, changed_topics, searched_topics
 from gateway.repository.conditions import match_entries
 from gateway.repository.context import Context
+from gateway.repository.detail_copies import DetailCopy, plan_copy
 from gateway.repository.errors import unknown
 from gateway.repository.patient_entries import PatientEntries, check_nothing_dropped
 from gateway.repository.recategorizing import Moves, StoredRecords
@@ -53,6 +56,7 @@ from ledger.identity.links import person_of
 from ledger.ids import new_record_id, owner_of
 from ledger.schema.care import CARE_PLAN
 from ledger.schema.consent import AccessRequest
+from ledger.schema.discovery import DiscoverySet
 from ledger.schema.record import RecordEntry
 from ledger.state import DecodedState, decoded
 from node.backend import Busy
@@ -89,6 +93,8 @@ class _Change:
     """Whether this update must be compared with the stored content."""
     described: Resource | None = None
     """The resource as stored, if its shared Medication's description differs from the posted."""
+    copy: DetailCopy | None = None
+    """For a Patient, the change of their details in the emergency summary."""
 
 
 class Transaction:
@@ -234,9 +240,11 @@ class Transaction:
 
         moving, limits = self._moves.moving, self._store.chain.parameters()
         targets = [each.destination for each in self.changes] + [to for to, _ in moving]
+        copies = [each.copy for each in self.changes if each.copy]
+        targets += [copy.destination for copy in copies]
         destinations = [to for to in targets if to and not self._patients.is_new(to.owner)]
         room = min(limits.actions_max, limits.attachments_max) // 4
-        is_small = not moving and len(self.changes) + len(self._requests) <= room
+        is_small = not moving and len(self.changes) + len(copies) + len(self._requests) <= room
         size = sum(sealed_size(len(each.content)) for each in self.changes)
         if self._step_aside and (moving or size > limits.inline_attachment_bytes_max):
             steps = [each.step for each in self.changes]
@@ -548,6 +556,7 @@ class Transaction:
                 change = self._revision(state, step, chosen)
                 if change is not None:
                     self.changes.append(change)
+        self.changes = [_with_copy(stored, each, chosen) for each in self.changes]
 
     def _check_expected_patient(self, changes: Sequence[_Change]) -> None:
         """Rejects a write for anyone but the patient whom the caller expects, if any."""
@@ -631,7 +640,7 @@ class Transaction:
         record = self._record_of(step)
         entry = self._entry_of(state, record)
         url = step.entry.request_expression("url")
-        if record is None or entry is None:
+        if record is None or entry is None or original_of(state, record, entry):
             if step.action == "update":
                 text = "ids of 32 or 64 hex digits are reserved for the server"
                 fix = "create the resource with POST, or choose a different id"
@@ -732,18 +741,33 @@ def _without_ledger_data(entry: Entry) -> Entry:
     return replace(entry, resource=without_ledger_extensions(resource))
 
 
+def _with_copy(
+    stored: StoredRecords, change: _Change, chosen: Mapping[bytes, bytes | None]
+) -> _Change:
+    if change.step.type != "Patient":
+        return change
+    patient = change.step.resource if change.destination else None
+    copy = plan_copy(stored, change.record, patient, chosen.get(change.record))
+    return replace(change, copy=copy)
+
+
 def _add(draft: Draft, change: _Change) -> None:
+    also = () if change.copy is None else (change.copy.record,)
     match change.step.action:
         case "create":
             assert change.destination is not None
-            draft.put(change.destination, change.content, change.record)
+            draft.put(change.destination, change.content, change.record, also)
             if change.step.type == "Patient":
                 draft.builder.identify_patient(change.record)
+            if is_denial_marker(change.step.resource or {}):
+                draft.builder.add(DiscoverySet(change.destination.owner, findable=False))
         case "update":
             assert change.destination is not None
-            draft.amend(change.destination, change.record, change.version, change.content)
+            draft.amend(change.destination, change.record, change.version, change.content, also)
         case _:
             draft.retract(change.record, change.version)
+    if change.copy is not None:
+        change.copy.add_to(draft)
 
 
 def _written_result(change: _Change, updated_ms: int) -> StepResult:

@@ -10,6 +10,9 @@ from gateway.fhir.demographics import Demographics, contradictions, demographics
 from gateway.hl7v2.conversion import convert
 from gateway.hl7v2.intake import Filing
 from gateway.hl7v2.message import Rejected, parse
+from ledger.ids import emergency_summary
+from ledger.schema.discovery import DiscoverySet
+from ledger.schema.record import RECORD
 from node.operator.hl7_senders import Sender
 from tests.gateway.harness import Hospitals
 from tests.gateway.hl7v2.feeds import ADT, LAB, MRN, Ward, adt, merge, open_ward, oru, pid
@@ -153,3 +156,20 @@ async def test_confirmed_patient_is_neither_compared_nor_changed(ward: Ward) -> 
         assert rejection.value.problem.code == "patient.another_person"
     assert await ward.stored("Patient") == [before]
     assert [kept["person"] for kept in await ward.stored("Observation", "Encounter")] == [anna] * 2
+
+
+async def test_emergency_summary_follows_the_feeds_corrections(ward: Ward) -> None:
+    site = ward.harness.a
+    chain = site.gateway.chain
+    await ward.harness.submit(site.staff["administrator"], DiscoverySet(chain.owner, True))
+    await ward.accept(adt("A01", 1, pid(), "V1"), adt("A08", 2, pid(born="19710517"), "V1"))
+    (stored,) = (await site.get("/Patient?family=Ames")).resources
+    patient = bytes.fromhex(stored["id"])[:16]
+    with chain.snapshot() as state:
+        (copy,) = (
+            record
+            for record, entry in RECORD.scan(state, patient)
+            if entry.content and entry.content.category == emergency_summary(patient)
+        )
+    details = (await site.get(f"/Patient/{copy.hex()}")).document
+    assert (details["birthDate"], "identifier" in details) == ("1971-05-17", False)

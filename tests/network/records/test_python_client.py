@@ -18,6 +18,7 @@ from client.api import connect as connect_without_genesis
 from client.api import now_ms
 from client.builder import ProxyScope
 from client.wallet_client import WalletClient
+from ledger.ids import emergency_summary
 from testnet.local import LocalNetwork, User
 from testnet.state import DEFAULT_DIRECTORY
 from testnet.users import Patient
@@ -60,10 +61,13 @@ def enrollment(client: WalletClient) -> medlock.TransactionBuilder:
 
 
 def counts(network: LocalNetwork, patient: Patient) -> list[int]:
-    """Returns the numbers of the patient's records and consents."""
+    """Returns the numbers of the patient's records outside the emergency summary, and consents."""
     network.wait_for_agreement()
     client = network.client(patient)
-    return [len(client.items(it, patient.id)) for it in (endpoints.RECORDS, endpoints.CONSENTS)]
+    summary = emergency_summary(patient.id)
+    records = client.items(endpoints.RECORDS, patient.id)
+    others = [record for record in records if record.entry.content.category != summary]
+    return [len(others), len(client.items(endpoints.CONSENTS, patient.id))]
 
 
 def test_the_documented_example_runs(network: LocalNetwork) -> None:

@@ -39,11 +39,24 @@ function readerOf(patient, id) {
  * permission gets none.
  * @param {Patient} patient @returns {Promise<Listed[]>}
  */
-export async function wholeRecordOf(patient) {
+async function storedOf(patient) {
   if (!patient.may("read")) return [];
   const all = await patient.gather((id) => readerOf(patient, id).list(patient.categories));
   await forgetErased(patient, all);
   return all.filter((each) => each.record.content && !each.erased);
+}
+
+/**
+ * Lists the entries without the emergency summary's copy of a listed Patient's name. The last
+ * eight bytes of a copy's ID are those of its Patient's, plus one.
+ * @param {Patient} patient
+ */
+export async function wholeRecordOf(patient) {
+  const stored = await storedOf(patient);
+  /** @param {Listed} entry */
+  const numberOf = ({ id }) => BigInt(`0x${id.slice(-16)}`);
+  const copies = new Set(stored.map((entry) => BigInt.asUintN(64, numberOf(entry) + 1n)));
+  return stored.filter((entry) => !copies.has(numberOf(entry)));
 }
 
 /**
@@ -79,7 +92,7 @@ const nextTask = () =>
  */
 export async function entriesOf(patient, isWanted = () => true) {
   const entries = [];
-  for await (const batch of labeled(patient, (await wholeRecordOf(patient)).filter(isWanted)))
+  for await (const batch of labeled(patient, (await storedOf(patient)).filter(isWanted)))
     entries.push(...batch);
   return entries.sort(newestFirst);
 }
