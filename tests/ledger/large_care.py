@@ -26,6 +26,7 @@ from ledger.schema.succession import HANDOVER_KEYS_MAX, LOSS_MAX, KeyRange
 from tests.ledger import consent_harness as build
 from tests.ledger import governance_harness as governance
 from tests.ledger.consent_harness import ANNA, case_of
+from tests.ledger.desk_harness import signed, transfer
 from tests.ledger.harness import (
     ENCRYPTION,
     GENERAL,
@@ -39,6 +40,7 @@ from tests.ledger.harness import (
     put,
     record_of,
     recovery,
+    registration,
     separation,
 )
 from tests.ledger.supply.harness import ROLES
@@ -92,6 +94,7 @@ class LargeCare:
         assert governance.decide(self.chain, proposal, voters[:VOTES_NEEDED]).ok
 
     def build(self) -> None:
+        self.decide(governance.change("transfers", transfer_days=90))
         self.decide(governance.joining("admission", largest_card(CLINIC)))
         self.decide(governance.removal("validator", HOME, forced=True), f"{CLINIC} admin")
         card, names = largest_card("candidate"), map(str, range(PROPOSALS.most - 2))
@@ -114,6 +117,10 @@ class LargeCare:
         self.submit(f"{HOME}-service", [build.key_grant(self.accesses[0])])
         self.submit(READER, [build.request("please", categories=SCOPE)])
         self.submit(READER, [build.emergency("crash")])
+        self.submit(f"{HOME}-service", [registration("otto")])
+        self.submit(READER, [signed()])
+        to_clinic = person("otto") + organization_owner(CLINIC) + bytes(16)
+        self.submit(f"{HOME}-nurse", [replace(transfer(), consent=to_clinic)])
         self.submit(f"{HOME}-admin", [DiscoverySet(AUTHOR, True)])
         self.submit(f"{CLINIC} admin", [DiscoverySet(organization_owner(CLINIC), True)])
         asked = build.question(actor=f"{HOME}-nurse", members=(CLINIC,))
