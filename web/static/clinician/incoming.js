@@ -1,7 +1,7 @@
 /** Lists the open transfers to the user's organization. */
 
 import { useState } from "preact/hooks";
-import { StaffNote, patientOf, shortId } from "../lib/cases.js";
+import { patientOf, shortId } from "../lib/cases.js";
 import { Button, Failure, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
 import { personOf, search } from "./patients.js";
@@ -39,7 +39,6 @@ function Row({ session, id, consent: { by_staff, granted_ms } }) {
     <p>
       ${t("transfers.incoming.from", { name: session.nameOf(by_staff.hospital), when: dateTime(granted_ms) })}
     </p>
-    ${person && html`<${StaffNote} ...${{ session, patient }} hash=${by_staff.note} />`}
     <div class="actions">
       <a class="button" href=${href("clinician/read", { patient })}
         >${t("transfers.incoming.open")}</a
