@@ -35,7 +35,17 @@ READS = {
         *("GET Patient/{liz}/*", "POST Patient/{liz}/_search?_id={id}"),
     ),
 }
-OTHERS = {"create", "update", "patch", "delete", "validate", "batch", "transaction", "export"}
+OTHERS = {
+    "create",
+    "update",
+    "patch",
+    "delete",
+    "validate",
+    "batch",
+    "transaction",
+    "export",
+    "match",
+}
 
 
 @dataclass
