@@ -1,4 +1,5 @@
-"""A clinician asks other hospitals for a person, and each hit is logged as their access."""
+"""A clinician asks other hospitals for a person, and each hit is logged as their access
+(invariant 22 of docs/ledger.md)."""
 
 import pytest
 from msgspec.structs import replace
