@@ -118,6 +118,7 @@ VALUES = {
     "names": "event.json",
     "file": str(ROOT / "configs" / "samples" / "demo-patient.json"),
     "source": "ehr",
+    "reason": "Stroke",
     "path": str(ROOT / "configs" / "samples" / "demo-patient.json"),
 }
 """The value to pass for each required argument that is not a choice, by parameter name."""
