@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from client.builder import Provision, ProxyScope
 from client.wallets.wallet import Wallet, card, new_wallet
 from ledger.schema.consent import ACCESS_REQUEST, ProxyRevoke
+from ledger.schema.discovery import DiscoveryAnswer, DiscoveryAsk, DiscoverySet, Hit
 from ledger.schema.fields import Permission
 from ledger.schema.identity import PRINCIPAL
 from ledger.schema.identity_change import PatientJoin
@@ -111,6 +112,40 @@ async def sign_at_desk(scenario: Scenario, *, is_approved: bool) -> None:
         _share(scenario, keyless, 90)
 
 
+async def find(scenario: Scenario) -> None:
+    """Both hospitals turn finding on. A clinician of hospital B, who is the insider if possible,
+    finds the patient without keys and leaves a second question open. Liz visits hospital A."""
+    harness, staff, keyless = scenario.harness, scenario.hospitals.staff, scenario.patients[1]
+    for member in (A, B):
+        turned_on = DiscoverySet(staff[member]["service"].author, True)
+        await harness.submit(staff[member]["administrator"], turned_on)
+    subject = {"reference": f"Patient/{scenario.liz.principal.hex()}"}
+    visit = {"status": "finished", "class": {"code": "AMB"}, "subject": subject}
+    assert (
+        await harness.a.post("/Encounter", {"resourceType": "Encounter", **visit})
+    ).status == 201
+    is_insider = (scenario.role.kind, scenario.role.member) == ("clinician", B)
+    clinician = scenario.me if is_insider else staff[B]["clinician"]
+    asking = harness.b.gateway.chain.builder()
+    questions = [asking.new_id(), asking.new_id()]
+    for question in questions:
+        note = asking.note("Who?", question, (harness.a.gateway.chain.recipient,))
+        asking.add(DiscoveryAsk(question, clinician.principal, "ETREAT", (A,), note))
+    await harness.finish(asking)
+    answering = harness.a.gateway.chain.builder()
+    answering.add(DiscoveryAnswer(questions[0], (Hit(keyless, "certain"),)))
+    is_hidden = scenario.is_hidden(keyless)
+    assert await scenario.try_all([answering]) == [not is_hidden]
+
+
+async def hide(scenario: Scenario) -> None:
+    """Liz hides, and a clinician of hospital A hides the patient without keys."""
+    clinician, liz = scenario.hospitals.staff[A]["clinician"], scenario.liz
+    for sender, patient in ((liz, liz.principal), (clinician, scenario.patients[1])):
+        await scenario.harness.submit(sender, DiscoverySet(patient, False))
+        scenario.hidden.add(patient)
+
+
 def _share(scenario: Scenario, patient: bytes, days: int) -> None:
     until_ms = scenario.harness.solo.store.tip().header.timestamp_ms + days * 24 * HOUR_MS
     scenario.rights.shared[patient] = max(until_ms, scenario.rights.shared.get(patient, 0))
@@ -189,6 +224,8 @@ EVENTS: Final[Mapping[str, Callable[[Scenario], Awaitable[None]]]] = {
     "two_cards": partial(liz_joins, two_cards=True),
     "undo": undo_joins,
     "transfer": transfer,
+    "find": find,
+    "hide": hide,
     "form_signed": partial(sign_at_desk, is_approved=False),
     "form_approved": partial(sign_at_desk, is_approved=True),
     "second_card_taken": second_card_taken,

@@ -42,6 +42,7 @@ from ledger.rules import RULES, attachments_of
 from ledger.schema.care import EMERGENCY
 from ledger.schema.consent import ACCESS, ACCESS_REQUEST, CONSENT, AccessRequest, ConsentGrant
 from ledger.schema.consortium import NodeAnnounce, OrganizationAdmit, ProposalOpen
+from ledger.schema.discovery import QUESTION
 from ledger.schema.identity import PRINCIPAL, STAFF_KINDS
 from ledger.schema.identity_change import CHANGE_HISTORY
 from ledger.schema.record import CATEGORY, RECORD, RECORD_VERSION
@@ -232,7 +233,8 @@ class Forger:
         state, patient = self.harness.solo.store.state, aim.name.owner
         match name:
             case "patient" | "owner":
-                return (patient,) * 4 + (self.as_patient.principal, self.wallet.author)
+                others = (self.as_patient.principal, self.wallet.author)
+                return (patient,) * 4 + (*others, organization_owner(self.rng.choice(TEXTS[:2])))
             case "into" | "other":
                 return (self.as_patient.principal, self.extra_id)
             case "actor" | "officer" | "service":
@@ -263,6 +265,8 @@ class Forger:
             case "request":
                 known = [key for key, _ in ACCESS_REQUEST.page(state, patient, 8)]
                 return (*known, *(patient + self.rng.randbytes(16),) * (1 + len(known)))
+            case "question":
+                return (*(key for key, _ in QUESTION.page(state, b"", 8)), self.rng.randbytes(16))
             case "change":
                 known = [each.case for _, each in CHANGE_HISTORY.scan(state, patient)]
                 return (*known, patient + self.rng.randbytes(16))

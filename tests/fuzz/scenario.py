@@ -37,11 +37,19 @@ from ledger.schema.care import (
     ErasureRequest,
 )
 from ledger.schema.consent import (
+    ACCESS,
     CONSENT,
     AccessedContent,
     AccessRequest,
     ConsentGrant,
     ConsentRevoke,
+)
+from ledger.schema.discovery import (
+    FINDABLE,
+    DiscoveryAnswer,
+    DiscoveryAsk,
+    DiscoveryClose,
+    DiscoverySet,
 )
 from ledger.schema.fields import ALWAYS, BasisKind, Period, Purpose
 from ledger.schema.identity import PRINCIPAL, KeyLease, LeaseDelegate
@@ -59,6 +67,7 @@ from tests.gateway.hl7v2.feeds import LAB, Ward, oru, pid
 from tests.gateway.http.apps import App, list_app
 from tests.gateway.http.exports import finished
 from tests.gateway.http.harness import BASE, Reply, hospital, served, settled
+from tests.gateway.http.harness import patient as patient_named
 
 A, B, WHOLESALER = MEMBERS = ("hospital-a", "hospital-b", "wholesaler")
 PURPOSES: Final = ("TREAT", "TREAT", "ETREAT", "HRESCH", "HOPERAT")
@@ -79,6 +88,8 @@ class Scenario:
         self.secrets: list[Secret] = []
         self.patients: list[bytes] = []
         self.keys: list[Any] = []
+        self.hidden: set[bytes] = set()
+        """The patients whom honest people have hidden."""
         self._held: list[PrivateKey] = []
         """The keys of the insider's earlier cards."""
         self._disclosed: set[Secret] = set()
@@ -329,6 +340,8 @@ class Scenario:
         # Chance alone would rarely repeat a step on the one change that has set a patient's keys.
         await self.act(rng, get_args(IdentityChangeAction) * 8, self.patients[2])
         await self.act(rng, (AccessRequest, ConsentGrant, ConsentGrant, ConsentRevoke) * 8)
+        await self.act(rng, (DiscoverySet,) * 12 + (DiscoveryAsk, DiscoveryAnswer, DiscoveryClose))
+        await self.search(rng.choice(("TREAT", "ETREAT")))
         await self.divert()
         writer = self.role.member if self.role.member != WHOLESALER else A
         await self.write(writer, self.liz.principal, "general")
@@ -343,6 +356,26 @@ class Scenario:
             for probe in probes + rng.sample(self.routes(rng, secret), 4):
                 await self.ask(probe, purpose)
         await self.export(rng.choice(("TREAT", "HRESCH", "HOPERAT")))
+
+    async def search(self, purpose: str) -> None:
+        """Asks hospital A for Liz by name."""
+        liz, before = self.liz.principal, self._hits()
+        parameters = [
+            {"name": "resource", "resource": patient_named("Liz")},
+            {"name": "member", "valueString": A},
+        ]
+        body = {"resourceType": "Parameters", "parameter": parameters}
+        reply = await self.ask(Probe("POST", f"{BASE}/Patient/$match", body), purpose)
+        if liz.hex().encode() in reply.body:
+            assert self.role.kind == "clinician", "searched without being a clinician"
+            assert liz not in self.hidden, "found a hidden patient"
+            assert "deny" not in self.rights.consents, "found a patient despite a denial"
+            assert self._hits() == before + 1, "found a patient without a log entry"
+
+    def _hits(self) -> int:
+        logged = ACCESS.scan(self.state, self.liz.principal)
+        mine = (entry for _, entry in logged if entry.actor == self.me.principal)
+        return sum(entry.basis == "discovery" for entry in mine)
 
     async def export(self, purpose: Any) -> None:
         """Downloads the files of the last export again, whatever the patient has decided since, and
@@ -407,6 +440,7 @@ class Scenario:
         await self.settle()
         self._check_unchanged(before)
         self._check_consents()
+        self._check_finding()
         self.site.tokens.clear()  # The insider may have replaced their own key.
         return codes
 
@@ -520,6 +554,27 @@ class Scenario:
                 denial = CONSENT.get(state, self.rights.consents.get("deny", b""))
                 if denial is not None and consent.startswith(self.liz.principal):
                     assert entry.granted_ms <= denial.granted_ms, "transferred despite a denial"
+
+    def is_hidden(self, patient: bytes) -> bool:
+        return FINDABLE.get(self.state, patient) is not None
+
+    def _check_finding(self) -> None:
+        """Checks that the insider has turned finding on or off, hidden or unhidden only as
+        documented, and has never done a gateway's part."""
+        for kind in (DiscoveryAsk, DiscoveryAnswer, DiscoveryClose):
+            assert not self.forger.successes[kind], f"sent {kind.__name__}"
+        for owner, entry in FINDABLE.scan(self.state):
+            if entry.set_by != self.me.principal:
+                continue
+            if (hidden := PRINCIPAL.get(self.state, owner)) is None:
+                assert (self.role.kind, owner) == ("administrator", self.me.author)
+            else:
+                assert self.role.kind in {"administrator", "auditor", "clinician"}
+                assert hidden.organization == self.role.member, "hid another hospital's patient"
+        is_officer = self.role == Role("auditor", False, A)
+        for owner in self.hidden:
+            may_unhide = is_officer and owner != self.liz.principal
+            assert may_unhide or self.is_hidden(owner), "unhid a patient"
 
     def _versions(self) -> list[Any]:
         state = self.state

@@ -7,6 +7,9 @@ records. docs/privacy.md lists the exceptions for a service, which are marked he
 They can transfer their own hospital's patient, or approve a form that another hospital's clinician
 saw, but gain no access from either. They can revoke only what staff have recorded.
 
+Finding a patient opens nothing and is logged. They find no one who has hidden or denied them, can
+hide only their own hospital's patients, and cannot unhide one who has keys.
+
 They cannot divert an import or a feed. Authority that they had as a proxy, or through a join,
 leaves them only the keys to records that existed at the time.
 
@@ -51,11 +54,12 @@ STANCES: Final = ((), ("deny",), ("permit",))
 """What the patient has decided about the insider at the start."""
 SUITE: Final = [
     (Role("clinician", False, A), ("deny", "two_cards", "proxy_narrowed")),
-    (Role("clinician", True, B), ("permit", "join", "proxy_dismissed")),
+    (Role("clinician", True, B), ("find", "permit", "join", "proxy_dismissed")),
     (Role("clinician", False, A), ("wrong_join_undone",)),
-    (Role("auditor", False, A), ("joined_card_recovered", "form_signed")),
-    (Role("clinician", False, B), ("form_signed", "join", "transfer", "deny")),
-    (Role("service", False, B), ("transfer", "form_approved")),
+    (Role("auditor", False, A), ("joined_card_recovered", "form_signed", "hide")),
+    (Role("clinician", False, B), ("find", "form_signed", "join", "transfer", "deny")),
+    (Role("service", False, B), ("transfer", "form_approved", "find")),
+    (Role("clinician", False, B), ("hide", "find")),
     (Role("administrator", True, A), ()),
     (Role("service", False, A), ("deny",)),
     (Role("service", False, A, is_research=True), ("permit", "join", "undo", "proxy_expired")),
