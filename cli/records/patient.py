@@ -56,7 +56,7 @@ async def find(session: Session, *, file: Path, members: tuple[str, ...], emerge
         {"patient": hit.patient.hex(), "member": hit.member, "grade": hit.grade}
         for hit in found.hits
     ]
-    rows = [(hit.member, hit.patient.hex(), hit.grade) for hit in found.hits]
+    rows = [(hit["member"], hit["patient"], hit["grade"]) for hit in hits]
     rows += [(member, "-", "no answer: it may know this person") for member in found.missing]
     text = table(("hospital", "patient", "match"), rows, empty="no asked hospital has a match")
     print_document({"hits": hits, "missing": list(found.missing)}, text)

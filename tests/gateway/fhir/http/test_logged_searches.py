@@ -30,6 +30,9 @@ WITHOUT_RECORDS = {
     # People get only the history of what organizations own (test_lists.py).
     "readSystemHistory",
     "readTypeHistory",
+    # People cannot subscribe.
+    *("createFhirSubscription", "listFhirSubscriptions"),
+    *("readFhirSubscription", "deleteFhirSubscription"),
     # People cannot export (test_access_decisions.py).
     *("exportPatients", "exportPatientsByPost", "exportGroup", "exportGroupByPost"),
     *("getExport", "deleteExport", "downloadExport"),
