@@ -4,22 +4,29 @@ import { useState } from "preact/hooks";
 import { patientOf, shortId } from "../lib/cases.js";
 import { Button, Failure, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
+import { ShowMore } from "../privacy/parts.js";
 import { personOf, search } from "./patients.js";
 /** @import {Session} from "../lib/session.js" */
+
+/** Few, so that the forms below stay within reach in an emergency. */
+const SHOWN_FIRST = 3;
 
 /** @param {{session: Session}} props */
 export function IncomingTransfers({ session }) {
   const path = `/v1/organizations/${session.wallet.organization}/incoming-transfers?limit=200`;
   const { data, error, reload } = useLoad(() => session.list(path));
   if (!error && !data?.length) return null;
-  const newestFirst = data?.toSorted((a, b) => b.consent.granted_ms - a.consent.granted_ms);
+  const newestFirst = (data ?? []).toSorted((a, b) => b.consent.granted_ms - a.consent.granted_ms);
+  /** @param {any[]} shown */
+  const list = (shown) =>
+    html`<ul class="list">
+      ${shown.map(({ id, consent }) => html`<${Row} key=${id} ...${{ session, id, consent }} />`)}
+    </ul>`;
   return html`<section class="card" aria-labelledby="incoming">
     <h2 id="incoming">${t("transfers.incoming.title")}</h2>
     <p class="muted">${t("transfers.incoming.logged")}</p>
     ${error && html`<${Failure} error=${error} retry=${reload} />`}
-    <ul class="list">
-      ${newestFirst?.map(({ id, consent }) => html`<${Row} key=${id} ...${{ session, id, consent }} />`)}
-    </ul>
+    <${ShowMore} items=${newestFirst} first=${SHOWN_FIRST}>${list}<//>
   </section>`;
 }
 

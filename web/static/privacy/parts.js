@@ -38,10 +38,10 @@ export const extentOf = ({ records, contents }) =>
 
 /**
  * Calls its child with the first `items`, and offers a button that shows more.
- * @param {{items: any[], children: (shown: any[]) => unknown}} props
+ * @param {{items: any[], first?: number, children: (shown: any[]) => unknown}} props
  */
-export function ShowMore({ items, children }) {
-  const [shown, setShown] = useState(SHOWN_AT_ONCE);
+export function ShowMore({ items, first = SHOWN_AT_ONCE, children }) {
+  const [shown, setShown] = useState(first);
   return html`${children(items.slice(0, shown))}
   ${shown < items.length && html`<${Button} kind="secondary" action=${() => setShown(2 * shown)}>${t("privacy.more", { count: items.length - shown })}<//>`}`;
 }

@@ -135,9 +135,9 @@ function figures({ counts, cases, madeMs }, member) {
     ],
     our_emergencies: outcomes("emergency", "ours"),
     their_emergencies: outcomes("emergency", "others"),
-    transfers: outcomes("transfer", "all"),
     our_disputes: outcomes("dispute", "ours"),
     their_disputes: outcomes("dispute", "others"),
+    transfers: outcomes("transfer", "all"),
     erasures: outcomes("erasure", "others", [
       "erased",
       "divided",
