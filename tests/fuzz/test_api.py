@@ -36,6 +36,7 @@ from client.transport import make_assertion
 from client.wallets.wallet import Wallet, card, new_wallet
 from client.wire import ASSERTION_TYPE, DISCOVERY_PATH, SUBMISSION, TOKEN_PATH, Submission
 from ledger.ids import organization_owner
+from ledger.schema.discovery import DiscoverySet
 from ledger.schema.identity import PRINCIPAL
 from node.api.server.calls import CHAIN_BYTES
 from testnet.goods import names
@@ -167,6 +168,7 @@ def populate(network: Testnet) -> tuple[dict[str, Wallet | None], dict[str, list
         "foreign-administrator": network.wallet("hospital-b-administrator"),
     }
     enrolling = TransactionBuilder(network.network, administrator, random_bytes)
+    enrolling.add(DiscoverySet(administrator.author, True))
     for kind in STAFF:
         wallets[kind] = new_wallet(kind, AT, random_bytes)
         enrolling.enroll(card(wallets[kind]))
