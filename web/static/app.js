@@ -171,6 +171,8 @@ function Module({ path, isGuarded, ...props }) {
         import(`./${isOpen ? path : "account/confirm"}.js`),
         path.startsWith("account/") && loadPart("account"),
         /^patient\/(appoint|erase|plan)$/.test(path) && loadPart("forms"),
+        /^(patient\/(accesses|permissions|appoint|connect)|account\/join)$/.test(path) &&
+          loadPart("access"),
       ]).catch((cause) => {
         throw cause instanceof TypeError ? new Problem("node.unreachable", { cause }) : cause;
       }),
