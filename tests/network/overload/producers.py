@@ -15,10 +15,12 @@ import aiohttp
 from chain.transaction import APPROVALS_MAX
 from client.builder import CATEGORY_BYTES
 from client.transport import make_assertion
+from client.wallets.wallet import card
 from client.wire import ASSERTION_TYPE, CONTENT_TYPE, DISCOVERY_PATH, SUBMISSION, Submission
 from gateway.epcis.service.captures import JOB_BYTES_MIN
 from ledger.ids import organization_owner
 from ledger.schema.record import CategoryOpen
+from testnet.state import load_testnet
 from tests.gateway.epcis.epcis_client import document, event
 from tests.gateway.http.harness import observation, patient, transaction
 from tests.network.delays import health
@@ -277,7 +279,18 @@ async def subscriptions(callers: Callers, table: Table) -> None:
 
 
 async def fhir_subscriptions(callers: Callers, table: Table) -> None:
-    await posts(callers, "/fhir/R4/Subscription", lambda _: FHIR_SUBSCRIPTION, table.limit + EXCESS)
+    """Enrolls a greedy service, because people cannot subscribe."""
+    gateways, administrator = callers.gateways, f"{AT}-administrator"
+    wallet = load_testnet(callers.network.path).new_wallet("subscriber", "service", AT)
+    builder = gateways.builder(callers.network.wallet(administrator))
+    builder.enroll(card(wallet), ["TREAT"])
+    await gateways.commit(AT, builder, administrator)
+    gateways.staff["subscriber"] = wallet
+    for _ in range(table.share + EXCESS):
+        reply = await gateways.request(
+            AT, "POST", "/Subscription", "subscriber", resource=FHIR_SUBSCRIPTION
+        )
+        assert reply.status in {201, 429}, reply.body
 
 
 async def searches(callers: Callers, _: Table) -> None:
@@ -353,9 +366,7 @@ async def subscribes(callers: Callers, number: int) -> None:
 
 
 async def subscribes_to_fhir(callers: Callers, _: int) -> None:
-    reply = await callers.gateways.request(
-        AT, "POST", f"{callers.network.base(AT)}/fhir/R4/Subscription", json=FHIR_SUBSCRIPTION
-    )
+    reply = await callers.gateways.request(AT, "POST", "/Subscription", resource=FHIR_SUBSCRIPTION)
     assert reply.status == 201, reply.body
     await callers.request("DELETE", f"/fhir/R4/Subscription/{reply.document['id']}", 204)
 
