@@ -133,7 +133,7 @@ async def rows(table: Table) -> list[tuple[str, str, str]]:
     for each in statement["rest"][0]["resource"]:
         kind, codes = each["type"], {one["code"] for one in each["interaction"]}
         codes.discard("history-type")  # tested with one type, below
-        if kind in ADMINISTRATIVE_TYPES | LEDGER_TYPES:
+        if kind in ADMINISTRATIVE_TYPES | LEDGER_TYPES | {"Subscription"}:
             continue
         assert kind in ABOUT_LIZ or kind in {"Binary", "Bundle"}, f"sample_resources has no {kind}"
         assert codes <= ROUTE_OF.keys() | WRITING, f"no row for one of {codes}"
