@@ -285,6 +285,7 @@ def test_capability_statement_matches_the_tables() -> None:
         "history-system",
     }
     resources = {each["type"]: each for each in rest["resource"]}
+    del resources["Subscription"]  # It is no record, so it has no row.
     assert resources.keys() == SUPPORTED.keys()
     for name, each in resources.items():
         assert {one["code"] for one in each["interaction"]} == set(SUPPORTED[name].interactions)
