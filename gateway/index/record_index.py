@@ -574,17 +574,19 @@ class RecordIndex:
         with self._chain.snapshot() as state:
             for record in dict.fromkeys(records):
                 entry, known = queries.record(state, record), indexed.get(record)
-                # Only a read in an emergency adds the copy of a Patient's details to the index.
-                if entry is None or (not known and original_of(state, record, entry)):
+                if entry is None:
+                    continue
+                is_ours = self._is_ours(state, record, entry)
+                # Only a read adds another author's record, or the copy of a Patient's details.
+                if not known and (not is_ours or original_of(state, record, entry)):
                     continue
                 may_be_used = entry.version > 1 and (
                     not known or _may_be_used(state, record, known)
                 )
-                if may_be_used and self._is_ours(state, record, entry):
+                if may_be_used and is_ours:
                     changed.append(record)
                 if known and known.version == entry.version and not force:
                     continue
-                is_ours = self._is_ours(state, record, entry)
                 is_own_deletion = entry.retracted and entry.organization == self._chain.member
                 if is_own_deletion and (force or not known or known.version < entry.version - 1):
                     # The last content is indexed and withdrawn at once, which keeps its names.
