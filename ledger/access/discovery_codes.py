@@ -31,7 +31,7 @@ DISCOVERY_REJECTIONS: Final[Mapping[str, Explanation]] = MappingProxyType(
         "discovery.not_askable": Explanation(
             "The member is the asker itself, is unknown or suspended, or has not turned on "
             "finding patients.",
-            "Name only other members that GET /v1/discovery/members lists.",
+            "Name only other members that are active and have turned it on.",
         ),
         "discovery.not_asker": Explanation(
             "Only the organization that asked a question can close it.", "Check the question's id."

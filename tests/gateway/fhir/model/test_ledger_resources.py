@@ -292,7 +292,7 @@ def test_capability_statement_matches_the_tables() -> None:
         assert ("searchParam" in each) == SUPPORTED[name].allows("search-type")
     assert resources["Observation"]["searchInclude"] == ["Observation:subject"]
     assert [each["name"] for each in resources["Patient"]["operation"]] == [
-        "validate", "everything", "summary", "export",
+        "validate", "everything", "match", "summary", "export",
     ]  # fmt: skip
     assert resources["Binary"]["conditionalCreate"] is False
     model = import_module("fhir.resources.R4B.capabilitystatement").CapabilityStatement

@@ -34,6 +34,7 @@ ABOUT_OTHER_THINGS = {
     "activity",
     "chain",
     "cosignings",
+    "discovery",
     "genesis",
     "history",
     "network",
@@ -43,7 +44,7 @@ ABOUT_OTHER_THINGS = {
     *("shipments", "recalls", "lots", "verifications", "alerts", "supply", "stock", "notices"),
 }
 """`state`, `events` and `receipts` have their own tests below. `organizations` is for privacy
-officers (`test_privacy`)."""
+officers (`test_privacy`), and `discovery` names no patient (`test_hiding`)."""
 TABLE = [
     route
     for route in ROUTES
