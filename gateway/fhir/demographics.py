@@ -43,6 +43,7 @@ class Demographics(Redacted, frozen=True):
     `numbers` are the current patient numbers and `former` the past ones, each as `issuer|value`.
     A name with two spellings has both, as in `muller|mueller`.
     `elements` names the Patient's top-level elements that describe the person.
+    `givens_by_name` has the given names of each name, if several names have any.
     """
 
     numbers: Annotated[tuple[_Number, ...], Meta(max_length=NUMBERS_MAX)]
@@ -52,6 +53,7 @@ class Demographics(Redacted, frozen=True):
     sex: Annotated[str, Meta(max_length=6)]
     givens: Annotated[tuple[str, ...], Meta(max_length=NAMES_MAX)] = ()
     elements: tuple[str, ...] = ()
+    givens_by_name: tuple[tuple[str, ...], ...] = ()
 
     def values(self, detail: str) -> tuple[str, ...]:
         """Returns this person's known values for the Patient element `detail`, such as `gender`."""
@@ -80,7 +82,17 @@ def demographics_of(resource: dict[str, Value], at_ms: int) -> Demographics | No
         sex if sex in _SEXES else "",
         _names(resource, "given")[:NAMES_MAX],
         tuple(sorted({_CHOICES.get(each, each) for each in resource} - _BOOKKEEPING)),
+        _givens_by_name(resource),
     )
+
+
+def _givens_by_name(patient: dict[str, Value]) -> tuple[tuple[str, ...], ...]:
+    names = list(_objects(patient.get("name")))
+    if len(names) < 2:
+        return ()
+    found = (_names({"name": [name]}, "given")[:NAMES_MAX] for name in names)
+    distinct = tuple(dict.fromkeys(filter(None, found)))
+    return distinct[:NAMES_MAX] if len(distinct) > 1 else ()
 
 
 def excess(patient: dict[str, Value], at_ms: int) -> str | None:

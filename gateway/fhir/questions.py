@@ -105,6 +105,7 @@ def _grade_person(
 ) -> Grade | None:
     if contradictions(sought, *records):
         return None
+    records = [variant for record in records for variant in _by_name(record)]
     fitting = [
         record
         for record in records
@@ -121,10 +122,20 @@ def _grade_person(
     return None
 
 
+def _by_name(record: Demographics) -> list[Demographics]:
+    """Returns `record` once for each of its names, since each has its own first given name."""
+    return [replace(record, givens=givens) for givens in record.givens_by_name] or [record]
+
+
 def _has_name(sought: Demographics, record: Demographics) -> bool:
     families = set(spellings(sought.families)).intersection(spellings(record.families))
     first_names = set(spellings(sought.givens[:1])).intersection(spellings(record.givens[:1]))
-    return bool(families and first_names)
+    # One system stores "Mary Ann" as one given name, and another as two.
+    return bool(families) and (bool(first_names) or _joined(sought) == _joined(record) != "")
+
+
+def _joined(person: Demographics) -> str:
+    return "".join(name.partition("|")[0] for name in person.givens)
 
 
 def _may_be_twins(sought: Demographics, records: Sequence[Demographics]) -> bool:

@@ -28,6 +28,11 @@ def person(name="Anna/Berg", born="1980-05-17", sex="female", **numbers):
     return {element: value for element, value in resource.items() if value}
 
 
+def named(*names):
+    """Returns a Patient with several names, each given as the list of its given names."""
+    return person() | {"name": [{"family": "Berg", "given": given} for given in names]}
+
+
 def graded(asked, *people):
     """Returns the grade of each of `people`, who are a Patient or a list of merged Patients."""
     known = {
@@ -70,6 +75,15 @@ ONE_PERSON = {
     "F7 another family name": (ANNA, person("Anna/Holm"), None),
     "F7 another birth date": (ANNA, person(born="1980-05-18"), None),
     "F7 parts of two Patients": (ANNA, [person("Anna/Holm"), person("Eva/Berg")], None),
+    "F7 the second of two names": (ANNA, named(["Babygirl"], ["Anna"]), "probable"),
+    "F7 a further name of the second": (ANNA, named(["Eva"], ["Ida", "Anna"]), None),
+    "F7 two words are one name": (person("Anna Eva/Berg"), named(["Anna Eva"]), "probable"),
+    "F7 one name is two words": (named(["Anna-Eva"]), person("Anna Eva/Berg"), "probable"),
+    "F8 a nickname is no further name": (
+        person("Anna Eva/Berg"),
+        named(["Anna"], ["Nan"]),
+        "probable",
+    ),
     "F8 another sex": (person(sex="male"), ANNA, None),
     "F8 another sex when merged": (person(sex="male"), [person(sex=""), ANNA], None),
     "F8 another trusted number": (person(national="2"), NUMBERED, None),
