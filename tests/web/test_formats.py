@@ -84,7 +84,7 @@ def test_commits_an_action_with_a_note(devices: Devices, consortium: Consortium)
                 await lib.openNote(session, note.hash, given)];""",
         patient,
     )
-    assert decoded == action
+    assert decoded == action | {"signed": False}
     keyring = consortium.wallet(f"patient-{patient}").keyring()
     assert (
         open_note(bytes.fromhex(note), consortium.network.chain_id, bytes.fromhex(patient), keyring)
