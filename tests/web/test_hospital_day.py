@@ -61,4 +61,6 @@ def test_patient_sees_an_officers_lookup(devices: Devices, consortium: Consortiu
     shows(page, "A privacy officer at Hospital A", "They looked up this list by your record number")
     expect(page.get_by_role("alert")).to_have_count(0)
     check(page)
-    shows(devices.open(officer, "privacy/accesses"), "Lookup by record number")
+    # The network is shared, so other tests' unusual reads fill the first page of the whole list.
+    own = f"privacy/accesses?actor={consortium.wallet(officer).principal.hex()}"
+    shows(devices.open(officer, own), "Lookup by record number")
