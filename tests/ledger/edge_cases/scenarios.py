@@ -1230,13 +1230,9 @@ UNREPEATABLE: Final = (
     recount_activation,
     accept_handover,
     approve_custodians,
-    turn_discovery_on,
-    answer_question,
-    close_question,
 )
-"""Scenarios that cannot share a test network: they change the voters, schedule new rules, give an
-approval that it waives, can turn a member off for other scenarios, or race with its gateways, which
-answer and close questions by themselves."""
+"""Scenarios that cannot share a test network: they change the voters, schedule new rules, or give
+an approval that it waives."""
 SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     enroll,
     enroll_service,

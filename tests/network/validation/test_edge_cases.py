@@ -54,10 +54,13 @@ from tests.ledger.edge_cases.owners import Owners
 from tests.ledger.edge_cases.scenarios import (
     CUSTODIANS,
     UNREPEATABLE,
+    answer_question,
+    close_question,
     founding,
     log_access_to_a_category,
     rekey,
     reversals,
+    turn_discovery_on,
 )
 from tests.ledger.edge_cases.trials import Case, Trial, try_all
 from tests.ledger.edge_cases.values import locations_of, replaced
@@ -92,6 +95,9 @@ RACE_CODES = {
     "supply.event_exists",
 }
 """Errors that mean that another scenario or a gateway used the same id or acted first."""
+RACING = (answer_question, close_question, turn_discovery_on)
+"""Real gateways answer and close questions by themselves, and a member that an edge case turns off
+is off for every other scenario."""
 
 
 @pytest.fixture
@@ -293,7 +299,8 @@ def patient_of(run: str) -> bytes:
 
 @cache
 def repeatable_trials() -> list[Trial]:
-    return [each for each in try_all() if each.case.scenario not in UNREPEATABLE]
+    left_out = (*UNREPEATABLE, *RACING)
+    return [trial for trial in try_all() if trial.case.scenario not in left_out]
 
 
 async def test_no_accepted_edge_case_stops_a_node(network: Testnet) -> None:
