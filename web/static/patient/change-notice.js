@@ -2,9 +2,11 @@
 
 import { unreachable } from "../lib/problems.js";
 import { Button, Loaded, href, html, useLoad } from "../lib/ui.js";
-import { dateTime, t } from "../lib/i18n.js";
+import { dateTime, loadPart, t } from "../lib/i18n.js";
 import { Reveal, shortNumber } from "./frame.js";
 /** @import {View} from "./frame.js" */
+
+await loadPart("access");
 
 /** @param {{view: View, id: string, change: any}} props */
 export function ChangeNotice({ view: { patient, done }, id, change }) {
