@@ -1,5 +1,5 @@
 # Sourced by the other scripts. Creates .venv and installs Medlock into it when that is needed.
-# Requires Python 3.11 to 3.14 and, for the first run, network access. Does not require root.
+# Requires Python 3.15, a C++ compiler and, for the first run, network access. Does not require root.
 # Set PYTHON to choose an interpreter.
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -13,9 +13,9 @@ has() {
     command -v "$1" >/dev/null
 }
 
-# is_supported PYTHON: succeeds if PYTHON runs and is version 3.11 to 3.14.
+# is_supported PYTHON: succeeds if PYTHON runs and is version 3.15 or later.
 is_supported() {
-    "$1" -c 'import sys; sys.exit(not (3, 11) <= sys.version_info[:2] <= (3, 14))' 2>/dev/null
+    "$1" -c 'import sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null
 }
 
 # can_create_venv PYTHON: Debian ships ensurepip separately, and uv does not need it.
@@ -23,15 +23,63 @@ can_create_venv() {
     has uv || "$1" -c 'import ensurepip, venv' 2>/dev/null
 }
 
-# can_install_plyvel PYTHON: plyvel has wheels up to Python 3.12. Later versions compile it, which
-# takes a C++ compiler and the headers of LevelDB and Python.
-can_install_plyvel() {
+# Prints the first Python that can install Medlock: $PYTHON, one on the PATH, one from pyenv, or one
+# that uv provides.
+find_python() {
+    local candidate lacks_venv=""
+    if [ -n "${PYTHON:-}" ] && ! is_supported "$PYTHON"; then
+        fail "PYTHON=$PYTHON is not a working Python 3.15 or later." \
+            "Set PYTHON to a supported version, or unset it to search for one."
+    fi
+    for candidate in ${PYTHON:+"$PYTHON"} "$(type -p python3)" "$(type -p python3.15)" \
+        "${PYENV_ROOT:-${HOME:-}/.pyenv}"/versions/3.15*/bin/python3; do
+        if ! is_supported "$candidate"; then
+            continue
+        elif can_create_venv "$candidate"; then
+            echo "$candidate"
+            return
+        fi
+        lacks_venv="${lacks_venv:-$candidate}"
+    done
+    if has uv && { uv python find --system 3.15 2>/dev/null ||
+        { uv python install 3.15 >&2 && uv python find --system 3.15; }; }; then
+        return
+    elif [ -n "$lacks_venv" ]; then
+        fail "$lacks_venv cannot create a virtual environment: its ensurepip module is missing." \
+            "Run \`sudo apt-get install python3-venv\`. Without root, install uv instead."
+    fi
+    fail "Medlock requires Python 3.15 or later, and none was found." \
+        "Install it or uv, or set PYTHON to the path of a supported interpreter."
+}
+
+# can_compile_plyvel PYTHON: plyvel has no wheel for this Python. Compiling it takes a C++ compiler
+# and the headers of LevelDB and Python.
+can_compile_plyvel() {
     local include
-    "$1" -c 'import sys; sys.exit(sys.version_info >= (3, 13))' && return
     include="$("$1" -c 'import sysconfig; print(sysconfig.get_path("include"))')"
     # shellcheck disable=SC2086 # CXX and CPPFLAGS may hold several words
     printf '#include <Python.h>\n#include <leveldb/db.h>\n' |
         ${CXX:-c++} ${CPPFLAGS:-} -I "$include" -E -x c++ - >/dev/null 2>&1
+}
+
+# Unpacks the distribution's LevelDB into the user's cache, which needs no root, and points the
+# compiler to it. It is not in .venv, because pip and uv reuse a compiled plyvel elsewhere.
+unpack_leveldb() {
+    local folder="${XDG_CACHE_HOME:-${HOME:-/tmp}/.cache}/medlock/leveldb" package libraries
+    has apt-get && has dpkg-deb || return
+    if [ ! -e "$folder/complete" ]; then
+        echo "Downloading LevelDB into $folder." >&2
+        mkdir -p "$folder" || return
+        (cd "$folder" && apt-get -qq download libleveldb-dev libleveldb1d libsnappy1v5) || return
+        for package in "$folder"/*.deb; do
+            dpkg-deb --extract "$package" "$folder" || return
+        done
+        : >"$folder/complete"
+    fi
+    libraries="$(echo "$folder"/usr/lib/*-linux-*)"
+    export CPPFLAGS="${CPPFLAGS:-} -I$folder/usr/include"
+    # Only the older kind of search path also applies to Snappy, which LevelDB loads.
+    export LDFLAGS="${LDFLAGS:-} -L$libraries -Wl,--disable-new-dtags,-rpath,$libraries"
 }
 
 # Prints the command that installs what plyvel needs to compile on this system.
@@ -44,55 +92,20 @@ build_tools_command() {
         echo 'brew install leveldb && export CPPFLAGS="-I$(brew --prefix)/include"' \
             'LDFLAGS="-L$(brew --prefix)/lib"'
     else
-        echo "sudo apt-get install g++ libleveldb-dev python3-dev python3-venv"
+        echo "sudo apt-get install g++ libleveldb-dev python3-dev"
     fi
 }
 
-# Prints the first Python that can install Medlock: $PYTHON, one on the PATH, one from pyenv, or one
-# that uv provides. Those from pyenv come late, because it builds them without profile-guided
-# optimization by default, which makes them slower than a distribution's.
-find_python() {
-    local candidate lacks_headers="" lacks_venv="" on_path=()
-    local pyenv="${PYENV_ROOT:-${HOME:-}/.pyenv}"
-    while IFS= read -r candidate; do
-        [[ "$candidate" = "$pyenv"/* ]] || on_path+=("$candidate")
-    done < <(type -ap python3 python3.{14,13,12,11})
-    if [ -n "${PYTHON:-}" ] && ! is_supported "$PYTHON"; then
-        fail "PYTHON=$PYTHON is not a working Python 3.11, 3.12, 3.13 or 3.14." \
-            "Set PYTHON to a supported version, or unset it to search for one."
-    fi
-    for candidate in ${PYTHON:+"$PYTHON"} ${on_path[@]+"${on_path[@]}"} python3 \
-        "$pyenv"/versions/3.1[1-4].*/bin/python3; do
-        if ! is_supported "$candidate"; then
-            continue
-        elif ! can_install_plyvel "$candidate"; then
-            lacks_headers="${lacks_headers:-$candidate}"
-        elif ! can_create_venv "$candidate"; then
-            lacks_venv="${lacks_venv:-$candidate}"
-        else
-            [ -z "$lacks_headers" ] ||
-                echo "Using $candidate: $lacks_headers lacks the tools to compile plyvel." >&2
-            echo "$candidate"
-            return
-        fi
-    done
-    if has uv && { uv python find --system 3.12 2>/dev/null ||
-        { uv python install 3.12 >&2 && uv python find --system 3.12; }; }; then
-        return
-    elif [ -n "$lacks_headers" ]; then
-        fail "$lacks_headers must compile plyvel, but a C++ compiler or a header file is missing." \
-            "Run \`$(build_tools_command)\`. Without root, install uv or Python 3.12 instead."
-    elif [ -n "$lacks_venv" ]; then
-        fail "$lacks_venv cannot create a virtual environment: its ensurepip module is missing." \
-            "Run \`sudo apt-get install python3-venv\`. Without root, install uv instead."
-    fi
-    fail "Medlock requires Python 3.11, 3.12, 3.13 or 3.14, and none was found." \
-        "Install one of them or uv, or set PYTHON to the path of a supported interpreter."
+# prepare_for_plyvel PYTHON: ends the script unless PYTHON can compile plyvel.
+prepare_for_plyvel() {
+    can_compile_plyvel "$1" || { unpack_leveldb && can_compile_plyvel "$1"; } ||
+        fail "Medlock must compile plyvel, but a C++ compiler or a header file is missing." \
+            "Run \`$(build_tools_command)\`."
 }
 
 # Fails if .venv is missing, was left half created, or has another version than $PYTHON.
 is_venv_usable() {
-    is_supported .venv/bin/python && can_install_plyvel .venv/bin/python || return
+    is_supported .venv/bin/python || return
     has uv || .venv/bin/python -m pip --version >/dev/null 2>&1 || return
     [ -z "${PYTHON:-}" ] || [ "$("$PYTHON" -V 2>&1)" = "$(.venv/bin/python -V)" ]
 }
@@ -160,6 +173,7 @@ install() {
         return
     fi
     is_venv_usable || create_venv
+    prepare_for_plyvel .venv/bin/python
     echo "Installing Medlock into .venv with $(.venv/bin/python -V). This is needed only once." >&2
     # npm runs meanwhile. If it is missing or fails, the second step runs it again and shows why.
     { has npm && install_web_libraries ${1:+--dev}; } >/dev/null 2>&1 &

@@ -45,6 +45,8 @@ def test_rejects_every_character_that_python_classifies_as_invisible() -> None:
     for number in (*range(0xD800), *range(0xE000, sys.maxunicode + 1)):
         character = chr(number)
         category = unicodedata.category(character)
+        if category == "Cn":  # Noncharacters have the class BN, but are drawn as a box.
+            continue
         if (
             category in INVISIBLE
             or (category == "Zs" and character != " ")

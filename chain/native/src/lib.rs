@@ -1,6 +1,7 @@
 //! Optional batch verification of Ed25519 signatures, for `node/process/native.py` (ADR 0051).
 
 use ed25519_zebra::{batch::Verifier, Signature, VerificationKeyBytes};
+use getrandom::{rand_core::UnwrapErr, SysRng};
 
 /// Each row has a key (32 bytes), a signature (64), a little-endian length (4) and the message.
 fn verify_rows(mut rows: &[u8]) -> Option<()> {
@@ -13,16 +14,17 @@ fn verify_rows(mut rows: &[u8]) -> Option<()> {
         batch.queue((VerificationKeyBytes::from(*key), Signature::from_bytes(signature), message));
         rows = rest;
     }
-    batch.verify(rand_core::OsRng).ok()
+    batch.verify(UnwrapErr(SysRng)).ok()
 }
 
 /// Returns true if the rows are well formed and all of their signatures are valid (ZIP 215).
 ///
 /// # Safety
 /// `rows` must point to `size` readable bytes.
-#[no_mangle]
+#[unsafe(no_mangle)]
 pub unsafe extern "C" fn all_valid(rows: *const u8, size: usize) -> bool {
-    let rows = std::slice::from_raw_parts(rows, size);
+    // SAFETY: The caller guarantees it.
+    let rows = unsafe { std::slice::from_raw_parts(rows, size) };
     // A panic must not abort the node. After `false`, the caller checks each signature itself.
     std::panic::catch_unwind(|| verify_rows(rows).is_some()).unwrap_or(false)
 }
