@@ -8,7 +8,7 @@ import base64
 import binascii
 from collections.abc import Mapping
 from functools import cache
-from typing import Any, Final, TypeVar, cast, get_args
+from typing import Any, Final, cast, get_args
 
 import msgspec
 from msgspec import inspect
@@ -16,7 +16,6 @@ from msgspec import inspect
 from chain.codec import default_of, invalid_field
 from chain.errors import InvalidMessage
 
-T = TypeVar("T")
 TYPE_FIELD: Final = "type"
 
 
@@ -25,7 +24,7 @@ def to_document(value: Any) -> Any:
     return _to(value, _type_info(type(value)))
 
 
-def from_document(
+def from_document[T](
     shape: type[T], document: Any, field: str = "", *, ignore_unknown: bool = False
 ) -> T:
     """Converts JSON data to the type `shape`. Raises `InvalidMessage` naming the first bad field.
@@ -208,7 +207,7 @@ def _bytes_from(document: Any, *, hexadecimal: bool, field: str) -> bytes:
         raise InvalidMessage("document.wrong_type", field, "expected a string")
     try:
         raw = bytes.fromhex(document) if hexadecimal else _unbase64url(document)
-    except (ValueError, binascii.Error):
+    except ValueError, binascii.Error:
         form = "hex" if hexadecimal else "base64url"
         raise InvalidMessage("document.wrong_value", field, f"expected {form}") from None
     if document != (raw.hex() if hexadecimal else _base64url(raw)):

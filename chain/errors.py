@@ -54,7 +54,7 @@ class Kind(Enum):
         self.exit_code = exit_code
 
     @classmethod
-    def of(cls, status: int) -> "Kind":
+    def of(cls, status: int) -> Kind:
         """Returns the first kind with this HTTP error status, or else the most general one."""
         general = cls.INTERNAL if status >= 500 else cls.UNPROCESSABLE
         return next((kind for kind in cls if kind.status == status), general)

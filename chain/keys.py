@@ -118,7 +118,7 @@ def verify(public_key: bytes, signature: bytes, message: bytes) -> bool:
         return False
     try:
         bindings.crypto_sign_open(signature[1:] + message, public_key[1:])
-    except (CryptoError, ValueError):
+    except CryptoError, ValueError:
         return False
     return True
 

@@ -107,7 +107,7 @@ class ValidatorSet:
         return VALIDATORS.encode(Validators(self.validators))
 
     @staticmethod
-    def decode(raw: bytes) -> "ValidatorSet":
+    def decode(raw: bytes) -> ValidatorSet:
         """Decodes a validator set. Raises `InvalidMessage` unless it is canonical, sorted and
         valid."""
         wire = VALIDATORS.decode(raw)

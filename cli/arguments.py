@@ -103,7 +103,7 @@ def require(
     return decorate
 
 
-def proof_file(command: Callable[..., R]) -> Callable[..., R]:
+def proof_file[R](command: Callable[..., R]) -> Callable[..., R]:
     """Adds to `command` a FILE argument for a proof, and the options for verifying it offline. The
     command receives the loaded files as `genesis`, `checkpoint` and `history`."""
 

@@ -71,7 +71,7 @@ class Address:
     public_url: str | None = None
     """The node's public URL, if not the one used to connect. Sign-in assertions must name it."""
 
-    def elsewhere(self, base: str) -> "Address":
+    def elsewhere(self, base: str) -> Address:
         """Returns an `Address` for the API at the URL `base`, with the same timeout. It keeps this
         address's TLS settings only if `base` is this address's URL."""
         return self if base == self.base else Address(base, None, self.timeout_s)
@@ -136,7 +136,7 @@ timeout_option = click.option(
 )
 
 
-def connection_options(
+def connection_options[R](
     command: Callable[..., R], default_wallet: OwnWallet | None = "service"
 ) -> Callable[..., R]:
     """Adds the node and wallet options, which `command` receives together as `options`. Without

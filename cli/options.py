@@ -10,7 +10,7 @@ import sys
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, TypeVar, get_args
+from typing import Any, Final, get_args
 
 import click
 
@@ -25,7 +25,6 @@ from client.files import read_bounded
 from ledger.schema.fields import Outcome, Purpose
 from node.operator.errors import InvalidArgument
 
-R = TypeVar("R")
 DAYS_MAX: Final = 36_500
 PURPOSES: Final[dict[Purpose, str]] = {
     "TREAT": "treatment",
@@ -101,7 +100,7 @@ standing_option = click.option(
 )
 
 
-def note_option(command: Callable[..., R], prompt: str | None = None) -> Callable[..., R]:
+def note_option[R](command: Callable[..., R], prompt: str | None = None) -> Callable[..., R]:
     """Adds `--note-file` and passes the file's text to the command as `note`. If `prompt` is set,
     the note is required, and the user is prompted for it when there is no file."""
 
@@ -131,7 +130,7 @@ class Expiry:
         return await session.signing_ms() + self.days * DAY_MS
 
 
-def until_options(command: Callable[..., R]) -> Callable[..., R]:
+def until_options[R](command: Callable[..., R]) -> Callable[..., R]:
     """Adds `--until` and `--days`, two ways to give an expiry. `command` gets it as `expiry`."""
 
     @click.option("--until", type=end_timestamp, help="The last day (2026-12-31, UTC) or end time.")
@@ -210,7 +209,7 @@ async def decrypt_with_wallet(session: Session, owner: bytes, note: bytes | None
 async def _if_readable(note: Awaitable[str]) -> str | None:
     try:
         return await note
-    except (NotARecipient, Tampered, InvalidMessage):
+    except NotARecipient, Tampered, InvalidMessage:
         return None
     except ApiError as error:
         if error.status in {404, 410}:

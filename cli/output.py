@@ -11,7 +11,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, ParamSpec, TextIO, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TextIO
 
 import click
 
@@ -25,11 +25,9 @@ _LAST_SECOND: Final = 253_402_300_799
 """The end of the year 9999, which is the latest time that `datetime` supports."""
 Column = str | Callable[[Any], object]
 """A table column: the key of a field, or a function that computes the cell from an item."""
-P = ParamSpec("P")
-R = TypeVar("R")
 
 
-def json_option(command: Callable[P, R]) -> Callable[P, R]:
+def json_option[**P, R](command: Callable[P, R]) -> Callable[P, R]:
     """Adds `--json` and stores it in the click context, where `wants_json` finds it."""
 
     @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
@@ -174,7 +172,7 @@ class Bar:
         self._bar: Progress | None = None
         self._task: TaskID | None = None
 
-    def __enter__(self) -> "Bar":
+    def __enter__(self) -> Bar:
         return self
 
     def __exit__(

@@ -654,7 +654,7 @@ async def connect(
         yield Client(transport, inline_bytes_max=inline_bytes_max)
 
 
-def decode(response: type[T], json: Any) -> T:
+def decode[T](response: type[T], json: Any) -> T:
     """Converts a node's JSON to the type `response`, ignoring fields that newer nodes add.
 
     Raises `ApiError` if the JSON does not match the type.

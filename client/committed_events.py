@@ -31,7 +31,7 @@ async def download_document(
     try:
         key = await reader.category_key(document_name(entry))
         return open_document(await api.attachment(entry.content.ciphertext), entry, key, chain_id)
-    except (NotARecipient, Tampered, InvalidMessage):
+    except NotARecipient, Tampered, InvalidMessage:
         return None
     except ApiError as error:
         if error.status not in _GONE:

@@ -5,7 +5,7 @@ an access rule in `node.api.routes`, the OpenAPI document is generated from thos
 `Client.get` and `Client.items` decode the same types.
 """
 
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, TypeVar
 
 from chain.genesis import Genesis
 from chain.history import HistoryProof
@@ -36,7 +36,7 @@ from ledger.schema.supply_fields import SupplyId
 T = TypeVar("T")
 
 
-class Endpoint(Generic[T]):
+class Endpoint[T]:
     """A path, with placeholders in braces, and the type that `GET` returns for it. `has_proof` is
     true if the response can contain a proof, which may be very large because it lists every change
     of the validator set."""

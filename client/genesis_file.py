@@ -2,7 +2,7 @@
 
 import json
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -19,8 +19,6 @@ from ledger.schema.identity import OrganizationEntry
 _PUBLIC_MODE: Final = 0o644
 _HISTORY_BYTES_MAX: Final = 1 << 14
 _CARD_BYTES_MAX: Final = 1 << 18
-
-T = TypeVar("T")
 
 
 class MemberList(Record, frozen=True):
@@ -81,12 +79,12 @@ def write_document(path: Path, document: Any) -> None:
     write_atomically(path, f"{text}\n".encode(), _PUBLIC_MODE)
 
 
-def _load(path: Path, shape: type[T], bytes_max: int) -> T:
+def _load[T](path: Path, shape: type[T], bytes_max: int) -> T:
     raw = read_bounded(path, bytes_max)
     if len(raw) > bytes_max:
         raise InvalidMessage("document.too_large", "", f"the file exceeds {bytes_max} bytes")
     try:
         document = msgspec.json.decode(raw)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise InvalidMessage("document.malformed", "", "not valid JSON") from None
     return from_document(shape, document)

@@ -163,7 +163,7 @@ class RecordReader:
         )
         try:
             key = await self._unsealed(epoch.entry.seals, name)
-        except (NotARecipient, Tampered):
+        except NotARecipient, Tampered:
             # A seal to a key that the reader has lost is indistinguishable from a tampered one.
             grant = await self._find_grant(name)
             if grant is None:

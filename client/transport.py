@@ -101,7 +101,7 @@ class Response:
         """Parses the body as JSON. Raises `ApiError` if it is malformed."""
         try:
             return msgspec.json.decode(self.body)
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             raise unusable("the response is not valid JSON") from None
 
 
@@ -320,7 +320,7 @@ class Transport:
                 "use a host name that is in the certificate, and set SSL_CERT_FILE to the root of "
                 "a private authority; the node must send a current certificate with its chain",
             ) from None
-        except (aiohttp.ClientSSLError, aiohttp.ServerFingerprintMismatch):
+        except aiohttp.ClientSSLError, aiohttp.ServerFingerprintMismatch:
             raise ApiError(
                 "api.tls",
                 "the node's certificate is not trusted, or the node does not use TLS",
@@ -498,7 +498,7 @@ def _problem(response: Response) -> ApiError:
     error with shortened, printable text."""
     try:
         document = msgspec.json.decode(response.body[:PROBLEM_BYTES_MAX])
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         document = None
     details = document if isinstance(document, dict) else {}
     match details:

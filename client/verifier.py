@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from hashlib import sha256
-from typing import Final, TypeVar
+from typing import Final
 
 from chain.block import Header
 from chain.certificate import NEEDS_STATEMENT, Certificate
@@ -19,7 +19,6 @@ from client.errors import ClientError
 from client.models.node import TimeProof
 from ledger.actions import ACTION, Action
 
-T = TypeVar("T")
 _GET_HISTORY: Final = (
     "get the proof for this block and checkpoint with medlock chain history; if that fails too, "
     "confirm the checkpoint with another member"
@@ -146,7 +145,7 @@ def _check_not_before(header: Header, checkpoint: Checkpoint | None) -> None:
         raise InvalidMessage("checkpoint.later", "", "the proof is older than the checkpoint")
 
 
-def _checked(what: str, check: Callable[[], T]) -> T:
+def _checked[T](what: str, check: Callable[[], T]) -> T:
     try:
         return check()
     except InvalidMessage as error:

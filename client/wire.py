@@ -58,7 +58,7 @@ def from_base64url(text: object, field: str) -> bytes:
         raise InvalidMessage("document.wrong_type", field, "expected a string")
     try:
         raw = base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
-    except (ValueError, binascii.Error):
+    except ValueError, binascii.Error:
         raise InvalidMessage("document.wrong_value", field, "expected base64url") from None
     if to_base64url(raw) != text:
         raise InvalidMessage("document.wrong_value", field, "the base64url text is not canonical")

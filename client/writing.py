@@ -153,7 +153,7 @@ async def _has_ended(api: Client, name: CategoryName) -> bool:
 async def _known_key(reader: RecordReader, name: CategoryName) -> CategoryKey | None:
     try:
         return await reader.category_key(name)
-    except (NotARecipient, Tampered, InvalidMessage):
+    except NotARecipient, Tampered, InvalidMessage:
         # A key that this wallet cannot decrypt must not block its writes. A new key replaces it.
         return None
 

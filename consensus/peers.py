@@ -5,7 +5,7 @@ Also rate-limits the blocks sent to a single peer (rules 10 and 11 of docs/conse
 
 from collections import OrderedDict
 from collections.abc import Container
-from typing import Final, TypeVar
+from typing import Final
 
 from chain.validators import ValidatorSet
 from consensus.messages import Status
@@ -17,7 +17,6 @@ REQUESTED_BLOCKS_MAX: Final = 4
 REQUEST_PERIOD_S: Final = 600.0
 """The window for rate-limiting a peer's requests for empty blocks. An abstaining validator makes
 such requests, because it needs at least two new blocks before it may vote again."""
-T = TypeVar("T")
 
 
 class Peers:
@@ -170,5 +169,5 @@ class Peers:
         self._block_requests = _filtered(known, self._block_requests)
 
 
-def _filtered(known: Container[str], table: dict[str, T]) -> dict[str, T]:
+def _filtered[T](known: Container[str], table: dict[str, T]) -> dict[str, T]:
     return {member: value for member, value in table.items() if member in known}

@@ -232,7 +232,7 @@ def time_zone_of(config: NodeConfig) -> tzinfo:
         return ZoneInfo(config.time_zone)
     try:
         return tzlocal.reload_localzone()
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except ZoneInfoNotFoundError, ValueError, OSError:
         raise InvalidSetting(
             "time_zone is not set, and the system time zone cannot be determined",
             fix='set it in node.toml, for example time_zone = "Europe/Berlin"',

@@ -44,7 +44,7 @@ def added_after(version: int) -> list[object]:
 
 
 @cache
-def in_version(codec: Codec[T], version: int) -> Codec[T]:
+def in_version[T](codec: Codec[T], version: int) -> Codec[T]:
     """Returns a codec that decodes like `codec`, but only the values of the rules `version`."""
     hidden = added_after(version)
     shape = _without(codec.shape, hidden) if hidden else codec.shape

@@ -1,7 +1,7 @@
 """Stateless checks of actions, beyond the types of their fields."""
 
 from collections.abc import Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from chain.card import check_card_content
 from chain.errors import InvalidMessage
@@ -36,8 +36,6 @@ from ledger.schema.record import RecordAmend, RecordPut
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from ledger.schema.stock import NoticePost
 from ledger.supply.events.wellformed import check_capture, check_product, check_totals
-
-Ordered = TypeVar("Ordered", bytes, str)
 
 _CITED_BYTES: Final = (32, 48)
 """The lengths of an emergency's id and of a consent's."""
@@ -119,7 +117,7 @@ def _check_keys(
         check_encryption_key(action.encryption_key, f"{field}.encryption_key")
 
 
-def check_ordered(values: Sequence[Ordered], field: str) -> None:
+def check_ordered[Ordered: (bytes, str)](values: Sequence[Ordered], field: str) -> None:
     """Requires distinct values in ascending order, so that a set has exactly one encoding."""
     if list(values) != sorted(set(values)):
         raise InvalidMessage("action.not_in_order", field, "the list must be sorted and distinct")

@@ -24,7 +24,7 @@ class FairBudget:
         """The amount used by each party and each of its users. The key `()` has the total."""
 
     @classmethod
-    def among(cls, total: int, owners: Iterable[Hashable]) -> "FairBudget":
+    def among(cls, total: int, owners: Iterable[Hashable]) -> FairBudget:
         """Returns a budget of size `total` that is already partly used. `owners` has one element
         for each unit in use, which is the party that uses it."""
         budget = cls(total)

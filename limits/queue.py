@@ -4,13 +4,9 @@ from collections import deque
 from collections.abc import Hashable
 from heapq import heappop, heappush
 from itertools import count
-from typing import Generic, TypeVar
-
-Owner = TypeVar("Owner", bound=Hashable)
-Item = TypeVar("Item")
 
 
-class _Waiting(Generic[Item]):
+class _Waiting[Item]:
     __slots__ = ("items", "size")
 
     def __init__(self) -> None:
@@ -18,7 +14,7 @@ class _Waiting(Generic[Item]):
         self.size = 0
 
 
-class FairQueue(Generic[Owner, Item]):
+class FairQueue[Owner: Hashable, Item]:
     """A queue that takes turns among producers (owners), and serves each one's items in order.
 
     The owner served least so far goes next. Each item has a size, in any unit, and one owner's

@@ -2,14 +2,9 @@
 
 from collections import OrderedDict
 from collections.abc import Hashable, Iterator
-from typing import Generic, TypeVar
-
-Owner = TypeVar("Owner", bound=Hashable)
-Key = TypeVar("Key", bound=Hashable)
-Value = TypeVar("Value")
 
 
-class FairTable(Generic[Owner, Key, Value]):
+class FairTable[Owner: Hashable, Key: Hashable, Value]:
     """A table of at most `entries_max` entries, each of which belongs to an owner: the party that
     added it.
 

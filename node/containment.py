@@ -11,18 +11,17 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Final, TypeVar
+from typing import Final
 
 from chain.errors import InvalidMessage, Rejected
 from ledger.execute import ExecutionFailed, defect_error
 from node.health.metrics import Metrics
 from storage.errors import StoreProblem
 
-T = TypeVar("T")
 _LOG: Final = logging.getLogger("medlock.node")
 
 
-async def failing(
+async def failing[T](
     work: Callable[[Sequence[T]], Awaitable[None]],
     items: Sequence[T],
     *,
@@ -83,7 +82,7 @@ def contained(metrics: Metrics) -> Iterator[None]:
     """Turns an unexpected error in a transaction's checks into `InvalidMessage`, and counts it."""
     try:
         yield
-    except (InvalidMessage, Rejected):
+    except InvalidMessage, Rejected:
         raise
     except Exception as error:  # noqa: BLE001 - a transaction must not stop the node
         raise transaction_failed(error, metrics) from None

@@ -33,8 +33,8 @@ def using(workers: Workers) -> Iterator[None]:
         CHOSEN.reset(token)
 
 
-async def run_sized(
-    workers: Workers, work: Callable[[], T], *, is_small: bool, lock: "RLock | None" = None
+async def run_sized[T](
+    workers: Workers, work: Callable[[], T], *, is_small: bool, lock: RLock | None = None
 ) -> T:
     """Runs `work` in one of the `workers`. If `is_small` is true, runs it directly in the event
     loop instead, which costs less than switching to a thread.

@@ -46,7 +46,7 @@ class Connection:
         limits: Limits,
         clock: Callable[[], float],
         wall_ms: Callable[[], int],
-        frame: Callable[["Connection", int, bytes], Awaitable[None] | None],
+        frame: Callable[[Connection, int, bytes], Awaitable[None] | None],
     ) -> None:
         """`dialer` is the member that opened the connection. `instance` is a random ID that changes
         whenever the peer restarts, and `version` is the wire version. `frame` handles each received

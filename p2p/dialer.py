@@ -54,7 +54,7 @@ async def dial(
             compress=0,
             decode_text=False,
         )
-    except (ClientError, OSError):
+    except ClientError, OSError:
         raise
     except Exception as error:
         # Other members choose the address, so no exception that it causes (in the URL parser or the

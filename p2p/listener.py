@@ -89,7 +89,7 @@ class Listener:
                 await readable(self._socket)
                 try:
                     accepted, address = self._socket.accept()
-                except (BlockingIOError, ConnectionAbortedError):
+                except BlockingIOError, ConnectionAbortedError:
                     continue  # the client has disconnected
                 except OSError as error:
                     _LOG.warning("cannot accept a peer connection: %s", error.strerror)

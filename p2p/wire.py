@@ -263,7 +263,7 @@ def decode(kind: int, payload: bytes) -> BulkMessage:
     """Decodes a frame from the bulk channel. Raises `InvalidMessage` if it is malformed."""
     try:
         codec = CODECS[Kind(kind)]
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         raise InvalidMessage(
             "frame.unknown_kind", "frame.kind", "wrong frame kind for this channel"
         ) from None

@@ -27,7 +27,7 @@ class Violation(Exception):  # noqa: N818 - named for the condition
         self.height = height
         self.description = description
 
-    def __reduce__(self) -> tuple[type["Violation"], tuple[str, str, int, str]]:
+    def __reduce__(self) -> tuple[type[Violation], tuple[str, str, int, str]]:
         return Violation, (self.invariant, self.node, self.height, self.description)
 
 

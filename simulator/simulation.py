@@ -606,7 +606,7 @@ class Simulation(Cluster):
         """Returns the names of unfinished tasks, which are leaks once all nodes have stopped."""
         return sorted(task.get_name() for task in asyncio.all_tasks(self.loop))
 
-    def __enter__(self) -> "Simulation":
+    def __enter__(self) -> Simulation:
         return self
 
     def __exit__(

@@ -8,10 +8,8 @@ from dataclasses import dataclass
 from multiprocessing import get_context, resource_tracker
 from multiprocessing.connection import Connection, wait
 from multiprocessing.context import SpawnProcess
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
-Task = TypeVar("Task")
-Result = TypeVar("Result")
 DEATHS_IN_A_ROW_MAX: Final = 8
 """The pool stops replacing workers after this many deaths with no result in between."""
 START_S_MAX: Final = 120.0
@@ -20,7 +18,7 @@ _LOOK_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True)
-class WorkerFailure(Generic[Task]):
+class WorkerFailure[Task]:
     """A worker ended without a result. `task` is None if it had not received one yet."""
 
     task: Task | None
@@ -28,7 +26,7 @@ class WorkerFailure(Generic[Task]):
 
 
 @dataclass(slots=True, eq=False)
-class _Worker(Generic[Task]):
+class _Worker[Task]:
     process: SpawnProcess
     connection: Connection
     since_s: float
@@ -37,7 +35,7 @@ class _Worker(Generic[Task]):
     killed: bool = False
 
 
-def results(
+def results[Task, Result](
     tasks: Sequence[Task],
     work: Callable[[Task], Result],
     *,
@@ -59,7 +57,7 @@ def results(
         pool.close()
 
 
-class _Pool(Generic[Task, Result]):
+class _Pool[Task, Result]:
     def __init__(
         self,
         tasks: list[Task],
@@ -111,7 +109,7 @@ class _Pool(Generic[Task, Result]):
         task = worker.task
         try:
             result = worker.connection.recv()
-        except (EOFError, OSError):
+        except EOFError, OSError:
             self._replace_dead(worker)
             yield WorkerFailure(task, self._last_cause)
             return

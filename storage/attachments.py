@@ -122,7 +122,7 @@ class AttachmentStore:
         compression: Compression = "snappy",
         disk: Disk | None = None,
         pairs: KeyValues | None = None,
-    ) -> "AttachmentStore":
+    ) -> AttachmentStore:
         """Creates a store. Its index is a new LevelDB, unless a database is passed as `pairs`."""
         disk = disk or RealDisk()
         files = PackFiles(disk, directory)
@@ -141,7 +141,7 @@ class AttachmentStore:
         compression: Compression = "snappy",
         disk: Disk | None = None,
         pairs: KeyValues | None = None,
-    ) -> "AttachmentStore":
+    ) -> AttachmentStore:
         """Opens a store, repairing torn writes and finishing interrupted erasures. Raises
         `StoreProblem` if it is missing, in use or damaged. A database passed as `pairs` replaces
         its LevelDB index."""
@@ -272,7 +272,7 @@ class AttachmentStore:
             self._limit_unsynced()
             return stored
 
-    def writer(self, digest: bytes | None, size: int, owner: bytes = NOBODY) -> "AttachmentWriter":
+    def writer(self, digest: bytes | None, size: int, owner: bytes = NOBODY) -> AttachmentWriter:
         """Returns a writer that streams an attachment into the store, and reserves `size` bytes of
         the quota of uploader `owner`. Pass None as `digest` if the hash is not known yet; it
         then gets the owner tag of the uploading principal. Raises

@@ -68,7 +68,7 @@ class LevelKeyValues:
         compression: Compression = None,
         cache_bytes: int = BLOCK_CACHE_BYTES,
         write_buffer_bytes: int = WRITE_BUFFER_BYTES,
-    ) -> "LevelKeyValues":
+    ) -> LevelKeyValues:
         """Creates a database. Raises `StoreExists` if `path` is not empty."""
         if path.exists() and any(path.iterdir()):
             raise StoreExists("store.exists", f"{path} is not empty")
@@ -82,7 +82,7 @@ class LevelKeyValues:
         compression: Compression = None,
         cache_bytes: int = BLOCK_CACHE_BYTES,
         write_buffer_bytes: int = WRITE_BUFFER_BYTES,
-    ) -> "LevelKeyValues":
+    ) -> LevelKeyValues:
         """Opens a database. Raises `StoreMissing`, `StoreBusy` or `StoreDamaged`."""
         if not path.is_dir() or not any(path.iterdir()):
             raise StoreMissing("store.missing", f"there is no database in {path}", file=path.name)
@@ -92,7 +92,7 @@ class LevelKeyValues:
         return LevelKeyValues(path, database)
 
     @staticmethod
-    def open_unchanged(path: Path, scratch: Path) -> "LevelKeyValues":
+    def open_unchanged(path: Path, scratch: Path) -> LevelKeyValues:
         """Opens the database in `path` without changing it. Its files are linked or copied into the
         empty directory `scratch`, where LevelDB then writes. Raises the same errors as `open`."""
         if not (path / "CURRENT").exists():
@@ -146,7 +146,7 @@ class LevelKeyValues:
     def _open_log(self) -> BinaryIO:
         return max(self.path.glob("[0-9]*.log"), key=lambda path: int(path.stem)).open("rb")
 
-    def snapshot(self) -> "_Reader":
+    def snapshot(self) -> _Reader:
         """Returns a consistent snapshot, as a context manager that releases it."""
         return _Reader(self._database.snapshot(), self._translate)
 
@@ -236,7 +236,7 @@ def _lock_holder(lock: Path) -> int | None:
         with lock.open("rb+") as file:
             query = _FLOCK.pack(fcntl.F_WRLCK, 0, 0, 0, 0)
             kind, _, _, _, pid = _FLOCK.unpack(fcntl.fcntl(file, fcntl.F_GETLK, query))
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return None
     return int(pid) if kind != fcntl.F_UNLCK and pid > 0 else None
 

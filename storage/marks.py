@@ -51,7 +51,7 @@ class HighWaterMark:
         self._mark, self._slot = max(intact)
 
     @staticmethod
-    def create(disk: Disk, path: Path, mark: Mark) -> "HighWaterMark":
+    def create(disk: Disk, path: Path, mark: Mark) -> HighWaterMark:
         """Durably creates the file. Raises `FileExistsError` if it exists."""
         if disk.exists(path):
             raise FileExistsError(path)

@@ -229,7 +229,7 @@ def _translated(*, absent_ok: bool = False) -> Iterator[None]:
     bucket setting is suppressed."""
     try:
         yield
-    except (ObjectStoreProblem, AttachmentDamaged, AttachmentErased):
+    except ObjectStoreProblem, AttachmentDamaged, AttachmentErased:
         raise
     except S3Error as error:
         if not (absent_ok and error.code in _ABSENT):

@@ -45,7 +45,7 @@ class Location(Value, frozen=True):
         return _LOCATION.pack(self.pack, self.offset, self.size, self.hash)
 
     @staticmethod
-    def decode(raw: bytes) -> "Location":
+    def decode(raw: bytes) -> Location:
         return Location(*_LOCATION.unpack(raw))
 
 

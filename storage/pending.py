@@ -8,7 +8,7 @@ the change that they describe.
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import filterfalse, starmap
 from struct import Struct
-from typing import Final, TypeVar
+from typing import Final
 
 from chain.codec import Value
 from limits.budget import FairBudget, Path
@@ -27,8 +27,6 @@ _HASH_BYTES: Final = 32
 PARTY_BYTES: Final = 16
 NOBODY: Final = bytes(2 * PARTY_BYTES)
 """The quota account for attachments without a known uploader. Only the total quota limits it."""
-
-T = TypeVar("T")
 
 
 class PendingAttachment(Value, frozen=True, order=True):
@@ -160,6 +158,6 @@ def _path(owner: bytes) -> Path:
     return () if owner == NOBODY else (owner[:PARTY_BYTES], owner)
 
 
-def _parts(items: Sequence[T]) -> Iterator[Sequence[T]]:
+def _parts[T](items: Sequence[T]) -> Iterator[Sequence[T]]:
     for start in range(0, len(items), KEY_ENTRIES_MAX):
         yield items[start : start + KEY_ENTRIES_MAX]

@@ -185,7 +185,7 @@ class LedgerStore(BlockReader):
         mark: HighWaterMark | None = None,
         log: Segments | None = None,
         journal_changes: int = JOURNAL_CHANGES,
-    ) -> "LedgerStore":
+    ) -> LedgerStore:
         """Creates a store without blocks in the key-value database `pairs`. `mark` is the
         high-water mark. The state tree is saved to `log` after every `journal_changes` state
         changes. Only an in-memory store has no log."""
@@ -202,7 +202,7 @@ class LedgerStore(BlockReader):
         journal_changes: int = JOURNAL_CHANGES,
         *,
         quick: bool = False,
-    ) -> "LedgerStore":
+    ) -> LedgerStore:
         """Opens the store in the database `pairs`, with the arguments of `create`. Reads the whole
         state tree, unless `quick` is set and the tree has more than `KNOWN_KEYS_MAX` entries.
         Checking the opened store is left to `storage.integrity`."""

@@ -58,7 +58,7 @@ class Branch(msgspec.Struct, frozen=True, gc=False):
     bit for each child that still has to be written, and `addresses` locates the others."""
 
     hashed: bytearray
-    children: "list[Node]"
+    children: list[Node]
     addresses: bytes | bytearray
     unwritten: int = 0
 

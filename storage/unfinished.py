@@ -48,7 +48,7 @@ class UnfinishedStore(BlockReader):
         self._target = target
         try:
             self._all = self._open(compression)
-        except (StoreMissing, StoreDamaged):
+        except StoreMissing, StoreDamaged:
             if self.path.exists():
                 shutil.rmtree(self.path)
             with closing(create_store(self.path, compression=compression)) as store:

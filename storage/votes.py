@@ -53,7 +53,7 @@ _LOG: Final = "log"
 _MARK: Final = "mark"
 _SWITCH: Final = "switch"
 _OVERRIDE: Final = "override-"
-_MARKERS: Final[tuple["Condition", ...]] = ("forgotten", "contradicted")
+_MARKERS: Final[tuple[Condition, ...]] = ("forgotten", "contradicted")
 """The reasons to distrust the vote record that are each stored as an empty file of that name."""
 _UNFINISHED: Final = ".new"
 OVERRIDE_BYTES_MAX: Final = 4_096
@@ -146,7 +146,7 @@ class VoteStore:
         try:
             self._mark = HighWaterMark(self._disk, self.directory / _MARK)
             self._log = self._disk.open(self.directory / _LOG)
-        except (StoreDamaged, StoreMissing, FileNotFoundError):
+        except StoreDamaged, StoreMissing, FileNotFoundError:
             return StoredVotes(None, {}, "corrupt")
         frames = {path: _intact(self._read(path) or b"", 0) for path in self._slots}
         self._slots.sort(key=lambda path: _decode(frames[path]).sequence if frames[path] else -1)

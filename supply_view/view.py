@@ -126,7 +126,7 @@ class View:
             return False
         return True
 
-    def follow(self, original: "View") -> None:
+    def follow(self, original: View) -> None:
         """Adds the facts that `original` has got since this view was copied from it."""
         with original.snapshot() as snapshot, self._transaction():
             numbers = range(self._tables.last_number() + 1, snapshot.next_number)

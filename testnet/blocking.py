@@ -59,7 +59,7 @@ class LoopThread:
         self._thread.join()
 
 
-def block(coroutine: Coroutine[Any, Any, T]) -> T:
+def block[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Works like `asyncio.run`, but can also be called from asynchronous code."""
     with closing(LoopThread()) as thread:
         return thread.run(coroutine)
@@ -114,5 +114,5 @@ class BlockingClient:
         return call if callable(attribute) else attribute
 
 
-async def _collect(items: AsyncIterator[T]) -> list[T]:
+async def _collect[T](items: AsyncIterator[T]) -> list[T]:
     return [each async for each in items]

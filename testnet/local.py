@@ -289,7 +289,7 @@ class LocalNetwork:
     def _groups(self) -> list[list[str]]:
         return network.partition_groups(self._testnet)
 
-    def _start(self, names: Sequence[str]) -> dict[str, "subprocess.Popen[bytes]"]:
+    def _start(self, names: Sequence[str]) -> dict[str, subprocess.Popen[bytes]]:
         started = network.start(self._testnet, names)
         self._cleanup.callback(network.kill_started, started)
         return started

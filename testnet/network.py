@@ -77,7 +77,7 @@ class NodeStatus:
         }
 
 
-def start(testnet: Testnet, names: Sequence[str]) -> dict[str, "subprocess.Popen[bytes]"]:
+def start(testnet: Testnet, names: Sequence[str]) -> dict[str, subprocess.Popen[bytes]]:
     """Starts those of `names` that are not running, and returns their processes. If this fails or
     is interrupted, it kills the processes that it has started."""
     reserve(testnet.path, testnet.ports)
@@ -97,7 +97,7 @@ def start(testnet: Testnet, names: Sequence[str]) -> dict[str, "subprocess.Popen
     return started
 
 
-def kill_started(started: "dict[str, subprocess.Popen[bytes]]") -> None:
+def kill_started(started: dict[str, subprocess.Popen[bytes]]) -> None:
     """Kills the processes that `start` returned. Unlike `stop_all`, this also reaches a node that
     is still starting and has not locked its directory yet."""
     for process in started.values():
@@ -135,11 +135,11 @@ def is_down(testnet: Testnet) -> bool:
     count, because they may be about to restart."""
     try:
         return all(node.pid is None for node in load_testnet(testnet.path).nodes)
-    except (NoTestnet, FileNotFoundError):
+    except NoTestnet, FileNotFoundError:
         return True
 
 
-def restart(testnet: Testnet, name: str) -> "subprocess.Popen[bytes]":
+def restart(testnet: Testnet, name: str) -> subprocess.Popen[bytes]:
     directory = testnet.directory(name)
     state, _ = process_state(directory)
     if state != "stopped":
@@ -147,7 +147,7 @@ def restart(testnet: Testnet, name: str) -> "subprocess.Popen[bytes]":
     return start(testnet, [name])[name]
 
 
-async def await_api(testnet: Testnet, started: "dict[str, subprocess.Popen[bytes]]") -> None:
+async def await_api(testnet: Testnet, started: dict[str, subprocess.Popen[bytes]]) -> None:
     """Waits until the `started` nodes respond, whether or not the network has a quorum. Raises
     `NetworkNotReady` or `CannotListen` if one of them exits or takes too long."""
     deadline_s = time.monotonic() + READY_S
@@ -162,7 +162,7 @@ async def await_api(testnet: Testnet, started: "dict[str, subprocess.Popen[bytes
 
 async def await_ready(
     testnet: Testnet,
-    started: "dict[str, subprocess.Popen[bytes]]",
+    started: dict[str, subprocess.Popen[bytes]],
     progress: Callable[[int], None],
     timeout_s: float = READY_S,
 ) -> None:
@@ -332,7 +332,7 @@ async def _is_ready(session: aiohttp.ClientSession, testnet: Testnet, name: str)
             return reasons is not None and all(
                 each["code"] not in _TRANSIENT_REASONS for each in reasons
             )
-    except (aiohttp.ClientError, TimeoutError):
+    except aiohttp.ClientError, TimeoutError:
         return False
 
 

@@ -347,5 +347,5 @@ def _read_readiness(path: Path) -> tuple[SignedReadiness, ...]:
         return decode(ReadinessStatements, json.loads(raw[:READINESS_BYTES_MAX])).readiness
     except ClientError as error:
         raise MalformedFile(f"{path}: {error.cause}", origin=error) from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise MalformedFile(f"{path} is not valid JSON") from None

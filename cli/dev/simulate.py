@@ -46,7 +46,7 @@ class _Simulate(click.Command):
             if not __debug__:
                 raise AssertionsDisabled  # noqa: TRY301 - printed like the others
             return super().invoke(ctx)
-        except (click.exceptions.Exit, click.Abort, BrokenPipeError):
+        except click.exceptions.Exit, click.Abort, BrokenPipeError:
             raise
         except OperatorError as error:
             failure = error
@@ -182,12 +182,12 @@ def _to_json(document: object) -> str:
     return json.dumps(document, indent=1)
 
 
-def _progress(bar: Bar, total: int) -> "Callable[[Report], None]":
+def _progress(bar: Bar, total: int) -> Callable[[Report], None]:
     """Returns a callback that shows how many of the `total` seeds have been simulated: in `bar`, or
     as occasional lines if stderr is not a terminal."""
     reported_s = 0.0
 
-    def update(report: "Report") -> None:
+    def update(report: Report) -> None:
         nonlocal reported_s
         rate = report.seeds / max(report.wall_s, 0.001)
         failures = f", {len(report.failures)} failed" if report.failures else ""

@@ -332,7 +332,7 @@ def _upgrade(network: Testnet, *, is_confirmed: bool) -> None:
 
 
 def _bring_up(
-    network: Testnet, started: "dict[str, subprocess.Popen[bytes]]", *, samples: bool
+    network: Testnet, started: dict[str, subprocess.Popen[bytes]], *, samples: bool
 ) -> list[NodeStatus]:
     total = len(network.nodes)
     with Bar(f"Waiting for {total} nodes", total) as bar:
@@ -355,7 +355,7 @@ def _highest_block(network: Testnet) -> int:
 
 
 def _run_in_foreground(
-    network: Testnet, started: "dict[str, subprocess.Popen[bytes]]", statuses: list[NodeStatus]
+    network: Testnet, started: dict[str, subprocess.Popen[bytes]], statuses: list[NodeStatus]
 ) -> None:
     """Prints how to use the network, and runs it until Ctrl-C, SIGTERM or `testnet down`. Reports
     any of the `started` node processes that exit. `--json` prints the nodes' `statuses`."""

@@ -81,7 +81,7 @@ def items(path: Path, name: str) -> Iterator[Item]:
                 pass
             stream.seek(0)
             yield from _of_json(stream, name) if is_json else _of_lines(stream, name)
-    except (OSError, EOFError, zlib.error):
+    except OSError, EOFError, zlib.error:
         cause = "the file is unreadable, truncated or corrupt"
         yield Item(name, InvalidMessage("import.damaged", "", cause))
 

@@ -73,7 +73,7 @@ async def submit_cosigned(
             Approval(card.id, card.signing_key, signature), draft.nonce, draft.valid_until_ms
         )
         return await session.submit(builder, patient=invitation.patient, cosigner=card.id)
-    except (OperatorError, click.Abort):
+    except OperatorError, click.Abort:
         with contextlib.suppress(ApiError):
             await remote.cancel()
         raise

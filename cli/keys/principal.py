@@ -44,7 +44,7 @@ def _read_card(
         return from_document(GenesisPrincipal, document, "card")
     except InvalidMessage as error:
         raise MalformedFile(f"{error.field}: {error.cause or error.code}", origin=error) from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise MalformedFile("the card is not valid JSON") from None
 
 

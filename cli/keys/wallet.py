@@ -5,7 +5,7 @@ import functools
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar, get_args
+from typing import Any, get_args
 
 import click
 import msgspec
@@ -43,10 +43,8 @@ from node.operator.errors import InvalidArgument
 from node.operator.keys import RANDOM_PASSPHRASE
 from testnet.state import DEFAULT_DIRECTORY, PASSPHRASE, load_testnet
 
-R = TypeVar("R")
 
-
-def _wallet(command: Callable[..., R]) -> Callable[..., R]:
+def _wallet[R](command: Callable[..., R]) -> Callable[..., R]:
     """Lets the user name a wallet as an argument or with `--as`, and passes it on as `named`."""
 
     @click.argument("named", metavar="[WALLET]", required=False)

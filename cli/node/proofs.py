@@ -114,7 +114,7 @@ def import_chain(options: ConnectionOptions, file: Path | None) -> None:
             if not is_intact:
                 with Bar("Finding the invalid state entry", job.tip.height) as bar:
                     job.reject_state(reader.head.rules_version, bar.to)
-        except (NewerFile, ObsoleteStoreFormat, NewerStoreFormat, StoreCorrupt):
+        except NewerFile, ObsoleteStoreFormat, NewerStoreFormat, StoreCorrupt:
             job.discard_if_empty()
             raise
         except VerificationFailed as error:

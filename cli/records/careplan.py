@@ -227,7 +227,7 @@ async def _read_candidate(session: Session, record: bytes) -> dict[str, Value] |
         resource = parse(read.content)
     except NoGateway:
         raise
-    except (AccessDenied, NotARecipient, InvalidMessage):
+    except AccessDenied, NotARecipient, InvalidMessage:
         return None
     except ApiError as error:
         if error.status in _UNREADABLE:
@@ -255,7 +255,7 @@ async def _matches_reference(
                 await _read_candidate(session, listed.id)
             key = await reader.category_key(name)
         attachment = await session.api.attachment(content.ciphertext, of=listed)
-    except (NotARecipient, InvalidMessage):
+    except NotARecipient, InvalidMessage:
         return False
     except ApiError as error:
         if error.status in _UNREADABLE:

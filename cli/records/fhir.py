@@ -52,7 +52,7 @@ async def import_command(session: Session, path: Path, source: str) -> None:
                 spool.load(path, bar.advance)
             await _send(session, spool, path)
             unresolved = spool.unresolved()
-    except* (apsw.FullError, apsw.IOError):
+    except* apsw.FullError, apsw.IOError:
         raise NoTemporarySpace from None
     counts = {**spool.counts, "rejected": spool.counts["rejected"], "unresolved": unresolved}
     skipped = dict(sorted(spool.skipped.items()))

@@ -173,7 +173,7 @@ def expiry_ms(text: str) -> int:
     """Converts an ISO expiry date to the end of that day, in UTC milliseconds."""
     try:
         return day_after_ms(dt.date.fromisoformat(text))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise InvalidArgument("an expiry date must have the form 2027-06-30") from None
 
 

@@ -185,7 +185,7 @@ async def former_wallets(session: Session) -> tuple[dict[str, Wallet], list[str]
             try:
                 sealed = await api.attachment(left.handover)
                 keys = open_handover(sealed, chain_id, left.organization, heir.organization_keys)
-            except (ApiError, InvalidMessage, Tampered):
+            except ApiError, InvalidMessage, Tampered:
                 unavailable.append(left.organization)
                 continue
             heirs.append(replace(heir, organization=left.organization, organization_keys=keys))

@@ -40,7 +40,7 @@ def _text(shape: Any, expected: str) -> Callable[[str], str]:
         try:
             check_text(composed := normalize("NFC", given).strip(), "")
             return str(msgspec.convert(composed, shape))
-        except (InvalidMessage, msgspec.ValidationError, UnicodeEncodeError):
+        except InvalidMessage, msgspec.ValidationError, UnicodeEncodeError:
             raise click.BadParameter(f"expected {expected}") from None
 
     return text

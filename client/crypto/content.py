@@ -276,7 +276,7 @@ class ContentOpener:
         del self._buffer[:size]
         try:
             plain = self._cipher.decrypt(_nonce(self._counter, last=last), chunk, self._bound)
-        except (InvalidTag, OverflowError):
+        except InvalidTag, OverflowError:
             raise _tampered(
                 "content.tampered", "a chunk was modified, removed, replaced or reordered"
             ) from None

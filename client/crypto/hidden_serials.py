@@ -50,7 +50,7 @@ class ProductKeys:
         for gtin in serials_named(event):
             try:
                 secret = await self.key(gtin)
-            except (NotARecipient, Tampered, InvalidMessage):
+            except NotARecipient, Tampered, InvalidMessage:
                 found[gtin] = None
             else:
                 if secret is not None:

@@ -50,7 +50,7 @@ def label_of(content: bytes) -> bytes:
     content gets a blank label, filled with zeros."""
     try:
         resource = msgspec.structs.asdict(_DECODER.decode(content))
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return NO_LABEL
     kind = _text(resource, "resourceType")
     if not kind:

@@ -115,7 +115,7 @@ def open_note(
             nonce, cipher = note.text[:_NONCE_BYTES], note.text[_NONCE_BYTES:]
             plain = AESGCM(secret).decrypt(nonce, cipher, _NOTE_CONTEXT.encode(context))
             return _unpad(plain)
-        except (Tampered, InvalidTag, ValueError):
+        except Tampered, InvalidTag, ValueError:
             continue
     raise Tampered(
         "note.does_not_open",

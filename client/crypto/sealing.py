@@ -100,7 +100,7 @@ def open_sealed(sealed: bytes, key: PrivateKey, info: bytes) -> bytes:
     Raises `Tampered` if `key` or `info` is wrong, or if `sealed` was modified."""
     try:
         return _HPKE.decrypt(sealed, MLKEM768X25519PrivateKey(*key.parts), info=info)
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         raise Tampered(
             "sealing.does_not_open",
             "the sealed key was modified, was made for other data, or was sealed to another key",

@@ -202,7 +202,7 @@ def _bracketed(text: str) -> _Elements:
 
 
 @lru_cache(maxsize=1_024)
-def _known(digits: str) -> "GS1ApplicationIdentifier | None":
+def _known(digits: str) -> GS1ApplicationIdentifier | None:
     """Returns the application identifier that `digits` starts with, or None."""
     # Importing biip loads all its tables, which would slow down the start of every command.
     from biip import ParseError  # noqa: PLC0415

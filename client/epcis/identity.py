@@ -28,7 +28,7 @@ def event_identity(document: bytes) -> EventIdentity:
     try:
         (event,) = parse_document(document).events
         hash_id = event_hash_id(event)
-    except (InvalidMessage, ValueError):
+    except InvalidMessage, ValueError:
         return EventIdentity("", b"", document)
     declaration = event.raw.get("errorDeclaration")
     return EventIdentity(

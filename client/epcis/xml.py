@@ -91,8 +91,8 @@ class _Node:
     line: int
     scope: Mapping[str, str]
     text: str
-    children: list["_Node"]
-    _by_name: dict[str, list["_Node"]] | None = None
+    children: list[_Node]
+    _by_name: dict[str, list[_Node]] | None = None
 
     @property
     def term(self) -> str:
@@ -103,7 +103,7 @@ class _Node:
     def place(self) -> str:
         return f"line {self.line}, element {child_pointer('', self.name)[1:]}"
 
-    def named(self, name: str) -> list["_Node"]:
+    def named(self, name: str) -> list[_Node]:
         """Returns the child elements called `name`, in any namespace."""
         if self._by_name is None:
             self._by_name = {}
@@ -111,7 +111,7 @@ class _Node:
                 self._by_name.setdefault(each.name, []).append(each)
         return self._by_name.get(name, [])
 
-    def below(self, *path: str) -> list["_Node"]:
+    def below(self, *path: str) -> list[_Node]:
         """Returns the descendants at a path of element names, given as one argument per level."""
         found = [self]
         for name in path:

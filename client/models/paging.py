@@ -1,6 +1,6 @@
 """Generic response types for paginated lists."""
 
-from typing import Annotated, Any, Generic, Literal, TypeVar, cast
+from typing import Annotated, Any, Literal, cast
 
 from msgspec import Meta, defstruct, field
 
@@ -9,25 +9,24 @@ from chain.types import HEX
 from ledger.schema.fields import CaseId
 from ledger.schema.supply_fields import Gtin, ProductName
 
-T = TypeVar("T")
 HexBytes = Annotated[bytes, Meta(extra=HEX)]
 EventGaps = tuple[Literal["behind", "inherited", "rejected"], ...]
 
 
-class Page(Record, Generic[T], frozen=True):
+class Page[T](Record, frozen=True):
     """One page of a list. `next` is the token of the following page, or null on the last one."""
 
     items: tuple[T, ...]
     next: str | int | None
 
 
-class GoodsPage(Page[T], Generic[T], frozen=True):
+class GoodsPage[T](Page[T], frozen=True):
     """One page of a list about goods. `product_names` has the product name for each listed GTIN."""
 
     product_names: dict[Gtin, ProductName] = field(default_factory=dict)
 
 
-class RecallPage(GoodsPage[T], Generic[T], frozen=True):
+class RecallPage[T](GoodsPage[T], frozen=True):
     """One page of recalls, patients or customers. `gaps` has `behind` if some may be missing,
     because this node may lack blocks or still has queued capture jobs of the organization. A list
     of matched patients has `inherited` if a former member that the organization took over may have
@@ -51,14 +50,14 @@ class GoodsReport(AboutGoods, frozen=True, kw_only=True):
     current: bool = True
 
 
-class Listed(Record, Generic[T], frozen=True):
+class Listed[T](Record, frozen=True):
     """A ledger entry with its ID."""
 
     id: HexBytes
     entry: T
 
 
-def listed(name: str, entry: type[T], id_type: Any = CaseId) -> type[Listed[T]]:
+def listed[T](name: str, entry: type[T], id_type: Any = CaseId) -> type[Listed[T]]:
     """Creates an API response type that pairs a ledger entry of the type `entry` with its ID. In
     JSON, the ID is in the field `id`, and the entry is in the field called `name`."""
     fields = [("id", id_type), ("entry", entry)]

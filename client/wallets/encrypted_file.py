@@ -95,7 +95,7 @@ def unlock(kind: Kind, raw: bytes, passphrase: bytes) -> bytes:
         return bindings.crypto_aead_xchacha20poly1305_ietf_decrypt(
             file.ciphertext, file.header, header.nonce, key
         )
-    except (CryptoError, ValueError):
+    except CryptoError, ValueError:
         raise WalletError(
             "wallet.does_not_open",
             "the passphrase is wrong, or the file is corrupt",
@@ -135,7 +135,7 @@ def _derive(passphrase: bytes, header: _Header) -> bytes:
         return pwhash.argon2id.kdf(
             _KEY_BYTES, passphrase, header.salt, header.operations, header.memory_bytes
         )
-    except (SodiumRuntimeError, MemoryError):
+    except SodiumRuntimeError, MemoryError:
         raise WalletError(
             "wallet.no_memory",
             f"decrypting the file requires {header.memory_bytes >> 20} MiB of memory",

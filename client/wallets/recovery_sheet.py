@@ -36,7 +36,7 @@ def wallet_from_sheet(code: str) -> Wallet:
     text = re.sub(r"[\s-]", "", code).upper().translate(_LOOK_ALIKE)
     try:
         return _wallet(base64.b32decode(text + "=" * (-len(text) % 8)))
-    except (ValueError, InvalidMessage):
+    except ValueError, InvalidMessage:
         raise WalletError(
             "sheet.mistyped",
             "this is not a valid recovery code",

@@ -105,13 +105,13 @@ class Wallet(Redacted, frozen=True):
         same = [key for key in ours if key.name.category == ours[0].name.category]
         return max(same, key=lambda key: key.name.epoch, default=None)
 
-    def with_category_key(self, key: CategoryKey) -> "Wallet":
+    def with_category_key(self, key: CategoryKey) -> Wallet:
         if self.category_key(key.name) == key:
             return self
         others = tuple(each for each in self.category_keys if each.name != key.name)
         return msgspec.structs.replace(self, category_keys=(*others, key))
 
-    def without_patient(self, patient: bytes, category: bytes | None = None) -> "Wallet":
+    def without_patient(self, patient: bytes, category: bytes | None = None) -> Wallet:
         """Returns a copy without the category keys of an erased patient or patient category."""
         kept = tuple(
             key

@@ -170,7 +170,7 @@ class Chain:
             return 0
         try:
             return self._backend.attachments.size(entry.content.ciphertext)
-        except (AttachmentMissing, AttachmentErased):
+        except AttachmentMissing, AttachmentErased:
             return 0
 
     @property

@@ -118,7 +118,7 @@ class Contents:
             raise Busy("attachment.missing", "this node's object store is unavailable") from None
         except AttachmentErased:
             raise Erased from None
-        except (AttachmentMissing, AttachmentDamaged):
+        except AttachmentMissing, AttachmentDamaged:
             raise _missing() from None
 
     def chunks(self, sealed: Sealed) -> Iterator[bytes]:
@@ -134,7 +134,7 @@ class Contents:
             yield opener.finish()
         except AttachmentErased:
             raise Erased from None
-        except (AttachmentMissing, AttachmentDamaged):
+        except AttachmentMissing, AttachmentDamaged:
             raise _missing() from None
         except Tampered as error:
             raise Unreadable(error.code) from None

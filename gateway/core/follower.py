@@ -44,7 +44,7 @@ class FollowedBlock(NamedTuple):
     height: int
     timestamp_ms: int
     actions: tuple[FollowedAction, ...]
-    parts: tuple["FollowedBlock", ...] = ()
+    parts: tuple[FollowedBlock, ...] = ()
     """The blocks that were merged into this one for a `BatchConsumer`."""
 
 

@@ -5,17 +5,16 @@ import re
 import tomllib
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from client.files import read_bounded
 
-T = TypeVar("T")
 _LOG: Final = logging.getLogger("medlock.gateway")
 BYTES_MAX: Final = 4 << 20
 _ID: Final = re.compile(r"[0-9a-f]{32}\Z")
 
 
-class OperatorFile(Generic[T]):
+class OperatorFile[T]:
     """A file that is reloaded when it changes. An invalid or unreadable file counts as empty, and
     the reason is logged once. `parse` raises `ValueError` for invalid content."""
 
@@ -54,7 +53,7 @@ def by_principal(raw: bytes) -> dict[bytes, Any]:
         raise ValueError(f"the file is larger than {BYTES_MAX} bytes")
     try:
         document = tomllib.loads(raw.decode("utf-8-sig"))
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError, RecursionError):
+    except tomllib.TOMLDecodeError, UnicodeDecodeError, RecursionError:
         raise ValueError("the file is not valid UTF-8 TOML") from None
     if not all(map(_ID.match, document)):
         raise ValueError("every top-level TOML key must be a principal ID of 32 hex digits")

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from gateway.core.chain import Chain
 from gateway.database.database import Database
@@ -11,8 +11,6 @@ from gateway.database.errors import DatabaseProblem
 
 RETRY_S_MIN: Final = 0.05
 RETRY_S_MAX: Final = 2.0
-
-T = TypeVar("T")
 
 
 def backoff(first_s: float, longest_s: float) -> Iterator[float]:
@@ -45,7 +43,7 @@ async def watch(chain: Chain, database: Database) -> None:
         database.is_stopping = True
 
 
-async def run_with_retries(chain: Chain, work: Callable[[], T]) -> T:
+async def run_with_retries[T](chain: Chain, work: Callable[[], T]) -> T:
     """Runs `work` in a thread, retrying with backoff after each `DatabaseProblem`. Nothing is
     logged here, because the database object already logs each error and shows it in the status."""
     pauses = backoff(RETRY_S_MIN, RETRY_S_MAX)

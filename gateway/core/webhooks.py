@@ -98,7 +98,7 @@ class Webhooks:
             return Fault(terms.target, "this node's configuration does not allow the webhook's URL")
         except TimeoutError:
             return Fault(terms.slow, f"no response within {RESPONSE_TIMEOUT_S:g} s")
-        except (aiohttp.ClientError, OSError, ValueError):
+        except aiohttp.ClientError, OSError, ValueError:
             return Fault(terms.unreachable, "the connection to the receiver failed or was lost")
 
     async def back_off(self, subscription: bytes, fault: Fault) -> None:

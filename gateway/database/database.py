@@ -153,7 +153,7 @@ class Database(ABC):
         """
         try:
             return parse(self.keys.open(stored, *context) if context else stored)
-        except (CryptoError, InvalidMessage, DecodeError, TypeError, ValueError, zlib.error):
+        except CryptoError, InvalidMessage, DecodeError, TypeError, ValueError, zlib.error:
             if table not in self.damaged_tables:
                 self.damaged_tables |= {table}
                 _LOG.error("cannot decode a row of the table %s: %s", table, DAMAGED_ROW_FIX)

@@ -53,7 +53,7 @@ class _Node:
 
     value: Value
     kind: str
-    parent: "_Node | None" = None
+    parent: _Node | None = None
     element: Element | None = None
     index: int = 0
 
@@ -87,7 +87,7 @@ class _Node:
             else:
                 self.value[name] = values if element.many else values[0]
 
-    def place(self) -> "tuple[_Node, Element]":
+    def place(self) -> tuple[_Node, Element]:
         """Returns this value's parent object, and the definition of the element that has it."""
         if self.parent is None or self.element is None:
             raise not_applicable("the path selects the whole resource instead of an element")

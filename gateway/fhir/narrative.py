@@ -102,7 +102,7 @@ def fault(div: str) -> tuple[str, str] | None:
         parser.Parse(_ENTITY.sub(_character, div.strip()), True)
     except _Forbidden as error:
         return "txt-1", str(error)
-    except (expat.ExpatError, ValueError):
+    except expat.ExpatError, ValueError:
         return "txt-1", "expected well-formed XHTML"
     return None if reader.has_content else ("txt-2", "the narrative has no content")
 

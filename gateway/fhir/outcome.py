@@ -156,7 +156,7 @@ class FhirProblem(MedlockError):  # noqa: N818 - names the condition
     def document(self) -> dict[str, Value]:
         return outcome(self.issues)
 
-    def inside(self, place: str) -> "FhirProblem":
+    def inside(self, place: str) -> FhirProblem:
         """Returns a copy whose error locations start with the FHIRPath `place`. For example, with
         `Bundle.entry[3].resource`, `Patient.gender` becomes `Bundle.entry[3].resource.gender`."""
         issues = (

@@ -101,7 +101,7 @@ def _dated(pattern: re.Pattern[str], expected: str) -> Callable[[str], str | Non
 def _base64(text: str) -> str | None:
     try:
         binascii.a2b_base64(_WHITE.sub("", text).encode("ascii"), strict_mode=True)
-    except (binascii.Error, UnicodeEncodeError):
+    except binascii.Error, UnicodeEncodeError:
         return "expected Base64 (RFC 4648 §4)"
     return None
 

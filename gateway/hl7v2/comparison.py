@@ -115,7 +115,7 @@ class Comparison:
         """Returns the transaction that stores the changes. It is empty for a repeated message."""
         try:
             return await self._compare()
-        except (Rejected, AnotherPerson, FhirProblem, ReadError):
+        except Rejected, AnotherPerson, FhirProblem, ReadError:
             # A repeat is compared only to restore its event times, so errors do not matter.
             if not self._is_repeat:
                 raise

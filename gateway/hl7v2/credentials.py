@@ -85,7 +85,7 @@ def _pin(context: ssl.SSLContext, path: Path) -> bytes:
     try:
         der = x509.load_pem_x509_certificate(path.read_bytes()).public_bytes(Encoding.DER)
         context.load_verify_locations(cadata=der)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise InvalidSetting(
             f"cannot read an HL7 v2 sender's certificate from {path}",
             fix="save the sender's TLS client certificate there in PEM format",

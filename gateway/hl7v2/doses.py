@@ -35,12 +35,12 @@ class Dose(NamedTuple):
     def is_addition(self) -> bool:
         return self.is_given and self.action != "U"
 
-    def includes(self, other: "Dose") -> bool:
+    def includes(self, other: Dose) -> bool:
         has_code = not self.code or other.code in ("", self.code)  # Senders omit it at times.
         has_lots = has_code and set(other.lots) <= set(self.lots)
         return has_lots and set(map(canonical, other.goods)) <= set(map(canonical, self.goods))
 
-    def repeats(self, doses: Sequence["Dose"]) -> bool:
+    def repeats(self, doses: Sequence[Dose]) -> bool:
         ordered = (it for it in doses if self.order in ("", it.order))
         # Without a lot, a new GTIN may be that of another product.
         alike = (it for it in ordered if self.lots or self.code in ("", it.code))

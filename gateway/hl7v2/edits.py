@@ -33,7 +33,7 @@ class Stored(NamedTuple):
     timestamp_ms: int
 
     @classmethod
-    def of(cls, opened: Opened) -> "Stored":
+    def of(cls, opened: Opened) -> Stored:
         resource = fhir_json.parse(opened.content)
         assert isinstance(resource, dict), "an indexed record must be a resource"
         # The description may come from another member. An invalid one would fail the update.

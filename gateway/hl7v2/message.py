@@ -213,7 +213,7 @@ class Message:
         found = self.all(name)
         return found[0] if found else Segment(name, [], self.header.encoding)
 
-    def split(self, *names: str) -> list["Message"]:
+    def split(self, *names: str) -> list[Message]:
         """Splits the message into parts, starting a new one at each segment named in `*names`."""
         groups = [[self.header]]
         for segment in self.segments[1:]:
@@ -222,7 +222,7 @@ class Message:
             groups[-1].append(segment)
         return [Message(each) for each in groups]
 
-    def groups(self, name: str) -> list["Message"]:
+    def groups(self, name: str) -> list[Message]:
         """Returns one part of the message for each segment called `name`. A part runs from that
         segment up to the next one with the same name."""
         return [each for each in self.split(name) if each.header.name == name]

@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 from aiohttp import web
 from msgspec import Meta
@@ -29,7 +29,6 @@ from node.api.server.parameters import cursor, identifier
 from node.api.server.problems import Problem
 from node.api.server.routing import Media, Router, responds_with
 
-T = TypeVar("T")
 _LOG: Final = logging.getLogger("medlock.gateway")
 CHOSEN_MAX: Final = 1_024
 PATIENT_ROUTES: Final = Router()
@@ -274,7 +273,7 @@ def _readable_patients(call: Call, *patients: bytes) -> list[bytes] | None:
         return records if all(each is None or each.permit for each in decisions) else None
 
 
-async def _propose(call: Call, propose: Callable[[bytes], Awaitable[T]]) -> T:
+async def _propose[T](call: Call, propose: Callable[[bytes], Awaitable[T]]) -> T:
     """Calls `propose` with the fencing token, and again if the token is replaced meanwhile."""
 
     async def attempt() -> T:

@@ -305,7 +305,7 @@ async def read_recall_note(call: Call) -> web.Response:
         try:
             raw = contents.raw(note)
             return open_note(raw, chain.network.chain_id, author, chain.wallet.keyring())
-        except (AttachmentErased, NotARecipient, Tampered, InvalidMessage):
+        except AttachmentErased, NotARecipient, Tampered, InvalidMessage:
             return None
 
     return call.reply(NoteDocument(or_404(await call.backend.in_thread(opened), "note", "path.id")))

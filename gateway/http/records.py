@@ -150,7 +150,7 @@ async def read_note(call: Call) -> web.Response:
             except NotARecipient:
                 # A successor reviews its predecessors' open cases, so it needs their notes.
                 return open_note(raw, chain_id, patient, inheritance.keyring())
-        except (AttachmentErased, NotARecipient, Tampered, InvalidMessage):
+        except AttachmentErased, NotARecipient, Tampered, InvalidMessage:
             return None
 
     text = await call.backend.in_thread(opened)

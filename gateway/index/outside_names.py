@@ -326,6 +326,6 @@ def _extent(state: DecodedState, erasure: ErasureEntry, record: bytes) -> Extent
     return Extent.RECORD if erasure.records or is_restricted(state, record) else Extent.CATEGORY
 
 
-def _batches(items: Sequence[T]) -> Iterator[Sequence[T]]:
+def _batches[T](items: Sequence[T]) -> Iterator[Sequence[T]]:
     for start in range(0, len(items), BATCH_RECORDS_MAX):
         yield items[start : start + BATCH_RECORDS_MAX]

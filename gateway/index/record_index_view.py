@@ -52,7 +52,7 @@ class View:
         self._rows = rows
         self._only = permissions.searchable(only)
 
-    def written_by(self, author: bytes | None, *, with_public: bool = False) -> "View":
+    def written_by(self, author: bytes | None, *, with_public: bool = False) -> View:
         """Returns a copy of this view that finds only the records that `author` wrote (None:
         anyone). With `with_public`, it also finds the records that belong to organizations, not
         patients."""

@@ -66,7 +66,7 @@ class Inheritance(BlockConsumer):
         try:
             keyring = [(name.author, key) for key in self.keys_of(member)]
             return open_category_key(self._read(epoch.seals), name, self._chain_id, keyring)
-        except (AttachmentErased, InvalidMessage, NotARecipient):
+        except AttachmentErased, InvalidMessage, NotARecipient:
             return None
 
     async def consume(self, block: FollowedBlock) -> None:
@@ -104,7 +104,7 @@ class Inheritance(BlockConsumer):
         ours = self._chain.wallet.organization_keys
         try:
             keys = open_handover(self._read(offer.sealed), self._chain_id, member, ours)
-        except (AttachmentErased, InvalidMessage, Tampered):
+        except AttachmentErased, InvalidMessage, Tampered:
             keys = None
         if keys is not None and {each.public.hash for each in keys} >= set(offer.keys):
             return member
@@ -137,7 +137,7 @@ class Inheritance(BlockConsumer):
     def _read(self, digest: bytes) -> bytes:
         try:
             return self._chain.sealed_key(digest)
-        except (AttachmentMissing, AttachmentDamaged):
+        except AttachmentMissing, AttachmentDamaged:
             raise Busy(
                 "attachment.missing", "this node has not downloaded a sealed key yet"
             ) from None

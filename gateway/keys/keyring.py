@@ -67,7 +67,7 @@ class Keyring:
             return None
         try:
             seals = SEALS.decode(self._chain.sealed_key(epoch.seals))
-        except (AttachmentMissing, AttachmentErased, AttachmentDamaged, InvalidMessage):
+        except AttachmentMissing, AttachmentErased, AttachmentDamaged, InvalidMessage:
             return None
         return frozenset(each.recipient for each in seals.seals)
 
@@ -146,7 +146,7 @@ class Keyring:
         or None if its attachment is not here. Raises `Tampered` as `open_share` does. Blocking."""
         try:
             seals = self._chain.sealed_key(digest)
-        except (AttachmentMissing, AttachmentErased, AttachmentDamaged):
+        except AttachmentMissing, AttachmentErased, AttachmentDamaged:
             return None
         chain_id, keyring = self._chain.network.chain_id, self._chain.wallet.keyring()
         try:
@@ -165,7 +165,7 @@ class Keyring:
     def _open(self, digest: bytes, name: CategoryName) -> CategoryKey | None:
         try:
             seals = self._chain.sealed_key(digest)
-        except (AttachmentMissing, AttachmentErased, AttachmentDamaged):
+        except AttachmentMissing, AttachmentErased, AttachmentDamaged:
             return None
         try:
             return open_category_key(

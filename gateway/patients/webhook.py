@@ -116,5 +116,5 @@ class PatientWebhook:
                 return None if accepted else f"the receiver returned HTTP {response.status}"
         except TimeoutError:
             return f"the receiver did not respond within {RESPONSE_TIMEOUT_S:g} s"
-        except (aiohttp.ClientError, OSError, ValueError):
+        except aiohttp.ClientError, OSError, ValueError:
             return "the connection to the receiver failed or was lost"

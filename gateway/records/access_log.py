@@ -52,7 +52,7 @@ Failure = InvalidMessage | Busy | NoQuorum
 
 @dataclass(eq=False, slots=True)
 class _Call:
-    entries: "list[_Entry]" = field(default_factory=list)
+    entries: list[_Entry] = field(default_factory=list)
     woken: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property

@@ -65,7 +65,7 @@ class DeferredAccesses:
                     self._report(None)
                 pauses = backoff(POLL_S, RETRY_S_MAX)
                 pause_s = next(pauses)
-            except (NoQuorum, Busy):
+            except NoQuorum, Busy:
                 pause_s = next(pauses)
             except LineRejectedError as error:
                 self._report(f"the ledger rejected a line of the local log: {error.code}")

@@ -326,7 +326,7 @@ class LocalLog:
     def _open_mark(self, path: Path) -> HighWaterMark:
         try:
             return HighWaterMark(self._disk, path)
-        except (StoreDamaged, StoreMissing):
+        except StoreDamaged, StoreMissing:
             raise LocalLogBroken(1, "the log's integrity file, local.mark, is corrupt") from None
 
     def _read(self) -> None:

@@ -639,7 +639,7 @@ class AuditedReader:
 
     async def _log_once(
         self, requester: Requester, plans: Sequence[ReadPlan]
-    ) -> "dict[ReadPlan, ReadPlan | _Permitted | ReadError]":
+    ) -> dict[ReadPlan, ReadPlan | _Permitted | ReadError]:
         """Makes one attempt to log the reads in `plans`, locally if there is no quorum. Maps each
         to its outcome, but leaves out those that the ledger rejected."""
         claims = _claims(requester, plans)
@@ -670,7 +670,7 @@ class AuditedReader:
 
     async def _defer(
         self, claims: Sequence[tuple[AccessClaim, Sequence[ReadPlan]]]
-    ) -> "dict[ReadPlan, ReadPlan | _Permitted | ReadError]":
+    ) -> dict[ReadPlan, ReadPlan | _Permitted | ReadError]:
         """Writes reads to the local log while there is no quorum. `claims` pairs each access log
         entry with its reads. Maps each read to its outcome, which is an error if that kind of read
         needs a quorum or the gateway lacks the category key."""

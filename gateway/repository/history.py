@@ -44,7 +44,7 @@ class _Selection:
     at: DateRange
 
     @staticmethod
-    def of(inputs: Inputs) -> "_Selection":
+    def of(inputs: Inputs) -> _Selection:
         return _Selection(
             inputs.count(HISTORY_VERSIONS_MAX) or HISTORY_VERSIONS_MAX,
             inputs.instant("_since"),

@@ -75,7 +75,7 @@ class Repository(Context):
             return await history.of_types(self, types, inputs)
         return await history.of_resource(self, types[0], fhir_id, inputs)
 
-    async def for_batch(self, entries: Sequence[Entry]) -> "Repository":
+    async def for_batch(self, entries: Sequence[Entry]) -> Repository:
         """Returns the repository in which to commit the `entries` of a batch one by one, so that
         they count as one use of the caller's idempotency key."""
         if self.caller.idempotency_key is None:
@@ -117,7 +117,7 @@ class Repository(Context):
 
                     # 5. Index, so that the next holder of the locks finds the records.
                     await self.in_thread(partial(transaction.index, height))
-                except (Busy, CancelledError):  # Either can be raised after the commit.
+                except Busy, CancelledError:  # Either can be raised after the commit.
                     store.index_status.note_missed_write()
                     raise
         return transaction.results()

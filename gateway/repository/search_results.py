@@ -241,7 +241,7 @@ async def opened_for(
             missing += await context.in_search_thread(partial(context.missing, owner))
         except Denied as denied:
             denials.append(denied.decision)
-        except (Unknown, Erased):
+        except Unknown, Erased:
             continue
     # One read covers all owners, because each read waits for its keys while an author is down.
     opened = await open_and_index(context, missing)

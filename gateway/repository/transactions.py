@@ -428,7 +428,7 @@ class Transaction:
         """Logs an access to the records whose type a rejection reveals."""
         try:
             yield
-        except (FhirProblem, Rejected, Denied, Erased):
+        except FhirProblem, Rejected, Denied, Erased:
             if self._context.read_unlogged is None:
                 await self._context.logged({owner_of(each) for each in self._revealed})
                 self._context.omitted.raise_if_unavailable()

@@ -50,7 +50,7 @@ def _may_lack_records(context: Context, permissions: Permissions, since_ms: int)
     for patient in sorted(patients):
         try:
             absent = inventory.missing(permissions, patient)
-        except (Denied, Erased, Unknown):
+        except Denied, Erased, Unknown:
             continue
         except TooLarge:
             return True

@@ -3,7 +3,7 @@
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from hashlib import sha256
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from msgspec import msgpack
 
@@ -22,7 +22,6 @@ from gateway.repository.transactions import Transaction
 from node.backend import Busy
 from node.blocks.mempool import COMMITTED_ALREADY
 
-T = TypeVar("T")
 _ATTEMPTS_MAX: Final = 3
 LOST_RACE: Final = frozenset(
     {VERSION_CONFLICT, "record.exists", "principal.exists", FENCED, COMMITTED_ALREADY}
@@ -100,7 +99,7 @@ async def _lost_race_on_ledger(error: Exception) -> bool:
     return isinstance(error, Rejected | InvalidMessage) and error.code in LOST_RACE
 
 
-async def retry_lost_races(
+async def retry_lost_races[T](
     attempt: Callable[[], Awaitable[T]],
     lost_race: Callable[[Exception], Awaitable[bool]] = _lost_race_on_ledger,
 ) -> T:

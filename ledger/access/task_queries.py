@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterator
 from heapq import merge
 from itertools import groupby, islice, takewhile
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from chain.codec import Record
 from chain.types import Unsigned
@@ -49,8 +49,6 @@ from ledger.schema.identity_change import (
 from ledger.schema.table import Table, time_bytes
 from ledger.state import DecodedState, StateReader, decoded
 from ledger.succession import acting_for
-
-T = TypeVar("T")
 
 EXAMINED_MAX: Final = 10_000
 """The maximum number of access log entries that one call to `staff_accesses` scans."""
@@ -222,7 +220,7 @@ def transfers_from(
     return tuple(takewhile(lambda row: row[2].granted_ms < period.end_ms, found))
 
 
-def _indexed(
+def _indexed[T](
     state: DecodedState, cursors: Iterator[bytes], table: Table[T, bytes]
 ) -> Iterator[tuple[bytes, bytes, T]]:
     """Yields (cursor, id, entry) for each paging cursor, which is a time followed by an id. The

@@ -54,7 +54,9 @@ def change(request: Request, subject: ParametersChange) -> None:
     """Applies an approved parameter change, which takes effect with the next block."""
     state = request.state
     proposed = changed(parameters_in(state), subject)
-    highest = Parameters(*map(max, astuple(highest_parameters_in(state)), astuple(proposed)))
+    highest = Parameters(
+        *map(max, astuple(highest_parameters_in(state)), astuple(proposed), strict=False)
+    )
     HIGHEST_PARAMETERS.put(state, entry=highest)
     PARAMETERS.put(state, entry=proposed)
 

@@ -293,7 +293,7 @@ class ConsentEntry(Record, frozen=True):
         """Whether this is a denial that the patient signed, which no proxy can override."""
         return self.effect == "deny" and self.mandate is None
 
-    def yields_to(self, denial: "ConsentEntry") -> bool:
+    def yields_to(self, denial: ConsentEntry) -> bool:
         """Returns True if `denial` wins over this permission, however specific either is."""
         if self.by_staff is not None and self.by_staff.kind == "transfer":
             return True

@@ -9,12 +9,11 @@ patient's entries one contiguous key range.
 from collections.abc import Callable, Iterator
 from itertools import islice
 from operator import call
-from typing import Any, Final, Generic, TypeVar, TypeVarTuple, cast
+from typing import Any, Final, TypeVar, TypeVarTuple, cast
 
 from chain.codec import Codec
 from ledger.state import EntryReader, Overlay, StateReader
 
-E = TypeVar("E")
 T = TypeVar("T")
 Parts = TypeVarTuple("Parts")
 ENTRY_BYTES_MAX: Final = 65_536
@@ -31,14 +30,14 @@ def time_bytes(time: int) -> bytes:
     return time.to_bytes(8, "big")
 
 
-class KeyFormat(Generic[*Parts]):
+class KeyFormat[*Parts]:
     """The layout of a state table's keys, as a (name, format, encoder) tuple for each part of the
     key. The `+` operator concatenates layouts."""
 
     def __init__(self, *parts: tuple[str, str, Callable[[Any], bytes]]) -> None:
         self.parts = parts
 
-    def __add__(self, last: "KeyFormat[T]") -> "KeyFormat[*Parts, T]":
+    def __add__(self, last: KeyFormat[T]) -> KeyFormat[*Parts, T]:
         return KeyFormat(*self.parts, *last.parts)
 
 
@@ -71,7 +70,7 @@ def uint64(name: str) -> KeyFormat[int]:
     return KeyFormat((name, "uint64", time_bytes))
 
 
-class Table(Codec[E], Generic[E, *Parts]):
+class Table[E, *Parts](Codec[E]):
     """The state entries under one key prefix. A table also encodes and decodes its entries.
 
     `key(*parts)` builds a key. Performance-critical code passes that key to `state.read` and
@@ -101,7 +100,7 @@ class Table(Codec[E], Generic[E, *Parts]):
 
     def prefix_for(self, *leading: bytes | str | int) -> bytes:
         """Returns the prefix shared by this table's keys whose first parts are `leading`."""
-        return self.prefix + b"".join(map(call, self._encoders, leading))
+        return self.prefix + b"".join(map(call, self._encoders, leading, strict=False))
 
     def get(self, state: EntryReader, *parts: *Parts) -> E | None:
         return state.read(self.key(*parts), self)

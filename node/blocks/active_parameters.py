@@ -61,7 +61,7 @@ class ActiveParameters:
             check_validity(prepared, self.parameters, at_ms)
         return prepare_again(prepared, self.parameters)
 
-    def log_changes(self, before: "ActiveParameters") -> None:
+    def log_changes(self, before: ActiveParameters) -> None:
         """Logs the parameters that differ from `before`."""
         old = asdict(before.parameters)
         changes = [f"{k}={v}" for k, v in asdict(self.parameters).items() if v != old[k]]

@@ -174,7 +174,7 @@ class ChainReader:
                     # Read now: after the loop, `tell` also counts the header of a partial frame.
                     whole = unpacker.tell()
                     yield frame
-            except (ValueError, msgpack.exceptions.UnpackException):
+            except ValueError, msgpack.exceptions.UnpackException:
                 raise self.failure("the data is not a chain export") from None
             done += len(chunk)
         if whole != done:

@@ -74,7 +74,7 @@ _THREADS: Final = "medlock-objects"
 class ObjectMover:
     """Keeps a node's object store in step with its attachment store."""
 
-    def __init__(self, attachments: AttachmentStore, objects: "ObjectStore", claimed: Path) -> None:
+    def __init__(self, attachments: AttachmentStore, objects: ObjectStore, claimed: Path) -> None:
         """`claimed` is the path of a marker file that shows that this node has begun to use the
         object store. The marker survives the loss of the attachment store."""
         self._attachments = attachments
@@ -156,7 +156,7 @@ class ObjectMover:
                 self._delete_erased()
         except ObjectStoreProblem as problem:
             self._problem = problem
-        except (AttachmentMissing, AttachmentErased, AttachmentDamaged):
+        except AttachmentMissing, AttachmentErased, AttachmentDamaged:
             return  # The attachment store has just dropped it, so the next round skips it.
         else:
             self._problem = None
@@ -348,7 +348,7 @@ def _declaring(location: str) -> str:
     )
 
 
-def connect(directory: Directory, config: NodeConfig, member: str) -> "ObjectStore | None":
+def connect(directory: Directory, config: NodeConfig, member: str) -> ObjectStore | None:
     """Returns a client for the configured object store without contacting it, or None if there is
     no such store. Raises `OperatorError` if the settings are invalid."""
     url, path = config.storage_objects, config.storage_objects_credentials_file

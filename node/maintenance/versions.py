@@ -43,7 +43,7 @@ def check_versions(directory: Directory, config: NodeConfig) -> None:
             if found := pairs.get(keyspace.FORMAT):
                 check_format(found[0])
                 _check_rules(directory, config, pairs)
-    except (StoreDamaged, StoreMissing, DecodeError):
+    except StoreDamaged, StoreMissing, DecodeError:
         return  # Opening the store reports the damage.
     except StoreProblem as problem:
         raise store_error(problem, directory.path) from problem
@@ -62,7 +62,7 @@ def retired_tip(directory: Directory) -> Header | None:
         with unchanged_database(directory, directory.data_path, prefix=_SCRATCH) as pairs:
             if _stored_version(pairs) == RETIRED_VERSION:
                 return _last_header(directory, pairs)
-    except (StoreDamaged, StoreMissing, DecodeError):
+    except StoreDamaged, StoreMissing, DecodeError:
         return None
     return None
 

@@ -377,7 +377,7 @@ class Replication:
             try:
                 size = self._attachments.size(each)
                 content = self._attachments.read_range(each, offset, remaining)
-            except (AttachmentErased, AttachmentMissing, AttachmentDamaged):
+            except AttachmentErased, AttachmentMissing, AttachmentDamaged:
                 parts.append(AttachmentPart(None, b""))
             else:
                 parts.append(AttachmentPart(size, content))
@@ -571,7 +571,7 @@ class Replication:
         hashes. `whole` maps each hash to its content, and `accounts` to its quota account."""
         try:
             self._attachments.put_many(whole.items(), accounts)
-        except (AttachmentErased, QuotaExceeded):
+        except AttachmentErased, QuotaExceeded:
             kept = []
             for digest, content in whole.items():
                 with suppress(AttachmentErased, QuotaExceeded):
@@ -610,7 +610,7 @@ class Replication:
         assert size is not None
         try:
             writer = await workers.run(lambda: self._attachments.writer(digest, size, account))
-        except (AttachmentErased, QuotaExceeded):
+        except AttachmentErased, QuotaExceeded:
             return False
         offset, begun_s = 0, self._now_s()
         try:
@@ -630,7 +630,7 @@ class Replication:
                 content = await self._next_part(member, digest, offset)
         except AttachmentMismatch:
             self._penalize(member, peer, "attachment.mismatch")
-        except (AttachmentErased, QuotaExceeded):
+        except AttachmentErased, QuotaExceeded:
             return False  # A block erased it, or the quota filled up, during the download.
         finally:
             # Overwriting an abandoned download can take seconds, and must not delay a vote.

@@ -81,7 +81,7 @@ def _seconds(lowest: float, highest: float) -> Check:
             raise ValueError(expected)  # noqa: TRY004 - same error for any bad value
         try:
             number = float(value)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise ValueError(expected) from None
         if not lowest <= number <= highest:
             raise ValueError(expected)
@@ -174,7 +174,7 @@ def _networks(value: Any) -> tuple[str, ...]:
     try:
         # Convert to `str` first, or ip_network would accept an integer as an address.
         return tuple(str(ipaddress.ip_network(str(each))) for each in value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise ValueError("IP addresses or networks, such as 10.0.0.0/24") from None
 
 

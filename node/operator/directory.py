@@ -270,7 +270,7 @@ def _holder(descriptor: int) -> Running | None:
     try:
         held = json.loads(os.pread(descriptor, 4_096, 0))
         return Running(int(held["pid"]), str(held["api"]), str(held["fingerprint"]))
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return None
 
 

@@ -69,7 +69,7 @@ def parse_time_zone(value: Any) -> str:
     """Returns the name of an IANA time zone. Raises `ValueError`, which says what is expected."""
     try:
         return ZoneInfo(value).key
-    except (ZoneInfoNotFoundError, ValueError, OSError, TypeError):
+    except ZoneInfoNotFoundError, ValueError, OSError, TypeError:
         raise ValueError("the name of a time zone, such as America/Los_Angeles") from None
 
 

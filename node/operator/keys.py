@@ -337,7 +337,7 @@ def _decrypt(path: Path, raw: bytes, passphrase: bytes) -> _Secrets:
         raise KeysUnavailable(
             f"{path} is not a node key file: {error.code}", origin=error
         ) from None
-    except (CryptoError, ValueError):
+    except CryptoError, ValueError:
         raise KeysUnavailable(
             f"cannot decrypt {path}",
             why="the passphrase is wrong, or the file was modified",
@@ -350,7 +350,7 @@ def _derive(passphrase: bytes, salt: bytes, limits: KdfLimits) -> bytes:
         return pwhash.argon2id.kdf(
             secret.Aead.KEY_SIZE, passphrase, salt, limits.operations, limits.memory_bytes
         )
-    except (SodiumRuntimeError, MemoryError):
+    except SodiumRuntimeError, MemoryError:
         raise KeysUnavailable(
             f"unlocking the keys requires {limits.memory_bytes >> 20} MiB of memory",
             fix="free some memory",

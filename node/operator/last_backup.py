@@ -36,7 +36,7 @@ def last_backup(directory: Directory) -> LastBackup | None:
     """Returns the latest backup, or None if there is no readable record of one."""
     try:
         return msgspec.json.decode(directory.last_backup_path.read_bytes(), type=LastBackup)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
 
 

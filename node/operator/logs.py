@@ -146,7 +146,7 @@ class _StderrHandler(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         try:
             stderr_queue().put(self.format(record))
-        except (TypeError, ValueError, KeyError):  # The arguments do not match the message.
+        except TypeError, ValueError, KeyError:  # The arguments do not match the message.
             stderr_queue().put(f"cannot format the log line of {record.filename}:{record.lineno}")
 
 

@@ -41,7 +41,7 @@ def read_outcome(directory: Directory) -> Outcome | None:
     """Returns the outcome of the node's last configuration reload, or None if there was none."""
     try:
         return msgspec.json.decode(directory.reload_path.read_bytes(), type=Outcome)
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return None
 
 

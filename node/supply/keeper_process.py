@@ -65,7 +65,7 @@ class KeeperProcess:
             await asyncio.get_running_loop().sock_sendall(self._socket, LENGTH.pack(len(raw)) + raw)
             (size,) = LENGTH.unpack(await self._receive(LENGTH.size))
             reply = await self._receive(size)
-        except (OSError, EOFError):
+        except OSError, EOFError:
             self._process.kill()
             raise ViewError("stopped", "has ended") from None
         except asyncio.CancelledError:

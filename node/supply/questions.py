@@ -129,7 +129,7 @@ class Questions:
             try:
                 facts = proposed_facts(state, sender, prepared.actions, now_ms)
                 refusal = refusal_of(snapshot, facts)
-            except (apsw.Error, UnusableViewError):
+            except apsw.Error, UnusableViewError:
                 raise
             except Exception as error:  # noqa: BLE001 - it must not fail the other transactions
                 errors[prepared.id] = transaction_failed(error, self._metrics)

@@ -189,7 +189,7 @@ class Upkeep:
         try:
             async with asyncio.timeout(SAVE_S):
                 await self._feeder.save_position()
-        except (TimeoutError, ViewError):
+        except TimeoutError, ViewError:
             _LOG.info("the supply view did not save its position; the next start makes up for it")
 
 

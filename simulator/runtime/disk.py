@@ -101,7 +101,7 @@ class SimulatedFile:
         self.synced = bytes(self.content)
         self.pending.clear()
 
-    def copy(self) -> "SimulatedFile":
+    def copy(self) -> SimulatedFile:
         """Returns a new file with only this file's synced content."""
         duplicate = SimulatedFile()
         duplicate.content, duplicate.synced = bytearray(self.synced), self.synced
@@ -232,7 +232,7 @@ class SimulatedDisk:
 class _OpenFile:
     """A simulated `storage.protocols.DiskFile`."""
 
-    def __init__(self, file: SimulatedFile, disk: "MachineDisk", path: Path) -> None:
+    def __init__(self, file: SimulatedFile, disk: MachineDisk, path: Path) -> None:
         self._file = file
         self._disk = disk
         self._path = path

@@ -51,7 +51,7 @@ class Tables:
             self.pairs.write_batch(reversed(self._undo.pop()))
         self._undo.clear()
 
-    def copy(self) -> "Tables":
+    def copy(self) -> Tables:
         """Returns a copy of this simulated database, like a backup of a stopped node."""
         duplicate = Tables(self.faults)
         duplicate.pairs.write_batch(self.pairs.scan(b"", None))

@@ -206,7 +206,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
             raise Stuck(description)
         try:
             call.context.run(call.callback, *call.args)
-        except (SystemExit, KeyboardInterrupt):
+        except SystemExit, KeyboardInterrupt:
             raise
         except BaseException as failure:  # noqa: BLE001 - passed to the exception handler
             message = f"exception in callback {call.name}"

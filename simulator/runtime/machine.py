@@ -126,22 +126,22 @@ class MachineListener:
     """Receives a simulated machine's events, such as signing a vote or committing a block. The
     simulator's `Observer` class documents the methods of the same names."""
 
-    def persisted(self, machine: "Machine", record: VoteRecord, *, durable: bool) -> None: ...
+    def persisted(self, machine: Machine, record: VoteRecord, *, durable: bool) -> None: ...
 
-    def signed(self, machine: "Machine", message: Message) -> None: ...
+    def signed(self, machine: Machine, message: Message) -> None: ...
 
-    def committed(self, machine: "Machine", committed: Committed) -> None: ...
+    def committed(self, machine: Machine, committed: Committed) -> None: ...
 
-    def contradicted(self, machine: "Machine") -> None: ...
+    def contradicted(self, machine: Machine) -> None: ...
 
-    def cut(self, machine: "Machine") -> None:
+    def cut(self, machine: Machine) -> None:
         """Called when a crash scheduled with `Power.crash_after` cuts the machine's power."""
 
 
 class _WatchedVotes(VoteStore):
     """The production vote store, extended to report each completed save."""
 
-    def __init__(self, machine: "Machine", disk: MachineDisk, listener: MachineListener) -> None:
+    def __init__(self, machine: Machine, disk: MachineDisk, listener: MachineListener) -> None:
         super().__init__(VOTES, disk, machine.log_half_bytes)
         self._machine = machine
         self._listener = listener
@@ -169,7 +169,7 @@ class _WatchedKey(SigningKey):
 
     __slots__ = ("_listener", "_machine")
 
-    def __init__(self, machine: "Machine", key: SigningKey, listener: MachineListener) -> None:
+    def __init__(self, machine: Machine, key: SigningKey, listener: MachineListener) -> None:
         super().__init__(key.seed)
         self._machine = machine
         self._listener = listener
@@ -184,7 +184,7 @@ class _WatchedKey(SigningKey):
 class NodeProcess:
     """A node's process from one start to the next stop, with the state that a restart loses."""
 
-    def __init__(self, machine: "Machine", network: Network, cut: Callable[[], None]) -> None:
+    def __init__(self, machine: Machine, network: Network, cut: Callable[[], None]) -> None:
         self.power = Power(cut)
         self.owner = Owner(machine.name)
         self.context: Context = copy_context()

@@ -141,7 +141,7 @@ class _Connection:
     """The wire version that each endpoint negotiated in the handshake."""
     is_open: bool = True
     clogged_until_us: int = 0
-    lanes: dict[tuple[str, Channel], "_Lane"] = field(default_factory=dict)
+    lanes: dict[tuple[str, Channel], _Lane] = field(default_factory=dict)
     """The frames in flight, by target and channel."""
 
     def end_of(self, endpoint: Endpoint) -> Endpoint:

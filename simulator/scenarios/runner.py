@@ -51,7 +51,7 @@ def play(
     scenario: Scenario,
     seed: int,
     *,
-    actions: "ScenarioActions | None" = None,
+    actions: ScenarioActions | None = None,
     observers: Iterable[Observer] = (),
     keep_trace: bool = False,
     real_signatures: bool = False,
@@ -104,7 +104,7 @@ def play(
 
 
 def _play(
-    simulation: Simulation, scenario: Scenario, actions: "ScenarioActions", views: DecisionViews
+    simulation: Simulation, scenario: Scenario, actions: ScenarioActions, views: DecisionViews
 ) -> None:
     if scenario.swarm is not None:
         conditions, chaos_s = copy(scenario.conditions), scenario.seconds
@@ -120,7 +120,7 @@ def _play(
     _check_expectations(simulation, scenario, views)
 
 
-def _perform_events(simulation: Simulation, scenario: Scenario, actions: "ScenarioActions") -> None:
+def _perform_events(simulation: Simulation, scenario: Scenario, actions: ScenarioActions) -> None:
     for name, kind in scenario.byzantine.items():
         if kind == TWINS:
             simulation.twin(name)

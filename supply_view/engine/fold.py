@@ -6,16 +6,16 @@
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from heapq import heapify, heappop, heappush
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
 from supply_view.engine.keys import Cell, Counter, Index, Row
-from supply_view.engine.step import F, Rules, Source, Step, take_step
+from supply_view.engine.step import Numbered, Rules, Source, Step, take_step
 
 V = TypeVar("V")
 P = TypeVar("P")
 
 
-class Fold(Generic[F]):
+class Fold[F: Numbered]:
     """Applies facts in memory, on top of a `base` that it does not change."""
 
     def __init__(self, rules: Rules[F], base: Source[F] | None = None) -> None:

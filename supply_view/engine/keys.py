@@ -6,12 +6,9 @@ stored as JSON, because a sum of amounts can exceed 64 bits.
 """
 
 from functools import cache
-from typing import Any, Final, Generic, TypeVar, get_args
+from typing import Any, Final, get_args
 
 from msgspec import Struct, json, msgpack
-
-V = TypeVar("V")
-P = TypeVar("P")
 
 encode_key: Final = msgpack.Encoder().encode
 encode_value: Final = json.Encoder().encode
@@ -24,16 +21,16 @@ class Key(Struct, frozen=True, array_like=True, gc=False, cache_hash=True):
     """The base class of all keys. Each table needs its own `tag`."""
 
 
-class Cell(Key, Generic[V], frozen=True):
+class Cell[V](Key, frozen=True):
     """A value that rules read and replace."""
 
 
-class Counter(Key, Generic[P], frozen=True):
+class Counter[P](Key, frozen=True):
     """Amounts by part. Rules add to them without reading them, so two facts do not depend on each
     other just because they change the same total."""
 
 
-class Row(Key, Generic[V], frozen=True):
+class Row[V](Key, frozen=True):
     """An output of a rule, such as a finding. Only queries read rows."""
 
 

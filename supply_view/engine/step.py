@@ -2,7 +2,7 @@
 
 import logging
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Protocol, TypeVar
 
 import apsw
 
@@ -51,7 +51,7 @@ class Source(Protocol[F_co]):
         """Yields the facts under `key` whose numbers are below `before`, newest first."""
 
 
-class Step(Generic[F]):
+class Step[F: Numbered]:
     """One try of one fact. It remembers what the rule has read, and collects what it changes."""
 
     def __init__(self, source: Source[F], position: bytes) -> None:
@@ -137,12 +137,12 @@ class Rules(Protocol[F]):
         """Reads a fact from JSON."""
 
 
-def take_step(rules: Rules[F], source: Source[F], fact: F, position: bytes) -> Step[F]:
+def take_step[F: Numbered](rules: Rules[F], source: Source[F], fact: F, position: bytes) -> Step[F]:
     """Applies a fact. A defect in a rule affects only that fact."""
     step = Step(source, position)
     try:
         rules.apply(step, fact)
-    except (TooCostlyError, UnusableViewError, apsw.Error, MemoryError):
+    except TooCostlyError, UnusableViewError, apsw.Error, MemoryError:
         raise  # These depend on the machine, so they must not become part of the result.
     except Exception:  # noqa: BLE001 - it is logged, and becomes a finding
         _LOG.exception(

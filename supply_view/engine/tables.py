@@ -8,7 +8,7 @@ import zlib
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, TypeVar
 from weakref import WeakSet
 
 import apsw
@@ -29,7 +29,7 @@ from supply_view.engine.keys import (
     prefix_of,
     value_decoder,
 )
-from supply_view.engine.step import F, Rules, UnusableViewError
+from supply_view.engine.step import Numbered, Rules, UnusableViewError
 
 V = TypeVar("V")
 P = TypeVar("P")
@@ -69,7 +69,7 @@ def compress(encoded: bytes) -> bytes:
     return zlib.compress(encoded, 1)
 
 
-def read_value(decode: Callable[[bytes], V], stored: bytes, *, is_compressed: bool = False) -> V:
+def read_value[V](decode: Callable[[bytes], V], stored: bytes, *, is_compressed: bool = False) -> V:
     """Decodes a stored value. SQLite has no checksums, so this is where some damage shows."""
     try:
         if is_compressed and stored[:1] == _UNCOMPRESSED:
@@ -85,7 +85,7 @@ def read_amounts(stored: bytes) -> Amounts:
     return read_value(_AMOUNTS.decode, stored)
 
 
-def with_parts(key: Counter[P], amounts: Amounts) -> dict[P, int]:
+def with_parts[P](key: Counter[P], amounts: Amounts) -> dict[P, int]:
     """Decodes the parts of a counter."""
     if not amounts:
         return {}
@@ -94,7 +94,7 @@ def with_parts(key: Counter[P], amounts: Amounts) -> dict[P, int]:
     return dict(zip(parts, amounts.values(), strict=True))
 
 
-class Tables(Generic[F]):
+class Tables[F: Numbered]:
     """Reads a view's tables. A `position` selects the result of all steps before it."""
 
     def __init__(self, database: apsw.Connection, rules: Rules[F]) -> None:

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Iterable
 from functools import lru_cache
-from typing import Any, Final, Literal, NamedTuple, TypeVar
+from typing import Any, Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
@@ -35,8 +35,6 @@ from supply_view.rules.goods import (
     WarmPeriod,
 )
 from supply_view.rules.rows import ItemHeld
-
-T = TypeVar("T", bound=tuple[Any, ...])
 
 Standing = Literal["holder", "passed", "lost", "stranger"]
 """A member has an item, has passed it on, has lost it by another's word, or never had it."""
@@ -85,7 +83,7 @@ class Location(NamedTuple):
         return max(dict(item.had).get(member, -1) for item in self.items)
 
 
-def union(*groups: Iterable[T]) -> tuple[T, ...]:
+def union[T: tuple[Any, ...]](*groups: Iterable[T]) -> tuple[T, ...]:
     return tuple(sorted(set[T]().union(*groups)))
 
 

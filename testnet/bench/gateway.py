@@ -124,7 +124,7 @@ class Member:
     wallet: Wallet
 
     @staticmethod
-    def of(testnet: Testnet, name: str) -> "Member":
+    def of(testnet: Testnet, name: str) -> Member:
         genesis = load_genesis(testnet.genesis)
         wallet = testnet.directory(name).load_wallet(NodeConfig())
         return Member(Network(genesis.chain_id, genesis.hash), wallet)

@@ -28,7 +28,7 @@ class VerificationMeter:
         self._spent_s = 0.0
         self._count = 0
 
-    def __enter__(self) -> "VerificationMeter":
+    def __enter__(self) -> VerificationMeter:
         self._thread.start()
         return self
 

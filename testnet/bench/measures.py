@@ -78,7 +78,9 @@ async def load(testnet: Testnet, signed: Sequence[BuiltTransaction], records: in
     spent_s = _total_cpu_time_s(testnet)
     started = time.perf_counter()
     with VerificationMeter() as meter:
-        await asyncio.gather(*map(partial(_commit_share, testnet), names, batches, shares))
+        await asyncio.gather(
+            *map(partial(_commit_share, testnet), names, batches, shares, strict=False)
+        )
         await _until_committed(testnet, names[0], before + count)
     elapsed = time.perf_counter() - started
     await await_agreement(testnet, 1, lambda _: None, WAIT_S)

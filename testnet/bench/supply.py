@@ -63,7 +63,7 @@ class Goods:
     """The lot numbers that the benchmark has commissioned so far, oldest first."""
 
     @staticmethod
-    async def open(testnet: Testnet) -> "Goods":
+    async def open(testnet: Testnet) -> Goods:
         """Creates a key for each member's EPCIS events, and registers the manufacturer's
         product."""
         authors = {

@@ -292,7 +292,7 @@ def test_altered_note_does_not_open(keys: dict[bytes, PrivateKey]) -> None:
 def opens(note: bytes, reader: tuple[bytes, PrivateKey]) -> str | None:
     try:
         return open_note(note, "net", PATIENT, [reader])
-    except (Tampered, NotARecipient, InvalidMessage):
+    except Tampered, NotARecipient, InvalidMessage:
         return None
 
 

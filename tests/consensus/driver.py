@@ -1,7 +1,6 @@
 """Drives a single replica while the test plays all other validators."""
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 from chain.block import Block
 from chain.certificate import Certificate, Commit, Seal
@@ -20,9 +19,6 @@ from consensus.tip import Tip
 from consensus.vote_signer import Signer
 from consensus.votes import VoteRecord
 from tests.consensus.builders import TERM_BLOCKS, block_on, changing, genesis_tip, seal, signed
-
-E = TypeVar("E", bound=Effect)
-M = TypeVar("M")
 
 
 class Driver:
@@ -108,7 +104,7 @@ class Driver:
     def ask_by(self, members: str, view: int) -> list[Effect]:
         return self.hear_all(members, ViewChange(self.replica.height, view, None))
 
-    def restart(self, signer: Signer | None = None) -> "Driver":
+    def restart(self, signer: Signer | None = None) -> Driver:
         """Returns a new replica restored from the persisted state, with a long view timeout."""
         blocks = [
             block
@@ -126,7 +122,7 @@ class Driver:
         )
 
 
-def sent(effects: list[Effect], kind: type[M]) -> list[M]:
+def sent[M](effects: list[Effect], kind: type[M]) -> list[M]:
     """Returns the broadcast messages of one kind."""
     return [
         effect.packet.signed.message
@@ -135,7 +131,7 @@ def sent(effects: list[Effect], kind: type[M]) -> list[M]:
     ]
 
 
-def of(effects: list[Effect], kind: type[E]) -> list[E]:
+def of[E: Effect](effects: list[Effect], kind: type[E]) -> list[E]:
     """Returns the effects of one kind."""
     return [effect for effect in effects if isinstance(effect, kind)]
 

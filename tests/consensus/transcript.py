@@ -99,7 +99,7 @@ class _Stage:
             raise TranscriptError(f"invalid arguments: {error}") from error
 
     @property
-    def _there(self) -> "_Recorder":
+    def _there(self) -> _Recorder:
         if self._cluster is None:
             raise TranscriptError("start with: nodes N")
         return self._cluster

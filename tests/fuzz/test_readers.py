@@ -86,7 +86,7 @@ def test_bulk_channel_messages(kind: int, payload: bytes) -> None:
 def test_handshakes(raw: bytes) -> None:
     try:
         hello = check_hello(raw, member="a")
-    except (InvalidMessage, Refused):
+    except InvalidMessage, Refused:
         return
     assert HANDSHAKE.decode(HANDSHAKE.encode(hello)) == hello
 
@@ -196,7 +196,7 @@ def test_json_bodies(raw: bytes) -> None:
     try:
         document = bodies.parse_json(raw)
         from_document(SUBMISSION.shape, document)
-    except (InvalidMessage, Problem):
+    except InvalidMessage, Problem:
         return
 
 

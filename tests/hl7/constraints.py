@@ -73,7 +73,7 @@ def _compile(package: Package, constraint: Json, context: str) -> list[Any] | No
     try:
         found = _node(package, parse(constraint["expression"]), context)[0]
         compiled(found)
-    except (IndexError, KeyError, ValueError):
+    except IndexError, KeyError, ValueError:
         return None
     return found
 

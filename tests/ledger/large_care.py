@@ -103,7 +103,9 @@ class LargeCare:
         for name in ("anna", *DUPLICATES, *OTHERS):
             assert self.chain.register(name, f"{HOME}-service").ok
         self.submit(f"{HOME}-service", [opening(ANNA, each) for each in CATEGORIES[1:]])
-        self.submit(f"{HOME}-service", map(put, RECORDS, map(bytes.hex, RECORDS), CATEGORIES))
+        self.submit(
+            f"{HOME}-service", map(put, RECORDS, map(bytes.hex, RECORDS), CATEGORIES, strict=False)
+        )
         self._fill_cases()
         self._fill_consents()
         self.submit(f"{HOME}-service", [build.rotation(1)])  # The merges ended the first epoch.

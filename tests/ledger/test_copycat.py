@@ -121,7 +121,7 @@ class OwnedHarness(EdgeCaseHarness):
         super().__init__()
         self.owners = Owners(self.gateways)
 
-    def fork(self) -> "OwnedHarness":
+    def fork(self) -> OwnedHarness:
         other = copy(self)
         other.state = DictState(self.state.entries)
         return other

@@ -92,7 +92,7 @@ class Node:
         der = identity_of(self.name).certificate_der
         return PeerAddress(self.name, der, (f"127.0.0.1:{self.port}",))
 
-    async def start(self) -> "Node":
+    async def start(self) -> Node:
         await self.network.start()
         self.task = asyncio.create_task(self.network.run())
         return self
@@ -159,7 +159,7 @@ class Harness:
         )
         return node
 
-    async def raw_peer(self, node: Node, identity: Identity | None = None, **how) -> "RawPeer":
+    async def raw_peer(self, node: Node, identity: Identity | None = None, **how) -> RawPeer:
         peer = RawPeer(node, identity or identity_of("mallory"))
         self._raw_peers.append(peer)
         await peer.connect(**how)

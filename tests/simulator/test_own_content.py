@@ -39,11 +39,11 @@ class Network:
         assert self.simulation.height("e") == self.simulation.height("a")
         return next(iter(submission.by_hash))
 
-    def obtain(self, *hashes: bytes, required: bool = True) -> "asyncio.Task[None]":
+    def obtain(self, *hashes: bytes, required: bool = True) -> asyncio.Task[None]:
         work = self.observer.backend.obtain(hashes, required=required)
         return self.simulation.loop.create_task(work, context=self.observer.context)
 
-    def error_of(self, task: "asyncio.Task[None]") -> BaseException | None:
+    def error_of(self, task: asyncio.Task[None]) -> BaseException | None:
         self.simulation.until(task.done, within_s=5)
         return task.exception()
 

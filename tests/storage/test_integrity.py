@@ -198,7 +198,7 @@ def _damage_everywhere(
         try:
             store = open_store(directory, GENESIS_HASH)
             assert contents(store) == before, f"byte {place} of {target.name}"
-        except (StoreProblem, OSError):
+        except StoreProblem, OSError:
             refused += 1
         finally:
             if store is not None:

@@ -4,9 +4,6 @@ import asyncio
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 @contextmanager
@@ -26,7 +23,7 @@ def counting_calls(task: asyncio.Task[object] | None = None) -> Iterator[Callabl
         sys.setprofile(None)
 
 
-def count_calls(work: Callable[[], T]) -> tuple[T, int]:
+def count_calls[T](work: Callable[[], T]) -> tuple[T, int]:
     """Returns the result of `work`, and how many functions it called in this thread."""
     with counting_calls() as count:
         return work(), count()

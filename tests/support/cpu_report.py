@@ -34,7 +34,7 @@ class CpuReport:
     @pytest.hookimpl(wrapper=True)
     def pytest_runtest_teardown(
         self, item: pytest.Item, nextitem: pytest.Item | None
-    ) -> Generator[None, None, None]:
+    ) -> Generator[None]:
         try:
             return (yield)
         finally:

@@ -32,7 +32,7 @@ ENGINES: Final = ("sqlite", pytest.param("postgresql", marks=pytest.mark.long))
 class Server:
     """A PostgreSQL server on a Unix socket. It runs as `nobody` if the tests run as root."""
 
-    def __init__(self, primary: "Server | None" = None) -> None:
+    def __init__(self, primary: Server | None = None) -> None:
         """Starts an empty server, or a hot standby that streams from `primary`."""
         found = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
         initdb = found[-1] if found else require_program("initdb", "postgresql")
@@ -84,7 +84,7 @@ class Server:
         self._process.send_signal(signal.SIGQUIT)
         self._process.wait(TIMEOUT_S)
 
-    def wait_for(self, primary: "Server") -> None:
+    def wait_for(self, primary: Server) -> None:
         """Waits until this standby has replayed all that `primary` has committed."""
         (position,) = primary.admin.execute("SELECT pg_current_wal_flush_lsn()").fetchone()
         asked = "SELECT pg_last_wal_replay_lsn() >= %s::pg_lsn"

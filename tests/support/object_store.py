@@ -84,7 +84,7 @@ class Server:
 
         until(accepts_objects, f"SeaweedFS (see {log})")
 
-    def new_prefix(self, *, own_bucket: bool = False, object_lock: bool = False) -> "Prefix":
+    def new_prefix(self, *, own_bucket: bool = False, object_lock: bool = False) -> Prefix:
         """Returns an empty prefix. A test that changes the bucket's settings needs `own_bucket`."""
         name = f"test{next(self._numbers)}"
         if own_bucket:

@@ -149,7 +149,7 @@ def test_testnet_up_without_a_terminal_names_the_flag(network: Testnet, node: Di
     assert file_hashes(node.path) == before
 
 
-def answer_testnet_up(network: Testnet, answer: bytes) -> "subprocess.CompletedProcess[str]":
+def answer_testnet_up(network: Testnet, answer: bytes) -> subprocess.CompletedProcess[str]:
     keyboard, terminal = pty.openpty()
     command = [zygote.program(), "testnet", "up", "--detach", "--no-samples", "--dir", network.path]
     try:

@@ -8,7 +8,7 @@ import subprocess
 from collections.abc import Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote_from_bytes
 
 from playwright.sync_api import Browser, BrowserContext, Page, Playwright
@@ -21,7 +21,6 @@ from tests.support.randomness import random_bytes
 from tests.support.waiting import TIMEOUT_S
 from tests.web.proxy import Proxy
 
-T = TypeVar("T")
 ROOT = Path(__file__).parents[2]
 SAMPLES = ROOT / "configs" / "samples" / "patient"
 CHROMIUM = shutil.which("chromium-headless-shell") or shutil.which("chromium")
@@ -31,7 +30,7 @@ REPORT_VIOLATIONS = """addEventListener("securitypolicyviolation", (event) =>
     reportError(new Error(`${event.violatedDirective} refused ${event.blockedURI}`)))"""
 
 
-def wait(work: Coroutine[Any, Any, T]) -> T:
+def wait[T](work: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine in another thread, because Playwright owns this thread's event loop."""
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(asyncio.run, work).result()

@@ -88,7 +88,7 @@ def in_python(file: bytes, checkpoint: Checkpoint | None, history: HistoryProof 
             return [receipt.block_hash.hex(), receipt.confirmed]
         export = verify_chain(io.BytesIO(file), GENESIS, lambda _: None, **known)
         return [export.header.hash.hex(), export.confirmed]
-    except (InvalidMessage, OperatorError):
+    except InvalidMessage, OperatorError:
         return None
 
 

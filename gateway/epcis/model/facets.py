@@ -152,7 +152,7 @@ def time_ms(text: str) -> int | None:
     try:
         at = datetime.fromisoformat(text)
         return int(at.timestamp() * 1_000_000) // 1_000
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

@@ -183,10 +183,10 @@ class Query:
     per_page: int = PER_PAGE_DEFAULT
     token: str | None = None
 
-    def narrowed(self, *criteria: Criterion) -> "Query":
+    def narrowed(self, *criteria: Criterion) -> Query:
         return replace(self, criteria=(*self.criteria, *criteria))
 
-    def since(self, recorded_ms: int) -> "Query":
+    def since(self, recorded_ms: int) -> Query:
         """Returns a copy of this query that is restricted to events recorded at or after
         `recorded_ms`."""
         earliest = max(recorded_ms, self.record_times.from_ms or 0)

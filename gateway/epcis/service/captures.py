@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -37,7 +37,6 @@ from limits.budget import FairBudget
 from limits.usage import Producer, Usage
 from node.backend import Busy
 
-T = TypeVar("T")
 _LOG: Final = logging.getLogger("medlock.gateway")
 RUNNING_BYTES_MAX: Final = 256 << 20
 """Memory limit for the events of all queued capture jobs."""
@@ -221,7 +220,7 @@ class Captures:
         if that step has to be repeated."""
         try:
             return await self._step(job)
-        except (NoQuorum, Busy):
+        except NoQuorum, Busy:
             raise
         except Exception as unexpected:  # noqa: BLE001 - one job that fails does not end the node
             kind = type(unexpected).__name__
@@ -262,7 +261,7 @@ class Captures:
             return await capture_events(self._ledger.with_seed(seed), events)
 
 
-async def _with_retries(work: Callable[[], Awaitable[T]]) -> T:
+async def _with_retries[T](work: Callable[[], Awaitable[T]]) -> T:
     """Runs `work`, retrying with exponential backoff while the network or node is unavailable."""
     pauses = backoff(RETRY_S_MIN, RETRY_S_MAX)
     while True:

@@ -145,7 +145,7 @@ def _open(
     try:
         raw = contents.open_event(entry, key, EVENT_BYTES_MAX)
         event = parse(raw)
-    except (Unavailable, Busy):
+    except Unavailable, Busy:
         return Missing(number)
     except (ReadError, InvalidMessage) as error:
         _LOG.info("cannot read an event: %s", error.code)

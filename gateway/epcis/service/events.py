@@ -219,7 +219,7 @@ class Events:
             field="maxEventCount",
         )
 
-    async def epcs(self, caller: bytes, after: tuple[int, int], names_max: int) -> "EpcPage":
+    async def epcs(self, caller: bytes, after: tuple[int, int], names_max: int) -> EpcPage:
         """Returns up to `names_max` distinct item identifiers from all events, each spelled as it
         was first captured.
 

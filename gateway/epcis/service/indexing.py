@@ -145,7 +145,7 @@ class EventIndexer(BlockConsumer):
 
     async def _note(self, progress: Progress) -> None:
         # Take the maximum, because threads may report out of order.
-        self.progress = Progress(*map(max, self.progress, progress))
+        self.progress = Progress(*map(max, self.progress, progress, strict=False))
         async with self._progressed:
             self._progressed.notify_all()
 

@@ -68,7 +68,7 @@ class JobError(Redacted, frozen=True):
     goods: str = ""
 
     @staticmethod
-    def of(failure: CaptureFailed, event: PlannedEvent | None) -> "JobError":
+    def of(failure: CaptureFailed, event: PlannedEvent | None) -> JobError:
         """Converts `failure`, which concerns `event` or else all events."""
         problem = to_problem(failure)
         error = JobError(
@@ -159,7 +159,7 @@ class Job(Redacted, frozen=True):
             return self.to_do
         return self.to_do[:1]
 
-    def after(self, submission: Submission, events: Sequence[PlannedEvent]) -> "Job":
+    def after(self, submission: Submission, events: Sequence[PlannedEvent]) -> Job:
         """Returns the job after the `submission` of `events`, which are the first ones to do."""
         sent = (*self.sent, *map(_without_content, submission.captured))
         job = replace(self, sent=sent, record=submission.record or self.record)
@@ -176,14 +176,14 @@ class Job(Redacted, frozen=True):
             error = replace(error, fix=f"{error.fix} {KEEP_CAPTURED}".lstrip())
         return job.without(events, error)
 
-    def without(self, events: Sequence[PlannedEvent], error: JobError) -> "Job":
+    def without(self, events: Sequence[PlannedEvent], error: JobError) -> Job:
         """Returns the job after `error` has stopped `events`, which are the first ones to do."""
         errors = self.errors
         if errors[-1:] != (error,):
             errors += (error,)
         return replace(self, to_do=self.to_do[len(events) :], errors=errors)
 
-    def judged(self, judgment: Judgment) -> "Job":
+    def judged(self, judgment: Judgment) -> Job:
         """Returns the job with the view's `judgment` of its sent events added to its results."""
         errors = [JobError.of(failure, failure.event) for failure in judgment.failures]
         exported = sum(sent.event.is_export for sent in judgment.confirmed)

@@ -92,7 +92,7 @@ class ProductKeys:
             raise Busy(
                 "product.key_missing", "this node has not yet downloaded the key of a product"
             ) from None
-        except (AttachmentErased, AttachmentDamaged):
+        except AttachmentErased, AttachmentDamaged:
             return None
         try:
             chain_id = self._chain.network.chain_id

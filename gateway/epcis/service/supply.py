@@ -158,5 +158,5 @@ class Supply:
             parties = parties_of(self._chain.state, event)
             hidden = self.products.readable(event)
             return bool(compare(event, document, entry, key, parties, hidden).differs)
-        except (InvalidMessage, ValueError):
+        except InvalidMessage, ValueError:
             return True

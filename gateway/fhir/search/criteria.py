@@ -83,7 +83,7 @@ class Chain:
     """A chained search such as `subject.name=x`. `branches` has a criterion per target type."""
 
     parameter: Parameter
-    branches: tuple[tuple[str, "Criterion"], ...]
+    branches: tuple[tuple[str, Criterion], ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +93,7 @@ class Has:
 
     type: str
     parameter: Parameter
-    criterion: "Criterion"
+    criterion: Criterion
 
 
 Criterion: TypeAlias = Filter | Composite | Missing | Chain | Has

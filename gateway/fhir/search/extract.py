@@ -178,7 +178,7 @@ class Extractor:
 
     def _part(
         self, resource_type: str, names: _Names, elements: dict[str, Value], values_max: int
-    ) -> "_Extraction":
+    ) -> _Extraction:
         """Returns the values that the search parameters `names` have in `elements`."""
         written = compact(elements)
         # Every argument is in the key, because equal JSON can mean something else in another place.
@@ -218,7 +218,7 @@ class _Extraction:
             if not self._take(parameter, elements) and _present(parameter, elements):
                 self.bare.append(parameter.name)
 
-    def merge(self, parts: Iterable["_Extraction"]) -> None:
+    def merge(self, parts: Iterable[_Extraction]) -> None:
         """Copies the values of `parts`, which must have no search parameter in common."""
         for part in parts:
             self.tokens |= part.tokens

@@ -124,15 +124,15 @@ class _Cursor:
         self.left = left
 
     @staticmethod
-    def first(bound: int, query: Query) -> "_Cursor":
+    def first(bound: int, query: Query) -> _Cursor:
         return _Cursor(bound, None, query.limit)
 
     @staticmethod
-    def of(numbers: tokens.Numbers) -> "_Cursor":
+    def of(numbers: tokens.Numbers) -> _Cursor:
         bound, key, number, left = numbers
         return _Cursor(bound, Position(key, number), None if left < 0 else left)
 
-    def after(self, position: Position, given: int) -> "_Cursor | None":
+    def after(self, position: Position, given: int) -> _Cursor | None:
         left = None if self.left is None else self.left - given
         return None if left == 0 else _Cursor(self.bound, position, left)
 

@@ -90,7 +90,7 @@ async def subscribe(context: RequestContext, name: str) -> web.StreamResponse:
             done, _ = await asyncio.wait(jobs, return_when=asyncio.FIRST_COMPLETED)
             for each in done:
                 each.result()
-        except (Problem, ConnectionError, TimeoutError):
+        except Problem, ConnectionError, TimeoutError:
             # The caller lost access or disconnected. Closing the socket is the only response.
             pass
         finally:

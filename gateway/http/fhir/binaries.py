@@ -199,7 +199,7 @@ async def _store(
             if use:
                 await context.in_thread(partial(store.used_keys.add, use.values))
             return await _created(context, record, written.committed.height, key, described)
-    except (Busy, asyncio.CancelledError):  # Either can be raised after the commit.
+    except Busy, asyncio.CancelledError:  # Either can be raised after the commit.
         store.index_status.note_missed_write()
         raise
     except (Rejected, InvalidMessage) as error:

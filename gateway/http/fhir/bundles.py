@@ -243,7 +243,7 @@ async def _execute_entry(context: RequestContext, entry: Entry) -> EntryResponse
     response, size = await _serialized(context, _response(context, done))
     try:
         held.reserve(size, entry.index)
-    except (NoRoom, CallerLeft):  # The write is stored, so it must not be reported as failed.
+    except NoRoom, CallerLeft:  # The write is stored, so it must not be reported as failed.
         return replace(response, resource=None, outcome=outcome([_NOT_RETURNED]))
     return response
 

@@ -96,12 +96,12 @@ class RequestContext:
     def has_body(self) -> bool:
         return self.request.body_exists if self.entry is None else self.entry.resource is not None
 
-    def for_entry(self, entry: Entry, arguments: Mapping[str, str]) -> "RequestContext":
+    def for_entry(self, entry: Entry, arguments: Mapping[str, str]) -> RequestContext:
         """Returns the context for a bundle entry whose URL has the path parameters `arguments`."""
         call = replace(self.call, arguments=arguments)
         return RequestContext(call, self.repository.fresh(), self.prefer, entry)
 
-    def for_read(self) -> "RequestContext":
+    def for_read(self) -> RequestContext:
         """Returns the context for a read-only interaction, which counts toward the limits on
         responses and ends if its caller leaves. A write must do neither."""
         part = None if self.entry is None else self.entry.index

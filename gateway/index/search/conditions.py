@@ -8,7 +8,7 @@ same as if hidden resources had never been indexed.
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from gateway.fhir.search.criteria import (
     Chain,
@@ -47,8 +47,6 @@ from gateway.index.search.tables import (
 )
 from ledger.ids import OWNER_BYTES
 
-_T = TypeVar("_T")
-
 
 class Source(NamedTuple):
     """SQL that lists the resources matching one search criterion.
@@ -62,7 +60,7 @@ class Source(NamedTuple):
     select: str
     probe: str
     ordered: bool = False
-    parts: tuple["Source", ...] = ()
+    parts: tuple[Source, ...] = ()
 
 
 class _Lookup(NamedTuple):
@@ -390,7 +388,7 @@ def leads_to(parameter: Parameter, resource_type: str) -> bool:
     return not parameter.targets or resource_type in parameter.targets
 
 
-def _operands(wanted: Filter, kind: type[_T]) -> list[_T]:
+def _operands[T](wanted: Filter, kind: type[T]) -> list[T]:
     return [each for each in wanted.operands if isinstance(each, kind)]
 
 

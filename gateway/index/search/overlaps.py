@@ -5,14 +5,12 @@ Only the rows are shared. A resource's index entry has all the values of every p
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec.structs import replace
 
 from gateway.fhir.r4 import Path
 from gateway.fhir.search.parameters import TYPES, Parameter, parameters_of
-
-_T = TypeVar("_T")
 
 
 def _extends(wider: Parameter, base: Parameter) -> bool:
@@ -49,9 +47,9 @@ FAMILIES: Final[Mapping[tuple[str, str], list[str]]] = {
 and `subject`. They share rows, in which one bit per parameter says whether it has that value."""
 
 
-def without_repeats(
-    resource_type: str, values: Mapping[str, tuple[_T, ...]]
-) -> dict[str, tuple[_T, ...]]:
+def without_repeats[T](
+    resource_type: str, values: Mapping[str, tuple[T, ...]]
+) -> dict[str, tuple[T, ...]]:
     """Returns `values`, which are listed by search parameter, without those that its base has."""
     kept = dict(values)
     for name in values:

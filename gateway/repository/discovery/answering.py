@@ -70,7 +70,7 @@ class Answerer:
         except (Busy, NoQuorum, Rejected, *_UNUSABLE) as error:
             # Nobody waits long enough for a retry, and the asker reports the missing answer.
             _LOG.info("question %s gets no answer: %s", asked.question.hex(), error.code)
-        except (AttachmentErased, AttachmentMissing):
+        except AttachmentErased, AttachmentMissing:
             _LOG.info("question %s gets no answer: its note is gone", asked.question.hex())
 
     def _awaiting(self, state: DecodedState, asked: DiscoveryAsk) -> QuestionEntry | None:

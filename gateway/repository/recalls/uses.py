@@ -40,11 +40,11 @@ class Match(NamedTuple):
     is_parent: bool = False
     version: int | None = None
 
-    def used_by(self, record: bytes, entry: Entry) -> "Match":
+    def used_by(self, record: bytes, entry: Entry) -> Match:
         """Returns the match of a record that refers to this one."""
         return self._replace(record=record, type=entry.type, version=None)
 
-    def formerly(self, former: Former, entry: Entry) -> "Match":
+    def formerly(self, former: Former, entry: Entry) -> Match:
         """Returns the match of an earlier version. It shows no goods, because those who read the
         use may not be allowed to read that version."""
         unsure = self._replace(goods=_UNSTATED, cautions=_doubted(self.cautions))

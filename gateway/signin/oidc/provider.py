@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from hashlib import sha256
 from http import HTTPStatus
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import quote_plus, urlencode
 
 import aiohttp
@@ -21,7 +21,6 @@ from ledger.schema.identity import LeasedKind
 from node.operator.config import is_private_url
 
 _LOG: Final = logging.getLogger("medlock.gateway")
-T = TypeVar("T")
 ALGORITHMS: Final = (
     "RS256",
     "RS384",
@@ -267,7 +266,7 @@ class Provider:
                     audience=self._settings.client_id,
                     issuer=self._settings.issuer,
                 )
-            except (jwt.PyJWTError, ValueError, TypeError, LookupError, RecursionError):
+            except jwt.PyJWTError, ValueError, TypeError, LookupError, RecursionError:
                 continue
             return claims if claims["sub"] else None
         return None
@@ -298,7 +297,7 @@ def _claim(claims: Mapping[str, Any], name: str) -> Any:
     return found
 
 
-async def _fetch(
+async def _fetch[T](
     schema: type[T],
     resource: str,
     url: str,
@@ -331,5 +330,5 @@ async def _fetch(
         return msgspec.json.decode(body, type=schema)
     except (aiohttp.ClientError, OSError) as error:
         raise ProviderError(f"the request for {resource} failed ({type(error).__name__})") from None
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         raise ProviderError(f"the response to the request for {resource} is malformed") from None

@@ -95,7 +95,7 @@ def signer(assertion: str, keys: Sequence[bytes]) -> bytes | None:
                 Ed25519PublicKey.from_public_bytes(without_suite(key)),
                 algorithms=[EDDSA],
             )
-        except (jwt.PyJWTError, ValueError):
+        except jwt.PyJWTError, ValueError:
             continue
         return key
     return None
@@ -110,7 +110,7 @@ def registered_signer(
             continue
         try:
             jwt.PyJWS().decode(assertion, key.public, algorithms=[key.algorithm])
-        except (jwt.PyJWTError, ValueError):
+        except jwt.PyJWTError, ValueError:
             return None
         return key
     return None
@@ -170,7 +170,7 @@ class LatestExpiry:
             self._at_start_s = int(path.read_bytes()) if path else latest_expiry_s(started_s)
         except FileNotFoundError:
             self._at_start_s = 0
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self._at_start_s = latest_expiry_s(started_s)
         self._stored_s = self._at_start_s
         self.rewind(started_s)
@@ -230,7 +230,7 @@ def _key_id(assertion: str) -> str | None:
     """Returns the key ID in a JWT's header, or None for EdDSA, because ledger keys have no ID."""
     try:
         header = jwt.get_unverified_header(assertion)
-    except (jwt.PyJWTError, ValueError, RecursionError):
+    except jwt.PyJWTError, ValueError, RecursionError:
         raise _malformed("the assertion is not a JWT with a valid header") from None
     algorithm, kid = header.get("alg"), header.get("kid")
     if algorithm == EDDSA:
@@ -254,7 +254,7 @@ def _unverified(assertion: str) -> dict[str, Any]:
     try:
         payload = jwt.PyJWS().decode(assertion, options={"verify_signature": False})
         claims = json.loads(payload)
-    except (jwt.PyJWTError, ValueError, RecursionError, binascii.Error):
+    except jwt.PyJWTError, ValueError, RecursionError, binascii.Error:
         raise _malformed("the assertion is not a JWT with valid claims") from None
     if not isinstance(claims, dict):
         raise _malformed("the claims are not a JSON object")

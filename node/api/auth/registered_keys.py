@@ -75,7 +75,7 @@ def read_key_set(raw: bytes) -> tuple[RegisteredKey, ...]:
         )
     try:
         document = _object(msgspec.json.decode(raw), "")
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise InvalidMessage("jwks.malformed", "", "not valid UTF-8 JSON") from None
     listed = document.get("keys")
     if not isinstance(listed, list):
@@ -121,7 +121,7 @@ class RegisteredKeys:
                 _LOG.info("%s: %d keys are registered", path, len(now.keys))
         return now.keys
 
-    def _remember(self, principal: bytes, seen: "_KeyFile") -> None:
+    def _remember(self, principal: bytes, seen: _KeyFile) -> None:
         with self._lock:
             self._last.pop(principal, None)
             if seen != _NOTHING:

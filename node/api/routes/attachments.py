@@ -135,7 +135,7 @@ async def get_attachment(call: Call) -> web.StreamResponse:
         async for chunk in _chunks(call, first, chunks):
             async with asyncio.timeout(CHUNK_S_MAX):
                 await response.write(chunk)
-    except (AttachmentMissing, AttachmentErased, AttachmentDamaged, TimeoutError):
+    except AttachmentMissing, AttachmentErased, AttachmentDamaged, TimeoutError:
         # The body is shorter than its Content-Length, so the client notices the failure.
         raise ConnectionResetError("response aborted") from None
     await response.write_eof()

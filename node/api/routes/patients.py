@@ -3,7 +3,7 @@ and identity changes."""
 
 from collections.abc import Callable, Iterator
 from itertools import starmap
-from typing import Any, Final, TypeVar, get_args
+from typing import Any, Final, get_args
 
 from client import endpoints
 from client.models.paging import Page
@@ -57,13 +57,12 @@ from node.api.server.problems import not_found
 from node.api.server.routing import Router
 from storage.protocols import StateSnapshot
 
-T = TypeVar("T")
 ROUTES: Final = Router()
 _PLAN_ID: Final = identifier("id", 32, "the care plan's ID")
 _BY_CASE: Final = (PATIENT, *paginated(32))
 
 
-async def _patient_page(
+async def _patient_page[T](
     call: Call, table: Table[Any, *tuple[Any, ...]], item: Callable[..., T], permission: Permission
 ) -> Page[T]:
     """Returns a page of the entries in `table` for the patient in the URL, each converted by

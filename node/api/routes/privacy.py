@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from client import endpoints
 from client.models.paging import Page
@@ -30,7 +30,6 @@ from node.api.server.parameters import LIMIT, MEMBER, NEXT, cursor, number, pagi
 from node.api.server.routing import Router
 from storage.protocols import StateSnapshot
 
-T = TypeVar("T")
 ROUTES: Final = Router()
 COUNTED_MAX: Final = 5_000
 """How many accesses one page of access statistics covers. Later pages count the rest."""
@@ -189,7 +188,7 @@ def _staff_accesses(
     return found, None if found.following is None else found.following.to_bytes(8).hex()
 
 
-async def _task_page(call: Call, query: Callable[..., Any], item: Callable[..., T]) -> Page[T]:
+async def _task_page[T](call: Call, query: Callable[..., Any], item: Callable[..., T]) -> Page[T]:
     """Returns a page of a privacy officer's open tasks for the organization in the URL. `query`
     reads them from the state, and `item` converts each one for the response."""
     member = await own_organization(call)

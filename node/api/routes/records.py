@@ -221,5 +221,5 @@ def _sealed_content(
         if content == "inline" and size <= INLINE_BYTES_MAX:
             return None, store.read(digest)
         return store.read_range(digest, 0, min(size, HEADER_BYTES)), None
-    except (AttachmentMissing, AttachmentErased, AttachmentDamaged):
+    except AttachmentMissing, AttachmentErased, AttachmentDamaged:
         return None, None

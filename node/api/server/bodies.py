@@ -122,7 +122,7 @@ def parse_json(raw: bytes) -> object:
         raise InvalidMessage("document.malformed", "body", error.cause) from None
     try:
         return msgspec.json.decode(raw)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise InvalidMessage("document.malformed", "body", "not valid UTF-8 JSON") from None
 
 

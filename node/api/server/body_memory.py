@@ -20,7 +20,7 @@ class BodyMemory:
         self.budget = FairBudget(bytes_max)
 
     @contextmanager
-    def request_of(self, client: Party) -> Iterator["HeldMemory"]:
+    def request_of(self, client: Party) -> Iterator[HeldMemory]:
         """Tracks the memory of one request by `client`, and frees it on exit."""
         held = HeldMemory(self, client)
         try:

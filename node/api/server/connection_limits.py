@@ -85,7 +85,7 @@ class Slot:
     """One open HTTP connection, as counted against the connection limit. It is anonymous until its
     client presents a valid token. `party` is the IP address range that it comes from."""
 
-    def __init__(self, limiter: "ConnectionLimiter", party: str) -> None:
+    def __init__(self, limiter: ConnectionLimiter, party: str) -> None:
         self.party = party
         self.paced_s = 0.0
         """The earliest time at which this connection may get its next response without having a
@@ -315,7 +315,7 @@ class ConnectionLimiter:
         for _ in range(_ACCEPTED_AT_ONCE):
             try:
                 accepted, address = self._socket.accept()
-            except (BlockingIOError, ConnectionAbortedError):
+            except BlockingIOError, ConnectionAbortedError:
                 break  # The backlog is empty, or a client gave up.
             except OSError:
                 if arrived:

@@ -176,7 +176,7 @@ def open_port(host: str, port: int) -> sockets.socket:
     return socket
 
 
-def _make_connection(web_server: web.Server) -> tuple["_Connection", "_Connection"]:
+def _make_connection(web_server: web.Server) -> tuple[_Connection, _Connection]:
     connection = _Connection(
         web_server,
         loop=asyncio.get_running_loop(),
@@ -274,7 +274,7 @@ def load_certificate(tls: TlsFiles) -> Certificate:
     try:
         context.load_cert_chain(tls.certificate, tls.key)
         leaf = x509.load_pem_x509_certificate(tls.certificate.read_bytes())
-    except (OSError, ValueError):  # TLS errors are OSError; encoding errors are ValueError.
+    except OSError, ValueError:  # TLS errors are OSError; encoding errors are ValueError.
         raise InvalidSetting(
             f"{tls.certificate} and {tls.key} are not a matching certificate and key",
             fix="use PEM files, and the key that belongs to the certificate",

@@ -6,7 +6,7 @@ These helpers do not check permissions; `node.api.auth.visibility` does.
 
 import re
 from collections.abc import Callable, Sequence
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -18,15 +18,13 @@ from node.api.server.limits import RECORDS_SCAN_MAX
 from node.api.server.problems import not_found
 from storage.protocols import StateSnapshot
 
-T = TypeVar("T")
-Row = TypeVar("Row", bound=tuple[Any, ...])
 _GTIN: Final = re.compile(rb"01/([0-9]{14})")
 PageQuery = Callable[[StateSnapshot, int, bytes], Sequence[tuple[Any, ...]]]
 """A function of (state, limit, after) that reads one page of a list. It returns up to `limit` rows
 of (cursor, value, ...), sorted by cursor and starting after the cursor `after`."""
 
 
-async def read_state(call: Call, query: Callable[[StateSnapshot], T]) -> T:
+async def read_state[T](call: Call, query: Callable[[StateSnapshot], T]) -> T:
     """Runs `query` in a worker thread, against a snapshot of one height."""
 
     def run() -> T:
@@ -52,7 +50,7 @@ async def with_product_names(call: Call, response: Any) -> Any:
     return msgspec.structs.replace(response, product_names=names)
 
 
-def or_404(found: T | None, kind: str, field: str) -> T:
+def or_404[T](found: T | None, kind: str, field: str) -> T:
     """Returns `found`, or raises a 404 `Problem` for this `kind` of resource if it is None. `field`
     is the part of the request that identifies the resource, such as `path.id`."""
     if found is None:
@@ -60,13 +58,13 @@ def or_404(found: T | None, kind: str, field: str) -> T:
     return found
 
 
-def to_page(items: Sequence[T], limit: int, cursor: Callable[[T], str | int]) -> Page[T]:
+def to_page[T](items: Sequence[T], limit: int, cursor: Callable[[T], str | int]) -> Page[T]:
     """Builds a page from up to `limit + 1` items. The extra item shows that another page exists.
     `cursor` returns the value with which a client continues after a given item."""
     return Page(tuple(items[:limit]), cursor(items[limit - 1]) if len(items) > limit else None)
 
 
-def scan_page(
+def scan_page[Row: tuple[Any, ...]](
     query: Callable[[int], Sequence[Row]], limit: int, keep: Callable[[Row], bool] | None
 ) -> Page[Row]:
     """Returns a page of up to `limit` rows that pass the filter `keep`. `query` returns the given
@@ -90,7 +88,7 @@ def _between(first: bytes, last: bytes) -> bytes:
     return last[: shared + 1].ljust(len(last), b"\0")
 
 
-async def read_page(
+async def read_page[T](
     call: Call,
     query: PageQuery,
     item: Callable[..., T],

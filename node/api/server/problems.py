@@ -66,7 +66,7 @@ class Problem(MedlockError):  # noqa: N818 - names the condition
             **self.extra,
         }
 
-    def explained(self, explain: "Explain") -> "Problem":
+    def explained(self, explain: Explain) -> Problem:
         """Replaces this error's `cause` and `fix` texts with those that `explain` returns, given
         the status, code, detail and fix. Returns this error."""
         self.cause, self.fix = explain(self.status, self.code, self.cause, self.fix)

@@ -41,13 +41,13 @@ def home(
     return tmp_path_factory.mktemp("home")
 
 
-def started(*arguments: object) -> "subprocess.Popen[str]":
+def started(*arguments: object) -> subprocess.Popen[str]:
     command = [sys.executable, "-m", "cli", *map(str, arguments)]
     pipe = subprocess.PIPE
     return subprocess.Popen(command, cwd=ROOT, stdin=pipe, stdout=pipe, stderr=pipe, text=True)
 
 
-def last_token(process: "subprocess.Popen[str]", of: str) -> str:
+def last_token(process: subprocess.Popen[str], of: str) -> str:
     assert process.stderr is not None
     return next(line for line in process.stderr if of in line).split()[-1]
 

@@ -164,7 +164,7 @@ async def wallet(site: Site) -> dict[str, Works]:
     async def sends() -> bool:
         try:
             await harness.submit(me, KeyRotate(me.principal, None, card(me).encryption_key, 0))
-        except (InvalidMessage, Rejected):
+        except InvalidMessage, Rejected:
             return False
         return True
 

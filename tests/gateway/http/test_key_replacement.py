@@ -167,7 +167,7 @@ def opens(harness: Harness, wallet: Wallet, record: bytes) -> bool:
         open_category_key(
             raw, CategoryName(*place), harness.hospitals.genesis.chain_id, wallet.keyring()
         )
-    except (NotARecipient, Tampered):
+    except NotARecipient, Tampered:
         return False
     return True
 

@@ -79,7 +79,7 @@ class Consent:
         parts = (self.grantee in READERS, self.categories, self.purposes, self.period)
         return [int(bool(part)) for part in parts]
 
-    def is_covered_by(self, denial: "Consent", now: int) -> bool:
+    def is_covered_by(self, denial: Consent, now: int) -> bool:
         """Returns True for a permission whose every future read the denial also applies to."""
         both, far = (self, denial), 2**47
         ends = {end for each in both for end in (each.from_ms, each.until_ms) if end and end > now}

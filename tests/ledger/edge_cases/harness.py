@@ -93,7 +93,7 @@ class Step(NamedTuple):
     is_example: bool = False
 
 
-Scenario: TypeAlias = Generator[Step, int, None]
+Scenario: TypeAlias = Generator[Step, int]
 
 
 def by(sender: str, *actions: Action, **cosigners: SigningKey) -> Step:

@@ -13,7 +13,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from testnet.transcript import Shell, console_blocks
 from tests.network.faults.namespaces import address, connected_namespaces, namespace_of
@@ -58,11 +57,10 @@ http {
     include site.conf;
 }
 """
-T = TypeVar("T")
 log = logging.getLogger(__name__)
 
 
-def patiently(attempt: Callable[[], T], patience_s: float = PATIENCE_S) -> T:
+def patiently[T](attempt: Callable[[], T], patience_s: float = PATIENCE_S) -> T:
     """Repeats `attempt` while it raises OSError, for at most `patience_s`."""
     deadline = time.monotonic() + patience_s
     while True:

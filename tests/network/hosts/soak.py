@@ -38,12 +38,12 @@ def activate(patient: str, doctor: Doctor) -> str:
     return wallet
 
 
-def _start(host: Host, arguments: str) -> "subprocess.Popen[str]":
+def _start(host: Host, arguments: str) -> subprocess.Popen[str]:
     command, pipe = host.as_user(f"medlock {arguments}"), subprocess.PIPE
     return subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True)
 
 
-def _last_word(process: "subprocess.Popen[str]", of_line_with: str) -> str:
+def _last_word(process: subprocess.Popen[str], of_line_with: str) -> str:
     assert process.stderr is not None
     return next(line for line in process.stderr if of_line_with in line).split()[-1]
 

@@ -171,7 +171,7 @@ class Consortium:
 class OnDemandUpkeep(Upkeep):
     """Feeds the supply view when a request waits for it, so that it needs no task and no time."""
 
-    def __init__(self, solo: "Solo", waiting: Waiting) -> None:
+    def __init__(self, solo: Solo, waiting: Waiting) -> None:
         super().__init__(solo.store, waiting, MemoryHost())
         self._solo = solo
 

@@ -81,7 +81,7 @@ class Forgery:
         self.what = ""
         """A description of the wrong choice, or "" once all have been exhausted."""
 
-    def next(self) -> "Forgery":
+    def next(self) -> Forgery:
         """Returns the forgery that makes the next wrong choice."""
         return Forgery(self._number + 1)
 

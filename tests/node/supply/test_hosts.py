@@ -77,7 +77,7 @@ class Chain:
         return ProcessHost(self.folder, lambda: self.is_disk_low, work_max)
 
     @asynccontextmanager
-    async def node(self, host: ViewHost | None = None) -> AsyncIterator["Node"]:
+    async def node(self, host: ViewHost | None = None) -> AsyncIterator[Node]:
         node = Node(self.solo, host or self.host())
         task = asyncio.create_task(node.upkeep.run())
         try:

@@ -333,7 +333,7 @@ def campaign(seeds: str, *arguments: str) -> Iterator[subprocess.Popen[str]]:
 def is_worker(pid: int) -> bool:
     try:
         return b"spawn_main" in Path(f"/proc/{pid}/cmdline").read_bytes()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False  # The campaign also runs `git`, which can exit at any time.
 
 

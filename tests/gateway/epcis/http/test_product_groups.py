@@ -58,7 +58,7 @@ class ScanCounter:
         self.tip, self.written_keys, self.get = store.tip, store.written_keys, store.state.get
 
     @contextmanager
-    def snapshot(self) -> Iterator["ScanCounter"]:
+    def snapshot(self) -> Iterator[ScanCounter]:
         with self._store.snapshot() as state:
             self.header = state.header
             yield self

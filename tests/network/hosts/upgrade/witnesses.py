@@ -114,11 +114,11 @@ class App:
 def _activate(host: Host, patient: str) -> str:
     """Gives a patient their first keys, and returns the path of their wallet."""
 
-    def start(arguments: str) -> "subprocess.Popen[str]":
+    def start(arguments: str) -> subprocess.Popen[str]:
         command, pipe = host.as_user(f"exec medlock {arguments}"), subprocess.PIPE
         return subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True)
 
-    def last_word(process: "subprocess.Popen[str]", of: str) -> str:
+    def last_word(process: subprocess.Popen[str], of: str) -> str:
         assert process.stderr is not None
         return next(line for line in process.stderr if of in line).split()[-1]
 

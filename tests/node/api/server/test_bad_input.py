@@ -126,7 +126,7 @@ def test_every_parameter_rejects_malformed_values() -> None:
 def takes(parameter: Parameter, text: str) -> bool:
     try:
         parameter.parse(text)
-    except (ValueError, InvalidMessage):
+    except ValueError, InvalidMessage:
         return False
     return True
 
