@@ -142,8 +142,6 @@ class Connection:
                     tasks.create_task(self._close_on_error(self._read())),
                     tasks.create_task(self._close_on_error(self._write())),
                 ]
-                # Never end this group with an exception: in Python 3.11, one that coincides with an
-                # outside cancellation swallows it, and the node could not be stopped.
                 await self._closing.wait()
                 for part in parts:
                     part.cancel()

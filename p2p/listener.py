@@ -179,10 +179,8 @@ class Listener:
 
 def abort(transport: asyncio.BaseTransport) -> None:
     """Drops a connection, which may already be closed, without sending its buffered data."""
-    # In Debian 12's Python 3.11.2, aborting a TLS transport that was closed twice raises this.
-    with suppress(AttributeError):
-        # uvloop's transports do not subclass those of asyncio.
-        cast("asyncio.WriteTransport", transport).abort()
+    # uvloop's transports do not subclass those of asyncio.
+    cast("asyncio.WriteTransport", transport).abort()
 
 
 async def readable(socket: sockets.socket) -> None:

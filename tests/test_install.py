@@ -14,7 +14,7 @@ from packaging.utils import canonicalize_name
 
 ROOT = Path(__file__).parents[1]
 BASH = shutil.which("bash") or "bash"
-TOOLS = ("bash", "cat", "cksum", "dirname", "grep", "rm", "tail", "tee")
+TOOLS = ("bash", "cat", "cksum", "dirname", "grep", "mkdir", "rm", "tail", "tee")
 FILES = (
     "scripts/environment.bash",
     "pyproject.toml",
@@ -72,34 +72,19 @@ def machine(tmp_path: Path) -> Machine:
     return Machine(tmp_path)
 
 
-@pytest.mark.parametrize("minor", [11, 12, 13, 14])
-def test_finds_each_supported_version(machine: Machine, minor: int) -> None:
-    machine.add_python("bin/python3", 10)
-    python = machine.add_python(f"bin/python3.{minor}", minor)
-    machine.add("bin/c++", "cat")
+@pytest.mark.parametrize(
+    "name", ["bin/python3", "bin/python3.15", ".pyenv/versions/3.15.1/bin/python3"]
+)
+def test_finds_a_supported_python(machine: Machine, name: str) -> None:
+    machine.add_python("bin/python3", 14)
+    python = machine.add_python(name, 15)
     assert machine.run("find_python").stdout.strip() == python
 
 
 def test_prefers_the_requested_python(machine: Machine) -> None:
-    machine.add_python("bin/python3", 11)
-    requested = machine.add_python("mine", 12)
+    machine.add_python("bin/python3", 15)
+    requested = machine.add_python("mine", 15)
     assert machine.run("find_python", PYTHON=requested).stdout.strip() == requested
-
-
-def test_prefers_the_system_python_to_that_of_pyenv(machine: Machine) -> None:
-    machine.add_python(".pyenv/shims/python3", 12)
-    machine.add_python(".pyenv/versions/3.12.1/bin/python3", 12)
-    system = machine.add_python("bin/python3", 11)
-    path = f"{machine.path}/.pyenv/shims:{machine.path}/bin"
-    assert machine.run("find_python", PATH=path).stdout.strip() == system
-
-
-def test_falls_back_to_pyenv_when_plyvel_cannot_be_compiled(machine: Machine) -> None:
-    machine.add_python("bin/python3", 14)
-    older = machine.add_python(".pyenv/versions/3.12.1/bin/python3", 12)
-    done = machine.run("find_python")
-    assert done.stdout.strip() == older
-    assert "python3 lacks the tools to compile plyvel" in done.stderr
 
 
 def test_falls_back_to_a_python_that_uv_installs(machine: Machine) -> None:
@@ -109,20 +94,31 @@ def test_falls_back_to_a_python_that_uv_installs(machine: Machine) -> None:
 
 
 def test_names_the_command_that_installs_the_headers(machine: Machine) -> None:
-    machine.add_python("bin/python3", 13)
-    assert "apt-get install g++ libleveldb-dev" in machine.error('install ""')
+    python = machine.add_python("bin/python3", 15)
+    assert "apt-get install g++ libleveldb-dev" in machine.error(f"prepare_for_plyvel {python}")
+
+
+def test_unpacks_missing_headers_once_without_root(machine: Machine) -> None:
+    python = machine.add_python("bin/python3", 15)
+    cache = machine.path / ".cache/medlock/leveldb"
+    machine.add("bin/c++", f'cat; [[ "$*" = *"-I{cache}/usr/include"* ]]')
+    machine.add("bin/apt-get", f'echo "$2" >>{machine.path}/asked; : >leveldb.deb')
+    machine.add("bin/dpkg-deb", 'mkdir -p "$3/usr/lib/x86_64-linux-gnu"')
+    for _ in range(2):
+        done = machine.run(f'prepare_for_plyvel {python}; echo "$LDFLAGS"')
+        assert f"-rpath,{cache}/usr/lib/x86_64-linux-gnu" in done.stdout, done.stderr
+    assert (machine.path / "asked").read_text() == "download\n"
 
 
 def test_names_the_package_that_provides_venv(machine: Machine) -> None:
-    machine.add_python("bin/python3", 11, "sys.modules['ensurepip'] = None")
+    machine.add_python("bin/python3", 15, "sys.modules['ensurepip'] = None")
     assert "apt-get install python3-venv" in machine.error('install ""')
 
 
-@pytest.mark.parametrize("minor", [10, 15])
-def test_rejects_unsupported_versions(machine: Machine, minor: int) -> None:
-    python = machine.add_python("bin/python3", minor)
-    assert "requires Python 3.11, 3.12, 3.13 or 3.14" in machine.error('install ""')
-    machine.add_python("bin/python3.12", 12)
+def test_rejects_an_older_python(machine: Machine) -> None:
+    python = machine.add_python("bin/python3", 14)
+    assert "requires Python 3.15" in machine.error('install ""')
+    machine.add_python("bin/python3.15", 15)
     assert f"PYTHON={python} is not" in machine.error('install ""', PYTHON=python)
 
 
@@ -138,7 +134,7 @@ def test_replaces_a_partial_venv_and_reports_that_uv_reaches_no_registry(
     machine: Machine, closed_url: str
 ) -> None:
     machine.add("checkout/.venv/bin/activate", "")
-    machine.add("bin/c++", "cat")  # Python 3.13 and later are used only if there is a compiler.
+    machine.add("bin/c++", "cat")
     (machine.path / "bin/uv").symlink_to(Path(sys.executable).with_name("uv"))
     output = machine.error(
         'install ""', PYTHON=sys.executable, UV_DEFAULT_INDEX=closed_url, UV_HTTP_RETRIES="0"
@@ -183,7 +179,7 @@ def test_runs_npm_during_the_python_installation(machine: Machine, failing: str)
     machine.add("bin/npm", "")
     machine.add("checkout/.venv/bin/python", "")
     steps = (
-        "is_venv_usable() { :; }; "
+        "is_venv_usable() { :; }; prepare_for_plyvel() { :; }; "
         'meet() { : >"$1"; until [ -e "$2" ]; do [ $SECONDS -lt 20 ] || exit 3; done; '
         f'echo "output of $1"; [ "$1" != "{failing}" ]; }}; '
         "install_packages() { meet packages libraries; }; "

@@ -14,7 +14,7 @@ jobs:
   test:
     runs-on: ubuntu-latest
     container:
-      image: debian:bookworm
+      image: python:3.15-bookworm
       options: --privileged # The partition tests create network namespaces.
     timeout-minutes: 360
     env:
@@ -23,7 +23,6 @@ jobs:
       # The image has no micromamba, which installs the S3 server.
       OPTIONAL_PROGRAMS: weed
     steps:
-      - run: apt-get update -qq && apt-get install -qq --yes ca-certificates git
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$PWD"
       - run: .ci/run

@@ -13,12 +13,16 @@ defaults:
 
 jobs:
   build:
-    runs-on: ubuntu-24.04 # It includes Python, Rust and Podman.
+    runs-on: ubuntu-24.04 # It includes rustup and Podman.
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
+      - run: rustup default 1.100
       - run: scripts/release
       - run: podman build --tag medlock --file dist/Containerfile dist
       - name: Start a node from the image

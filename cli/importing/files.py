@@ -20,10 +20,8 @@ _NEVER_DATA: Final = (".", "log.ndjson", "manifest.json")
 """How the names of hidden files and of a download tool's own files start."""
 _BUNDLE_TYPES: Final = ("transaction", "batch", "collection", "searchset")
 _TO_BRACKET: Final = re.compile(
-    # Each `|(?!)` never matches. Without it, Python before 3.11.5 does not move back to the start
-    # of a possessive group's failed repetition.
-    rb'(?:[^"\[\]{}]++|"(?:[^"\\]++|\\.|(?!))*+"|(?!))*+'
-    rb'(?:([\[\]{}])|(")(?:[^"\\]++|\\.|(?!))*+(\\?))?',
+    rb'(?:[^"\[\]{}]++|"(?:[^"\\]++|\\.)*+")*+'
+    rb'(?:([\[\]{}])|(")(?:[^"\\]++|\\.)*+(\\?))?',
     re.DOTALL,
 )
 """Matches JSON text up to the next bracket outside a string, or else to the end of the input."""

@@ -217,7 +217,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         """Makes this the running loop, even inside a test that has its own loop."""
         outer = events._get_running_loop()  # noqa: SLF001 - as asyncio's own loops do
         assert outer is not self, "the simulation is already running"
-        # Since Python 3.14, a thread can have only one current task, even across loops.
+        # A thread can have only one current task, even across loops.
         task = None if outer is None else asyncio.current_task(outer)
         if task:
             asyncio._leave_task(task.get_loop(), task)  # noqa: SLF001

@@ -284,7 +284,7 @@ class Tables[F: Numbered]:
             yield read_value(key_decoder(table).decode, key)
 
 
-def write_fact(tables: Tables[F], fact: F) -> None:
+def write_fact[F: Numbered](tables: Tables[F], fact: F) -> None:
     """Stores a fact with its index entries, without running it."""
     stored = compress(encode_value(fact))
     row = (fact.number, fact.committed_ms, stored)

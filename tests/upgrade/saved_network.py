@@ -24,9 +24,7 @@ def unpack(path: Path, folder: Path = FOLDER) -> Testnet:
     """Unpacks the network in `folder` into the new directory `path`, with free ports."""
     path.mkdir(mode=0o700, parents=True)
     with tarfile.open(folder / "network.tar.xz") as archive:
-        # Python 3.11.2 has no `filter` argument, and 3.12 warns unless a filter is set.
-        archive.extraction_filter = getattr(tarfile, "tar_filter", None)
-        archive.extractall(path)
+        archive.extractall(path, filter="tar")
     saved = load_testnet(path)
     nodes = tuple(_with_free_ports(node) for node in saved.nodes)
     moved = replace(saved, nodes=nodes)

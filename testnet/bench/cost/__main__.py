@@ -34,7 +34,7 @@ def main() -> None:
     if options.update:
         budgets.save(options.update, costs)
     if options.check and not budgets.CALLS_ARE_COMPARABLE:
-        print("Function calls are not checked, because that requires Python 3.11.", file=sys.stderr)
+        print("Function calls are not checked, because that requires Python 3.15.", file=sys.stderr)
     if options.check and (problems := list(budgets.problems(options.check, costs))):
         fix = (
             "Remove any added work. To accept the new counts instead, run `python -m "
@@ -59,7 +59,7 @@ def _options() -> Namespace:
         if path and not path.exists():
             parser.error(f"{path} does not exist")
     if options.update and not budgets.CALLS_ARE_COMPARABLE:
-        parser.error("--update requires Python 3.11, because each version makes different calls")
+        parser.error("--update requires Python 3.15, because each version makes different calls")
     return options
 
 

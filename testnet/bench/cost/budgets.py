@@ -14,7 +14,7 @@ from typing import Final
 
 from testnet.bench.cost.counts import Cost
 
-CALLS_ARE_COMPARABLE: Final = sys.version_info[:2] == (3, 11)
+CALLS_ARE_COMPARABLE: Final = sys.version_info[:2] == (3, 15)
 """Whether this is the Python version of the budgets. Others make a different number of calls."""
 MARGIN: Final = 1.02
 """The ratio of a new ceiling to its count. A change that adds 3% must exceed the ceiling."""
