@@ -187,8 +187,7 @@ class Node:
             return problem(401, "auth.not_verified")
         claims = jwt.decode(
             assertion,
-            Ed25519PublicKey.from_public_bytes(without_suite(keys[-1])),
-            algorithms=["EdDSA"],
+            jwt.Key.load(Ed25519PublicKey.from_public_bytes(without_suite(keys[-1])), "EdDSA"),
             audience=self.token_endpoint,
             options={
                 "require": ["exp", "jti", "iss", "sub"],

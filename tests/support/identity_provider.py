@@ -49,7 +49,9 @@ class IdentityProvider:
         self.accounts: dict[str, dict[str, Any]] = {}
         self.claims: dict[str, Any] = {}
         self.changes: dict[str, dict[str, Any] | bytes] = {}
-        self.sign: Callable[[Any], str] = lambda claims: jwt.encode(claims, self.key, "RS256")
+        self.sign: Callable[[Any], str] = lambda claims: jwt.encode(
+            claims, jwt.Key.load(self.key, "RS256")
+        )
         self.signed_out: list[str] = []
         self._codes: dict[str, dict[str, str]] = {}
         self._refresh_tokens: dict[str, str] = {}

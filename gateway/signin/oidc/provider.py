@@ -252,9 +252,11 @@ class Provider:
     def _decode_signed(self, id_token: str) -> dict[str, Any] | None:
         for jwk in self._key_set.keys if self._key_set else ():
             try:
+                # A provider need not say which algorithm a key is for.
+                algorithm = jwt.get_unverified_header(id_token)["alg"]
                 claims = jwt.decode(
                     id_token,
-                    jwt.PyJWK(jwk).key,
+                    jwt.Key.load(jwt.PyJWK(jwk).key, algorithm),
                     ALGORITHMS,
                     # PyJWT cannot use the node's clock, so `_verify` checks the expiry.
                     {

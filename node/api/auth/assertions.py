@@ -90,11 +90,8 @@ def signer(assertion: str, keys: Sequence[bytes]) -> bytes | None:
     """Returns the key among the ledger's `keys` that signed `assertion`, or None."""
     for key in keys:
         try:
-            jwt.PyJWS().decode(
-                assertion,
-                Ed25519PublicKey.from_public_bytes(without_suite(key)),
-                algorithms=[EDDSA],
-            )
+            public = Ed25519PublicKey.from_public_bytes(without_suite(key))
+            jwt.PyJWS().decode(assertion, jwt.Key.load(public, EDDSA))
         except jwt.PyJWTError, ValueError:
             continue
         return key
@@ -109,7 +106,7 @@ def registered_signer(
         if key.kid != kid:
             continue
         try:
-            jwt.PyJWS().decode(assertion, key.public, algorithms=[key.algorithm])
+            jwt.PyJWS().decode(assertion, jwt.Key.load(key.public, key.algorithm))
         except jwt.PyJWTError, ValueError:
             return None
         return key

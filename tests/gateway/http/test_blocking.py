@@ -185,7 +185,7 @@ async def registered_keys(site: Site) -> dict[str, Works]:
         now, (key, jwk) = int(site.harness.clock()), REGISTERED[algorithm]
         claims = {"iss": me, "sub": me, "aud": url, "iat": now, "exp": now + 60}
         claims["jti"] = random_bytes(8).hex()
-        return jwt.encode(claims, key, algorithm, {"kid": jwk["kid"]})
+        return jwt.encode(claims, jwt.Key.load(key, algorithm), algorithm, {"kid": jwk["kid"]})
 
     found = {}
     for algorithm in sorted(set(ALGORITHMS) - {EDDSA}):

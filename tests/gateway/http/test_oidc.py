@@ -289,7 +289,8 @@ async def test_validates_the_id_token(provider: IdentityProvider, browser: Brows
     provider.claims = {}
     forgeries: Any = (("", "none"), (CLIENT_SECRET * 2, "HS256"), (new_key(), "RS256"))
     for key, algorithm in forgeries:
-        provider.sign = partial(jwt.encode, key=key, algorithm=algorithm)
+        loaded = jwt.Key.load(key, algorithm) if key else None
+        provider.sign = partial(jwt.encode, key=loaded, algorithm=algorithm)
         assert await browser.finish() == "oidc.provider_failed", algorithm
 
 

@@ -51,7 +51,7 @@ class Registry:
         claims = {"iss": me, "sub": me, "aud": self.node.audience, "exp": now + 60}
         return jwt.encode(
             claims | {"iat": now, "jti": random_bytes(8).hex()},
-            key,
+            jwt.Key.load(key, algorithm) if key else None,
             algorithm,
             headers=None if kid is None else {"kid": kid},
         )
