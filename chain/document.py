@@ -220,7 +220,7 @@ def _base64url(value: bytes) -> str:
 
 
 def _unbase64url(text: str) -> bytes:
-    return base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
+    return base64.b64decode(text, b"-_", padded=False, ignorechars=b"")
 
 
 def _schema(kind: inspect.Type, components: dict[str, Any] | None) -> dict[str, Any]:  # noqa: C901, PLR0911 - a single exhaustive match

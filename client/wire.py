@@ -57,7 +57,7 @@ def from_base64url(text: object, field: str) -> bytes:
     if not isinstance(text, str):
         raise InvalidMessage("document.wrong_type", field, "expected a string")
     try:
-        raw = base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
+        raw = base64.b64decode(text, b"-_", padded=False, ignorechars=b"")
     except ValueError, binascii.Error:
         raise InvalidMessage("document.wrong_value", field, "expected base64url") from None
     if to_base64url(raw) != text:

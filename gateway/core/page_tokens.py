@@ -3,7 +3,7 @@
 AES-SIV (RFC 5297) binds each token to its context, so it is invalid for any other list or reader.
 """
 
-from base64 import urlsafe_b64decode, urlsafe_b64encode
+from base64 import b64decode, urlsafe_b64encode
 from binascii import Error
 from typing import Final
 
@@ -33,7 +33,7 @@ def _decode(token: str) -> bytes:
     if len(token) > TOKEN_CHARACTERS_MAX or not token.isascii():
         return b""
     try:
-        raw = urlsafe_b64decode(token + "=" * (-len(token) % 4))
+        raw = b64decode(token, b"-_", padded=False, ignorechars=b"")
     except Error:
         return b""
     return raw if urlsafe_b64encode(raw).decode().rstrip("=") == token else b""

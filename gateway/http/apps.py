@@ -5,7 +5,7 @@ page as an opaque string, and every route validates it again.
 """
 
 import re
-from base64 import urlsafe_b64decode, urlsafe_b64encode
+from base64 import b64decode, urlsafe_b64encode
 from dataclasses import dataclass
 from typing import Final
 from urllib.parse import parse_qsl, quote, urlencode
@@ -41,7 +41,7 @@ _PEOPLE: Final = scoped(Scope.RECORDS_READ)
 _REQUEST: Final = Parameter(
     "request",
     "path",
-    lambda text: urlsafe_b64decode(text + "==").decode(),
+    lambda text: b64decode(text, b"-_", padded=False, ignorechars=b"").decode(),
     TEXT,
     "the value that the approval page has received",
 )
