@@ -21,7 +21,7 @@ from node.blocks.stall import SENTENCES
 from node.health.condition import CODES, Facts, Refused, StuckConsumer, Unaccepted, reasons
 from node.health.warnings import WARNING_CODES
 from supply_view.answers.findings import ATTEMPTS
-from web.libraries import STATIC, VENDOR, npm
+from web.libraries import STATIC, VENDOR, import_map, npm
 
 SOURCE = "\n".join(
     path.read_text("utf-8")
@@ -65,6 +65,16 @@ def test_no_text_is_ever_read_as_markup() -> None:
         re.findall(r"(?i)innerHTML|outerHTML|insertAdjacentHTML|srcdoc|document\.write", SOURCE)
         == []
     )
+
+
+def test_the_import_map_has_every_module_that_a_library_imports() -> None:
+    by_name = re.compile(
+        r"""^(?:import|export)\b[^;(]*?from ?["']([^."'][^"']*)["']""", re.MULTILINE
+    )
+    imported = set()
+    for path in (STATIC / VENDOR).rglob("*.*js"):
+        imported.update(by_name.findall(path.read_text("utf-8")))
+    assert imported - json.loads(import_map())["imports"].keys() == set()
 
 
 @pytest.mark.long
