@@ -371,7 +371,7 @@ async def _extent(session: Session, patient: bytes, entry: AccessEntry) -> str:
         return f"all of {await session.category_name(patient, entry.contents[0].category)}"
     if entry.basis == "discovery":
         return "no records: a search found the patient"
-    return "this log, by record number" if entry.basis == "lookup" else "no records"
+    return "name, birth date, number and this log" if entry.basis == "lookup" else "no records"
 
 
 def _describe_reader(each: ListedAccess, name: str | None, wallet: Wallet) -> str:

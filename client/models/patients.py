@@ -109,13 +109,18 @@ class ListedConsent(Record, frozen=True, rename={"entry": "consent"}):
 
 class ListedAccess(Record, frozen=True, rename={"entry": "access"}):
     """A logged access. `dispute` is the complaint about it, if the patient has filed one. The
-    access ID consists of the patient's pseudonym, the block timestamp and 16 random bytes."""
+    access ID consists of the patient's pseudonym, the block timestamp and 16 random bytes.
+
+    One look at a record can log several accesses. `continues` is an earlier access of the same
+    look, or null if this one begins it.
+    """
 
     id: AccessId
     logged_ms: Milliseconds
     reader: Reader
     entry: AccessEntry
     dispute: DisputeEntry | None
+    continues: AccessId | None = None
 
 
 class AccessCountPage(Page[AccessCount], frozen=True):

@@ -78,11 +78,13 @@ def _has_one(name: frozenset[str], parts: Iterable[frozenset[str]]) -> bool:
 class FlaggedAccess(Record, frozen=True):
     """A logged access with the reader's `name`, if known. Only reads by clinicians have `flags`:
     `no_encounter` (no encounter with the patient within 30 days), `colleague` (the patient has the
-    name of a staff member) and `same_family_name` (reader and patient share a family name)."""
+    name of a staff member) and `same_family_name` (reader and patient share a family name).
+    `only_details` is true if a clinician read nothing but Patients, as a search by name does."""
 
     logged: ListedAccess
     name: str | None
     flags: tuple[Flag, ...]
+    only_details: bool = False
 
 
 class NamedChange(ListedChange, frozen=True):
@@ -101,12 +103,13 @@ class NamedChange(ListedChange, frozen=True):
 )
 async def list_flagged_accesses(call: Call) -> web.Response:
     """Lists record accesses by this organization's staff, with names and anomaly flags."""
-    member = _own_organization(call)
+    member = own_organization(call)
     await call.request.app[RESOURCES].index_status.wait_until_current()
 
     def read(state: StateReader) -> Page[FlaggedAccess]:
         view, names = decoded(state), call.request.app[STAFF_NAMES].current()
-        flags = AccessFlags(call.request.app[RESOURCES].record_index, names.values())
+        store = call.request.app[RESOURCES]
+        flags = AccessFlags(store.record_index, names.values())
 
         def flagged(each: ListedAccess) -> FlaggedAccess:
             name = names.get(each.entry.actor)
@@ -115,7 +118,10 @@ async def list_flagged_accesses(call: Call) -> web.Response:
             if each.reader.kind != "clinician":
                 return FlaggedAccess(each, name, ())
             person = person_of(view, owner_of(each.id)).ids
-            return FlaggedAccess(each, name, tuple(flags.of(person, name, each.logged_ms)))
+            reasons = tuple(flags.of(person, name, each.logged_ms))
+            records = each.entry.records
+            only_details = bool(records) and all(map(store.persons.entry, records))
+            return FlaggedAccess(each, name, reasons, only_details)
 
         found = access_page(view, member, call.arguments)
         return Page(tuple(map(flagged, found.items)), found.next)
@@ -135,7 +141,7 @@ async def list_named_changes(call: Call) -> web.Response:
 
     These are patients' first keys, key recoveries, merges, separations and joins.
     """
-    owner = organization_owner(_own_organization(call))
+    owner = organization_owner(own_organization(call))
     names = await call.backend.in_thread(call.request.app[STAFF_NAMES].current)
     from_ms, until_ms = call.arguments["from"], call.arguments["until"]
     found = await read_page(
@@ -148,14 +154,14 @@ async def list_named_changes(call: Call) -> web.Response:
     return call.reply(found)
 
 
-def _own_organization(call: Call) -> str:
+def own_organization(call: Call) -> str:
     """Returns the gateway's organization. Raises `Problem` (403) if the caller is from another."""
     member = call.request.app[CHAIN].member
     if call.authenticated.member != member:
         raise Problem(
             403,
             "auth.organization",
-            "staff names are visible only to the organization's own privacy officers",
+            "names are visible only to the organization's own privacy officers",
             fix=f"send this request to the node of {call.authenticated.member}",
         )
     return member

@@ -16,6 +16,7 @@ from gateway.http.fhir import context, errors
 from gateway.http.fhir.routes import FHIR_ROUTES
 from gateway.http.inbox import INBOX_ROUTES
 from gateway.http.keys import KEY_ROUTES
+from gateway.http.lookups import LOOKUP_ROUTES
 from gateway.http.messages import MESSAGE_ROUTES
 from gateway.http.oidc import OIDC_ROUTES
 from gateway.http.patients import PATIENT_ROUTES
@@ -58,6 +59,7 @@ GATEWAY_ROUTES: Final = (
     *OIDC_ROUTES,
     *APP_ROUTES,
     *ACCESS_ROUTES,
+    *LOOKUP_ROUTES,
 )
 ERROR_FORMATS: Final = {context.BASE: errors.respond, epcis_context.BASE: epcis_errors.respond}
 """The function that formats the errors below each base path."""

@@ -38,10 +38,11 @@ from ledger.access import patient_queries
 from ledger.access.accesses import DEFERRABLE, REPEAT_MS, repeatable
 from ledger.access.decision import Actor, Decision
 from ledger.ids import gateway_owner, new_case_id, owner_of
+from ledger.records.scopes import is_record_erased
 from ledger.schema.consent import ACCESS, AccessedContent, LocalLogEntry
 from ledger.schema.fields import ACCESSED_RECORDS_MAX, RESEARCH
-from ledger.schema.record import RecordEntry
-from ledger.state import decoded
+from ledger.schema.record import RECORD, RecordEntry
+from ledger.state import DecodedState, decoded
 from limits.table import FairTable
 from node.backend import Busy
 
@@ -268,6 +269,31 @@ class AuditedReader:
         return dict(
             zip(records, await self._open(requester, logged[: len(records)], list), strict=True)
         )
+
+    async def look_up(
+        self, officer: Requester, patients: Sequence[bytes], records: Sequence[bytes] = ()
+    ) -> tuple[Opened, ...]:
+        """Logs a privacy officer's lookup of `patients`, and decrypts `records`, which must be this
+        organization's Patients for them. The caller may disclose only what identifies a person.
+        Raises `Rejected`, `NoQuorum` or a `ReadError`."""
+        claims = [AccessClaim(it, officer.principal, officer.purpose, "lookup") for it in patients]
+        for outcome in await self.access_logger.log(claims):
+            if isinstance(outcome, Rejected):
+                raise outcome
+
+        def permitted(state: DecodedState, record: bytes) -> _Permitted | ReadError:
+            entry = RECORD.get(state, record)
+            if entry is None or entry.content is None or is_record_erased(state, record):
+                return Erased()
+            category = entry.content.category
+            return _Permitted(
+                ReadPlan(record, None, entry, self._chain.owner, category, None), None
+            )
+
+        reads = await self._evaluate(
+            officer, lambda now: [permitted(now.state, it) for it in records]
+        )
+        return await self._open(officer, reads, _all_opened)
 
     async def log_search(
         self,

@@ -7,10 +7,9 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Final
 
-from chain.errors import Rejected
-from client.builder import AccessClaim
 from gateway.fhir.outcome import problem
 from gateway.fhir.search.operands import split, unescape
+from gateway.records.permissions import Requester
 from gateway.repository.context import Context
 
 _BY_NUMBER: Final = frozenset(
@@ -51,8 +50,5 @@ async def _look_up(context: Context, text: str) -> bytes:
         fix = "name its system as system|value, or use another of the patient's numbers"
         raise problem(412, "condition.several", cause, _PLACE, fix=fix)
     patient = patients.pop()
-    claim = AccessClaim(patient, context.requester.principal, "HOPERAT", "lookup")
-    (outcome,) = await store.reader.access_logger.log([claim])
-    if isinstance(outcome, Rejected):
-        raise outcome
+    await store.reader.look_up(Requester(context.requester.principal, "HOPERAT"), [patient])
     return patient

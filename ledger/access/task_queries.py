@@ -8,6 +8,7 @@ from typing import Any, Final, NamedTuple
 
 from chain.codec import Record
 from chain.types import Unsigned
+from ledger.access.looks import earlier_in_look
 from ledger.access.patient_queries import access_order
 from ledger.authority import OUTSIDERS, organization_of, reviewer_of, treats_patients
 from ledger.ids import TIME_BYTES, logged_ms, organization_owner
@@ -80,12 +81,18 @@ class StaffAccesses(NamedTuple):
 
 class AccessCount(Record, frozen=True):
     """The number of logged reads with the same purpose and grounds (`basis`). `deferred` is True
-    for reads that were made without a quorum and committed later."""
+    for reads that were made without a quorum and committed later.
+
+    `looks` is how many looks began with one of these reads, so its sum is the number of looks. A
+    look can rest on several grounds, and `looks_on_basis` counts it once for each of them.
+    """
 
     purpose: Purpose
     basis: LoggedBasis
     deferred: bool
     count: Unsigned
+    looks: Unsigned
+    looks_on_basis: Unsigned
 
 
 def reviews_due(
@@ -343,12 +350,19 @@ def all_staff_accesses(
             yield access, entry
 
 
-def access_counts(page: StaffAccesses) -> tuple[AccessCount, ...]:
-    """Counts the reads in `page`, grouped by purpose, grounds and whether there was a quorum."""
-    counted = Counter[tuple[Purpose, LoggedBasis, bool]]()
-    for _, entry in page.accesses:
-        counted[entry.purpose, entry.basis, entry.had_no_quorum] += entry.reads
-    return tuple(AccessCount(*group, count) for group, count in sorted(counted.items()))
+def access_counts(state: StateReader, page: StaffAccesses, from_ms: int) -> tuple[AccessCount, ...]:
+    """Counts the reads and looks in `page`, which is from a period that starts at `from_ms`. They
+    are grouped by purpose, grounds and whether there was a quorum."""
+    view = decoded(state)
+    reads, looks, on_basis = (Counter[tuple[Purpose, LoggedBasis, bool]]() for _ in range(3))
+    for access, entry in page.accesses:
+        group = (entry.purpose, entry.basis, entry.had_no_quorum)
+        reads[group] += entry.reads
+        bases = (earlier.basis for _, earlier in earlier_in_look(view, access, entry, from_ms))
+        first = next(bases, None)
+        looks[group] += first is None
+        on_basis[group] += entry.basis != first and entry.basis not in bases
+    return tuple(AccessCount(*key, reads[key], looks[key], on_basis[key]) for key in sorted(reads))
 
 
 def lists_all_accesses(state: StateReader, member: str, from_ms: int) -> bool:

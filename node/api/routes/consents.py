@@ -16,6 +16,7 @@ from ledger.access import patient_queries
 from ledger.access.care_relationships import is_grantee
 from ledger.access.consents import overriding
 from ledger.access.decision import EXEMPTIONS, WHY, Actor, Target, decide, exemptions, target_of
+from ledger.access.looks import earlier_in_look
 from ledger.ids import grantee_of, logged_ms, owner_of
 from ledger.schema.consent import CONSENT, AccessEntry, ConsentEntry
 from ledger.schema.fields import ALWAYS, Period, Purpose
@@ -92,7 +93,7 @@ async def list_accesses(call: Call) -> Page[ListedAccess]:
         view = decoded(state)
         end_ms = min(call.arguments["until"], state.header.timestamp_ms + 1)
         found = query(view, owner, limit, after, Period(call.arguments["from"], end_ms))
-        return [(row[0], listed_access(view, *row)) for row in found]
+        return [(row[0], listed_access(view, *row, call.arguments["from"])) for row in found]
 
     return await read_page(call, rows, lambda _, item: item)
 
@@ -129,13 +130,17 @@ def exemptions_of(
     )
 
 
-def listed_access(state: StateReader, access: bytes, entry: AccessEntry) -> ListedAccess:
-    """Returns the access log `entry`, whose ID is `access`, with its reader and any dispute."""
+def listed_access(
+    state: StateReader, access: bytes, entry: AccessEntry, from_ms: int = 0
+) -> ListedAccess:
+    """Returns the access log `entry`, whose ID is `access`, with its reader and any dispute, for a
+    list that starts at `from_ms`."""
     reader = describe_principal(
         state, owner_of(access), entry.actor, entry.organization, entry.named
     )
     dispute = patient_queries.dispute(state, access)
-    return ListedAccess(access, logged_ms(access), reader, entry, dispute)
+    continues, _ = next(earlier_in_look(state, access, entry, from_ms), (None, None))
+    return ListedAccess(access, logged_ms(access), reader, entry, dispute, continues)
 
 
 def listed_consent(state: StateSnapshot, consent: bytes, entry: ConsentEntry) -> ListedConsent:

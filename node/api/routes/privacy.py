@@ -123,13 +123,14 @@ async def list_staff_accesses(call: Call) -> Page[ListedAccess]:
 
 @ROUTES.get(endpoints.ACCESS_COUNTS, _AUDIT, MEMBER, *ACCESS_FILTERS)
 async def count_staff_accesses(call: Call) -> AccessCountPage:
-    """Counts an organization's reads of patient records, by purpose of use and legal basis."""
+    """Counts an organization's reads and looks, by purpose of use and legal basis."""
     member = await own_organization(call)
 
     def read(state: StateReader) -> AccessCountPage:
         found, following = _staff_accesses(state, member, COUNTED_MAX, call.arguments)
         complete = task_queries.lists_all_accesses(state, member, call.arguments["from"])
-        return AccessCountPage(task_queries.access_counts(found), following, complete)
+        counts = task_queries.access_counts(state, found, call.arguments["from"])
+        return AccessCountPage(counts, following, complete)
 
     return await read_state(call, read)
 
@@ -170,7 +171,8 @@ def access_page(state: StateReader, member: str, filters: Mapping[str, Any]) -> 
     """Returns a page of the logged accesses by `member`'s staff that match the query `filters`."""
     view = decoded(state)
     found, following = _staff_accesses(view, member, filters["limit"], filters)
-    return Page(tuple(listed_access(view, *each) for each in found.accesses), following)
+    listed = (listed_access(view, *row, filters["from"]) for row in found.accesses)
+    return Page(tuple(listed), following)
 
 
 def _staff_accesses(

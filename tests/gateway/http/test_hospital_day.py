@@ -101,7 +101,7 @@ async def test_command_lists_the_log_by_number_and_the_patient_sees_the_lookup(
     own = (await command(wallet)).document["accesses"]
     (lookup,) = (row for row in own if row["basis"] == "lookup")
     assert lookup["who"].startswith("a privacy officer of")
-    assert lookup["what"] == "this log, by record number"
+    assert lookup["what"] == "name, birth date, number and this log"
 
 
 @pytest.mark.guarantee("P43")

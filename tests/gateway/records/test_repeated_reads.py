@@ -72,9 +72,10 @@ async def test_dozens_of_reads_become_one_entry(harness: Harness) -> None:
     (entry,) = await committed(harness)
     assert harness.height() == before + 1
     assert (entry.records, entry.basis, entry.reads) == (tuple(sorted(records)), "consent", 40)
-    page = task_queries.StaffAccesses(((b"", entry),), None)
-    assert task_queries.access_counts(page) == (
-        task_queries.AccessCount("TREAT", "consent", False, 40),
+    state = harness.solo.store.state
+    page = task_queries.staff_accesses(state, "hospital-b", 10)
+    assert task_queries.access_counts(state, page, 0) == (
+        task_queries.AccessCount("TREAT", "consent", False, 41, 1, 1),
     )
 
 

@@ -60,11 +60,16 @@ async def test_auditor_lists_staff_accesses_by_person_and_time(node: Node) -> No
     path = f"{OWN}/accesses"
     assert await listed(node, path, f"&actor={reader.hex()}") == found
     assert await listed(node, path, f"&actor={'0' * 32}") == []
-    assert await listed(node, path, f"&from={times[1]}") == found[1:]
+    assert [each["continues"] for each in found] == [None, found[0]["id"], found[0]["id"]]
+    assert await listed(node, path, f"&from={times[1]}") == [
+        found[1] | {"continues": None},
+        found[2] | {"continues": found[1]["id"]},
+    ]
     assert await listed(node, path, f"&until={times[1]}") == found[:1]
     counted = await node.get(f"{OWN}/access-counts?from={times[1]}", node.cast.auditor)
+    looks = {"looks": 1, "looks_on_basis": 1}
     assert counted.document == {
-        "items": [{"purpose": "TREAT", "basis": "author", "deferred": False, "count": 2}],
+        "items": [{"purpose": "TREAT", "basis": "author", "deferred": False, "count": 2} | looks],
         "complete": True,
         "next": None,
     }
