@@ -90,6 +90,15 @@ class Cosigning(Record, frozen=True):
     effective_ms: Milliseconds | None
 
 
+class KeyChangeOutcome(Record, frozen=True):
+    """What became of a patient's new keys. An `unsent` change is not on the ledger, an `objected`
+    one may still be resumed, and a `refused` one was rejected, withdrawn or has expired.
+    `effective_ms` is when `approved` keys take effect."""
+
+    status: Literal["unsent", "proposed", "approved", "objected", "refused"]
+    effective_ms: Milliseconds | None
+
+
 def fingerprint(card: GenesisPrincipal) -> str:
     """Returns a 16-character fingerprint that two people compare to verify the public keys on a
     card."""

@@ -80,7 +80,6 @@ def read_sheet(devices: Devices, phone: Page) -> Wallet:
 
 
 def enter(phone: Page) -> None:
-    phone.get_by_label("I have my recovery sheet").check()
     press(phone, "Open the record")
 
 
@@ -231,6 +230,7 @@ def test_a_patient_objects_to_an_impostor_and_confirms_their_own_new_phone(
     press(own, "I object")
     shows(own, "You have stopped this change")
     shows(desk, "has objected")
+    shows(impostor, "Someone has objected")
     check(desk)
     press(desk, "Withdraw the new phone")
     shows(desk, "has connected a phone")
@@ -253,7 +253,6 @@ def test_a_patient_objects_to_an_impostor_and_confirms_their_own_new_phone(
     shows(phone, "Hospital A connected a new phone", "no one has added any in your name")
     check(phone)
     reads(phone, EARLIER)
-    enter(impostor)
     shows(impostor, "does not work")
 
 

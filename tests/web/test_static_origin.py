@@ -81,7 +81,6 @@ def test_invitation_leads_to_the_static_origin_and_no_file_comes_from_a_node(
     phone.get_by_label("Choose a passphrase").fill(PASSPHRASE)
     phone.get_by_label("Type it again").fill(PASSPHRASE)
     press(phone, "I agree")
-    phone.get_by_label("I have my recovery sheet").check()
     press(phone, "Open the record")
     go(phone, "My record")
     shows(phone, "amoxicillin")

@@ -57,7 +57,6 @@ def connect_first_phone(devices: Devices, desk: Page, officer: Page, patient: st
     press(phone, "I agree")
     approve_change(officer, "First phone", patient)
     press(phone, "Show my recovery sheet")
-    phone.get_by_label("I have my recovery sheet").check()
     press(phone, "Open the record")
     return phone
 

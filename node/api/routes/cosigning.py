@@ -26,6 +26,7 @@ from client.wallets.cosigning import (
     Cosigning,
     Draft,
     Invitation,
+    KeyChangeOutcome,
     fits,
     signed_bytes,
 )
@@ -50,6 +51,7 @@ from storage.protocols import StateSnapshot
 ROUTES: Final = Router()
 CODE_BYTES: Final = 16
 _CODE: Final = identifier("code", CODE_BYTES, "the code of the co-signing session")
+_CHANGE: Final = identifier("change", 32, "the ID of the identity change in the co-signed draft")
 _PATH: Final = f"{PATH}/{{code}}"
 _SESSION: Final = responds_with(Cosigning)
 
@@ -133,6 +135,28 @@ async def get_cosigning_time(call: Call) -> TimeProof:
     return await call.backend.in_thread(
         lambda: prove_time(call.backend.store, call.backend.genesis)
     )
+
+
+@ROUTES.route("GET /v1/key-changes/{change}", PUBLIC, responds_with(KeyChangeOutcome), _CHANGE)
+async def get_key_change(call: Call) -> web.Response:
+    """Tells a device that cannot sign in yet what became of the patient's keys that it co-signed.
+
+    The change's random ID is the credential. Unlike the co-signing session, it does not expire.
+    """
+
+    def outcome(state: StateSnapshot) -> KeyChangeOutcome:
+        change = IDENTITY_CHANGE.get(decoded(state), call.arguments["change"])
+        if change is None or change.signing_key is None:
+            return KeyChangeOutcome("unsent", None)
+        if change.status == "waiting" and change.kind == "first_keys" and change.approver:
+            return KeyChangeOutcome("approved", change.approver.signed_ms)  # These already work.
+        if change.status in ("waiting", "completed"):
+            return KeyChangeOutcome("approved", change.due_ms)
+        if change.status in ("proposed", "objected") and call.next_block_ms(state) < change.due_ms:
+            return KeyChangeOutcome(change.status, None)
+        return KeyChangeOutcome("refused", None)
+
+    return call.reply(await read_state(call, outcome))
 
 
 @_step("card", PUBLIC, GenesisPrincipal)

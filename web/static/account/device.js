@@ -5,6 +5,7 @@ import { KeptWallet, forget } from "../lib/device.js";
 import { Button, Choice, Details, Form, Page, download, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { Unlock } from "./confirm.js";
+import { StorageWarning } from "./reminder.js";
 /** @import {PageProps} from "../lib/ui.js" */
 
 /** @param {PageProps} props */
@@ -19,6 +20,7 @@ export default function Device({ session, network }) {
     ${
       kept &&
       html`
+        <${StorageWarning} advice="after" />
         <section class="card">
           <h2>${t("account.device.passkey")}</h2>
           <p aria-live="polite">

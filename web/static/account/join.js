@@ -15,19 +15,23 @@ import { invitingNode, request } from "../lib/node.js";
 import { Problem } from "../lib/problems.js";
 import { Scanner } from "../lib/scanner.js";
 import { approve, checkReached, encodeBody } from "../lib/transactions.js";
-import { Button, Choice, Failure, Form, Page, href, html, useLoad } from "../lib/ui.js";
+import { Button, Failure, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { newWallet } from "../lib/wallet.js";
-import { date, dateTime, listed, t } from "../lib/i18n.js";
+import { date, listed, t } from "../lib/i18n.js";
 import { owned } from "../lib/ownership.js";
+import { useApproval } from "./approval.js";
+import { Unlock } from "./confirm.js";
 import { KeepForm } from "./keep-form.js";
+import { StorageWarning } from "./reminder.js";
 import { Sheet } from "./sheet.js";
 import SignIn from "./sign-in.js";
 /** @import {Card, Cosigning} from "../lib/cosigning.js" */
-/** @import {KeptWallet} from "../lib/device.js" */
+/** @import {Entry, Invited, KeptWallet} from "../lib/device.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 /** @import {Wallet} from "../lib/wallet.js" */
 
 /** @typedef {{opened: Cosigning, wallet: Wallet, card: Card}} Offer New keys and their invitation. */
+/** @typedef {{invited: Invited, kept?: KeptWallet}} Signed */
 /** @typedef {NonNullable<Cosigning["draft"]>} Draft */
 
 /** @param {PageProps} props */
@@ -40,7 +44,7 @@ export default function Join(props) {
     location.assign(href("account/join", { ...(node && { node }), code }));
   }
 
-  if (props.query.code) return html`<${Steps} ...${props} />`;
+  if (props.query.code) return html`<${Resume} ...${props} />`;
   return html`<${Page} title=${t("account.join.title")} answer=${t("account.join.no_code")}>
     <${Scanner}
       label=${t("account.join.code")}
@@ -50,17 +54,22 @@ export default function Join(props) {
   <//>`;
 }
 
-/** @param {PageProps} props */
+/** Continues with the saved key if this device has already agreed. @param {PageProps} props */
+function Resume(props) {
+  const [signed, setSigned] = useState(/** @type {Signed | null} */ (null));
+  const saved = useLoad(keptWallets);
+  const entry = saved.data?.find(({ invited }) => invited?.code === props.query.code);
+  if (signed) return html`<${Finish} ...${props} ...${signed} />`;
+  if (entry) return html`<${Finish} ...${props} invited=${entry.invited} entry=${entry} />`;
+  if (!saved.data) return html`<${Page} title=${t("account.join.title")} load=${saved} />`;
+  return html`<${Steps} ...${props} signed=${setSigned} />`;
+}
+
+/** @param {PageProps & {signed: (signed: Signed) => void}} props */
 function Steps(props) {
   const { data, error } = useCosigning(props.query.code);
   const [offer, setOffer] = useState(/** @type {Offer | null} */ (null));
-  const [signed, setSigned] = useState(/** @type {{kept?: KeptWallet} | null} */ (null));
   const title = t("account.join.title");
-  // The invitation can expire before the privacy officer approves, but the saved key stays valid.
-  if (signed && offer?.opened.purpose !== "proxy.appoint" && !data?.effective_ms)
-    return html`<${Page} title=${title} answer=${t(`account.join.${error ? "later" : "officer"}`)}>
-      <${Fingerprint} card=${offer?.card} />
-    <//>`;
   if (error) return html`<${Stopped} error=${error} />`;
   if (!data) return html`<${Page} title=${title} load=${{}} />`;
   if (!offer) return html`<${Start} ...${props} opened=${data} offered=${setOffer} />`;
@@ -71,10 +80,7 @@ function Steps(props) {
     >
       <${Fingerprint} card=${offer.card} />
     <//>`;
-  if (!signed)
-    return html`<${Agree} ...${props} offer=${offer} first=${data.draft} signed=${setSigned} />`;
-  if (!data.effective_ms) return html`<${Page} title=${title} answer=${t("account.join.sent")} />`;
-  return html`<${Finish} ...${props} ...${signed} done=${data} card=${offer.card} />`;
+  return html`<${Agree} ...${props} offer=${offer} first=${data.draft} />`;
 }
 
 /** @param {{error: unknown}} props */
@@ -97,7 +103,11 @@ function Start({ opened, offered, ...props }) {
     const card = await cardOf(wallet);
     // A new proxy's ID belongs to the key with which they co-sign.
     if (isProxy && !own) card.id = wallet.principal = await owned(card.id, card.signing_key);
+    // An unsaved key does not survive a reload, and the code accepts no second one.
+    if (!own && sessionStorage.getItem("offered") === opened.code)
+      throw new Problem("invitation.reloaded");
     await cosigning(opened.code, "card", card);
+    sessionStorage.setItem("offered", opened.code);
     offered({ opened, wallet, card });
   }
 
@@ -107,6 +117,7 @@ function Start({ opened, offered, ...props }) {
     answer=${t(`account.join.for.${opened.purpose}`, opened)}
   >
     <p>${t("account.join.private")}</p>
+    ${!own && html`<${StorageWarning} advice="before" />`}
     <div class="actions">
       <${Button} action=${offer}>${own ? t("account.join.use") : t("account.join.make")}<//>
       ${isProxy && !props.session && html`<${Button} kind="secondary" action=${() => setHasKey(true)}>${t("account.join.have")}<//>`}
@@ -114,7 +125,7 @@ function Start({ opened, offered, ...props }) {
   <//>`;
 }
 
-/** @param {PageProps & {offer: Offer, first: Draft, signed: (signed: {kept?: KeptWallet}) => void}} props */
+/** @param {PageProps & {offer: Offer, first: Draft, signed: (signed: Signed) => void}} props */
 function Agree({ session, network, offer: { opened, wallet, card }, first, signed }) {
   // Freeze the action that is shown, so that the node cannot swap it before it is signed.
   const [{ nonce, valid_until_ms, action }] = useState(first);
@@ -129,6 +140,8 @@ function Agree({ session, network, offer: { opened, wallet, card }, first, signe
   if (timely.error) return html`<${Stopped} error=${timely.error} />`;
   if (!timely.data) return html`<${Page} title=${t("account.join.title")} load=${{}} />`;
 
+  const invited = { code: opened.code, purpose: opened.purpose, card, change: action.change };
+
   /** @param {KeptWallet} [kept] A new key is saved before it signs. */
   async function sign(kept) {
     const body = await encodeBody(opened.sender, fromHex(nonce), valid_until_ms, [action], []);
@@ -137,7 +150,7 @@ function Agree({ session, network, offer: { opened, wallet, card }, first, signe
     // An invitation chooses the node of a device's first wallet, and never changes it afterward.
     if (kept && (await keptWallets()).length === 1 && !localStorage.getItem("node"))
       localStorage.setItem("node", invitingNode());
-    signed({ kept });
+    signed({ invited, kept });
   }
 
   const permissions = listed(
@@ -153,29 +166,36 @@ function Agree({ session, network, offer: { opened, wallet, card }, first, signe
     ${action.categories?.length > 0 && html`<p>${t("account.join.parts")}</p>`}
     ${action.valid_until_ms && html`<p>${t("account.join.until", { date: date(action.valid_until_ms) })}</p>`}
     ${action.guardian && html`<p>${t("account.join.guardian")}</p>`}
-    ${wallet === session?.wallet ? html`<${Form} action=${() => sign()} ...${form} />` : html`<${KeepForm} wallet=${wallet} then=${sign} pending=${opened.purpose !== "proxy.appoint"} ...${form} />`}
+    ${wallet === session?.wallet ? html`<${Form} action=${() => sign()} ...${form} />` : html`<${KeepForm} wallet=${wallet} then=${sign} invited=${invited} ...${form} />`}
   <//>`;
 }
 
-/** @param {PageProps & {done: Cosigning, card: Card, kept?: KeptWallet}} props */
-function Finish({ network, signIn, done, card, kept }) {
+/**
+ * Offers the recovery sheet while the keys wait. After a reload, `entry` must be unlocked first.
+ * @param {PageProps & Signed & {entry?: Entry}} props
+ */
+function Finish({ network, signIn, invited, entry, kept: created }) {
+  const [kept, setKept] = useState(created);
+  const { status, sentence, error } = useApproval(invited);
+  const isRecovery = invited.purpose === "recovery.open";
+  const title = t("account.join.done_title");
+
   async function open() {
     if (kept) signIn(await kept.startSession(network));
     location.assign("#/");
   }
 
-  return html`<${Page}
-    title=${t("account.join.done_title")}
-    answer=${t(`account.join.done.${done.purpose}`, { time: dateTime(Number(done.effective_ms)) })}
-  >
+  if (status === "refused") return html`<${Page} title=${title} answer=${sentence} />`;
+  return html`<${Page} title=${title} answer=${sentence}>
+    ${error && html`<${Failure} error=${error} />`}
+    ${status === "approved" && isRecovery && html`<p class="no-print">${t("account.join.old_phone")}</p>`}
+    ${(status !== "approved" || isRecovery) && html`<${Fingerprint} card=${invited.card} />`}
+    ${kept && html`<${Sheet} wallet=${kept.wallet} kept=${kept} />`}
     ${
-      done.purpose === "recovery.open" &&
-      html`<p class="no-print">${t("account.join.old_phone")}</p>
-        <${Fingerprint} card=${card} />`
+      entry && !kept
+        ? html`<p>${t("account.join.locked")}</p>
+            <${Unlock} entry=${entry} then=${setKept} />`
+        : status === "approved" && html`<${Form} submit=${t("account.join.open")} action=${open} />`
     }
-    ${kept && html`<${Sheet} wallet=${kept.wallet} />`}
-    <${Form} submit=${t("account.join.open")} action=${open}>
-      ${kept && html`<${Choice} label=${t("account.join.noted")} name="noted" required />`}
-    <//>
   <//>`;
 }

@@ -7,16 +7,16 @@ import { PASSPHRASE_LENGTH_MIN } from "../lib/wallet-file.js";
 import { t } from "../lib/i18n.js";
 /** @import {Wallet} from "../lib/wallet.js" */
 
-/** @param {{wallet: Wallet, submit: string, then: (kept: KeptWallet) => unknown, cancel?: () => void, pending?: boolean}} props */
-export function KeepForm({ wallet, submit, then, cancel, pending }) {
+/** @param {{wallet: Wallet, submit: string, then: (kept: KeptWallet) => unknown, cancel?: () => void, invited?: import("../lib/device.js").Invited}} props */
+export function KeepForm({ wallet, submit, then, cancel, invited }) {
   const replaces = useLoad(
-    async () => !pending && (await keptWallets()).some(({ id }) => id === wallet.principal),
+    async () => !invited?.change && (await keptWallets()).some(({ id }) => id === wallet.principal),
   );
 
   /** @param {{passphrase: string, again: string}} values */
   async function keep({ passphrase, again }) {
     if (passphrase !== again) throw new Problem("passphrase.differs");
-    await then(await KeptWallet.create(wallet, passphrase, pending));
+    await then(await KeptWallet.create(wallet, passphrase, invited));
   }
 
   const secret = { type: "password", autocomplete: "new-password", required: true };

@@ -7,6 +7,7 @@ import { walletOfSheet } from "../lib/sheet.js";
 import { Page, href, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { KeepForm } from "./keep-form.js";
+import { StorageWarning } from "./reminder.js";
 /** @import {KeptWallet} from "../lib/device.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 /** @import {Wallet} from "../lib/wallet.js" */
@@ -25,6 +26,7 @@ export default function Restore({ network, signIn }) {
 
   /** @param {KeptWallet} kept */
   async function open(kept) {
+    await kept.noteSheet();
     signIn(await kept.startSession(network));
     location.assign(href("account/stolen", { from: "sheet" }));
   }
@@ -37,6 +39,7 @@ export default function Restore({ network, signIn }) {
       <${KeepForm} wallet=${wallet} submit=${t("account.restore.keep")} then=${open} />
     <//>`;
   return html`<${Page} title=${t("account.restore.title")} answer=${t("account.restore.answer")}>
+    <${StorageWarning} advice="before" />
     <section class="card">
       <h2>${t("account.restore.with_sheet")}</h2>
       <${Scanner}

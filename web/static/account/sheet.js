@@ -15,15 +15,17 @@ const SCANNED_KEYS_MAX = 8;
 /** @param {PageProps} props */
 export default function SheetPage({ session }) {
   return html`<${Page} title=${t("account.sheet.title")} answer=${t("account.sheet.answer")}>
-    <${Sheet} wallet=${session.wallet} />
+    <${Sheet} wallet=${session.wallet} kept=${session.store} />
   <//>`;
 }
 
 /**
  * Shows the sheet only on request, because users are often at a public desk.
- * @param {{wallet: Wallet}} props
+ * @param {{wallet: Wallet, kept: import("../lib/device.js").KeptWallet | null}} props
  */
-export function Sheet({ wallet }) {
+export function Sheet({ wallet, kept }) {
+  const [isNoted, setNoted] = useState(false);
+  const note = () => kept?.noteSheet().then(() => setNoted(true));
   const [isShown, show] = useState(false);
   const codes = useLoad(
     () => Promise.all([SCANNED_KEYS_MAX, 1].map((keys) => sheetCode(wallet, keys))),
@@ -49,6 +51,8 @@ export function Sheet({ wallet }) {
       <${Button} action=${() => (isShown ? print() : show(true))}
         >${isShown ? t("account.sheet.print") : t("account.sheet.show")}<//
       >
+      ${isShown && kept && html`<${Button} kind="secondary" action=${note}>${t("account.sheet.note")}<//>`}
     </div>
+    <p class="no-print" aria-live="polite">${isNoted && t("account.sheet.noted")}</p>
   </section>`;
 }

@@ -1,11 +1,12 @@
 /** Signs in with a wallet saved on this device or with a wallet file. */
 
-import { KeptWallet, isPending, keptWallets } from "../lib/device.js";
+import { KeptWallet, isPending, keptWallets, remove } from "../lib/device.js";
 import { Session } from "../lib/session.js";
-import { Choice, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
+import { Button, Choice, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { unlock } from "../lib/wallet-file.js";
 import { dateTime, t } from "../lib/i18n.js";
 import { NODES } from "../lib/node.js";
+import { useApproval } from "./approval.js";
 import { Unlock } from "./confirm.js";
 import { FromProvider } from "./provider.js";
 /** @import {Entry} from "../lib/device.js" */
@@ -19,7 +20,7 @@ export default function SignIn(props) {
     load=${useLoad(keptWallets)}
   >
     ${(/** @type {Entry[]} */ entries) => html`
-      ${entries.map((entry) => html`<${FromDevice} entry=${entry} ...${props} />`)}
+      ${entries.map((entry) => html`<${FromDevice} key=${entry.id} entry=${entry} ...${props} />`)}
       ${!NODES.length && html`<${FromProvider} ...${props} />`}
       <section class="card">
         <h2>${t("account.sign-in.no_key")}</h2>
@@ -37,13 +38,21 @@ export default function SignIn(props) {
 
 /** @param {PageProps & {entry: Entry}} props */
 function FromDevice({ entry, network, signIn }) {
+  const { status, sentence } = isPending(entry) && entry.invited ? useApproval(entry.invited) : {};
+  const discard = () => remove(entry).then(() => location.reload());
   const open = async (/** @type {KeptWallet} */ kept) => signIn(await kept.startSession(network));
   return html`<section class="card">
     <h2>${isPending(entry) ? t("account.sign-in.pending") : t("account.sign-in.kept")}</h2>
     <p class="muted">
       ${t("account.sign-in.since", { kind: t(`kinds.${entry.kind}`), date: dateTime(entry.sinceMs) })}
     </p>
-    <${Unlock} entry=${entry} then=${open} />
+    <p aria-live="polite">${sentence}</p>
+    ${
+      status === "refused"
+        ? html`<${Button} kind="secondary" action=${discard}>${t("account.sign-in.remove")}<//>`
+        : html`<${Unlock} entry=${entry} then=${open} />`
+    }
+    ${status && status !== "refused" && html`<p><a href=${href("account/join", { code: entry.invited?.code ?? "" })}>${t("account.sheet.make")}</a></p>`}
   </section>`;
 }
 

@@ -12,7 +12,7 @@ export default function Stolen({ session, query }) {
   const [isDone, setDone] = useState(false);
   if (isDone)
     return html`<${Page} title=${t("account.join.done_title")} answer=${t("account.stolen.done")}>
-      <${Sheet} wallet=${session.wallet} />
+      <${Sheet} wallet=${session.wallet} kept=${session.store} />
       <div class="notice warning no-print">
         <p>${t("account.stolen.check")}</p>
         <a class="button secondary" href=${href("patient/permissions")}

@@ -3,7 +3,7 @@
  * extension (WebAuthn 3 §10.1.4) can also unlock the file's key.
  */
 
-import { equal, random, randomId, utf8 } from "./bytes.js";
+import { equal, random, utf8 } from "./bytes.js";
 import { decrypt, encrypt } from "./crypto.js";
 import { clearCache, stored } from "./database.js";
 import { Problem } from "./problems.js";
@@ -15,12 +15,21 @@ import { lock, newFileKey, unlock } from "./wallet-file.js";
 /** @import {Wallet} from "./wallet.js" */
 
 /**
+ * @typedef {object} Invited The invitation for which keys were created. It holds nothing secret.
+ * @property {string} code
+ * @property {string} purpose
+ * @property {import("./cosigning.js").Card} card
+ * @property {string} [change] The identity change that gives a patient these keys.
+ */
+/**
  * @typedef {object} Entry
  * @property {string} id The principal, unless the wallet is pending.
  * @property {string} principal
  * @property {string} kind
  * @property {number} sinceMs
  * @property {Bytes} file
+ * @property {Invited} [invited]
+ * @property {boolean} [hasSheet] Whether the user has a recovery sheet for the current keys.
  * @property {{id: ArrayBuffer, wrapped: Bytes}} [passkey]
  */
 
@@ -32,11 +41,14 @@ export const keptWallets = () => stored("wallets", (store) => store.getAll());
 /** Returns whether the node has not yet accepted this wallet's keys. @param {Entry} entry */
 export const isPending = ({ id, principal }) => id !== principal;
 
+/** @param {Entry} entry */
+export const remove = ({ id }) => stored("wallets", (store) => store.delete(id));
+
 /** Removes a principal's wallets and data from this device. @param {string} principal */
 export async function forget(principal) {
   await clearCache(principal);
   for (const entry of await keptWallets()) {
-    if (entry.principal === principal) await stored("wallets", (store) => store.delete(entry.id));
+    if (entry.principal === principal) await remove(entry);
   }
 }
 
@@ -54,14 +66,15 @@ export class KeptWallet {
   /**
    * Saves `wallet` on this device. A pending wallet is saved next to the current one, which the
    * owner needs in order to object and which stays valid if the recovery fails.
-   * @param {Wallet} wallet @param {string} passphrase
+   * @param {Wallet} wallet @param {string} passphrase @param {Invited} [invited]
    */
-  static async create(wallet, passphrase, pending = false) {
+  static async create(wallet, passphrase, invited) {
     const key = await newFileKey(passphrase);
     const { principal, kind } = wallet;
     const kept = new KeptWallet(
       {
-        id: pending ? randomId() : principal,
+        id: invited?.change ? invited.card.signing_key : principal,
+        invited,
         principal,
         kind,
         sinceMs: Date.now(),
@@ -71,7 +84,7 @@ export class KeptWallet {
       key,
     );
     await stored("wallets", (store) => store.put(kept.entry));
-    navigator.storage?.persist?.(); // otherwise the browser may evict the key
+    navigator.storage?.persist?.(); // `StorageWarning` tells the user if the browser refuses
     return kept;
   }
 
@@ -103,8 +116,12 @@ export class KeptWallet {
 
   /** Replaces the wallet, durably. @param {Wallet} wallet */
   async save(wallet) {
-    await this.#update({ file: lock(wallet, this.#key) });
+    await this.#update({ file: lock(wallet, this.#key), hasSheet: false });
     this.wallet = wallet;
+  }
+
+  noteSheet() {
+    return this.#update({ hasSheet: true });
   }
 
   /** @param {string} name The passkey's display name. */

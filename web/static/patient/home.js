@@ -8,6 +8,7 @@ import { date, dateTime, t } from "../lib/i18n.js";
 import { DAY_MS, purposesInWords, readerInWords } from "./consents.js";
 import { EmergencyNotice, emergenciesOf } from "./emergency-notice.js";
 import { Note, Reveal, patientPage } from "./frame.js";
+/** @import {KeptWallet} from "../lib/device.js" */
 /** @import {BodyProps, View} from "./frame.js" */
 /** @import {Patient} from "./patient.js" */
 
@@ -44,6 +45,8 @@ async function load(patient) {
     patient.sees("care") ? patient.listAll("careplans") : [],
     patient.changes(),
   ]);
+  const store = /** @type {KeptWallet | null} */ (patient.session.store);
+  const lacksSheet = store && !store.entry.hasSheet;
   const nowMs = patient.session.nowMs();
   // The person who reads this holds the first keys, so their completion is no news.
   const changes = history.filter(({ change: { kind, status, ended_ms } }) =>
@@ -66,12 +69,16 @@ async function load(patient) {
       .filter((_, index) => index === actors.indexOf(actors[index]))
       .slice(0, READERS_SHOWN),
     changes,
+    reminder: lacksSheet ? await import("../account/reminder.js").catch(unreachable) : null,
     notices: changes.length ? await import("./change-notice.js").catch(unreachable) : null,
   };
 }
 
 /** @param {BodyProps<typeof load>} props */
-function Body({ data: { requests, emergencies, plans, latest, changes, notices }, view }) {
+function Body({
+  data: { requests, emergencies, plans, latest, changes, notices, reminder },
+  view,
+}) {
   const { patient } = view;
   return html`
     ${changes.map((each) => html`<${notices?.ChangeNotice} key=${each.id} view=${view} ...${each} />`)}
@@ -86,6 +93,7 @@ function Body({ data: { requests, emergencies, plans, latest, changes, notices }
           </div>
         </section>`,
     )}
+    ${reminder && html`<${reminder.SheetReminder} />`}
     ${patient.may("read") && html`<${Overview} patient=${patient} />`}
     ${
       latest.length > 0 &&

@@ -36,6 +36,7 @@ PUBLIC = {
     "/openapi.json",
     "/docs",
     *(f"/v1/cosignings/{{code}}{step}" for step in ("", "/card", "/signature", "/cancel", "/time")),
+    "/v1/key-changes/{change}",
     "/.well-known/smart-configuration",
     "/auth/token",
     "/auth/token/{chain}/{member}",

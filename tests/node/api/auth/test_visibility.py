@@ -37,6 +37,7 @@ ABOUT_OTHER_THINGS = {
     "discovery",
     "genesis",
     "history",
+    "key-changes",
     "network",
     *("transactions", "receipts", "blocks", "state", "attachments", "members", "proposals"),
     *("principals", "events", "status", "time", "readiness", "evidence", "consensus", "peers"),

@@ -9,7 +9,9 @@ from chain.document import from_document, to_document
 from chain.transaction import Approval
 from client.wallets.cosigning import PATH, Cosignature, Cosigning, Draft, Invitation, signed_bytes
 from client.wallets.wallet import Wallet, card
+from ledger.identity.changes import DECISION_MS_MAX
 from ledger.ids import new_case_id
+from ledger.schema.identity_change import IdentityCancel
 from ledger.schema.recovery import PatientActivate, RecoveryOpen
 from node.api.server.calls import Cosignings
 from node.api.server.limits import COSIGNING_LIFE_MS, COSIGNINGS_MAX
@@ -125,3 +127,67 @@ async def test_full_table_evicts_only_the_largest_users_sessions(opened: Cosigni
     assert (table.find(opened.code, 0), table.usage().used) == (opened, COSIGNINGS_MAX)
     table.add("later", opened, opened.expires_ms)
     assert table.usage().used == 1
+
+
+async def propose(node: Node, phone: Wallet, kind: Any, number: int) -> bytes:
+    desk = node.cast.clinician
+    change = new_case_id(phone.principal, bytes([number]) * 16, desk.principal)
+    builder = node.transactions.builder(desk)
+    builder.add(replace(draft_for(phone, desk, kind).action, change=change))
+    builder.approve_by(phone.principal, phone.signing_key)
+    await committed(node, builder)
+    return change
+
+
+async def take(node: Node, step: str, change: bytes) -> None:
+    sender = node.cast.patient if step == "object" else node.cast.auditor
+    builder = node.transactions.builder(sender)
+    if step == "expire":
+        node.clock.now_s += DECISION_MS_MAX / 1_000 + 60
+        return
+    if step == "approve":
+        builder.approve_change(change, sender)
+    else:
+        builder.add(IdentityCancel(change))
+    await committed(node, builder)
+
+
+@pytest.mark.usefixtures("opened")
+@pytest.mark.parametrize(
+    ("kind", "steps", "status", "works_now"),
+    [
+        (PatientActivate, (), "proposed", None),
+        (PatientActivate, ("approve",), "approved", True),
+        (PatientActivate, ("reject",), "refused", None),
+        (PatientActivate, ("expire",), "refused", None),
+        (RecoveryOpen, ("approve",), "approved", False),
+        (RecoveryOpen, ("approve", "reject"), "refused", None),
+        (RecoveryOpen, ("approve", "object"), "objected", None),
+        (RecoveryOpen, ("approve", "object", "expire"), "refused", None),
+    ],
+)
+async def test_a_device_without_a_token_learns_what_became_of_its_keys(
+    node: Node, kind: Any, steps: tuple[str, ...], status: str, works_now: bool | None
+) -> None:
+    phone = node.cast.patient
+    change = await propose(node, phone, PatientActivate, 1)
+    if kind is RecoveryOpen:
+        await take(node, "approve", change)
+        phone = replace(node.cast.other_patient, principal=phone.principal)
+        change = await propose(node, phone, kind, 2)
+    for step in steps:
+        await take(node, step, change)
+    found = (await node.get(f"/v1/key-changes/{change.hex()}")).document
+    assert found.keys() == {"status", "effective_ms"}
+    assert found["status"] == status
+    if works_now is None:
+        assert found["effective_ms"] is None
+    else:
+        assert (found["effective_ms"] < node.clock() * 1_000 + 10_000) is works_now
+
+
+@pytest.mark.usefixtures("opened")
+async def test_the_outcome_of_new_keys_does_not_reveal_who_is_a_patient(node: Node) -> None:
+    for patient in (node.cast.patient.principal, bytes(16)):
+        reply = await node.get(f"/v1/key-changes/{patient.hex()}{'0' * 32}")
+        assert reply.document == {"status": "unsent", "effective_ms": None}
