@@ -95,7 +95,7 @@ class PrincipalDetails(Record, frozen=True):
 
     `governors` lists the IDs whose keys apply to a patient, starting with their own. `card` is the
     ID on the card that they are joined to, or else their own. An emergency that is opened for
-    `card` covers the whole person.
+    `card` covers the whole person. `merged_into` is the ID in use, if a merge has retired this one.
     """
 
     id: PrincipalId
@@ -103,6 +103,7 @@ class PrincipalDetails(Record, frozen=True):
     card_code: str | None
     governors: tuple[PrincipalId, ...]
     card: PrincipalId
+    merged_into: PrincipalId | None = None
 
 
 class StaffMember(Record, frozen=True):

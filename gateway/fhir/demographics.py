@@ -277,6 +277,16 @@ def _numbers(patient: dict[str, Value], at_ms: int) -> tuple[tuple[str, ...], tu
     return tuple(valid), tuple(former)
 
 
+def shown_number(patient: dict[str, Value], systems: Collection[str], at_ms: int) -> str:
+    """Returns the current number of `patient` from one of the identifier `systems`, or else one
+    that is marked as a patient number. Any other, such as an insurer's, would mislead."""
+    today = instant(at_ms)[:10]
+    valid = [found for found in _objects(patient.get("identifier")) if _is_valid(found, today)]
+    own = [found for found in valid if issued_by((_number(found) or "",), systems)]
+    marked = [found for found in valid if _is_number_of_patient(found.get("type"))]
+    return next((_text(found.get("value")).strip() for found in (*own, *marked)), "")
+
+
 def _number(identifier: dict[str, Value]) -> str | None:
     value = _text(identifier.get("value")).strip()
     issuer = _text(identifier.get("system"))

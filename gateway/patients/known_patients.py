@@ -70,6 +70,11 @@ class KnownPatients:
         return self._claims.claimed(number for each in people for number in self.numbers(each))
 
     @property
+    def systems(self) -> frozenset[str]:
+        """The identifier systems of patient numbers."""
+        return self._systems
+
+    @property
     def identifies_patients(self) -> bool:
         """Whether any identifier system is configured for matching patients."""
         return bool(self._systems)

@@ -29,6 +29,8 @@ class Caller:
     """Whether searches ignore unknown parameters."""
     wants_demo_wallets: bool = False
     """Whether new patients get keys on a test network."""
+    wants_persons: bool = False
+    """Whether the entries of a Bundle say whom each Patient describes."""
 
     @property
     def is_privacy_officer(self) -> bool:

@@ -9,6 +9,7 @@ from client.fhir_json import Number, Value, canonical, compact, verbatim
 from gateway.fhir.identity import to_pseudonym, to_record
 from gateway.fhir.names import Resource
 from gateway.fhir.outcome import Issue, outcome, problem
+from gateway.fhir.person_details import details_of, person_extension
 from gateway.fhir.search.criteria import Include
 from gateway.fhir.search.extract import extract
 from gateway.fhir.search.index import INCLUDED_MAX, Position
@@ -26,6 +27,7 @@ from gateway.repository.patient_searches import log_search
 from gateway.repository.resources import to_response_resource, url_of
 from gateway.repository.search_results import Page, check_patient_ids, check_scopes
 from ledger.access.decision import Decision
+from ledger.state import decoded
 
 PAGE_KEY: Final = b"pages"
 _ACCURATE: Final = ("_total", "accurate")
@@ -88,10 +90,18 @@ def _matches(
 
 
 def search_entry(context: Context, resource: Resource, mode: str) -> Value:
+    search: Resource = {"mode": mode}
+    if context.caller.wants_persons and resource["resourceType"] == _PATIENT:
+        chain, systems = context.store.chain, context.store.known_patients.systems
+        details = details_of(resource, systems, chain.next_block_ms())
+        record = bytes.fromhex(str(resource["id"]))
+        search["extension"] = [
+            person_extension(decoded(chain.state), record, chain.member, details)
+        ]
     return {
         "fullUrl": url_of(context.caller.base, resource),
         "resource": verbatim(canonical(resource)),
-        "search": {"mode": mode},
+        "search": search,
     }
 
 

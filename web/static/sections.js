@@ -49,6 +49,7 @@ export const SECTIONS = {
       plan: { unlisted: true },
       transfer: { unlisted: true },
       repair: { unlisted: true },
+      correct: { unlisted: true },
       join: { unlisted: true },
     },
   },

@@ -243,6 +243,7 @@ def _caller_of(call: Call, prefer: Prefer) -> Caller:
         is_correcting=correction == "true",
         is_lenient=prefer.lenient,
         wants_demo_wallets=prefer.demo_wallet,
+        wants_persons=prefer.person,
     )
 
 

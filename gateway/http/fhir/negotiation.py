@@ -30,11 +30,13 @@ ReturnPreference = Literal["minimal", "representation", "OperationOutcome"]
 class Prefer:
     """The parsed `Prefer` header. `returns` is what the response to a write should contain, or None
     if unspecified. If `lenient` is true, searches ignore unknown parameters. If `demo_wallet` is
-    false, even a test network creates no keys for patients."""
+    false, even a test network creates no keys for patients. If `person` is true, a Bundle says whom
+    each Patient describes."""
 
     returns: ReturnPreference | None
     lenient: bool
     demo_wallet: bool
+    person: bool
 
 
 def check_format(request: web.Request) -> None:
@@ -101,6 +103,7 @@ def prefer_of(request: web.Request) -> Prefer:
         cast("ReturnPreference | None", chosen),
         named.get("handling", "").lower() == "lenient",
         "no-demo-wallet" not in named,
+        "person" in named,
     )
 
 

@@ -118,7 +118,9 @@ async def get_principal(call: Call) -> PrincipalDetails:
         join = person.join(principal)
         card = principal if join is None or is_closed(view, join.other) else join.other
         governors = person.governors(principal, call.next_block_ms(state))
-        return PrincipalDetails(principal, found, code, governors, card)
+        survivor = person.survivor(principal)
+        merged_into = None if survivor == principal else survivor
+        return PrincipalDetails(principal, found, code, governors, card, merged_into)
 
     return await read_state(call, details)
 

@@ -7,14 +7,14 @@ import { HideSwitch } from "../lib/findable.js";
 import { Invitation } from "../lib/invitation.js";
 import { Button, Choice, Details, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
-import { PatientSearch, aboutPatient, identify } from "./patients.js";
+import { CorrectLink, PatientSearch, aboutPatient, identify } from "./patients.js";
+import { SEXES } from "./person.js";
 import { SharedByStaff } from "./shared.js";
 /** @import {Card} from "../lib/cosigning.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 /** @import {PatientProps} from "./patients.js" */
 
 const POLL_MS = 1500;
-const SEXES = ["unknown", "female", "male", "other"];
 const OnePatient = aboutPatient(Connect);
 
 /** @param {PageProps} props */
@@ -69,7 +69,7 @@ function Connect({ session, patient }) {
     ]);
     // Read the keys last. If they were older than an approval, the page would show no phone and
     // stop polling.
-    const { principal } = await session.get(`/v1/principals/${patient}`);
+    const { principal, card } = await session.get(`/v1/principals/${patient}`);
     const home = session.actingFor(principal.organization) ?? principal.organization;
     // First keys already work while they wait.
     const open = changes.findLast(
@@ -79,10 +79,9 @@ function Connect({ session, patient }) {
     const provisional = changes.find(
       ({ change: { kind, status } }) => kind === "first_keys" && status === "waiting",
     );
-    const state =
-      home !== session.wallet.organization
-        ? "elsewhere"
-        : (open?.change.status ?? (principal.encryption_key ? "connected" : "none"));
+    let state = open?.change.status ?? (principal.encryption_key ? "connected" : "none");
+    if (state === "none" && card !== patient) state = "joined";
+    if (home !== session.wallet.organization) state = "elsewhere";
     return {
       person,
       state,
@@ -116,7 +115,7 @@ function Connect({ session, patient }) {
   });
 
   function next() {
-    if (state === "elsewhere") return null;
+    if (["elsewhere", "joined"].includes(state)) return null;
     if (code)
       return html`<${Invitation}
         ...${{ session, code, actionFor }}
@@ -170,6 +169,6 @@ function Connect({ session, patient }) {
     title=${t("clinician.desk.one_title")}
     load=${load}
     answer=${() => t(`clinician.desk.states.${state}`, load.data)}
-    >${() => html`${next()}<${SharedByStaff} ...${{ session, patient }} />${state !== "elsewhere" && html`<${HideSwitch} ...${{ session, patient }} />`}`}<//
+    >${() => html`${next()}<${SharedByStaff} ...${{ session, patient }} />${state !== "elsewhere" && html`<${CorrectLink} patient=${patient} /><${HideSwitch} ...${{ session, patient }} />`}`}<//
   >`;
 }

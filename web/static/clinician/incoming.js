@@ -5,7 +5,8 @@ import { patientOf, shortId } from "../lib/cases.js";
 import { Button, Failure, href, html, useLoad } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
 import { ShowMore } from "../privacy/parts.js";
-import { personOf, search } from "./patients.js";
+import { lookUp } from "./patients.js";
+import { inWords } from "./person.js";
 /** @import {Session} from "../lib/session.js" */
 
 /** Few, so that the forms below stay within reach in an emergency. */
@@ -37,10 +38,7 @@ export function IncomingTransfers({ session }) {
 function Row({ session, id, consent: { by_staff, granted_ms } }) {
   const patient = patientOf(id);
   const [person, setPerson] = useState("");
-  async function show() {
-    const { resources } = await search(session, "Patient", [["_id", patient]]);
-    setPerson(personOf(patient, resources));
-  }
+  const show = async () => setPerson(inWords(await lookUp(session, patient)));
   return html`<li>
     <h3 aria-live="polite">${person || t("cases.patient", { id: shortId(id) })}</h3>
     <p>

@@ -3,10 +3,8 @@
  * number is in the URL's fragment and the search is posted, so no server logs it.
  */
 
-import { patientOf } from "../lib/cases.js";
 import { Page, href, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
-import { all } from "../record/values.js";
 import { search } from "./patients.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
@@ -40,24 +38,12 @@ export default function Open({ session, query: { number = "", system = "" } }) {
  */
 async function holdersOf(session, system, number) {
   const parts = system ? [system, number] : [number];
-  const { total, resources } = await search(session, "Patient", [
+  const { total, described } = await search(session, "Patient", [
     ["identifier", parts.map((part) => part.replace(/[\\$|,]/g, "\\$&")).join("|")],
     ["_count", String(MATCHES_MAX)],
   ]);
-  const own = resources.filter(({ meta }) =>
-    meta.source.endsWith(`:${session.wallet.organization}`),
+  const own = described.filter(({ resource }) =>
+    resource.meta.source.endsWith(`:${session.wallet.organization}`),
   );
-  return { patients: [...new Set(own.map(survivorOf))], hasMore: total > resources.length };
-}
-
-/**
- * Returns a Patient's pseudonym, or that of the patient into whom they were merged. The gateway's
- * own links come last and name a bare pseudonym.
- * @param {any} resource @returns {string}
- */
-function survivorOf(resource) {
-  const merge = all(resource, "link").findLast(
-    ({ type, other }) => type === "replaced-by" && /^Patient\/[0-9a-f]{32}$/.test(other?.reference),
-  );
-  return merge?.other.reference.slice("Patient/".length) ?? patientOf(resource.id);
+  return { patients: [...new Set(own.map(({ id }) => id))], hasMore: total > described.length };
 }

@@ -6,14 +6,14 @@ import { Samples } from "../lib/samples.js";
 import { Choices, Details, Field, Form, Loaded, href, html, useLoad } from "../lib/ui.js";
 import { t, time } from "../lib/i18n.js";
 import { all } from "../record/values.js";
-import { awaitedMembers, personOf } from "./patients.js";
+import { awaitedMembers } from "./patients.js";
+import { SEXES, inWords } from "./person.js";
 /** @import {Session} from "../lib/session.js" */
 
 /** @typedef {{patient: string, member: string, grade: string}} Hit */
 /** @typedef {Awaited<ReturnType<typeof match>>} Answer */
 
 const MATCH_GRADE = "http://hl7.org/fhir/StructureDefinition/match-grade";
-const SEXES = ["unknown", "female", "male", "other"];
 const PURPOSES = ["ETREAT", "TREAT"];
 /**
  * Outlasts a visit to one of the hits, because each question is logged and counts toward a limit.
@@ -43,7 +43,7 @@ export function AskOthers({ session, isWanted }) {
   async function ask(values, form) {
     show(null);
     setAsked(true);
-    show(await match(session, describe(values), values.purpose, form.getAll("member")));
+    show(await match(session, values, form.getAll("member")));
   }
   /** @param {{members: string[]}} takingPart */
   function question({ members }) {
@@ -110,10 +110,12 @@ function describe({ given, family, birthDate, gender, system, value }) {
 }
 
 /**
- * @param {Session} session @param {Record<string, unknown>} resource @param {string} purpose
- * @param {unknown[]} members
+ * @param {Session} session @param {Record<string, string>} values @param {unknown[]} members
  */
-async function match(session, resource, purpose, members) {
+async function match(session, values, members) {
+  const { given, family, birthDate, value, purpose } = values;
+  const resource = describe(values);
+  const name = `${given} ${family}`.trim();
   const named = members.map((valueString) => ({ name: "member", valueString }));
   const bundle = await session.post(
     "/fhir/R4/Patient/$match",
@@ -125,7 +127,7 @@ async function match(session, resource, purpose, members) {
     ({ search }) => search.mode,
   );
   return {
-    person: personOf("", [{ ...resource, id: "" }]),
+    person: inWords({ id: "", name, birth_date: birthDate, number: value.trim() }),
     askedMs: session.clockMs(),
     purpose,
     hits: match.map(hitOf),

@@ -1,18 +1,20 @@
 /** Finds and reads patients through the hospital's gateway, which logs each access first. */
 
 import { useState } from "preact/hooks";
-import { patientOf, shortId } from "../lib/cases.js";
+import { ifUnavailable, patientOf, shortId } from "../lib/cases.js";
 import { Problem } from "../lib/problems.js";
 import { Samples } from "../lib/samples.js";
-import { Field, Form, Page, href, html } from "../lib/ui.js";
-import { date, t } from "../lib/i18n.js";
+import { Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
+import { t } from "../lib/i18n.js";
 import { all } from "../record/values.js";
+import { WITH_PERSON, describedIn, inWords, leading } from "./person.js";
+/** @import {Person} from "./person.js" */
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
 /** @typedef {PageProps & {patient: string}} PatientProps */
 /**
- * @typedef {{resources: any[], total: number, isIncomplete: boolean, isPartial: boolean, outcomes: any[]}} Found
+ * @typedef {{resources: any[], described: Person[], total: number, isIncomplete: boolean, isPartial: boolean, outcomes: any[]}} Found
  *   `total` is the number of resources on all pages, or 0 after the last page.
  */
 
@@ -27,10 +29,30 @@ const INBOX_ENTRY = "urn:medlock:extension:inbox-entry";
  */
 export const aboutPatient = (Content) => (/** @type {PageProps} */ props) =>
   /^[0-9a-f]{32}$/.test(props.query.patient)
-    ? html`<${Content} ...${props} patient=${props.query.patient} />`
+    ? html`<${InUse} ...${props} Content=${Content} />`
     : html`<${Page} title=${t("clinician.find.title")} answer=${t("clinician.nobody")}>
         <a class="button" href=${href("clinician/find")}>${t("clinician.find.nav")}</a>
       <//>`;
+
+/**
+ * Shows `Content` for the ID in use. It starts with the one in the URL, so that allergies do not
+ * wait for the node's answer, and it reports an unknown ID or an unreachable node itself.
+ * @param {PageProps & {Content: (props: PatientProps) => unknown}} props
+ */
+function InUse({ Content, ...props }) {
+  const named = props.query.patient;
+  const { data } = useLoad(() => props.session.get(`/v1/principals/${named}`), [named]);
+  const patient = data?.merged_into ?? named;
+  return html`${patient !== named && html`<p class="notice warning">${t("clinician.merged", { id: shortId(named) })}</p>`}
+    <${Content} key=${patient} ...${props} patient=${patient} />`;
+}
+
+/** Returns the person's IDs that the user may know of. @param {Session} session @param {string} patient */
+export async function idsOf(session, patient) {
+  const identity = session.get(`/v1/patients/${patient}/identity`);
+  const { linked } = await identity.catch(ifUnavailable({ linked: [] }));
+  return [{ id: patient }, ...linked].map(({ id }) => id);
+}
 
 /** @param {{patient: string}} props */
 export const BackToRecord = ({ patient }) =>
@@ -39,6 +61,10 @@ export const BackToRecord = ({ patient }) =>
       >${t("clinician.back")}</a
     >
   </p>`;
+
+/** @param {{patient: string}} props */
+export const CorrectLink = ({ patient }) =>
+  html`<p><a href=${href("clinician/correct", { patient })}>${t("clinician.correct.nav")}</a></p>`;
 
 /**
  * Returns the members whose key grants or key shares the OperationOutcomes report as missing.
@@ -73,15 +99,17 @@ const resourcesOf = ({ entry = [] }) =>
  * @returns {Promise<Found>}
  */
 export async function everything(session, patient, purpose = "TREAT", show = () => true) {
-  const headers = { "Purpose-Of-Use": purpose };
+  const headers = { "Purpose-Of-Use": purpose, ...WITH_PERSON };
   const byId = new Map();
   const outcomes = [];
+  const described = [];
   let [query, isIncomplete, isPartial] = [`?_count=${PAGE_SIZE}`, false, false];
   for (let firstTotal; ;) {
     const bundle = await session.get(`/fhir/R4/Patient/${patient}/$everything${query}`, {
       headers,
     });
     for (const resource of resourcesOf(bundle)) byId.set(resource.id, resource);
+    described.push(...describedIn(bundle));
     const next = bundle.link.find((/** @type {any} */ each) => each.relation === "next");
     const total = Number(bundle.total);
     firstTotal ??= total;
@@ -102,6 +130,7 @@ export async function everything(session, patient, purpose = "TREAT", show = () 
     const resources = [...byId.values()];
     const found = {
       resources,
+      described: [...described],
       total: next ? Math.max(total, byId.size + 1) : 0,
       isIncomplete,
       isPartial,
@@ -119,56 +148,50 @@ export async function everything(session, patient, purpose = "TREAT", show = () 
 export async function search(session, type, criteria) {
   const bundle = await session.get(`/fhir/R4/${type}/_search`, {
     method: "POST",
+    headers: WITH_PERSON,
     body: new URLSearchParams(criteria),
   });
-  return { total: Number(bundle.total), resources: resourcesOf(bundle) };
+  const total = Number(bundle.total);
+  return { total, resources: resourcesOf(bundle), described: describedIn(bundle) };
+}
+
+/** Returns who a patient is. This is a logged read. @param {Session} session @param {string} patient */
+export async function lookUp(session, patient) {
+  const { described } = await search(session, "Patient", [["_id", patient]]);
+  return leading(patient, described);
 }
 
 /**
  * Returns a patient's display details, or their card number if the details are unreadable.
  * @param {Session} session @param {string} patient
  */
-export async function identify(session, patient) {
-  const found = await search(session, "Patient", [["_id", patient]]).catch(() => null);
-  return personOf(patient, found?.resources ?? []);
-}
+export const identify = async (session, patient) =>
+  inWords(await lookUp(session, patient).catch(() => ({ id: patient })));
 
 /**
- * Extracts the name, birth date and identifier from the Patient in the untrusted `resources`.
- * @param {string} patient @param {any[]} resources
+ * Returns one match for each person, or with `byRecord`, for each of their IDs.
+ * @param {Session} session @param {Person[]} described @param {boolean} [byRecord]
  */
-export function personOf(patient, resources) {
-  const { name, birthDate, identifier } =
-    resources.find(
-      ({ resourceType, id }) => resourceType === "Patient" && patientOf(id) === patient,
-    ) ?? {};
-  /** @param {unknown[]} values */
-  const text = (...values) =>
-    values
-      .flat()
-      .filter((each) => typeof each === "string")
-      .join(" ");
-  const born = text(birthDate);
-  const isDay = /^\d{4}-\d\d-\d\d$/.test(born);
-  const called =
-    text(name?.[0]?.given, name?.[0]?.family) ||
-    text(name?.[0]?.text) ||
-    t("cases.patient", { id: shortId(patient) });
-  const facts = [
-    born && t("clinician.born", { date: isDay ? date(Date.parse(`${born}T12:00`)) : born }),
-    text(identifier?.[0]?.value),
-  ].filter(Boolean);
-  return facts.length ? `${called} (${facts.join(", ")})` : called;
+function matchesIn(session, described, byRecord) {
+  const groups = Map.groupBy(described, ({ id, resource }) =>
+    byRecord ? patientOf(resource.id) : id,
+  );
+  const matches = [...groups].map(async ([id, group]) => {
+    let person = leading(id, group);
+    // The search may have matched only a name or number that is no longer in use.
+    if (person.rank && !byRecord) person = leading(id, [await lookUp(session, id), person]);
+    const marks = person.merged ? [t("clinician.search.merged")] : [];
+    return { id, person: inWords(person, ...marks) };
+  });
+  return Promise.all(matches);
 }
 
 /**
  * A search by name or identifier. The child is a function that renders one match.
- * @param {{session: Session, children: (patient: string, person: string) => unknown}} props
+ * @param {{session: Session, byRecord?: boolean, children: (patient: string, person: string) => unknown}} props
  */
-export function PatientSearch({ session, children }) {
-  const [found, setFound] = useState(
-    /** @type {{total: number, resources: any[]} | null} */ (null),
-  );
+export function PatientSearch({ session, byRecord, children }) {
+  const [found, setFound] = useState(/** @type {{total: number, matches: any[]} | null} */ (null));
 
   /** @param {{name: string, birthdate: string, identifier: string}} values */
   async function find({ name, birthdate, identifier }) {
@@ -181,11 +204,11 @@ export function PatientSearch({ session, children }) {
       .filter(([, value]) => value)
       .map(([key, value]) => [key, value.replace(/[\\$|,]/g, "\\$&")]);
     if (!criteria.length) throw new Problem("search.no_person");
-    setFound(await search(session, "Patient", [...criteria, ["_count", String(FOUND_MAX)]]));
+    criteria.push(["_count", String(FOUND_MAX)]);
+    const { total, described } = await search(session, "Patient", criteria);
+    setFound({ total, matches: await matchesIn(session, described, byRecord) });
   }
 
-  const resources = found?.resources ?? [];
-  const patients = [...new Set(resources.map(({ id }) => patientOf(id)))];
   return html`
     <div class="filter">
       <${Form} submit=${t("clinician.search.submit")} action=${find}>
@@ -196,10 +219,10 @@ export function PatientSearch({ session, children }) {
       <//>
     </div>
     <p aria-live="polite">
-      ${found && (found.total > FOUND_MAX ? t("clinician.search.too_many") : t("clinician.search.found", { count: patients.length }))}
+      ${found && (found.total > FOUND_MAX ? t("clinician.search.too_many") : t("clinician.search.found", { count: found.matches.length }))}
     </p>
     <ul class="list">
-      ${patients.map((each) => html`<li key=${each}>${children(each, personOf(each, resources))}</li>`)}
+      ${found?.matches.map(({ id, person }) => html`<li key=${id}>${children(id, person)}</li>`)}
     </ul>
   `;
 }

@@ -2,11 +2,11 @@
 
 import { useRef } from "preact/hooks";
 import { base64url, fromHex, randomId } from "../lib/bytes.js";
-import { StaffNote, useSuccess } from "../lib/cases.js";
+import { StaffNote, ifUnavailable, patientOf, useSuccess } from "../lib/cases.js";
 import { Resource } from "../lib/fhir.js";
 import { Details, Field, Form, Page, html, useLoad } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
-import { BackToRecord, aboutPatient, identify, search } from "./patients.js";
+import { BackToRecord, aboutPatient, identify, idsOf, search } from "./patients.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PatientProps} from "./patients.js" */
 
@@ -29,7 +29,7 @@ function CarePlans({ session, patient }) {
   return html`<${Page} title=${t("clinician.plan.title")} answer=${answer} load=${load}>
     ${(/** @type {Plans} */ { plans }) => html`
       ${notice}
-      ${plans.map((each) => html`<${Proposed} key=${each.id + each.plan.version} ...${context} current=${each} />`)}
+      ${plans.map((each) => html`<${Proposed} key=${each.id + each.plan.version} ...${context} patient=${patientOf(each.id)} current=${each} />`)}
       <h2>${t("clinician.plan.new")}</h2>
       <${PlanForm} key=${plans.length} ...${context} />
       <${BackToRecord} patient=${patient} />
@@ -44,7 +44,7 @@ function CarePlans({ session, patient }) {
 async function loadPlans(session, patient) {
   const [person, listed, { resources }] = await Promise.all([
     identify(session, patient),
-    session.list(`/v1/patients/${patient}/careplans`),
+    listPlans(session, patient),
     search(session, "CarePlan", [
       ["patient", patient],
       ["_count", "500"],
@@ -59,6 +59,15 @@ async function loadPlans(session, patient) {
     }))
     .sort((a, b) => b.plan.proposed_ms - a.plan.proposed_ms);
   return { person, plans };
+}
+
+/** Lists the plans under all of a person's IDs. @param {Session} session @param {string} patient */
+async function listPlans(session, patient) {
+  const [, ...others] = await idsOf(session, patient);
+  /** @param {string} id */
+  const list = (id) => session.list(`/v1/patients/${id}/careplans`);
+  const lists = [list(patient), ...others.map((id) => list(id).catch(ifUnavailable([])))];
+  return (await Promise.all(lists)).flat();
 }
 
 /**

@@ -11,9 +11,10 @@ import { Files } from "../record/files.js";
 import { applies, itemOf } from "../record/summary.js";
 import { all, text } from "../record/values.js";
 import { RecordView } from "../record/view.js";
-import { aboutPatient, awaitedMembers, everything, personOf, unstoredEntries } from "./patients.js";
+import { aboutPatient, awaitedMembers, everything, unstoredEntries } from "./patients.js";
 import { Ask } from "./ask.js";
 import { EntryLinks } from "./inbox-links.js";
+import { SEXES, inWords, leading } from "./person.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {FileProps} from "../record/files.js" */
 /** @import {Item} from "../record/summary.js" */
@@ -29,7 +30,18 @@ export function Read({ session, patient, query, Frame = Page }) {
   const purpose = isEmergency ? "ETREAT" : "TREAT";
   const { whole, load } = useRecord(session, patient, purpose);
   const resources = load.data && load.data.resources;
-  const items = useMemo(() => resources?.map((each) => itemFor(session, each)), [resources]);
+  const person = leading(patient, load.data?.described ?? []);
+  // A clinician in a hurry must not take a name that a merge has retired for another person's.
+  const retired = load.data?.described.filter(
+    ({ merged }) => merged && isEmergency && !person.merged,
+  );
+  /** @param {any} resource */
+  const isShown = ({ id }) => !retired?.some(({ resource }) => resource.id === id);
+  const items = useMemo(
+    () => resources?.filter(isShown).map((each) => itemFor(session, each)),
+    [resources],
+  );
+  const sex = SEXES.slice(1).filter((known) => isEmergency && known === person.sex);
   const { allergies, medicines } = Object.groupBy(items?.filter(applies) ?? [], (it) => it.group);
   const issues = load.data?.outcomes.flatMap((outcome) => all(outcome, "issue")) ?? [];
   const unstored = unstoredEntries(issues);
@@ -38,7 +50,7 @@ export function Read({ session, patient, query, Frame = Page }) {
   const answer = () =>
     resources
       ? t(isIncomplete ? "clinician.read.answer_incomplete" : "clinician.read.answer", {
-          person: personOf(patient, resources),
+          person: inWords(person, ...sex.map((known) => t(`clinician.desk.sexes.${known}`))),
           allergies: t("clinician.read.allergy_count", { count: allergies?.length ?? 0 }),
           medicines: t("clinician.read.medicine_count", { count: medicines?.length ?? 0 }),
         })

@@ -1,19 +1,20 @@
 /** Proposes to merge two records of one person, or to separate the records of two people. */
 
 import { useState } from "preact/hooks";
-import { useSuccess } from "../lib/cases.js";
+import { ifUnavailable, useSuccess } from "../lib/cases.js";
 import { describe } from "../lib/fhir.js";
 import { Problem } from "../lib/problems.js";
 import { Button, Choice, Choices, Form, Page, html, useLoad } from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
 import {
   BackToRecord,
+  CorrectLink,
   PatientSearch,
   aboutPatient,
   everything,
   identify,
-  personOf,
 } from "./patients.js";
+import { inWords, leading } from "./person.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PatientProps} from "./patients.js" */
 
@@ -29,7 +30,7 @@ export default aboutPatient(Repair);
 function Repair({ session, patient }) {
   const load = useLoad(() => loadRecord(session, patient));
   const [other, setOther] = useState(/** @type {Person | null} */ (null));
-  const { notice, succeed } = useSuccess();
+  const { notice, succeed } = useSuccess(load.reload);
   const chosen = useSuccess();
   /** @param {string} text */
   const finish = (text) =>
@@ -52,13 +53,14 @@ function Repair({ session, patient }) {
 
   return html`<${Page} title=${t("clinician.repair.title")} answer=${answer} load=${load}>
     ${(/** @type {Loaded} */ loaded) => html`
+      ${loaded.pending.map((merge) => html`<p class="notice warning">${t("clinician.repair.pending", merge)}</p>`)}
       ${
         other
           ? html`${chosen.notice}
               <${Button} kind="link" action=${() => setOther(null)}
                 >${t("clinician.repair.another")}<//
               >
-              <${Merge} ...${{ ...loaded, session, other, finish }} />
+              ${!loaded.pending.some((merge) => merge.patient === other.patient) && html`<${Merge} ...${{ ...loaded, session, other, finish }} />`}
               <${Separate} ...${{ ...loaded, session, other, finish, doubtful }} />`
           : html`${notice}
               ${loaded.corrections.map(
@@ -72,8 +74,9 @@ function Repair({ session, patient }) {
                 ${loaded.alike.map((each) => html`<li>${offer(each.patient, each.person)}</li>`)}
               </ul>
               <p>${t("clinician.repair.search")}</p>
-              <${PatientSearch} session=${session}>${offer}<//>`
+              <${PatientSearch} byRecord session=${session}>${offer}<//>`
       }
+      <${CorrectLink} patient=${patient} />
       <${BackToRecord} patient=${patient} />
     `}
   <//>`;
@@ -84,11 +87,13 @@ function Repair({ session, patient }) {
  * @param {Session} session @param {string} patient
  */
 async function loadRecord(session, patient) {
-  const [{ resources }, records, { duplicates, corrections }] = await Promise.all([
-    everything(session, patient),
-    session.list(`/v1/patients/${patient}/records?limit=200`),
-    session.get(`/v1/gateway/patients/duplicates?patient=${patient}`),
-  ]);
+  const [{ resources, described }, records, { duplicates, corrections }, pending] =
+    await Promise.all([
+      everything(session, patient),
+      session.list(`/v1/patients/${patient}/records?limit=200`),
+      session.get(`/v1/gateway/patients/duplicates?patient=${patient}`),
+      loadPending(session, patient),
+    ]);
   const ours = new Set(
     records
       .filter(({ record }) => record.organization === session.wallet.organization)
@@ -98,13 +103,30 @@ async function loadRecord(session, patient) {
     each.patient === patient ? each.other : each.patient,
   );
   return {
-    own: { patient, person: personOf(patient, resources) },
+    own: { patient, person: inWords(leading(patient, described)) },
+    pending,
     corrections: /** @type {{time_ms: number}[]} */ (corrections),
     movable: resources.filter(({ id }) => ours.has(id)),
     alike: await Promise.all(
       others.map(async (each) => ({ patient: each, person: await identify(session, each) })),
     ),
   };
+}
+
+/**
+ * Loads the other records with which a merge has been proposed, in either direction.
+ * @param {Session} session @param {string} patient
+ */
+async function loadPending(session, patient) {
+  const changes = session.list(`/v1/patients/${patient}/identity-changes`);
+  const pending = [];
+  for (const { change } of await changes.catch(ifUnavailable([]))) {
+    if (change.kind !== "merge" || !["proposed", "waiting"].includes(change.status)) continue;
+    const [first, second] = change.patients;
+    const other = first === patient ? second : first;
+    pending.push({ patient: other, person: await identify(session, other) });
+  }
+  return pending;
 }
 
 /** @param {RepairProps} props */

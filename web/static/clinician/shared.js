@@ -4,6 +4,7 @@ import { ifUnavailable, useSuccess } from "../lib/cases.js";
 import { Withdraw } from "../lib/staff-consents.js";
 import { Failure, html, useLoad } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
+import { idsOf } from "./patients.js";
 /** @import {Session} from "../lib/session.js" */
 
 /** @param {{session: Session, patient: string}} props */
@@ -31,9 +32,7 @@ export function SharedByStaff({ session, patient }) {
  * @param {Session} session @param {string} patient
  */
 async function loadShared(session, patient) {
-  const identity = session.get(`/v1/patients/${patient}/identity`);
-  const { linked } = await identity.catch(ifUnavailable({ linked: [] }));
-  const lists = [{ id: patient }, ...linked].map(({ id }) =>
+  const lists = (await idsOf(session, patient)).map((id) =>
     session.list(`/v1/patients/${id}/consents?limit=200`).catch(ifUnavailable([])),
   );
   return (await Promise.all(lists)).flat().filter(({ consent, grantee }) => {

@@ -1,10 +1,11 @@
 /** Transfers a patient, which lets the receiver read what this hospital wrote. */
 
-import { NoteField, ifUnavailable, regulators, submitWithNote, useSuccess } from "../lib/cases.js";
+import { NoteField, regulators, submitWithNote, useSuccess } from "../lib/cases.js";
 import { staffGrant } from "../lib/staff-consents.js";
 import { Field, Form, Page, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
-import { BackToRecord, aboutPatient, identify } from "./patients.js";
+import { BackToRecord, aboutPatient, lookUp } from "./patients.js";
+import { inWords } from "./person.js";
 import { SharedByStaff } from "./shared.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PatientProps} from "./patients.js" */
@@ -15,7 +16,7 @@ export default aboutPatient(Transfer);
 function Transfer({ session, patient }) {
   const load = useLoad(() => loadPatient(session, patient));
   const { notice, succeed } = useSuccess();
-  const ownId = load.data?.ownId;
+  const ownId = load.data?.ownId ?? "";
   const receivers = session.members
     .filter(({ role }) => ["hospital", "clinic"].includes(role))
     .filter(({ id }) => id !== session.wallet.organization)
@@ -55,12 +56,8 @@ function Transfer({ session, patient }) {
  * @param {Session} session @param {string} patient
  */
 async function loadPatient(session, patient) {
-  const [person, { principal }, { linked }] = await Promise.all([
-    identify(session, patient),
-    session.get(`/v1/principals/${patient}`),
-    session.get(`/v1/patients/${patient}/identity`).catch(ifUnavailable({ linked: [] })),
-  ]);
-  const ids = [{ id: patient, organization: principal.organization }, ...linked];
-  const own = ids.find(({ organization }) => organization === session.wallet.organization);
-  return { person, ownId: own?.id, hospital: session.nameOf(principal.organization) };
+  const person = await lookUp(session, patient);
+  const { organization } = (await session.get(`/v1/principals/${person.id}`)).principal;
+  const ownId = organization === session.wallet.organization ? person.id : "";
+  return { person: inWords(person), ownId, hospital: session.nameOf(organization) };
 }

@@ -1,0 +1,93 @@
+/** Corrects the name, birth date or sex in this hospital's Patient. */
+
+import { useSuccess } from "../lib/cases.js";
+import { Field, Form, Page, html, useLoad } from "../lib/ui.js";
+import { t } from "../lib/i18n.js";
+import { text, texts } from "../record/values.js";
+import { BackToRecord, aboutPatient, lookUp } from "./patients.js";
+import { SEXES, inWords } from "./person.js";
+/** @import {Session} from "../lib/session.js" */
+/** @import {PatientProps} from "./patients.js" */
+/** @import {Person} from "./person.js" */
+
+export default aboutPatient(Correct);
+
+/** @param {PatientProps} props */
+function Correct({ session, patient }) {
+  const load = useLoad(() => lookUp(session, patient));
+  const { notice, succeed } = useSuccess(load.reload);
+  /** @param {Person} person */
+  const isOurs = ({ resource }) =>
+    resource?.meta.source.endsWith(`:${session.wallet.organization}`);
+  /** @param {Person} person */
+  const answer = (person) =>
+    t(`clinician.correct.${isOurs(person) ? "answer" : "elsewhere"}`, { person: inWords(person) });
+  return html`<${Page} title=${t("clinician.correct.title")} answer=${answer} load=${load}>
+    ${(/** @type {Person} */ person) => html`
+      ${notice}
+      ${isOurs(person) && html`<${Correction} key=${person.resource.meta.versionId} ...${{ session, person, succeed }} />`}
+      <${BackToRecord} patient=${patient} />
+    `}
+  <//>`;
+}
+
+/** @param {{session: Session, person: Person, succeed: (text: string) => unknown}} props */
+function Correction({ session, person: { resource, name_index = 0 }, succeed }) {
+  const name = resource.name?.[name_index];
+  /** @type {Record<string, string>} */
+  const stored = {
+    given: texts(name, "given").join(" "),
+    family: text(name, "family"),
+    birthDate: text(resource, "birthDate"),
+    gender: text(resource, "gender") || "unknown",
+  };
+
+  /** @param {Record<string, string>} values */
+  async function save(values) {
+    const changed = Object.keys(stored).filter((key) => values[key].trim() !== stored[key]);
+    if (!changed.length) return succeed(t("clinician.correct.unchanged"));
+    const patch = [];
+    for (const key of changed.filter((key) => ["birthDate", "gender"].includes(key)))
+      patch.push({ op: "add", path: `/${key}`, value: values[key] });
+    if (changed.includes("given") || changed.includes("family")) {
+      const given = values.given.match(/\S+/g) ?? undefined;
+      const corrected = { ...name, text: undefined, given, family: values.family.trim() };
+      const names = (resource.name ?? []).toSpliced(name_index, 1, corrected);
+      patch.push({ op: "add", path: "/name", value: names });
+    }
+    // The narrative would repeat the mistake.
+    if (resource.text) patch.push({ op: "remove", path: "/text" });
+    const headers = {
+      "Content-Type": "application/json-patch+json",
+      "If-Match": `W/"${resource.meta.versionId}"`,
+      // Only a change of one detail may make the Patient match another, as a merge requires.
+      ...(changed.length > 1 && { "Medlock-Correction": "true" }),
+    };
+    await session.get(`/fhir/R4/Patient/${resource.id}`, {
+      method: "PATCH",
+      headers,
+      body: JSON.stringify(patch),
+    });
+    await succeed(t("clinician.correct.done"));
+  }
+
+  /** @param {string} name @param {string} label */
+  const field = (name, label, more = {}) =>
+    html`<${Field}
+      label=${t(`clinician.desk.${label}`)}
+      autocomplete="off"
+      defaultValue=${stored[name]}
+      ...${{ name, ...more }}
+    />`;
+  // A date field would empty a birth date of which only the year is known.
+  const isDay = /^(\d{4}-\d\d-\d\d)?$/.test(stored.birthDate);
+  const born = isDay ? { type: "date", max: new Date().toISOString().slice(0, 10) } : {};
+  // A select has no default value, and starts with its first option.
+  const sexes = [...new Set([stored.gender, ...SEXES])];
+  return html`<p>${t("clinician.correct.how")}</p>
+    <${Form} submit=${t("clinician.correct.save")} action=${save}>
+      ${field("given", "given")} ${field("family", "family", { required: true })}
+      ${field("birthDate", "born", { required: Boolean(stored.birthDate), ...born })}
+      ${field("gender", "sex", { options: sexes.map((sex) => [sex, t(`clinician.desk.sexes.${sex}`)]) })}
+    <//>`;
+}
