@@ -63,4 +63,4 @@ def test_patient_sees_an_officers_lookup(devices: Devices, consortium: Consortiu
     check(page)
     # The network is shared, so other tests' unusual reads fill the first page of the whole list.
     own = f"privacy/accesses?actor={consortium.wallet(officer).principal.hex()}"
-    shows(devices.open(officer, own), "Lookup by record number")
+    shows(devices.open(officer, own), "Lookup by a privacy officer")

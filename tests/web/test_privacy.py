@@ -3,6 +3,7 @@
 import json
 import re
 from datetime import UTC, datetime, timedelta
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -124,6 +125,7 @@ def test_legal_hold_defers_a_multistep_erasure(
     shows(page, "A lawsuit is pending.", "is on hold")
     expect(request).to_have_count(0)
     press(case(page, "Legal hold", patient), "Lift the hold")
+    press(case(page, "Legal hold", patient), "Yes, lift the hold")
     approve_erasure(page, patient)
     assert consortium.do(f"patient-{patient}", "erasure", "status", erasure)["status"] == "erased"
 
@@ -151,9 +153,11 @@ def test_accesses_show_the_reader_and_flags(
 
 
 def test_night_and_burst_accesses_are_listed_first(devices: Devices) -> None:
+    serials = count()
+
     def access(reader: str, minute: float, patient: int = 0, kind: str = "clinician") -> Any:
         at = datetime(2026, 1, 5, tzinfo=UTC) + timedelta(minutes=minute)
-        logged = {"id": f"{patient:032}", "logged_ms": at.timestamp() * 1_000}
+        logged = {"id": f"{patient:032}{next(serials)}", "logged_ms": at.timestamp() * 1_000}
         more = {"reader": {"kind": kind}, "access": {"actor": reader}}
         return {"name": reader, "flags": [], "logged": logged | more}
 

@@ -21,6 +21,7 @@ import { keyring, ownerId } from "./wallet.js";
 
 const KEY_GRANT_MS = 15_000;
 const POLL_MS = 500;
+const LOG_AGAIN_MS = 60_000;
 
 /** @param {unknown} error */
 export const isLocked = (error) =>
@@ -112,6 +113,8 @@ export class RecordReader {
 
   /** @param {string[]} categories Empty means all. @returns {Promise<Listed[]>} */
   async list(categories) {
+    // Each page that a proxy opens is a new read, which must be logged.
+    if (this.basis === "proxy") this.#started.clear();
     const path = `/v1/patients/${this.patient}/records?content=inline&limit=200`;
     const linked = new Map(this.link?.categories.map((it) => [it.own, it.linked]));
     const paths = categories.length
@@ -246,6 +249,7 @@ export class RecordReader {
     if (!started) {
       this.#started.set(name, (started = start()));
       const forget = () => this.#started.delete(name);
+      if (this.basis === "proxy") setTimeout(forget, LOG_AGAIN_MS);
       started.catch(({ code }) =>
         code === "key.not_granted" ? setTimeout(forget, KEY_GRANT_MS) : forget(),
       );

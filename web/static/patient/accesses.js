@@ -1,8 +1,9 @@
-/** Shows a patient's access log. Reads are grouped by day, and people come before software. */
+/** Shows a patient's access log. Looks are grouped by day, and people come before software. */
 
 import { titleOf } from "../lib/fhir.js";
 import { Button, Details, Field, Form, html } from "../lib/ui.js";
 import { date, dateTime, listed, t, time } from "../lib/i18n.js";
+import { looksIn } from "../lib/looks.js";
 import { ChangeNotice } from "./change-notice.js";
 import {
   partsInWords,
@@ -33,6 +34,7 @@ export default patientPage({
       const { kind, organization, name } = reader;
       if (kind === "app")
         return names[name] ? readerInWords(reader, names[name]) : t("patient.accesses.an_app");
+      if (!organization && names[name]) return names[name];
       return organization ?? t(`patient.accesses.${kind === "proxy" ? "a_proxy" : "a_person"}`);
     });
     const who = [...new Set(readers)];
@@ -86,29 +88,24 @@ const groupedBy = (items, keyOf) => [...Map.groupBy(items, keyOf)];
 /** @param {BodyProps<typeof load>} props */
 function Body({ data, view }) {
   const { patient, done } = view;
-  /** @param {any[]} reads */
-  const rank = ([{ reader }]) => Number(["service", "app"].includes(reader.kind));
-  /** @param {any[]} ofDay */
+  /** @param {any[][]} looks */
+  const rank = ([[{ reader }]]) => Number(["service", "app"].includes(reader.kind));
+  /** @param {any[][]} ofDay */
   const lines = (ofDay) =>
-    groupedBy(ofDay, ({ access, owner }) =>
-      [
-        owner,
-        access.actor,
-        access.user,
-        access.purpose,
-        access.basis,
-        access.cited,
-        access.flagged,
-      ].join(),
+    groupedBy(ofDay, ([{ access }]) =>
+      [access.actor, access.user, access.purpose, access.contents.length > 0].join(),
     )
       .sort(([, a], [, b]) => rank(a) - rank(b))
-      .map(([key, reads]) => html`<${Line} key=${key} ...${{ reads, data, view }} />`);
+      .map(([key, looks]) => html`<${Line} key=${key} ...${{ looks, data, view }} />`);
+  const newestFirst = looksIn(data.accesses)
+    .map((look) => look.reverse())
+    .sort(([a], [b]) => b.logged_ms - a.logged_ms);
   function showEarlier() {
     pagesWanted.set(patient.id, (pagesWanted.get(patient.id) ?? 1) + 1);
     return done("");
   }
   return html`
-    ${groupedBy(data.accesses, (each) => date(each.logged_ms)).map(
+    ${groupedBy(newestFirst, ([latest]) => date(latest.logged_ms)).map(
       ([day, ofDay]) =>
         html`<section class="card" key=${day}>
           <h2>${day}</h2>
@@ -125,18 +122,21 @@ function Body({ data, view }) {
 }
 
 /**
- * Shows one reader's accesses on one day, for one purpose and basis.
- * @param {BodyProps<typeof load> & {reads: any[]}} props
+ * Shows one reader's looks on one day, for one purpose. Looks and their reads are newest first.
+ * @param {BodyProps<typeof load> & {looks: any[][]}} props
  */
-function Line({ reads, data, view }) {
+function Line({ looks, data, view }) {
   const { patient, done } = view;
-  const [{ id, access, reader, logged_ms, owner = patient.id }] = reads;
-  const cited = data.consents.find((each) => each.id === access.cited)?.consent;
+  const reads = looks.flat();
+  const [{ access, reader, logged_ms }] = reads;
   const deferred = reads.map((each) => each.access.deferred).find((each) => each && !each.repeats);
-  const count = reads.reduce((sum, each) => sum + (each.access.deferred?.lines ?? 1), 0);
   // If a misfiled record was moved here, only the patient it was logged for can dispute it.
-  const isMoved = !id.startsWith(owner);
-  const undisputed = reads.filter((each) => !each.dispute && each.id.startsWith(owner));
+  /** @param {any} read */
+  const isOwn = ({ id, owner = patient.id }) => id.startsWith(owner);
+  const undisputed = looks
+    .map((look) => look.filter(isOwn))
+    .filter((look) => look.length && !look.some(({ dispute }) => dispute))
+    .map((look) => look.find((read) => read.access.flagged) ?? look[0]);
   // An app has none of its hospital's permissions, so disconnecting it must leave them alone.
   const isApp = reader.kind === "app";
   const theirs = permissionsIn(patient.session, data.consents).filter(({ grantee }) =>
@@ -159,7 +159,7 @@ function Line({ reads, data, view }) {
       !hasEnded(consent, patient.session.nowMs()),
   );
   const buttons = [
-    access.basis === "consent" &&
+    reads.some((read) => read.access.basis === "consent") &&
       theirs.length > 0 &&
       theirs.every(patient.mayRevoke) &&
       html`<${Button} action=${stop}
@@ -169,23 +169,27 @@ function Line({ reads, data, view }) {
       !isBlocked &&
       html`<${Button} kind="secondary" action=${block}>${t("patient.accesses.block")}<//>`,
   ];
-  const right = isMoved
-    ? "moved"
-    : cited
-      ? (cited.by_staff?.kind ?? "dated_consent")
-      : access.basis;
+  /** @param {any} read */
+  function grounds(read) {
+    const cited = data.consents.find(({ id }) => id === read.access.cited)?.consent;
+    let right = cited ? (cited.by_staff?.kind ?? "dated_consent") : read.access.basis;
+    if (!isOwn(read)) right = "moved";
+    if (read.access.flagged) right = "flagged";
+    const values = { date: date(cited?.granted_ms ?? 0), number: shortNumber(access.actor) };
+    return t(`patient.accesses.rights.${right}`, values);
+  }
   return html`<li class="access">
     <h3>${readerInWords(reader, data.names[reader.name])}</h3>
-    ${access.basis === "emergency" && html`<span class="badge bad">${t("patient.accesses.emergency")}</span>`}
+    ${reads.some((read) => read.access.basis === "emergency") && html`<span class="badge bad">${t("patient.accesses.emergency")}</span>`}
     <p>
-      ${t("patient.accesses.when", { count, time: time(logged_ms), purposes: purposesInWords([access.purpose]) })}
+      ${t("patient.accesses.when", { count: looks.length, time: time(logged_ms), purposes: purposesInWords([access.purpose]) })}
     </p>
     <${Titles} titles=${titlesOf(patient, reads, data)} />
-    <p class=${access.flagged ? "notice warning" : "muted"}>
-      ${t(`patient.accesses.rights.${access.flagged ? "flagged" : right}`, { date: date(cited?.granted_ms ?? 0), number: shortNumber(access.actor) })}${" "}
+    <p class=${reads.some((read) => read.access.flagged) ? "notice warning" : "muted"}>
+      ${[...new Set(reads.map(grounds))].join(" ")}${" "}
       ${deferred && t("patient.accesses.deferred", { time: dateTime(deferred.accessed_ms) })}
     </p>
-    ${reads.map(({ id, dispute }) => dispute && id.startsWith(owner) && html`<${Dispute} key=${id} ...${{ patient, dispute, owner }} />`)}
+    ${reads.filter(isOwn).map(({ id, dispute, owner }) => dispute && html`<${Dispute} key=${id} ...${{ patient, dispute, owner }} />`)}
     ${
       patient.may("consent") &&
       (undisputed.length
@@ -244,14 +248,15 @@ const Dispute = ({ patient, dispute, owner }) =>
 function DisputeForm({ reads, view: { patient, done }, close }) {
   /** @param {{access?: string, noteText: string}} values */
   async function send({ access = reads[0].id, noteText }) {
+    const { owner } = reads.find(({ id }) => id === access);
     const regulators = patient.session.members
       .filter(({ role }) => role === "regulator")
       .map(({ id }) => id);
     await patient.submitWithNote(
       { type: "access.dispute", access },
       noteText,
-      [await patient.hospital(reads[0].owner), ...regulators],
-      reads[0].owner,
+      [await patient.hospital(owner), ...regulators],
+      owner,
     );
     close();
     await done(t("patient.dispute.done"));

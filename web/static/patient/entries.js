@@ -19,7 +19,7 @@ const NO_LABEL = { kind: "", date: "", code: "", title: "" };
 const readers = new Map();
 
 /**
- * Returns one reader per session, so that a proxy's access is not logged for every page.
+ * Returns one reader per session, so that its keys are opened once.
  * @param {Patient} patient @param {string} id One of the person's IDs, or the ID of an entry.
  */
 function readerOf(patient, id) {

@@ -136,6 +136,7 @@ const columns = (...names) => names.map((name) => t(`privacy.columns.${name}`));
 /** @param {{accesses: Access[]}} props */
 const List = ({ accesses }) => html`
   <h2>${t("privacy.accesses.unusual_first")}</h2>
+  <p class="muted">${t("privacy.accesses.what_is_one")}</p>
   <${Details} summary=${t("privacy.accesses.what_is_unusual")}>
     <p>${t("privacy.accesses.no_proof")}</p>
     <dl>
@@ -154,14 +155,16 @@ const List = ({ accesses }) => html`
 /** @param {Access} each */
 function rowOf(each) {
   const { id, access } = each.logged;
+  const entries = each.reads.map(({ logged }) => logged.access);
+  const bases = new Set(entries.map(({ basis }) => t(`privacy.bases.${basis}`)));
   return [
     html`${readerOf(each)}
       <div class="muted">${date(each.atMs, { dateStyle: "medium", timeStyle: "short" })}</div>`,
-    html`${extentOf(access)}<${Details} summary=${t("cases.patient", { id: shortId(id) })}
+    html`${extentOf(...entries)}<${Details} summary=${t("cases.patient", { id: shortId(id) })}
         ><code>${patientOf(id)}</code><//
       >`,
     html`${t(`privacy.purposes.${access.purpose}`)}
-      <div class="muted">${t(`privacy.bases.${access.basis}`)}</div>`,
+      <div class="muted">${[...bases].join(" · ")}</div>`,
     each.flags.length
       ? each.flags.map(
           (flag) =>

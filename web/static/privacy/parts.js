@@ -28,13 +28,16 @@ export function supervised(session) {
 }
 
 /**
- * Describes how many records an access opened.
- * @param {{records: string[], contents: unknown[]}} access
+ * Describes how much some accesses opened together.
+ * @param {{records: string[], contents: {category: string, author: string}[]}[]} accesses
  */
-export const extentOf = ({ records, contents }) =>
-  records.length || contents.length
-    ? t("privacy.extent", { count: records.length })
-    : t("privacy.no_extent");
+export function extentOf(...accesses) {
+  const wholly = accesses.flatMap(({ records, contents }) => (records.length ? [] : contents));
+  const count = new Set(wholly.map(({ category, author }) => category + author)).size;
+  const records = new Set(accesses.flatMap(({ records }) => records));
+  if (count) return t("privacy.whole_parts", { count });
+  return t("privacy.extent", { count: records.size });
+}
 
 /**
  * Calls its child with the first `items`, and offers a button that shows more.

@@ -56,6 +56,7 @@ export default function ReportPage({ session, query }) {
         ${Object.entries(figures(report, member)).map(([name, rows]) => html`<${Figures} name=${name} rows=${rows} />`)}
       </div>
       <p class="muted">
+        ${t("privacy.accesses.what_is_one")} ${t("privacy.report.several_bases")}${" "}
         ${t("privacy.report.source", { ...session.network, height: report.height, when: dateTime(report.madeMs), zone: Intl.DateTimeFormat().resolvedOptions().timeZone })}
         ${month === months[0] && ` ${t("privacy.report.running")}`}
       </p>
@@ -92,8 +93,8 @@ async function loadReport(session, member, { period }) {
   return { counts, isComplete, cases, height, madeMs: session.clockMs() };
 }
 
-/** @param {{count: number}[]} counts */
-const sum = (counts) => counts.reduce((total, { count }) => total + count, 0);
+/** Adds up the looks, or the `field`, of the node's counts. @param {any[]} counts */
+const sum = (counts, field = "looks") => counts.reduce((total, row) => total + row[field], 0);
 
 /** @param {{settled_ms: number | null}} each */
 const isOpen = (each) => each.settled_ms === null;
@@ -106,10 +107,10 @@ function figures({ counts, cases, madeMs }, member) {
   /** @param {string} name @param {number} count @returns {Row} */
   const row = (name, count) => [t(`privacy.report.rows.${name}`), count];
   /** @param {string} field @param {string} group @returns {Row[]} */
-  const by = (field, group) =>
+  const by = (field, group, counted = "looks") =>
     [...Map.groupBy(counts, (each) => each[field])].map(([value, alike]) => [
       t(`privacy.${group}.${value}`),
-      sum(alike),
+      sum(alike, counted),
     ]);
   /** @param {string} kind @param {"ours" | "others" | "all"} whose */
   function outcomes(kind, whose, names = ["justified", "unjustified"]) {
@@ -130,7 +131,7 @@ function figures({ counts, cases, madeMs }, member) {
     purposes: [row("total", sum(counts)), ...by("purpose", "purposes")],
     bases: [
       row("total", sum(counts)),
-      ...by("basis", "bases"),
+      ...by("basis", "bases", "looks_on_basis"),
       row("deferred", sum(counts.filter(({ deferred }) => deferred))),
     ],
     our_emergencies: outcomes("emergency", "ours"),

@@ -1,6 +1,7 @@
 /** Lists the cases that await the user's decision, by deadline. */
 
-import { useId } from "preact/hooks";
+import { useId, useState } from "preact/hooks";
+import { inWords } from "../clinician/person.js";
 import { readCardCode } from "../lib/card.js";
 import {
   NoteField,
@@ -29,6 +30,7 @@ import {
 } from "../lib/ui.js";
 import { date, dateTime, t } from "../lib/i18n.js";
 import { DAY_MS, ShowMore, answerDueMs, extentOf, supervised } from "./parts.js";
+import { People, lookUp, mayLookUp, peopleWith } from "./people.js";
 import { SignedRequest } from "./signed-request.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PageProps} from "../lib/ui.js" */
@@ -40,6 +42,7 @@ import { SignedRequest } from "./signed-request.js";
 const SOON_DAYS = 3;
 /** A patient may be waiting at the front desk, so identity changes appear without a reload. */
 const CHANGES_EVERY_MS = 2000;
+const PSEUDONYM = /^[0-9a-f]{32}$/i;
 const UNAPPROVED = ["proposed", "unconfirmed"];
 
 /** @param {PageProps} props */
@@ -197,7 +200,9 @@ function Change(props) {
       action=${() => session.submit([{ type: `identity.${step}`, change: item.id, ...fields }]).then(() => succeed(t("privacy.judge.done")))}
       >${t(`privacy.changes.${label}`)}<//
     >`;
+  const compared = patients.slice(0, item.change.signing_key ? 1 : 2);
   return html`<${Case} ...${props} title=${t(`privacy.changes.kinds.${kind}`)}>
+    <${People} session=${session} patients=${compared} isDue=${UNAPPROVED.includes(status)} />
     <p><span class="badge">${t(`privacy.changes.statuses.${status}`)}</span></p>
     <p>${t("privacy.changes.by", values)} ${t(`privacy.changes.checks.${kind}`, values)}</p>
     ${item.change.corrections.map(correction)}
@@ -217,6 +222,7 @@ const Signed = (props) =>
     title=${t("privacy.signed.title")}
     by=${props.item.request.requested_by}
   >
+    <${People} session=${props.session} patients=${[patientOf(props.item.id)]} isDue />
     <${SignedRequest} ...${props} />
   <//>`;
 
@@ -344,6 +350,7 @@ function Erasure(props) {
   const who = erasure.by_staff ? t("privacy.erasure.staff") : t("privacy.erasure.patient");
   const values = { who, date: date(erasure.requested_ms), count: erasure.records.length };
   return html`<${Case} ...${props} title=${t("privacy.erasure.title")}>
+    <${People} session=${session} patients=${[patient]} isDue=${!obstacle} />
     <p>${t(`privacy.erasure.${scope}`, values)}</p>
     ${
       erasure.status === "requested" || obstacle
@@ -389,7 +396,7 @@ function RequestErasure({ session, succeed }) {
 /** Returns the pseudonym in a card code or a typed pseudonym. @param {string} code */
 function patientIn(code) {
   const patient = readCardCode(code)?.patient ?? code.trim().toLowerCase();
-  if (!/^[0-9a-f]{32}$/.test(patient)) throw new Problem("card.malformed");
+  if (!PSEUDONYM.test(patient)) throw new Problem("card.malformed");
   return patient;
 }
 
@@ -402,16 +409,19 @@ function Hold(props) {
   } = props;
   const values = { name: session.nameOf(hold.organization), date: date(hold.placed_ms) };
   const mayLift = [hold.organization, ...regulators(session)].includes(session.wallet.organization);
+  const [isAsking, ask] = useState(false);
   async function lift() {
     await session.submit([{ type: "hold.lift", hold: id }]);
     await succeed(t("privacy.holds.lifted"));
   }
   return html`<${Case} ...${props} title=${t("privacy.holds.hold")}>
+    <${People} session=${session} patients=${[patientOf(id)]} isDue=${isAsking} />
     <p>${hold.category ? t("privacy.holds.category", values) : t("privacy.holds.all", values)}</p>
     ${hold.author && html`<p>${t("privacy.holds.own", values)}</p>`}
     ${hold.note && html`<${StaffNote} session=${session} patient=${patientOf(id)} hash=${hold.note} />`}
     ${blocks && html`<p>${t("privacy.holds.blocks")}</p>`}
-    ${mayLift && html`<${Form} kind="secondary" submit=${t("privacy.holds.lift")} action=${lift} />`}
+    ${isAsking && html`<p role="alert">${t("privacy.holds.sure")}</p>`}
+    ${mayLift && html`<div class="actions"><${Button} kind="secondary" action=${() => ask(!isAsking)}>${t(isAsking ? "app.cancel" : "privacy.holds.lift")}<//>${isAsking && html`<${Button} kind="danger" action=${lift}>${t("privacy.holds.yes")}<//>`}</div>`}
   <//>`;
 }
 
@@ -420,9 +430,17 @@ function Hold(props) {
  * @param {Context & {patient?: string, category?: string}} props
  */
 function PlaceHold({ session, succeed, patient: given, category }) {
-  /** @param {{code: string, noteText: string}} values */
-  async function place({ code, noteText }) {
-    const patient = given ?? patientIn(code);
+  const [people, setPeople] = useState(/** @type {{id: string}[]} */ ([]));
+  /** @param {{code: string}} values */
+  async function find({ code }) {
+    if (readCardCode(code) || PSEUDONYM.test(code.trim()) || !mayLookUp(session))
+      return setPeople((await peopleWith(session, [patientIn(code)])).people);
+    const found = await lookUp(session, { number: code }).catch(ifUnavailable(null));
+    if (!found) throw new Problem("hold.no_such_number");
+    setPeople(found.people);
+  }
+  /** @param {{patient: string, noteText: string}} values */
+  async function place({ patient = String(given), noteText }) {
     const { principal } = await session.get(`/v1/principals/${patient}`);
     await submitWithNote(
       session,
@@ -431,8 +449,17 @@ function PlaceHold({ session, succeed, patient: given, category }) {
     );
     await succeed(t("privacy.holds.placed"));
   }
-  return html`<${Form} submit=${t("privacy.holds.place")} action=${place}>
-    ${!given && html`<${Field} name="code" required autocomplete="off" label=${t("privacy.holds.patient")} />`}
+  if (!given && !people.length) {
+    const label = t(mayLookUp(session) ? "privacy.holds.number" : "privacy.holds.patient");
+    return html`<${Form} key="find" submit=${t("privacy.holds.find")} action=${find}>
+      <${Field} name="code" required autocomplete="off" label=${label} />
+    <//>`;
+  }
+  const options = people.map((person) => [person.id, inWords(person)]);
+  const chosen = people.length === 1 ? [people[0].id] : [];
+  const cancel = !given && (() => setPeople([]));
+  return html`<${Form} submit=${t("privacy.holds.place")} action=${place} cancel=${cancel}>
+    ${!given && html`<${Choices} legend=${t("privacy.holds.whose")} name="patient" ...${{ options, chosen }} />`}
     <${NoteField} required label=${t("privacy.holds.why")} />
   <//>`;
 }

@@ -1,29 +1,38 @@
-/** Flags accesses that are unusual in time or number. The gateway sets the other flags. */
+/** Flags looks that are unusual in time or number. The gateway sets the other flags. */
 
 import { patientOf } from "../lib/cases.js";
+import { looksIn } from "../lib/looks.js";
 
 /** Night hours, in the browser's time zone. */
 export const NIGHT = { from: 22, until: 6 };
 export const SERIES = { patients: 10, minutes: 10 };
 
-/** @typedef {{logged: any, name: string | null, flags: string[]}} Listed As the gateway lists it. */
-/** @typedef {Listed & {atMs: number}} Access */
+/**
+ * @typedef {{logged: any, name: string | null, flags: string[], only_details: boolean}} Listed
+ *   An access as the gateway lists it.
+ * @typedef {Listed & {atMs: number, patient: string}} Read
+ * @typedef {Read & {reads: Read[]}} Access A look: its first read, with the flags of all its reads.
+ */
 
 /**
- * Adds all flags to the accesses, and sorts them by the number of flags, then newest first.
+ * Returns the looks with all their flags, sorted by the number of flags, then newest first.
  * @param {Listed[]} listed @returns {Access[]}
  */
 export function unusualFirst(listed) {
-  const accesses = listed
-    .map((each) => ({
-      ...each,
-      flags: [...each.flags],
-      atMs: each.logged.access.deferred?.accessed_ms ?? each.logged.logged_ms,
-    }))
-    .sort((a, b) => a.atMs - b.atMs);
+  const looks = looksIn(listed.map((row) => ({ ...row.logged, row }))).map((look) =>
+    look.map(({ row, access, logged_ms }) => ({
+      ...row,
+      flags: [...row.flags],
+      atMs: access.deferred?.accessed_ms ?? logged_ms,
+      patient: patientOf(look[0].id),
+    })),
+  );
+  const accesses = looks.flat().sort((a, b) => a.atMs - b.atMs);
   // Services are excluded, because they normally read many records at any hour.
   const byPeople = accesses.filter(({ logged }) => logged.reader.kind === "clinician");
-  for (const own of byReader(byPeople).values()) {
+  // One search by name reads the details of every match, and opens nobody's chart.
+  const inCharts = byPeople.filter(({ only_details }) => !only_details);
+  for (const own of Map.groupBy(inCharts, ({ logged }) => logged.access.actor).values()) {
     for (const each of inSeries(own)) each.flags.push("series");
   }
   for (const { atMs, flags } of byPeople) {
@@ -35,28 +44,30 @@ export function unusualFirst(listed) {
     if (logged.access.basis === "emergency") flags.push("emergency");
     if (logged.dispute && logged.dispute.outcome !== "justified") flags.push("disputed");
   }
-  return accesses.sort((a, b) => b.flags.length - a.flags.length || b.atMs - a.atMs);
+  return looks
+    .map((reads) => ({
+      ...reads[0],
+      reads,
+      flags: [...new Set(reads.flatMap(({ flags }) => flags))],
+    }))
+    .sort((a, b) => b.flags.length - a.flags.length || b.atMs - a.atMs);
 }
 
 /** @param {Access[]} accesses */
-export const byReader = (accesses) => Map.groupBy(accesses, ({ logged }) => logged.access.actor);
-
-/** @param {Access[]} accesses */
-export const countPatients = (accesses) =>
-  new Set(accesses.map(({ logged }) => patientOf(logged.id))).size;
+export const countPatients = (accesses) => new Set(accesses.map(({ patient }) => patient)).size;
 
 /**
  * Yields the accesses that are part of a burst across many patients.
- * @param {Access[]} own Oldest first.
+ * @param {Read[]} own Oldest first.
  */
 function* inSeries(own) {
   /** When each patient was last read, the earliest first. @type {Map<string, number>} */
   const recent = new Map();
   let next = 0;
-  for (const [index, { logged, atMs }] of own.entries()) {
+  for (const [index, { patient: read, atMs }] of own.entries()) {
     const startMs = atMs - SERIES.minutes * 60_000;
-    recent.delete(patientOf(logged.id));
-    recent.set(patientOf(logged.id), atMs);
+    recent.delete(read);
+    recent.set(read, atMs);
     for (const [patient, lastMs] of recent) {
       if (lastMs >= startMs) break;
       recent.delete(patient);
