@@ -125,7 +125,8 @@ class Client:
         except HTTPError as error:
             if error.code == 401:
                 self._token = None
-            problem = f"{error.code}: {error.read()!r}"
+            with error:
+                problem = f"{error.code}: {error.read()!r}"
             if error.code in {401, 429, 502, 503, 504}:
                 raise OSError(problem) from error
             if error.code == 404:

@@ -9,6 +9,7 @@ import socket
 import ssl
 import subprocess
 import textwrap
+import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
@@ -87,7 +88,10 @@ def prometheus(folder: Path, configuration: str) -> Iterator[str]:
         def has_scraped() -> bool:
             assert server.poll() is None
             with suppress(OSError):
-                return bool(query(f"http://{address}", "up"))
+                try:
+                    return bool(query(f"http://{address}", "up"))
+                except urllib.error.HTTPError as starting:
+                    starting.close()
             return False
 
         try:
