@@ -1,14 +1,16 @@
 """Adds the patient's response (accepted, declined or has questions) to CarePlan resources.
 
 The response is stored on the chain, not in the resource. The gateway adds it as an extension on
-read, and strips that extension on write, because clients send back what they read.
+read, and strips that extension on write, because clients send back what they read. A plan that was
+declined or replaced is read as `revoked`. `patient/plan-status.js` does the same in the browser.
 
 The ledger identifies a plan by a hash that changes whenever the plan is encrypted again, as when a
 security label is added. So that the response can still be found after such a change, the gateway
 stores the original hash in the plan, in the same extension.
 """
 
-from typing import Final
+from dataclasses import dataclass
+from typing import Final, Literal
 
 from client.bundle import objects_at
 from client.fhir_json import Number, Value, canonical
@@ -17,16 +19,39 @@ from gateway.fhir.names import EXTENSION, Party, Resource, extensions, part, ref
 from ledger.schema.care import CarePlanEntry
 
 PLAN: Final = "care-plan"
+REVOKED: Final = "revoked"
 _DOCUMENT: Final = "document"
+_ENDED_BY_AUTHOR: Final = ("completed", "entered-in-error", REVOKED)
 
 
-def with_answer(
-    resource: Resource, plan: bytes, entry: CarePlanEntry, answered_by: Party | None
-) -> Resource:
-    """Returns the CarePlan `resource` with an extension for its status on the ledger. `plan` is its
-    id there. `entry` has its version and the patient's response, which `answered_by` gave."""
+@dataclass(frozen=True, slots=True)
+class Proposal:
+    """A CarePlan on the ledger. `entry` has its version and the patient's response."""
+
+    plan: bytes
+    entry: CarePlanEntry
+    is_replaced: bool
+
+    @property
+    def ended(self) -> Literal["declined", "replaced"] | None:
+        if self.entry.answer == "decline":
+            return "declined"
+        return "replaced" if self.is_replaced else None
+
+
+def with_status(resource: Resource, proposal: Proposal) -> Resource:
+    """Returns the CarePlan `resource` with the status that its readers see."""
+    if proposal.ended is None or resource.get("status") in _ENDED_BY_AUTHOR:
+        return resource
+    return resource | {"status": REVOKED}
+
+
+def with_answer(resource: Resource, proposal: Proposal, answered_by: Party | None) -> Resource:
+    """Returns the CarePlan `resource` with its status on the ledger, and an extension for the
+    patient's response, which `answered_by` gave."""
+    entry = proposal.entry
     parts = [
-        part("plan", valueId=case_id(plan)),
+        part("plan", valueId=case_id(proposal.plan)),
         part("version", valuePositiveInt=Number(str(entry.version))),
         part("proposed", valueInstant=instant(entry.proposed_ms)),
     ]
@@ -36,7 +61,9 @@ def with_answer(
         parts.append(part("answered", valueInstant=instant(entry.answered_ms)))
     if answered_by is not None:
         parts.append(part("answeredBy", valueReference=reference_to(answered_by)))
-    return _with_parts(resource, *parts)
+    if proposal.ended is not None:
+        parts.append(part("ended", valueCode=proposal.ended))
+    return _with_parts(with_status(resource, proposal), *parts)
 
 
 def with_citation(resource: Resource, document: bytes) -> Resource:

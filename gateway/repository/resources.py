@@ -15,10 +15,12 @@ from client.fhir_json import Value, canonical, parse
 from gateway.core.contents import WHOLE_BYTES_MAX
 from gateway.core.errors import Unreadable
 from gateway.fhir.careplans import (
+    Proposal,
     citations,
     is_same_plan,
     with_answer,
     with_citation,
+    with_status,
     without_ledger_extensions,
 )
 from gateway.fhir.identity import record_id
@@ -34,7 +36,7 @@ from ledger.identity.links import person_of
 from ledger.ids import owner_of
 from ledger.records import careplans
 from ledger.records.scopes import scope_of
-from ledger.schema.care import CARE_PLAN, CarePlanEntry
+from ledger.schema.care import CARE_PLAN
 from ledger.state import StateReader, decoded
 
 _Kind = Literal["clinician", "patient", "proxy", "device", "service", "other"]
@@ -135,19 +137,17 @@ def to_response_resource(
     if (found := _proposal(store, opened, resource)) is None:
         # An author with custom software could have sealed a forged response into the plan.
         return without_ledger_extensions(resource)
-    plan, entry = found
-    parties = Parties(store.chain.state)
-    by = None if entry.answered_by is None else parties.party(entry.answered_by)
-    return with_answer(resource, plan, entry, by)
+    parties, answered_by = Parties(store.chain.state), found.entry.answered_by
+    by = None if answered_by is None else parties.party(answered_by)
+    return with_answer(resource, found, by)
 
 
-def _proposal(
-    store: ResourceStore, opened: Opened, resource: Resource
-) -> tuple[bytes, CarePlanEntry] | None:
-    """Looks up a CarePlan on the ledger, and returns (plan id, ledger entry) or None. `opened` is
-    its decrypted record, and `resource` that record's parsed content. If the CarePlan was proposed
-    more than once, the proposal with the patient's latest response is returned."""
+def _proposal(store: ResourceStore, opened: Opened, resource: Resource) -> Proposal | None:
+    """Looks up a CarePlan on the ledger. `opened` is its decrypted record, and `resource` that
+    record's parsed content. If the CarePlan was proposed more than once, the proposal with the
+    patient's latest response is returned. It is replaced once its author has revised them all."""
     patient, proposals = owner_of(opened.record), []
+    are_revised = []
     with store.chain.snapshot() as state:
         if not CARE_PLAN.page(state, patient, 1):
             return None
@@ -157,12 +157,16 @@ def _proposal(
         for plan, current in CARE_PLAN.scan(state, patient):
             is_author = current.organization == opened.entry.organization
             versions = patient_queries.care_plan_versions(state, plan, current.version)
-            proposals += [
-                (plan, careplans.as_of(state, entry, store.chain.next_block_ms()))
-                for entry in reversed(versions)
-                if entry.document == named or (is_author and entry.document.hex() in carried)
-            ]
-    return max(proposals, key=lambda each: each[1].answered_ms or 0, default=None)
+            for entry in reversed(versions):
+                if entry.document != named and not (is_author and entry.document.hex() in carried):
+                    continue
+                proposals.append((plan, careplans.as_of(state, entry, store.chain.next_block_ms())))
+                if is_author:
+                    are_revised.append(entry.version < current.version)
+    if not proposals:
+        return None
+    plan, entry = max(proposals, key=lambda proposal: proposal[1].answered_ms or 0)
+    return Proposal(plan, entry, is_replaced=bool(are_revised) and all(are_revised))
 
 
 def still_cited(store: ResourceStore, opened: Opened, content: bytes) -> bytes:
@@ -177,10 +181,16 @@ def still_cited(store: ResourceStore, opened: Opened, content: bytes) -> bytes:
         stored, new = parse(opened.content), parse(content)
     except InvalidMessage:
         return content
-    if not (isinstance(stored, dict) and isinstance(new, dict) and is_same_plan(stored, new)):
+    if not (isinstance(stored, dict) and isinstance(new, dict)):
         return content
-    found = _proposal(store, opened, stored)
-    return content if found is None else canonical(with_citation(new, found[1].document))
+    if (found := _proposal(store, opened, stored)) is None:
+        return content
+    # A client sends back the status that it read, which must not outlast the patient's response.
+    if "status" in stored and is_same_plan(with_status(stored, found), new):
+        new["status"] = stored["status"]
+    if not is_same_plan(stored, new):
+        return content
+    return canonical(with_citation(new, found.entry.document))
 
 
 def with_hidden_displays(stored: Opened, content: bytes) -> bytes:

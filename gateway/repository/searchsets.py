@@ -6,11 +6,12 @@ from typing import Final
 from urllib.parse import quote, urlencode
 
 from client.fhir_json import Number, Value, canonical, compact, verbatim
+from gateway.fhir.careplans import REVOKED
 from gateway.fhir.identity import to_pseudonym, to_record
 from gateway.fhir.names import Resource
 from gateway.fhir.outcome import Issue, outcome, problem
 from gateway.fhir.person_details import details_of, person_extension
-from gateway.fhir.search.criteria import Include
+from gateway.fhir.search.criteria import Filter, Include, TokenOperand
 from gateway.fhir.search.extract import extract
 from gateway.fhir.search.index import INCLUDED_MAX, Position
 from gateway.fhir.search.paging import open_position, seal_position
@@ -70,11 +71,36 @@ def of_records(
     context: Context, query: Query, now_ms: int, page: Page, provenance: list[Resource]
 ) -> Resource:
     """Returns the Bundle for a `page` of decrypted records. Blocking."""
+    if query.type == "CarePlan" and _excludes_revoked(query):
+        page = _without_revoked(context, page)
     entries = [
         *_matches(context, query, page.found.matches, page.opened, "match"),
         *_matches(context, query, page.found.included, page.opened, "include"),
     ]
     return _bundle(context, query, now_ms, page, entries, provenance)
+
+
+def _excludes_revoked(query: Query) -> bool:
+    for criterion in query.criteria:
+        if isinstance(criterion, Filter) and criterion.parameter.name == "status":
+            tokens = [token for token in criterion.operands if isinstance(token, TokenOperand)]
+            names_revoked = any(token.code in {REVOKED, None} for token in tokens)
+            if tokens and names_revoked == (criterion.modifier == "not"):
+                return True
+    return False
+
+
+def _without_revoked(context: Context, page: Page) -> Page:
+    """Drops the care plans that ended on the ledger, whose index has the status as written."""
+    found, kept = page.found, []
+    for record in found.matches:
+        if to_response_resource(context.store, page.opened[record]).get("status") != REVOKED:
+            kept.append(record)
+    # Other pages may hold such plans too, so only a result of one page has a known total.
+    total = len(kept) if found.total == len(found.matches) else None
+    if not found.matches:
+        total = found.total
+    return replace(page, found=replace(found, matches=tuple(kept), total=total))
 
 
 def _matches(

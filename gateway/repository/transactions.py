@@ -18,7 +18,7 @@ from chain.errors import Rejected
 from client.builder import TransactionBuilder
 from client.crypto.content import sealed_size
 from client.crypto.sealing import Random, seeded
-from client.fhir_json import canonical
+from client.fhir_json import canonical, parse
 from gateway.core.errors import Denied, Erased, Unavailable
 from gateway.fhir.bundles import Entry
 from gateway.fhir.careplans import without_ledger_extensions
@@ -92,7 +92,7 @@ class _Change:
     may_be_unchanged: bool = False
     """Whether this update must be compared with the stored content."""
     described: Resource | None = None
-    """The resource as stored, if its shared Medication's description differs from the posted."""
+    """The resource as stored, if a drug's description or a plan's status may not be as posted."""
     copy: DetailCopy | None = None
     """For a Patient, the change of their details in the emergency summary."""
 
@@ -367,7 +367,10 @@ class Transaction:
 
         def cited() -> _Change:
             content = still_cited(self._store, stored, change.content)
-            return self._compared_by_size(replace(change, content=content), stored.entry)
+            kept = parse(content, bytes_max=len(content))
+            assert isinstance(kept, dict), "a CarePlan must be an object"
+            cited = replace(change, content=content, described=without_ledger_extensions(kept))
+            return self._compared_by_size(cited, stored.entry)
 
         return await self._context.in_thread(cited)
 

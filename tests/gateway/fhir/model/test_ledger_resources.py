@@ -225,9 +225,15 @@ def plan(**members: Any) -> CarePlanEntry:
     return CarePlanEntry(**fields)  # type: ignore[arg-type]
 
 
+def proposal(entry):
+    return careplans.Proposal(PLAN, entry, is_replaced=False)
+
+
 def test_care_plan_has_the_patients_response_and_its_time() -> None:
     answered = plan(answer="accept", answered_by=PATIENT, answered_ms=AT_MS + 7)
-    found = valid(careplans.with_answer(CARE_PLAN, PLAN, answered, Principal(PATIENT, "patient")))
+    found = valid(
+        careplans.with_answer(CARE_PLAN, proposal(answered), Principal(PATIENT, "patient"))
+    )
     theirs, ours = json.loads(canonical(found["extension"]))
     assert theirs["url"] == "http://theirs"
     parts = {each["url"]: each for each in ours["extension"]}
@@ -239,18 +245,18 @@ def test_care_plan_has_the_patients_response_and_its_time() -> None:
 
 
 def test_care_plan_without_a_response() -> None:
-    found = valid(careplans.with_answer(CARE_PLAN, PLAN, plan(), None))
+    found = valid(careplans.with_answer(CARE_PLAN, proposal(plan()), None))
     parts = {each["url"] for each in json.loads(canonical(found["extension"]))[1]["extension"]}
     assert parts == {"plan", "version", "proposed"}
 
 
 def test_strips_ledger_extensions() -> None:
-    found = careplans.with_answer(CARE_PLAN, PLAN, plan(), None)
-    again = careplans.with_answer(found, PLAN, plan(version=3), None)
+    found = careplans.with_answer(CARE_PLAN, proposal(plan()), None)
+    again = careplans.with_answer(found, proposal(plan(version=3)), None)
     assert len(again["extension"]) == 2  # type: ignore[arg-type]
     assert careplans.without_ledger_extensions(again) == CARE_PLAN
     bare = {name: value for name, value in CARE_PLAN.items() if name != "extension"}
-    shown = careplans.with_answer(bare, PLAN, plan(), None)
+    shown = careplans.with_answer(bare, proposal(plan()), None)
     assert careplans.without_ledger_extensions(shown) == bare
     assert careplans.without_ledger_extensions(bare) is bare
 
