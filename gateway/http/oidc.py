@@ -76,10 +76,12 @@ class RenewLease(Record, frozen=True):
 
 
 class LeaseDocument(Record, frozen=True):
-    """Confirms that a staff session's key can sign as `principal` for the next `valid_ms` ms."""
+    """Confirms that a staff session's key can sign as `principal` for the next `valid_ms` ms.
+    `storage_key` encrypts what the browser keeps across a reload, which ends the session."""
 
     principal: PrincipalId
     valid_ms: Milliseconds
+    storage_key: Annotated[bytes, Meta(min_length=32, max_length=32, extra=HEX)]
 
 
 class SignOut(Record, frozen=True):
@@ -133,7 +135,8 @@ async def renew_lease(call: Call) -> web.Response:
     """Extends a staff session's signing key by a few minutes, if the identity provider agrees."""
     body = from_document(RenewLease, await read_document(call.request), "body")
     with _sessions(call) as sessions:
-        return call.reply(LeaseDocument(*await sessions.renew(body.session, body.kind)))
+        lease = await sessions.renew(body.session, body.kind)
+        return call.reply(LeaseDocument(*lease, sessions.storage_key(lease.principal)))
 
 
 @OIDC_ROUTES.route(

@@ -290,7 +290,10 @@ def permit_in_browser(site, devices):
             tab.get_by_label("Who may read?").select_option("wholesaler")
             press(tab, "Allow")
         success = main.get_by_text("Wholesaler now has your permission")
-        expect(success.or_(failure)).to_be_visible()
+        unconfirmed = main.get_by_text("has not been confirmed yet")
+        expect(success.or_(failure).or_(unconfirmed)).to_be_visible()
+        if unconfirmed.is_visible():
+            return RETRY
         if success.is_visible():
             return CURRENT
         advice = failure.inner_text()

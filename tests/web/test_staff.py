@@ -159,6 +159,19 @@ def test_work_account_has_access_only_while_the_provider_accepts_it(
     expect(page.get_by_role("alert")).to_contain_text("Your sign-in has ended")
 
 
+def test_a_work_account_gets_its_draft_back_after_a_reload(
+    devices: Devices, provider: IdentityProvider
+) -> None:
+    provider.accounts = {"ida": {"name": "Dr Ida Roth", "roles": ["doctors"]}}
+    page = devices.open(None, "clinician/desk")
+    log_in(page, "ida")
+    page.locator("form[data-draft] [name=family]").fill("Vantongeren")
+    page.wait_for_function("() => Object.keys(sessionStorage).some((key) => key.length === 32)")
+    page.reload()
+    log_in(page, "ida")
+    expect(page.locator("[name=family]")).to_have_value("Vantongeren")
+
+
 def test_saved_key_is_replaced_even_if_the_response_is_lost(
     devices: Devices, consortium: Consortium
 ) -> None:
@@ -168,11 +181,12 @@ def test_saved_key_is_replaced_even_if_the_response_is_lost(
 
     doctor = consortium.new_staff("clinician", "hospital-b")
     page = devices.open(doctor, "account/replace")
-    page.route("**/v1/transactions?*", lose_answer, times=1)
+    page.route("**/v1/transactions?*", lose_answer)
     click(page, "Replace my key")
-    expect(page.get_by_role("alert")).to_contain_text("has not been confirmed")
+    expect(page.get_by_role("main")).to_contain_text("has not been confirmed")
     assert not is_accepted(consortium, doctor)
     page.reload()
+    page.unroute_all(behavior="ignoreErrors")
     click(page, "Replace my key")
     expect(page.get_by_text("You have a new key")).to_be_visible()
     page.reload()

@@ -6,12 +6,13 @@ import { START_PAGE, demo, demoSession, loadDemo, takeDemoKey } from "./lib/demo
 import { Icon } from "./lib/icons.js";
 import { NODES, chooseNode, knownNetwork, nodeCondition, ownNode } from "./lib/node.js";
 import { Problem } from "./lib/problems.js";
-import { Button, Failure, Field, Loaded, Page, href, html, useLoad } from "./lib/ui.js";
+import { Button, Failure, Field, Loaded, Page, href, html, tab, useLoad } from "./lib/ui.js";
 import { LANGUAGES, language, loadPart, loadTexts, t } from "./lib/i18n.js";
 import { pagesFor } from "./sections.js";
 /** @import {Network} from "./lib/node.js" */
 /** @import {Session} from "./lib/session.js" */
 /** @import {PageProps} from "./lib/ui.js" */
+/** @import {Resumed} from "./lib/writes.js" */
 
 const SIGN_IN = "account/sign-in";
 /** The number of tabs that fit a phone, including "More". */
@@ -32,19 +33,21 @@ function App({ network, first = null, failure }) {
   const page = isStart ? menu[0] : pages.find((each) => each.path === asked);
   const path = page?.path ?? (session ? null : demo && !asked ? START_PAGE : SIGN_IN);
   const query = Object.fromEntries(new URLSearchParams(search));
-  useEffect(() => void (session && begin(session)), [session]);
+  const [resumed, setResumed] = useState(/** @type {Resumed} */ ({}));
+  tab.session = session;
+  useEffect(() => void (session && begin(session, setResumed)), [session]);
 
   return html`
     <${Header} menu=${menu} page=${page} />
     <main data-address=${address}>
       ${
         network
-          ? html` <${Condition} />
+          ? html` <${Condition} /> ${resumed.notices}
               ${!session && failure && html`<${Failure} error=${failure} />`}
               ${
                 path
                   ? html`<${Module}
-                      key=${[path, search, language].join()}
+                      key=${[path, search, language, resumed.isOver].join()}
                       ...${{ path, session, network, query, signIn }}
                       isGuarded=${page?.guarded && session?.locked}
                     />`
@@ -186,8 +189,10 @@ function Module({ path, isGuarded, ...props }) {
   >`;
 }
 
-/** Starts the background tasks of a session. @param {Session} session */
-function begin(session) {
+/** Starts a session's background tasks. @param {Session} session @param {(resumed: Resumed) => void} tell */
+function begin(session, tell) {
+  if (sessionStorage.getItem(session.wallet.principal))
+    import("./lib/writes.js").then(({ resume }) => resume(session, tell));
   let activeMs = Date.now();
   // Compare clock times, because timers pause while a device sleeps.
   const endIfIdle = () => Date.now() - activeMs > IDLE_MS && session.end();

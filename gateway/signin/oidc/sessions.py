@@ -152,6 +152,10 @@ class StaffSessions:
             session.lease = session.lease or KeyLease(principal, kind, session.signing_key, 0)
             return Lease(principal, await self._usable_ms(session, principal))
 
+    def storage_key(self, principal: bytes) -> bytes:
+        """Returns a secret that is the same in all sessions of `principal`."""
+        return hmac.digest(self._id_key, b"storage" + principal, "sha256")
+
     async def end(self, token: bytes) -> None:
         """Ends a staff session, if it exists, and revokes its signing key on the ledger."""
         session = self._sessions.pop(*_table_key(token))

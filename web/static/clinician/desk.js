@@ -1,7 +1,7 @@
 /** The front desk: registers patients, and connects their first or their new phone. */
 
 import { useEffect, useState } from "preact/hooks";
-import { patientOf } from "../lib/cases.js";
+import { birthDates, patientOf } from "../lib/cases.js";
 import { Fingerprint } from "../lib/cosigning.js";
 import { HideSwitch } from "../lib/findable.js";
 import { Invitation } from "../lib/invitation.js";
@@ -24,7 +24,7 @@ export default function Desk(props) {
   /** @param {Record<string, string>} values */
   async function register({ given, family, birthDate, gender }) {
     const name = [{ family: family.trim(), given: given.match(/\S+/g) ?? undefined }];
-    const { id } = await session.post(
+    const { id } = await session.write(
       "/fhir/R4/Patient",
       { resourceType: "Patient", name, gender, birthDate },
       { Prefer: "return=representation, no-demo-wallet" },
@@ -46,7 +46,13 @@ export default function Desk(props) {
       <${Form} submit=${t("clinician.desk.register")} action=${register}>
         <${Field} label=${t("clinician.desk.given")} name="given" autocomplete="off" />
         <${Field} label=${t("clinician.desk.family")} name="family" autocomplete="off" required />
-        <${Field} label=${t("clinician.desk.born")} name="birthDate" type="date" required />
+        <${Field}
+          label=${t("clinician.desk.born")}
+          name="birthDate"
+          type="date"
+          required
+          ...${birthDates(session)}
+        />
         <${Field}
           label=${t("clinician.desk.sex")}
           name="gender"

@@ -10,7 +10,7 @@ import {
 } from "../lib/cases.js";
 import { Button, Form, Page, href, html, useLoad } from "../lib/ui.js";
 import { date, relative, t, time } from "../lib/i18n.js";
-import { aboutPatient } from "./patients.js";
+import { BackToRecord, aboutPatient } from "./patients.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PatientProps} from "./patients.js" */
 
@@ -63,6 +63,7 @@ function Emergency({ session, patient }) {
             </div>`
           : html`<${EmergencyForm} action=${begin} />`
       }
+      <${BackToRecord} patient=${patient} />
     `}
   <//>`;
 }

@@ -6,6 +6,7 @@ import { Problem } from "../lib/problems.js";
 import { Scanner } from "../lib/scanner.js";
 import { Page, href, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
+import { loadEmergency } from "./emergency.js";
 import { IncomingTransfers } from "./incoming.js";
 import { AskOthers } from "./others.js";
 import { PatientSearch } from "./patients.js";
@@ -19,6 +20,8 @@ export default function Find({ session, query }) {
     if (!card) throw new Problem("card.malformed");
     const known = await session.get(`/v1/principals/${card.patient}`).catch(ifUnavailable(null));
     if (known?.principal.kind !== "patient") throw new Problem("patient.unknown");
+    if ((await loadEmergency(session, card.patient)).open)
+      return location.assign(href("clinician/emergency", { patient: card.patient }));
     // An outdated card must still work, because it may be all that an unconscious patient has.
     const warning = known.card_code !== card.code && { card: "old" };
     const away = known.principal.organization !== session.wallet.organization && { home: "other" };

@@ -1,18 +1,19 @@
 /** Proposes and revises care plans, and shows the patient's responses. */
 
-import { useRef } from "preact/hooks";
 import { base64url, fromHex, randomId } from "../lib/bytes.js";
 import { StaffNote, ifUnavailable, patientOf, useSuccess } from "../lib/cases.js";
 import { Resource } from "../lib/fhir.js";
+import { Problem } from "../lib/problems.js";
 import { Details, Field, Form, Page, html, useLoad } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
 import { BackToRecord, aboutPatient, identify, idsOf, search } from "./patients.js";
+import { proposePlan } from "./proposal.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {PatientProps} from "./patients.js" */
 
 /** @typedef {{id: string, plan: any, resource?: any}} Plan */
 /** @typedef {Awaited<ReturnType<typeof loadPlans>>} Plans */
-/** @typedef {{session: Session, patient: string, succeed: (text: string) => unknown}} Context */
+/** @typedef {{session: Session, patient: string, succeed: (text: string) => unknown, reload: () => unknown}} Context */
 
 const ON_LEDGER = "urn:medlock:extension:care-plan";
 const CATEGORY = "urn:medlock:category";
@@ -23,13 +24,13 @@ export default aboutPatient(CarePlans);
 function CarePlans({ session, patient }) {
   const load = useLoad(() => loadPlans(session, patient));
   const { notice, succeed } = useSuccess(load.reload);
-  const context = { session, patient, succeed };
+  const context = { session, patient, succeed, reload: load.reload };
   /** @param {Plans} loaded */
   const answer = ({ person, plans }) => t("clinician.plan.answer", { person, count: plans.length });
   return html`<${Page} title=${t("clinician.plan.title")} answer=${answer} load=${load}>
     ${(/** @type {Plans} */ { plans }) => html`
       ${notice}
-      ${plans.map((each) => html`<${Proposed} key=${each.id + each.plan.version} ...${context} patient=${patientOf(each.id)} current=${each} />`)}
+      ${plans.map((each) => html`<${Proposed} key=${each.id} ...${context} patient=${patientOf(each.id)} current=${each} />`)}
       <h2>${t("clinician.plan.new")}</h2>
       <${PlanForm} key=${plans.length} ...${context} />
       <${BackToRecord} patient=${patient} />
@@ -104,28 +105,18 @@ function Proposed(props) {
  * A form for a new plan, or for the next version of `current`.
  * @param {Context & {current?: Plan}} props
  */
-function PlanForm({ session, patient, succeed, current }) {
-  // If the record was written but the proposal failed, a retry must not write it again.
-  const written = useRef({ text: "", record: "" });
-
+function PlanForm({ session, patient, succeed, reload, current }) {
   /** @param {{title: string, description: string}} values */
   async function propose(values) {
-    const text = JSON.stringify(values);
-    if (written.current.text !== text) {
-      const { id } = await session.post(
-        "/fhir/R4/CarePlan",
-        carePlan(patient, values, current?.resource),
-      );
-      written.current = { text, record: id };
-    }
-    const { reference: document } = await session.get(
-      `/v1/records/${written.current.record}/reference`,
-    );
-    await session.submit([
-      current
-        ? { type: "careplan.revise", plan: current.id, version: current.plan.version + 1, document }
-        : { type: "careplan.propose", plan: await session.newId(patient), document },
-    ]);
+    const resource = carePlan(patient, values, current?.resource);
+    const action = current
+      ? { type: "careplan.revise", plan: current.id, version: current.plan.version + 1 }
+      : { type: "careplan.propose", plan: await session.newId(patient) };
+    await proposePlan(session, resource, action).catch(async (error) => {
+      if (error.code !== "careplan.version_out_of_order") throw error;
+      await reload();
+      throw new Problem("careplan.overtaken", error);
+    });
     await succeed(t("clinician.plan.done"));
   }
 
@@ -157,7 +148,6 @@ function PlanForm({ session, patient, succeed, current }) {
 function carePlan(patient, values, earlier) {
   return {
     resourceType: "CarePlan",
-    status: "active",
     intent: "plan",
     ...(earlier && {
       ...earlier,
@@ -165,6 +155,7 @@ function carePlan(patient, values, earlier) {
       text: undefined,
       replaces: [{ reference: `CarePlan/${earlier.id}` }],
     }),
+    status: "active",
     meta: { tag: earlier?.meta.tag ?? [{ system: CATEGORY, code: randomId() }] },
     subject: { reference: `Patient/${patient}` },
     ...values,

@@ -7,10 +7,10 @@ import { date, t } from "../lib/i18n.js";
 import { idsOf } from "./patients.js";
 /** @import {Session} from "../lib/session.js" */
 
-/** @param {{session: Session, patient: string}} props */
-export function SharedByStaff({ session, patient }) {
+/** @param {{session: Session, patient: string, onWithdrawn?: () => unknown}} props */
+export function SharedByStaff({ session, patient, onWithdrawn }) {
   const load = useLoad(() => loadShared(session, patient));
-  const { notice, succeed } = useSuccess(load.reload);
+  const { notice, succeed } = useSuccess(() => load.reload().then(onWithdrawn));
   if (load.error) return html`<${Failure} error=${load.error} retry=${load.reload} />`;
   /** @param {any} listed */
   function card({ id, grantee, consent: { by_staff, valid_until_ms } }) {

@@ -1,5 +1,6 @@
 /** Transfers a patient, which lets the receiver read what this hospital wrote. */
 
+import { useState } from "preact/hooks";
 import { NoteField, regulators, submitWithNote, useSuccess } from "../lib/cases.js";
 import { staffGrant } from "../lib/staff-consents.js";
 import { Field, Form, Page, html, useLoad } from "../lib/ui.js";
@@ -15,6 +16,7 @@ export default aboutPatient(Transfer);
 /** @param {PatientProps} props */
 function Transfer({ session, patient }) {
   const load = useLoad(() => loadPatient(session, patient));
+  const [sent, setSent] = useState(0);
   const { notice, succeed } = useSuccess();
   const ownId = load.data?.ownId ?? "";
   const receivers = session.members
@@ -27,6 +29,7 @@ function Transfer({ session, patient }) {
     const grant = await staffGrant(session, ownId, receiver);
     const others = [receiver, ...regulators(session)];
     await submitWithNote(session, grant, { noteText, patient: ownId, others, field: "reason" });
+    setSent(sent + 1);
     await succeed(t("clinician.transfer.done", { name: session.nameOf(receiver) }));
   }
 
@@ -46,7 +49,7 @@ function Transfer({ session, patient }) {
   const answer = () => t(`clinician.transfer.${ownId ? "answer" : "elsewhere"}`, load.data);
   return html`<${Page} title=${t("clinician.transfer.title")} answer=${answer} load=${load}>
     ${ownId && (notice || form)}
-    <${SharedByStaff} key=${Boolean(notice)} ...${{ session, patient }} />
+    <${SharedByStaff} key=${sent} ...${{ session, patient }} onWithdrawn=${() => succeed("")} />
     <${BackToRecord} patient=${patient} />
   <//>`;
 }

@@ -16,6 +16,12 @@ export const patientOf = (id) => id.slice(0, 32);
 /** Returns the short number that is printed on a patient's card. @param {string} id */
 export const shortId = (id) => id.slice(0, 6).toUpperCase();
 
+/** Returns the limits of a field for a birth date. @param {Session} session */
+export function birthDates(session) {
+  // Swedish dates are in the ISO format.
+  return { min: "1900-01-01", max: new Date(session.clockMs()).toLocaleDateString("sv") };
+}
+
 /** @param {Session} session */
 export const regulators = (session) =>
   session.members.filter(({ role }) => role === "regulator").map(({ id }) => id);

@@ -1,6 +1,6 @@
 /** Staff sign in with their organization's OpenID Connect provider, and sign with a leased key. */
 
-import { hex } from "./bytes.js";
+import { fromHex, hex } from "./bytes.js";
 import { signingKey } from "./crypto.js";
 import { request } from "./node.js";
 import { Problem } from "./problems.js";
@@ -109,8 +109,9 @@ class LeasedSession extends Session {
     const askedMs = Date.now();
     try {
       const response = await post("renew", { session: this.#token, kind: this.wallet.kind });
-      const { principal, valid_ms } = await response.json();
+      const { principal, valid_ms, storage_key } = await response.json();
       this.wallet.principal = principal;
+      this.storageKey = fromHex(storage_key);
       this.#endsMs = askedMs + valid_ms;
     } catch (error) {
       // Tolerate a brief provider outage while the current lease is still valid.

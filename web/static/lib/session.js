@@ -4,7 +4,7 @@ import { base64url, fromUtf8, hex, randomId, utf8 } from "./bytes.js";
 import { decrypt, encrypt, hmac, sha256, signEd25519 } from "./crypto.js";
 import { stored } from "./database.js";
 import { fetchNetwork, isUnreachable, request } from "./node.js";
-import { Problem } from "./problems.js";
+import { Problem, unreachable } from "./problems.js";
 import { loadPart } from "./i18n.js";
 import { isHashOf, owned } from "./ownership.js";
 /** @import {Action} from "./actions.js" */
@@ -35,6 +35,8 @@ export class Session {
   organizations = [];
   /** True for staff who signed in with their organization's identity provider. */
   isLeased = false;
+  /** Encrypts this tab's storage if the wallet does not outlast a reload. @type {Bytes | null} */
+  storageKey = null;
 
   /**
    * @param {Network} network @param {Wallet} wallet
@@ -212,10 +214,14 @@ export class Session {
    * @param {Action[]} actions @param {Extras} extras @returns {Promise<any>}
    */
   async submit(actions, extras = {}) {
-    const { submit } = await import("./transactions.js").catch((cause) => {
-      throw new Problem("node.unreachable", { cause });
-    });
+    const { submit } = await import("./transactions.js").catch(unreachable);
     return submit(this, actions, extras);
+  }
+
+  /** Writes a FHIR resource exactly once. @param {string} path @param {unknown} resource */
+  async write(path, resource, headers = {}, method = "POST") {
+    const { write } = await import("./writes.js").catch(unreachable);
+    return write(this, path, { method, headers, body: JSON.stringify(resource) });
   }
 
   async #newToken() {

@@ -1,12 +1,12 @@
 /** Signs and submits transactions, as in `chain/transaction.py`. */
 
 import { encodeAction } from "./actions.js";
-import { fromHex, random } from "./bytes.js";
+import { base64url, fromBase64url, fromHex, random } from "./bytes.js";
 import { encode, pack } from "./codec.js";
 import { payload, sign, signingKey } from "./crypto.js";
-import { isUnreachable } from "./node.js";
 import { attachmentHash } from "./ownership.js";
 import { Problem, unreachable } from "./problems.js";
+import { once } from "./writes.js";
 /** @import {Action} from "./actions.js" */
 /** @import {Bytes} from "./bytes.js" */
 /** @import {Session} from "./session.js" */
@@ -80,6 +80,15 @@ export async function approve(genesisHash, { principal, signingSeed }, body) {
  * @param {Session} session @param {Action[]} documents @param {Extras} extras
  */
 export async function submit(session, documents, extras) {
+  const signed = await signAll(session, documents, extras);
+  const [{ type }] = documents;
+  // Logging a read is part of loading a page, which reports a failure and can start over.
+  if (type === "access.log") return carryOut(session, signed);
+  return once(session, type, import.meta.url, signed);
+}
+
+/** @param {Session} session @param {Action[]} documents @param {Extras} extras */
+export async function signAll(session, documents, extras = {}) {
   const { attachments = [], cosigners = [], nonce = random(16) } = extras;
   const { principal, signingSeed } = session.wallet;
   const genesisHash = session.network.genesis_hash;
@@ -91,19 +100,16 @@ export async function submit(session, documents, extras) {
   ];
   const covered = payload(genesisHash, "transaction", pack([body, approvals]));
   const signed = encode([body, approvals, await sign(signingSeed, covered)]);
-  const response = await session
-    .request("/v1/transactions?wait=committed&timeout_ms=30000", {
-      method: "POST",
-      headers: { "Content-Type": "application/msgpack" },
-      body: encode([signed, attachments]),
-    })
-    .catch((cause) => {
-      // The connection may have failed after the node accepted the transaction.
-      // Other nodes may also still have one that this node has dropped.
-      const mayCommit = isUnreachable(cause) || cause.code === "mempool.dropped";
-      throw mayCommit ? new Problem("transaction.timeout", { cause }) : cause;
-    });
-  const committed = await response.json();
+  return base64url(encode([signed, attachments]));
+}
+
+/** Sends a signed transaction, which the ledger commits only once. @param {Session} session @param {string} signed */
+export async function carryOut(session, signed) {
+  const committed = await session.get("/v1/transactions?wait=committed&timeout_ms=30000", {
+    method: "POST",
+    headers: { "Content-Type": "application/msgpack" },
+    body: fromBase64url(signed),
+  });
   if (committed.result.code !== "ok") throw new Problem(committed.result.code, { status: 422 });
   return committed;
 }

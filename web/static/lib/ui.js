@@ -22,6 +22,11 @@ import { t } from "./i18n.js";
  */
 
 export const html = htm.bind(h);
+/** This tab's session, the form that started its latest action, and its unconfirmed writes. */
+export const tab = /** @type {{session?: Session | null, form?: any, writes: number}} */ ({
+  writes: 0,
+});
+const SLOW_MS = 3000;
 
 /**
  * Returns the URL of a page.
@@ -135,18 +140,36 @@ export const Details = ({ summary = t("app.details"), children }) =>
 /** Runs one action at a time and stores its error. */
 function useAction() {
   const [state, setState] = useState(/** @type {{busy?: boolean, error?: unknown}} */ ({}));
-  /** @param {() => unknown} action */
-  async function run(action) {
-    if (state.busy) return;
+  // A second tap can come before the next render.
+  const isRunning = useRef(false);
+  /** @param {() => unknown} action @param {HTMLFormElement} [form] */
+  async function run(action, form) {
+    if (isRunning.current) return;
+    isRunning.current = true;
+    tab.form = form;
     setState({ busy: true });
     try {
       await action();
+      form?.dispatchEvent(new Event("finished"));
       setState({});
     } catch (error) {
       setState({ error: reported(error) });
     }
+    isRunning.current = false;
   }
   return { ...state, run };
+}
+
+/** Says what has become of an action that takes long. */
+function Slow() {
+  const [key, setKey] = useState("");
+  useEffect(() => {
+    const timer = setInterval(() => setKey(tab.writes ? "app.unconfirmed" : "app.slow"), SLOW_MS);
+    return () => clearInterval(timer);
+  }, []);
+  return html`<p class=${key ? "notice warning" : "silent"} aria-live="polite">
+    ${key && t(key)}
+  </p>`;
 }
 
 /**
@@ -166,7 +189,7 @@ export function Button({ action, kind, children, ...attributes }) {
     >
       ${children}
     </button>
-    ${error && html`<${Failure} error=${error} />`}
+    ${busy && html`<${Slow} />`} ${error && html`<${Failure} error=${error} />`}
   `;
 }
 
@@ -180,19 +203,32 @@ export function Form({ submit, action, kind, cancel, children }) {
   const [invalid, setInvalid] = useState(/** @type {HTMLInputElement[]} */ ([]));
   const summary = useRef(/** @type {HTMLElement | null} */ (null));
   useEffect(() => summary.current?.focus(), [error, invalid]);
+  const form = useRef(/** @type {any} */ (null));
+  useEffect(() => {
+    const { session } = tab;
+    const element = form.current;
+    // The account's forms hold secrets.
+    if (!session || location.hash.startsWith("#/account")) return;
+    import("./drafts.js").then(({ keepDraft }) => keepDraft(session, element), console.warn);
+  }, []);
+
+  function discard() {
+    form.current.dispatchEvent(new Event("finished"));
+    return cancel?.();
+  }
 
   /** @param {SubmitEvent & {currentTarget: HTMLFormElement}} event */
   function onSubmit(event) {
     event.preventDefault();
     const fields = /** @type {HTMLInputElement[]} */ ([
-      ...event.currentTarget.querySelectorAll("[name]:invalid"),
-    ]);
+      ...event.currentTarget.querySelectorAll("[name]"),
+    ]).filter((field) => field.matches(":invalid") || isBlank(field));
     setInvalid(fields.filter((field, index) => field.name !== fields[index - 1]?.name));
     const all = new FormData(event.currentTarget);
-    if (!fields.length) run(() => action(Object.fromEntries(all), all));
+    if (!fields.length) run(() => action(Object.fromEntries(all), all), form.current);
   }
 
-  return html`<form novalidate onSubmit=${onSubmit}>
+  return html`<form novalidate ref=${form} onSubmit=${onSubmit}>
     ${
       (invalid.length > 0 || error) &&
       html`<div tabindex="-1" ref=${summary}>
@@ -202,10 +238,15 @@ export function Form({ submit, action, kind, cancel, children }) {
     ${children}
     <div class="actions">
       <button class=${kind} aria-disabled=${busy}>${submit}</button>
-      ${cancel && html`<${Button} kind="secondary" action=${cancel}>${t("app.cancel")}<//>`}
+      ${cancel && html`<${Button} kind="secondary" action=${discard}>${t("app.cancel")}<//>`}
     </div>
+    ${busy && html`<${Slow} />`}
   </form>`;
 }
+
+/** @param {HTMLInputElement} field */
+const isBlank = ({ required, type, value }) =>
+  required && type.startsWith("text") && /^[\s\p{Cf}]*$/u.test(value);
 
 /** @param {{fields: HTMLInputElement[]}} props */
 function Invalid({ fields }) {
@@ -216,7 +257,7 @@ function Invalid({ fields }) {
   return html`<div class="notice bad" role="alert">
     <p>${t("app.invalid")}</p>
     <ul>
-      ${fields.map((field) => html`<li><${Button} kind="link" action=${() => field.focus()}>${nameOf(field)}<//></li>`)}
+      ${fields.map((field) => html`<li><${Button} kind="link" action=${() => field.focus()}>${nameOf(field)}<//> ${field.matches(":out-of-range") && field.validationMessage}</li>`)}
     </ul>
   </div>`;
 }
