@@ -19,7 +19,7 @@ _USES: Final = ("official", "usual", "", "temp", "nickname", "anonymous", "maide
 """The uses of a name, from the best to the worst for telling who someone is."""
 
 
-class Details(Redacted, frozen=True):
+class PersonDetails(Redacted, frozen=True):
     """What one Patient says about its person, as written. Missing details are empty.
     `name_index` is the position of `name` among the Patient's names."""
 
@@ -30,12 +30,12 @@ class Details(Redacted, frozen=True):
     name_index: int
 
 
-def details_of(patient: Resource, systems: Collection[str], at_ms: int) -> Details:
+def details_of(patient: Resource, systems: Collection[str], at_ms: int) -> PersonDetails:
     """Returns the official name of the untrusted `patient` and its number, preferably from one of
     the hospital's identifier `systems`."""
     names = [name for _, name in objects_at(patient, ("name",))]
     best = min(names, key=_name_rank, default={})
-    return Details(
+    return PersonDetails(
         _spoken(best),
         _words(patient.get("birthDate")),
         _words(patient.get("gender")),
@@ -88,7 +88,9 @@ def _home(state: EntryReader, patient: bytes) -> str | None:
     return entry and (acting_for(state, entry.organization) or entry.organization)
 
 
-def person_extension(state: EntryReader, record: bytes, member: str, details: Details) -> Resource:
+def person_extension(
+    state: EntryReader, record: bytes, member: str, details: PersonDetails
+) -> Resource:
     """Returns the extension of a search entry that says whom its Patient, `record`, describes."""
     owner = owner_of(record)
     texts = {

@@ -16,6 +16,7 @@ from gateway.http.app_keys import CHAIN, IDENTITY_FEEDS, REPAIRS, RESOURCES
 from gateway.http.records import read_problem
 from gateway.patients.doubtful import DoubtfulRecord, Doubts
 from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
+from gateway.patients.repairs import MergePending
 from gateway.records.permissions import Requester
 from gateway.repository.writes import retry_lost_races
 from ledger.ids import owner_of
@@ -283,5 +284,13 @@ async def _propose[T](call: Call, propose: Callable[[bytes], Awaitable[T]]) -> T
         return await retry_lost_races(attempt)
     except AnotherPerson as other:
         raise _identity_conflict(other) from None
+    except MergePending:
+        raise Problem(
+            409,
+            "patient.merge_pending",
+            "a merge of these two patients has already been proposed",
+            field="body",
+            fix="wait for that merge, or have a privacy officer withdraw it first",
+        ) from None
     except ReadError as error:
         raise read_problem(error, "body") from None

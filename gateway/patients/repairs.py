@@ -87,6 +87,10 @@ _CHUNK_VERSIONS: Final = MOVE_VERSIONS_MAX
 _Contents: TypeAlias = dict[tuple[bytes, int], Opened]
 
 
+class MergePending(Exception):  # noqa: N818 - what it is
+    """Raised if another proposal to merge the same two patients has yet to be decided."""
+
+
 class Separation(NamedTuple):
     """A proposal to separate two people who share a pseudonym. The second pseudonym, `other`, gets
     the `moved` records. `unclear` records were not attributed to either person, and stay."""
@@ -153,12 +157,18 @@ class PatientRepairs:
 
     async def merge(self, patient: bytes, into: bytes, actor: bytes | None, token: bytes) -> bytes:
         """Proposes to merge `patient` into `into`, and returns the ID of the identity change.
-        `actor` is None for an admission feed. Raises `Rejected`, `NoQuorum` or `Busy`."""
+        `actor` is None for an admission feed. Raises `MergePending`, `Rejected`, `NoQuorum` or
+        `Busy`."""
 
         def find() -> bytes | None:
             if actor is None:
                 return self._feeds_merge(patient, into)
-            return self._undecided("merge", patient, into, actor)
+            repeated = self._undecided("merge", patient, into, actor)
+            if not repeated and (
+                self._is_merging(patient, into) or self._is_merging(into, patient)
+            ):
+                raise MergePending
+            return repeated
 
         async with self._proposing:
             if change := await self._chain.in_thread(find):
@@ -166,6 +176,12 @@ class PatientRepairs:
             proposal = PatientMerge(self._chain.builder().new_case(patient), actor, into)
             await self._writer.write([], lambda draft: draft.builder.add(proposal), token=token)
         return proposal.change
+
+    def _is_merging(self, patient: bytes, into: bytes) -> bool:
+        return any(
+            entry.patients[1] == into and entry.status in {"proposed", "waiting"}
+            for _, entry in self._changes(patient, "merge")
+        )
 
     def _feeds_merge(self, patient: bytes, into: bytes) -> bytes | None:
         """Returns the ID of the merge that an admission feed would only repeat, if any."""

@@ -157,7 +157,8 @@ export async function search(session, type, criteria) {
 
 /** Returns who a patient is. This is a logged read. @param {Session} session @param {string} patient */
 export async function lookUp(session, patient) {
-  const { described } = await search(session, "Patient", [["_id", patient]]);
+  const ids = await idsOf(session, patient);
+  const { described } = await search(session, "Patient", [["_id", ids.join()]]);
   return leading(patient, described);
 }
 

@@ -244,20 +244,34 @@ const Dispute = ({ patient, dispute, owner }) =>
     <${Note} patient=${patient} owner=${owner} hash=${dispute.resolution} />
   </div>`;
 
+/** A note has at most 32 recipients, and up to three of them are people. */
+const REVIEWERS_MAX = 29;
+
+/**
+ * Returns the members that may decide on a report, as in `may_review` in `ledger/authority.py`. No
+ * hospital judges its own reads, so any other one may, starting with the card's.
+ * @param {View["patient"]} patient @param {any} read
+ */
+async function reviewersOf(patient, { owner, access }) {
+  const { session } = patient;
+  const home = await patient.hospital(owner);
+  /** @param {string[]} roles */
+  const having = (...roles) =>
+    session.members.filter(({ role }) => roles.includes(role)).map(({ id }) => id);
+  const members = [home, ...having("regulator")];
+  const accused = access.organization && session.actingFor(access.organization);
+  if (accused === home || !session.actingFor(home))
+    members.push(await patient.hospital(), ...having("hospital", "clinic"));
+  return [...new Set(members)].slice(0, REVIEWERS_MAX);
+}
+
 /** @param {{reads: any[], view: View, close: () => void}} props */
 function DisputeForm({ reads, view: { patient, done }, close }) {
   /** @param {{access?: string, noteText: string}} values */
   async function send({ access = reads[0].id, noteText }) {
-    const { owner } = reads.find(({ id }) => id === access);
-    const regulators = patient.session.members
-      .filter(({ role }) => role === "regulator")
-      .map(({ id }) => id);
-    await patient.submitWithNote(
-      { type: "access.dispute", access },
-      noteText,
-      [await patient.hospital(owner), ...regulators],
-      owner,
-    );
+    const read = reads.find(({ id }) => id === access);
+    const readers = await reviewersOf(patient, read);
+    await patient.submitWithNote({ type: "access.dispute", access }, noteText, readers, read.owner);
     close();
     await done(t("patient.dispute.done"));
   }
