@@ -51,7 +51,7 @@ def test_demo_patients_card_has_their_allergy_and_medicine(
 ) -> None:
     put = consortium.do(A, "record", "put", SAMPLES.parent / "demo-patient.json")
     phone = devices.open(f"patient-{put['records'][0]['patient']}", "patient/card")
-    shows(phone, "the 2 entries below", "penicillin", "etformin")
+    shows(phone, "the entries below", "penicillin", "etformin")
 
 
 def test_restricted_entries_are_shared_only_by_their_own_box(
