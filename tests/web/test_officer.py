@@ -23,7 +23,7 @@ def test_an_erasure_names_its_patient_who_sees_the_lookup(
     page = devices.open(officer, "privacy/todo")
     expect(case(page, "Request for erasure", patient.id)).to_contain_text("Vantongeren (born")
     shows(patient.open("accesses"), "privacy officer", "your name, date of birth and number")
-    patient.do("erasure", "cancel", erasure)
+    patient.do("erasure", "withdraw", erasure)
 
 
 def test_a_merge_shows_both_people(devices: Devices, consortium: Consortium, officer: str) -> None:
