@@ -153,6 +153,7 @@ class ProxyScope:
     valid_from_ms: int | None = None
     valid_until_ms: int | None = None
     guardian: bool = False
+    except_restricted: bool = False
 
     def appointment(self, proxy: GenesisPrincipal, *, new: bool) -> ProxyAppoint:
         """Returns the action that appoints `proxy`. Set `new` to also register the proxy's keys, if
@@ -165,6 +166,7 @@ class ProxyScope:
             self.valid_from_ms,
             self.valid_until_ms,
             self.guardian,
+            self.except_restricted,
         )
 
 

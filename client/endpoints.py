@@ -9,7 +9,6 @@ from typing import Any, Final, TypeVar
 
 from chain.genesis import Genesis
 from chain.history import HistoryProof
-from chain.types import PrincipalId
 from client.models import (
     blocks,
     consortium,
@@ -26,7 +25,7 @@ from client.models import (
 from client.models.paging import GoodsPage, Page, RecallPage, listed
 from ledger.access.cases import Case
 from ledger.schema.care import CarePlanEntry, EmergencyEntry, GoalReportEntry, HoldEntry
-from ledger.schema.consent import AppointmentEntry, RequestEntry
+from ledger.schema.consent import RequestEntry
 from ledger.schema.consortium import ProposalEntry
 from ledger.schema.fields import ItemId, ProposalId
 from ledger.schema.quality import RecallEntry, VerificationEntry
@@ -90,9 +89,7 @@ ERASURES: Final = Listing(f"{_PATIENT}/erasures", patients.ListedErasure)
 IDENTITY: Final = Endpoint(f"{_PATIENT}/identity", patients.IdentityStatus)
 IDENTITY_CHANGES: Final = Listing(f"{_PATIENT}/identity-changes", patients.ListedChange)
 IDENTITY_CHANGE: Final = Endpoint("/v1/identity-changes/{id}", patients.ListedChange)
-PROXIES: Final = Listing(
-    f"{_PATIENT}/proxies", listed("appointment", AppointmentEntry, PrincipalId)
-)
+PROXIES: Final = Listing(f"{_PATIENT}/proxies", patients.ListedAppointment)
 APPOINTMENTS: Final = Listing("/v1/principals/{id}/appointments", patients.Appointment)
 PLAN_VERSIONS: Final = Listing("/v1/careplans/{id}/versions", CarePlanEntry)
 GOAL_REPORTS: Final = Listing("/v1/careplans/{id}/goals", listed("report", GoalReportEntry, ItemId))

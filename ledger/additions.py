@@ -13,7 +13,7 @@ from msgspec import defstruct, field, structs
 
 from chain.codec import Codec, Record
 from chain.genesis import Parameters
-from ledger.schema.consent import AccessLog, AccessRequest, ConsentGrant
+from ledger.schema.consent import AccessLog, AccessRequest, ConsentGrant, ProxyAppoint
 from ledger.schema.discovery import DiscoveryAction
 from ledger.schema.fields import BasisKind
 from ledger.schema.goods import EventStrike
@@ -32,6 +32,7 @@ ADDITIONS: Final[dict[int, tuple[object, ...]]] = {
         (Parameters, "transfer_days"),
         (BasisKind, "lookup"),
         (AccessLog, "user"),
+        (ProxyAppoint, "except_restricted"),
     )
 }
 """What each rules version after the first adds: a member of a union, such as an action, as its

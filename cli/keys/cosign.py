@@ -138,8 +138,9 @@ def _describe(opened: Cosigning, action: CosignedAction) -> str:
     if not isinstance(action, ProxyAppoint):
         return f"{opened.organization} will replace the keys of {patient} after a waiting period."
     until = "revoked" if action.valid_until_ms is None else format_time(action.valid_until_ms)
+    everything = "all but restricted" if action.except_restricted else "all"
     return (
         f"You become a {'guardian' if action.guardian else 'proxy'} of {patient}, until {until}. "
         f"Permissions: {', '.join(action.permissions)}. "
-        f"Categories: {len(action.categories) or 'all'}."
+        f"Categories: {len(action.categories) or everything}."
     )

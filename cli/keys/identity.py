@@ -6,7 +6,6 @@ from typing import Any
 import click
 
 from chain.genesis import GenesisPrincipal
-from chain.types import MILLISECONDS_MAX
 from cli.arguments import hex_id
 from cli.keys.invitations import submit_cosigned
 from cli.options import entry_document, patient_option
@@ -18,7 +17,6 @@ from client.models.patients import ListedChange
 from client.wallets.cosigning import Invitation, fingerprint
 from ledger.actions import Action
 from ledger.ids import owner_of
-from ledger.schema.consent import AppointmentEntry, ConsentEntry
 from ledger.schema.identity_change import (
     IdentityApprove,
     IdentityCancel,
@@ -134,18 +132,13 @@ async def _gaining_access(session: Session, card: bytes) -> str:
     """Describes who gains access to an ID that is joined to `card`."""
     if card != session.wallet.principal:
         return f"the card {card.hex()}, its proxies and everyone whom it permits"
-    at_ms = await session.api.time_ms()
-
-    def remains(entry: AppointmentEntry | ConsentEntry) -> bool:
-        return entry.revoked_ms is None and at_ms < (entry.valid_until_ms or MILLISECONDS_MAX)
-
     readers = ["you"]
     async for each in session.api.items(endpoints.CONSENTS, card):
-        if each.entry.effect == "permit" and remains(each.entry):
+        if each.entry.effect == "permit" and each.status in {"active", "scheduled"}:
             member, one = each.grantee.organization, each.grantee.clinician
             readers.append(member if one is None else f"{one.hex()} of {member}")
     proxies = session.api.items(endpoints.PROXIES, card)
-    readers += [f"your proxy {each.id.hex()}" async for each in proxies if remains(each.entry)]
+    readers += [f"your proxy {each.id.hex()}" async for each in proxies if each.status != "ended"]
     return ", ".join(dict.fromkeys(readers))
 
 

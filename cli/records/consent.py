@@ -22,14 +22,12 @@ from cli.options import (
     until_options,
 )
 from cli.output import format_time, print_document, print_list
-from cli.records.bundle_submission import ledger_ms
 from cli.session import Session, member_command, personal_command
 from client import endpoints
 from client.builder import Provision
 from client.categories import GENERAL
 from ledger.access.decision import Considered
 from ledger.ids import grantee_of, organization_owner
-from ledger.schema.consent import ConsentEntry
 from ledger.schema.fields import Period, Purpose
 
 REVOCATION_EFFECT: Final = "This consent allows no further reads. Earlier reads cannot be undone."
@@ -134,7 +132,7 @@ async def revoke(session: Session, consent: bytes) -> None:
 @member_command
 async def list_command(session: Session, *, patient: bytes | None, everything: bool) -> None:
     """List a patient's consents. Those that have ended appear only with --all."""
-    patient, at_ms = session.patient(patient), await ledger_ms(session.api)
+    patient = session.patient(patient)
     names = await session.names()
     consents = [
         entry_document(
@@ -143,7 +141,7 @@ async def list_command(session: Session, *, patient: bytes | None, everything: b
             about=await format_categories(
                 each.entry.categories, owner, session, permits=each.entry.effect == "permit"
             ),
-            status=_status(each.entry, at_ms),
+            status="ended" if each.status == "erased" else each.status,
         )
         for owner, each in await session.api.person_items(endpoints.CONSENTS, patient)
     ]
@@ -228,12 +226,6 @@ def _effect(listed: dict[str, Any]) -> str:
     if listed["by_staff"] is None:
         return str(listed["effect"])
     return _BY_STAFF[listed["by_staff"]["kind"]]
-
-
-def _status(entry: ConsentEntry, at_ms: int) -> str:
-    if entry.revoked_ms is not None or (entry.valid_until_ms or at_ms + 1) <= at_ms:
-        return "ended"
-    return "active" if entry.is_active(at_ms) else "scheduled"
 
 
 def _grantee(consent_id: bytes, names: dict[bytes, str]) -> str:

@@ -238,7 +238,7 @@ def _remainder(document: dict[str, Any]) -> str:
     rows = [
         part | {"rejected": document.get("rejected", {}).get(part["id"])}
         for part in document["parts"]
-        if part["status"] != "erased"
+        if part["status"] != "erased" and not document["complete"]
     ]
     if rows:
         table = column_table(

@@ -15,12 +15,12 @@ from cli.options import (
     until_options,
 )
 from cli.output import format_time, print_document, print_list
-from cli.records.bundle_submission import ledger_ms
 from cli.session import Session, member_command, personal_command
 from client import endpoints
 from client.builder import ProxyScope
 from client.wallets.cosigning import Invitation
-from ledger.schema.consent import AppointmentEntry, ProxyRevoke
+from ledger.ids import restricted_category
+from ledger.schema.consent import ProxyRevoke
 from ledger.schema.fields import Permission
 
 proxy = click.Group("proxy")
@@ -36,6 +36,7 @@ proxy = click.Group("proxy")
     help="Something that the proxy may do. Repeatable.",
 )
 @category_option
+@click.option("--restricted", is_flag=True, help="Also cover restricted records.")
 @until_options
 @click.option("--guardian", is_flag=True, help="Let the proxy object to identity changes.")
 @fingerprint_option
@@ -45,6 +46,7 @@ async def appoint(
     *,
     permissions: tuple[Permission, ...],
     categories: tuple[str, ...],
+    restricted: bool,
     expiry: Expiry,
     guardian: bool,
     expected: str | None,
@@ -52,12 +54,16 @@ async def appoint(
     """Appoint a proxy, or replace their earlier appointment.
 
     Prints a link that the proxy opens on their own device to co-sign the appointment. Replacing an
-    appointment ends the permissions that the proxy gave under it.
+    appointment ends the permissions that the proxy gave under it. The proxy can read and share
+    restricted records only with --restricted, or if --category names them.
     """
     until_ms = await expiry.resolve(session)
     patient = session.wallet.principal
     covered = await session.categories(patient, categories)
-    scope = ProxyScope(permissions, covered, valid_until_ms=until_ms, guardian=guardian)
+    if restricted and covered:
+        covered = (*covered, restricted_category(patient))
+    is_excepted = not (restricted or covered)
+    scope = ProxyScope(permissions, covered, None, until_ms, guardian, is_excepted)
     made = await submit_cosigned(
         session,
         Invitation("proxy.appoint", patient),
@@ -87,13 +93,15 @@ async def revoke(session: Session, proxy: bytes, patient: bytes | None) -> None:
 @member_command
 async def list_command(session: Session, patient: bytes | None) -> None:
     """List a patient's proxies."""
-    patient, at_ms = session.patient(patient), await ledger_ms(session.api)
+    patient = session.patient(patient)
     proxies = [
         entry_document(
             each,
             patient=owner.hex(),
-            about=await format_categories(each.entry.categories, owner, session),
-            status=_status(each.entry, at_ms),
+            about=await format_categories(
+                each.entry.categories, owner, session, permits=each.entry.except_restricted
+            ),
+            status=each.status if each.entry.revoked_ms is None else "revoked",
         )
         for owner, each in await session.api.person_items(endpoints.PROXIES, patient)
     ]
@@ -106,11 +114,3 @@ async def list_command(session: Session, patient: bytes | None) -> None:
         until=lambda each: format_time(each["revoked_ms"] or each["valid_until_ms"]),
         status="status",
     )
-
-
-def _status(entry: AppointmentEntry, at_ms: int) -> str:
-    if entry.revoked_ms is not None:
-        return "revoked"
-    if entry.valid_until_ms is not None and entry.valid_until_ms <= at_ms:
-        return "ended"
-    return "active" if entry.valid_from_ms <= at_ms else "scheduled"

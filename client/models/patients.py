@@ -14,6 +14,7 @@ from chain.types import (
 )
 from client.models.paging import Page
 from ledger.access.decision import Considered, Exemption, Why
+from ledger.access.patient_queries import Status
 from ledger.access.task_queries import AccessCount
 from ledger.schema.care import AttestationEntry, ErasureEntry, Obstacle
 from ledger.schema.consent import AccessEntry, AppointmentEntry, ConsentEntry, DisputeEntry
@@ -99,12 +100,18 @@ class Grantee(Record, frozen=True):
 
 
 class ListedConsent(Record, frozen=True, rename={"entry": "consent"}):
-    """A consent. Its ID joins the patient's pseudonym, the grantee's ID and 16 random bytes."""
+    """A consent. Its ID joins the patient's pseudonym, the grantee's ID and 16 random bytes.
+
+    The `status` is `erased` if it would still apply, but the whole record is erased. Permissions
+    with the same `decision` were given together, or to one app, and should be revoked together.
+    """
 
     id: ConsentId
     grantee: Grantee
     entry: ConsentEntry
     exemptions: tuple[ExplainedExemption, ...]
+    status: Literal[Status, "erased"]
+    decision: Hash
 
 
 class ListedAccess(Record, frozen=True, rename={"entry": "access"}):
@@ -135,6 +142,15 @@ class Appointment(Record, frozen=True):
 
     patient: PrincipalId
     appointment: AppointmentEntry
+    status: Status
+
+
+class ListedAppointment(Record, frozen=True, rename={"entry": "appointment"}):
+    """An appointment of the proxy with this `id`."""
+
+    id: PrincipalId
+    entry: AppointmentEntry
+    status: Status
 
 
 class MemberAttestation(Record, frozen=True):

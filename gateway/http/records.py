@@ -23,13 +23,14 @@ from gateway.records.permissions import Requester
 from gateway.records.reading import Opened
 from gateway.repository import errors
 from gateway.repository.resources import document_reference
+from ledger.access.care_relationships import may_read_responses
 from ledger.access.decision import Actor, is_suspended
 from ledger.access.patient_queries import care_plan_versions
 from ledger.ids import organization_owner
 from ledger.schema.care import CARE_PLAN
 from ledger.schema.fields import Purpose, Reference
 from ledger.schema.record import NOTE
-from ledger.state import StateReader, decoded
+from ledger.state import decoded
 from node.api.auth.access import Access, Scope, fhir
 from node.api.auth.fhir_scopes import ANY_TYPE, FhirNeed
 from node.api.auth.visibility import may_see
@@ -39,6 +40,7 @@ from node.api.server.parameters import choice, identifier, number
 from node.api.server.problems import Problem, not_found
 from node.api.server.routing import Media, ResponseSpec, Router, responds_with
 from storage.errors import AttachmentErased
+from storage.protocols import StateSnapshot
 
 OCTETS: Final = "application/octet-stream"
 _NOT_GRANTED: Final = "key.not_granted"
@@ -159,10 +161,13 @@ async def read_note(call: Call) -> web.Response:
 
 async def _is_care_plan_response(call: Call, patient: bytes, digest: bytes) -> bool:
     """Returns whether the note with the hash `digest` is the response of `patient` to a care plan
-    from the caller's organization, and the caller may see that patient."""
+    from the caller's organization, and the patient has not blocked the caller."""
     member = call.authenticated.member
+    reader = Actor(call.authenticated.principal, member)
 
-    def is_response(state: StateReader) -> bool:
+    def is_response(state: StateSnapshot) -> bool:
+        if not may_read_responses(decoded(state), reader, patient, call.next_block_ms(state)):
+            return False
         return any(
             (each.organization, each.note) == (member, digest)
             for plan, current in CARE_PLAN.scan(state, patient)

@@ -12,10 +12,24 @@ from itertools import product
 from typing import Final, get_args
 
 from ledger import queries
-from ledger.access.decision import Actor, Target, decide, is_suspended, latest_emergencies
+from ledger.access.decision import (
+    Actor,
+    Target,
+    applicable_consents,
+    author_right,
+    decide,
+    is_suspended,
+    latest_emergencies,
+)
 from ledger.authority import PRIVACY_OFFICER_KINDS, reviewer_of, treats_patients
 from ledger.identity.links import person_of
-from ledger.ids import derived_categories, emergency_summary, grantee_of, organization_owner
+from ledger.ids import (
+    OWNER_BYTES,
+    derived_categories,
+    emergency_summary,
+    grantee_of,
+    organization_owner,
+)
 from ledger.records.scopes import scope_of
 from ledger.schema.care import EMERGENCY
 from ledger.schema.consent import ACTIVE_CONSENTS, CONSENT, ConsentEntry
@@ -65,6 +79,18 @@ def may_know_of(
         for group in _groups(view, actor, patient, home or person.organization)
         for purpose, ms in product(_PURPOSES, record_times)
     )
+
+
+def may_read_responses(state: EntryReader, actor: Actor, patient: bytes, at_ms: int) -> bool:
+    """Returns True if `actor` may read what the patient has said about their organization's care
+    plans. A response has no category, so a denial of any category for treatment withholds it."""
+    unnamed = bytes(OWNER_BYTES)
+    for category in (unnamed, *named_categories(state, actor, patient)):
+        target = Target(patient, category, _own(actor), None, None)
+        considered = applicable_consents(state, actor, target, "TREAT", at_ms)
+        if author_right(state, actor, considered, "TREAT") is None:
+            return False
+    return True
 
 
 def is_grantee(consent: bytes, reader: bytes, member: str) -> bool:

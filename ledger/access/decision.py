@@ -20,7 +20,7 @@ from chain.codec import Record, Value
 from chain.types import PrincipalKind
 from ledger.authority import is_organization_suspended, treats_patients
 from ledger.identity.links import Person, counterpart, counterparts, person_of
-from ledger.identity.proxies import appointments_over, covers
+from ledger.identity.proxies import appointments_over, covers, withholds
 from ledger.ids import (
     are_built_in,
     grantee_of,
@@ -325,6 +325,7 @@ def is_proxy(state: EntryReader, actor: Actor, target: Target, at_ms: int) -> bo
     found = appointments_over(state, target.patient, actor.principal, at_ms, target.author)
     return any(
         covers(entry, "read", (target.category,))
+        and not withholds(entry, target.patient, target.category)
         for governor, entry in found
         if governor != target.patient or keys_cover(state, target)
     )

@@ -5,7 +5,7 @@ Accesses are sorted by time, and everything else by id. Use a table's `page` met
 
 from collections.abc import Iterator
 from itertools import islice, takewhile
-from typing import Final, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from msgspec.structs import replace
 
@@ -59,6 +59,8 @@ from ledger.schema.record import (
 from ledger.schema.table import time_bytes
 from ledger.state import DecodedState, StateReader, decoded
 
+Status = Literal["scheduled", "active", "ended"]
+
 _EPOCH_BYTES: Final = 4
 _FIRST_WINDOW_MS: Final = 3_600_000
 _WINDOW_ENTRIES: Final = 32
@@ -88,6 +90,13 @@ def target(state: StateReader, record: bytes) -> Target | None:
 
 def consent(state: StateReader, consent: bytes) -> ConsentEntry | None:
     return CONSENT.get(decoded(state), consent)
+
+
+def status_of(entry: ConsentEntry | AppointmentEntry, at_ms: int) -> Status:
+    """Returns whether a consent or an appointment applies at block time `at_ms`, or will later."""
+    if entry.revoked_ms is not None or (entry.valid_until_ms or ALWAYS.end_ms) <= at_ms:
+        return "ended"
+    return "active" if entry.valid_from_ms <= at_ms else "scheduled"
 
 
 def access(state: StateReader, access: bytes) -> AccessEntry | None:
@@ -284,14 +293,15 @@ def erasure_parts(
 
 def is_erasure_complete(state: StateReader, request: bytes, patient: bytes) -> bool:
     """Returns True if all that `request` asked for is erased. If it asked for everything, that
-    includes each id that is linked to `patient` now, even one that the request did not reach."""
+    includes each id that is linked to `patient` now, even one that the request did not reach. An
+    erasure of everything also removes what an earlier request had to keep."""
 
     def is_whole(entry: ErasureEntry) -> bool:
         return entry.category is None and not entry.records
 
     parts = [erasure(state, each.case) for _, each in ERASURE_PART.scan(state, request)]
-    if not any(each and is_whole(each) for each in parts):
-        return all(each and each.status == "erased" for each in parts)
+    if all(part and not is_whole(part) and part.status == "erased" for part in parts):
+        return True
     return all(
         any(is_whole(entry) and entry.status == "erased" for _, entry in ERASURE.scan(state, each))
         for each in person_of(decoded(state), patient).ids

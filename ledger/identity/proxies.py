@@ -6,6 +6,7 @@ so everything that follows consents sees them end. Other entries keep a `Mandate
 """
 
 from collections.abc import Iterator, Sequence
+from itertools import product
 from typing import Final
 
 from msgspec.structs import replace
@@ -14,6 +15,7 @@ from chain.errors import Rejected
 from ledger.access.revocation import end_consent
 from ledger.identity.links import counterparts, person_of
 from ledger.identity.principals import check_new
+from ledger.ids import restricted_category
 from ledger.records.scopes import end_epochs
 from ledger.request import Request
 from ledger.schema.consent import (
@@ -60,6 +62,7 @@ def appoint(request: Request, action: ProxyAppoint) -> None:
         action.guardian,
         now_ms,
         None,
+        except_restricted=action.except_restricted,
     )
     if earlier := APPOINTMENT.get(request.state, request.sender, action.proxy):
         entry = replace(entry, number=earlier.number + 1)
@@ -149,12 +152,16 @@ def bind_permission(
     """Lists a proxy's new permission under their appointment. Returns `entry`, shortened so that it
     expires no later than the appointment."""
     state, patient, proxy = request.state, mandate.patient, mandate.proxy
+    appointment = APPOINTMENT.get(state, patient, proxy)
+    assert appointment is not None, "the appointment of a mandate is missing from the state"
+    # A permission can also name the category of a linked id.
+    for linked, category in product(person_of(state, patient).ids, entry.categories):
+        if withholds(appointment, linked, category):
+            raise Rejected("proxy.beyond_scope", "consent")
     given = (*_permissions(request, patient, proxy), consent)
     if len(given) > ACTIVE_CONSENTS_MAX:
         raise Rejected("proxy.too_many_permissions", "consent")
     PROXY_PERMISSIONS.put(state, patient, proxy, entry=ConsentsEntry(given))
-    appointment = APPOINTMENT.get(state, patient, proxy)
-    assert appointment is not None, "the appointment of a mandate is missing from the state"
     until_ms = min(filter(None, (entry.valid_until_ms, appointment.valid_until_ms)), default=None)
     check_end(entry.valid_from_ms, until_ms, "valid_from_ms")
     return replace(entry, valid_until_ms=until_ms)
@@ -260,6 +267,11 @@ def covers(entry: AppointmentEntry, permission: Permission, categories: Categori
     if categories is None or not entry.categories:
         return True
     return bool(categories) and all(each in entry.categories for each in categories)
+
+
+def withholds(entry: AppointmentEntry, patient: bytes, category: bytes | None) -> bool:
+    """Returns True if `category` is the patient's restricted one, and the proxy may not read it."""
+    return entry.except_restricted and category == restricted_category(patient)
 
 
 def check_registered(state: EntryReader, patient: bytes, field: str) -> PrincipalEntry:

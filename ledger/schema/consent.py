@@ -64,6 +64,7 @@ class ProxyAppoint(Record, frozen=True, tag="proxy.appoint"):
     `keys` is given if, and only if, the proxy is not yet a patient or a proxy. `categories` limits
     the `permissions` to some of the records (empty means all). By default the appointment starts
     with this block and lasts until revoked. A `guardian` may object to an identity change.
+    With `except_restricted`, the proxy can neither read restricted records nor permit reading them.
 
     Sender: the patient. The proxy co-signs.
     """
@@ -75,6 +76,7 @@ class ProxyAppoint(Record, frozen=True, tag="proxy.appoint"):
     valid_from_ms: Milliseconds | None
     valid_until_ms: Milliseconds | None
     guardian: bool
+    except_restricted: bool = False
 
 
 class ProxyRevoke(Record, frozen=True, tag="proxy.revoke"):
@@ -249,6 +251,7 @@ class AppointmentEntry(Record, frozen=True):
     appointed_ms: Milliseconds
     revoked_ms: Milliseconds | None
     number: Unsigned = 0
+    except_restricted: bool = False
 
 
 class ProxyForEntry(Record, frozen=True):

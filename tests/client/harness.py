@@ -248,7 +248,10 @@ class Node:
             case "GET", ["patients", text, "consents"]:
                 found = CONSENT.page(self.ledger, bytes.fromhex(text), 200)
                 return listing(
-                    [to_document(ListedConsent(key, GRANTEE, it, ())) for key, it in found]
+                    [
+                        to_document(ListedConsent(key, GRANTEE, it, (), "active", key[:32]))
+                        for key, it in found
+                    ]
                 )
             case "GET", ["patients", text, "key-grants"]:
                 found = patient_queries.key_grants_of(self.ledger, bytes.fromhex(text), 200)

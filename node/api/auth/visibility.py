@@ -14,7 +14,7 @@ from ledger import queries
 from ledger.access.care_relationships import may_know_of
 from ledger.authority import organization_of
 from ledger.identity.links import person_of
-from ledger.identity.proxies import appointments_over, covers
+from ledger.identity.proxies import appointments_over, covers, withholds
 from ledger.ids import OWNER_BYTES, organization_owner
 from ledger.schema.custodians import CUSTODIAN_NAMING, CUSTODIAN_PAIR, CUSTODIANS, KEY_HEIRS
 from ledger.schema.fields import Permission
@@ -102,6 +102,7 @@ def acts_for(
     return caller in person_of(view, patient).governors(patient, at_ms) or any(
         power is None or covers(entry, power, categories) or covers(entry, "read", categories)
         for _, entry in appointments_over(view, patient, caller, at_ms)
+        if power != "read" or not withholds(entry, patient, category)
     )
 
 

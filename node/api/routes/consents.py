@@ -1,5 +1,6 @@
 """Routes for a patient's consents, their access log, and access decisions."""
 
+from hashlib import sha256
 from typing import Final, get_args
 
 from client import endpoints
@@ -18,9 +19,11 @@ from ledger.access.consents import overriding
 from ledger.access.decision import EXEMPTIONS, WHY, Actor, Target, decide, exemptions, target_of
 from ledger.access.looks import earlier_in_look
 from ledger.ids import grantee_of, logged_ms, owner_of
+from ledger.records.scopes import is_closed
 from ledger.schema.consent import CONSENT, AccessEntry, ConsentEntry
 from ledger.schema.fields import ALWAYS, Period, Purpose
 from ledger.schema.identity import OWNER, PROXY_KINDS
+from ledger.schema.table import time_bytes
 from ledger.state import StateReader, decoded
 from node.api.auth.access import PATIENT_DATA
 from node.api.auth.visibility import acts_for, check_owner, may_see
@@ -51,7 +54,7 @@ async def list_consents(call: Call) -> Page[ListedConsent]:
 
     def rows(state: StateSnapshot, limit: int, after: bytes) -> list[tuple[bytes, ListedConsent]]:
         found = CONSENT.page(state, owner, limit, after)
-        return [(row[0], listed_consent(state, *row)) for row in found]
+        return [(row[0], listed_consent(call, state, *row)) for row in found]
 
     return await read_page(call, rows, lambda _, item: item)
 
@@ -63,7 +66,7 @@ async def get_consent(call: Call) -> ListedConsent:
 
     def read(state: StateSnapshot) -> ListedConsent | None:
         entry = CONSENT.get(decoded(state), consent)
-        return None if entry is None else listed_consent(state, consent, entry)
+        return None if entry is None else listed_consent(call, state, consent, entry)
 
     found = or_404(await read_state(call, read), "consent", "path.id")
     if caller.kind in PROXY_KINDS or not is_grantee(consent, caller.principal, caller.member):
@@ -143,7 +146,9 @@ def listed_access(
     return ListedAccess(access, logged_ms(access), reader, entry, dispute, continues)
 
 
-def listed_consent(state: StateSnapshot, consent: bytes, entry: ConsentEntry) -> ListedConsent:
+def listed_consent(
+    call: Call, state: StateSnapshot, consent: bytes, entry: ConsentEntry
+) -> ListedConsent:
     """Returns the consent `entry`, whose ID is `consent`, with its grantee and exemptions."""
     grantee_id = grantee_of(consent)
     clinician = queries.principal(state, grantee_id)
@@ -156,7 +161,24 @@ def listed_consent(state: StateSnapshot, consent: bytes, entry: ConsentEntry) ->
     is_app = clinician is not None and clinician.kind == "app"
     principal = None if clinician is None else grantee_id
     grantee = Grantee(member.id, member.name, principal, name, is_app)
-    return ListedConsent(consent, grantee, entry, exemptions_of(state, consent, entry))
+    status = patient_queries.status_of(entry, call.next_block_ms(state))
+    is_void = status != "ended" and is_closed(decoded(state), owner_of(consent))
+    return ListedConsent(
+        consent,
+        grantee,
+        entry,
+        exemptions_of(state, consent, entry),
+        "erased" if is_void else status,
+        _decision_of(consent, entry, is_app=is_app),
+    )
+
+
+def _decision_of(consent: bytes, entry: ConsentEntry, *, is_app: bool) -> bytes:
+    """Returns a value that is the same for all consents that make up one decision."""
+    if entry.effect == "deny":
+        return sha256(consent).digest()  # Lifting one block must never lift another.
+    occasion = b"" if is_app else entry.granted_by + time_bytes(entry.granted_ms)
+    return sha256(grantee_of(consent) + occasion).digest()
 
 
 async def _may_ask(call: Call, target: Target) -> bool:

@@ -13,13 +13,20 @@ from client.models.patients import (
     IdentityStatus,
     LinkedId,
     LinkStatus,
+    ListedAppointment,
     ListedChange,
     ListedErasure,
     MemberAttestation,
 )
 from ledger.access import patient_queries
 from ledger.access.consents import revokers
-from ledger.access.patient_queries import attestations, erasure_parts, is_erasure_complete
+from ledger.access.patient_queries import (
+    appointments_of,
+    attestations,
+    erasure_parts,
+    is_erasure_complete,
+    status_of,
+)
 from ledger.access.task_queries import identity_changes
 from ledger.authority import PRIVACY_OFFICER_KINDS, treats_patients
 from ledger.identity import key_changes
@@ -98,9 +105,22 @@ async def list_holds(call: Call) -> Page[Any]:
 
 
 @ROUTES.get(endpoints.PROXIES, PATIENT_DATA, PATIENT, *paginated(16))
-async def list_proxies(call: Call) -> Page[Any]:
+async def list_proxies(call: Call) -> Page[ListedAppointment]:
     """Lists a patient's proxies, including those whose appointment has ended."""
-    return await _patient_page(call, APPOINTMENT, endpoints.PROXIES.item, "consent")
+    owner = call.arguments["owner"]
+    await check_owner(call, owner, "consent")
+    rows = _appointment_rows(call, lambda state, *page: APPOINTMENT.page(state, owner, *page))
+    return await read_page(call, rows, ListedAppointment)
+
+
+def _appointment_rows(call: Call, query: Callable[..., Any]) -> Callable[..., list[Any]]:
+    """Returns a query that adds the status to each (ID, appointment) that `query` finds."""
+
+    def rows(state: StateSnapshot, limit: int, after: bytes) -> list[Any]:
+        at_ms = call.next_block_ms(state)
+        return [(key, entry, status_of(entry, at_ms)) for key, entry in query(state, limit, after)]
+
+    return rows
 
 
 @ROUTES.get(
@@ -112,9 +132,8 @@ async def list_appointments(call: Call) -> Page[Appointment]:
     # This list links patients to each other, so permission to see one of them is not enough.
     if proxy != call.authenticated.principal and not call.may(Scope.LEDGER_READ):
         raise not_found("principal", "path.id")
-    return await read_page(
-        call, lambda state, *page: patient_queries.appointments_of(state, proxy, *page), Appointment
-    )
+    rows = _appointment_rows(call, lambda state, *page: appointments_of(state, proxy, *page))
+    return await read_page(call, rows, Appointment)
 
 
 @ROUTES.get(endpoints.CARE_PLANS, PATIENT_DATA, *_BY_CASE)

@@ -79,7 +79,9 @@ async def list_transfers(call: Call) -> Page[ListedConsent]:
 
     def rows(state: StateSnapshot, *arguments: Any) -> list[tuple[bytes, ListedConsent]]:
         found = task_queries.transfers_from(state, *arguments, period=period)
-        return [(place, listed_consent(state, consent, entry)) for place, consent, entry in found]
+        return [
+            (place, listed_consent(call, state, consent, entry)) for place, consent, entry in found
+        ]
 
     return await _task_page(call, rows, lambda item: item)
 
@@ -95,7 +97,7 @@ async def list_incoming_transfers(call: Call) -> Page[ListedConsent]:
         for place, consent, entry in task_queries.transfers_to(state, member, after, now_ms):
             patient = owner_of(consent)
             if call.may(Scope.LEDGER_READ) or may_know_of(state, caller.principal, patient, now_ms):
-                found.append((place, listed_consent(state, consent, entry)))
+                found.append((place, listed_consent(call, state, consent, entry)))
             if len(found) == limit:
                 break
         return found

@@ -19,9 +19,10 @@ from ledger import queries
 from ledger.access import patient_queries
 from ledger.access.decision import author_of
 from ledger.access.patient_queries import key_grant_cursor
-from ledger.ids import owner_of
+from ledger.ids import owner_of, restricted_category
 from ledger.records.moves import is_unfinished_copy
 from ledger.records.scopes import is_record_erased
+from ledger.schema.identity import PROXY_KINDS
 from ledger.schema.record import CATEGORY, RECORD, CategoryEntry, RecordEntry
 from ledger.state import StateReader, decoded
 from node.api.auth.access import PATIENT_DATA
@@ -63,18 +64,27 @@ _CONTENT: Final = choice(
 
 @ROUTES.get(endpoints.RECORDS, PATIENT_DATA, PATIENT, _CATEGORY_FILTER, _CONTENT, *paginated(32))
 async def list_records(call: Call) -> Page[RecordPreview]:
-    """Lists the current versions of a patient's or organization's records."""
+    """Lists the current versions of a patient's or organization's records.
+
+    A proxy gets restricted records only if their appointment covers them.
+    """
     owner, category, limit = (call.arguments[name] for name in ("owner", "category", "limit"))
     author = await only_author(call, owner, category=category or None)
+    caller, hidden = call.authenticated, set[bytes | None]()
+    if caller.kind in PROXY_KINDS and caller.principal != owner:
+        restricted = restricted_category(owner)
+        if not await may_see(call, owner, category=restricted):
+            hidden.add(restricted)
 
     def is_wanted(row: tuple[bytes, RecordEntry]) -> bool:
-        is_in_category = not category or _category_of(row[1]) == category
+        found = _category_of(row[1])
+        is_in_category = found not in hidden and (not category or found == category)
         return is_in_category and author in {None, author_of(*row)}
 
     def read(state: StateReader) -> Page[RecordPreview]:
         view = decoded(state)
         query = partial(RECORD.page, view, owner, after=call.arguments["after"])
-        page = scan_page(query, limit, is_wanted if category or author else None)
+        page = scan_page(query, limit, is_wanted if category or author or hidden else None)
         items = []
         for record, entry in page.items:
             if is_unfinished_copy(view, record):
