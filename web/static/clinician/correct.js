@@ -1,6 +1,6 @@
 /** Corrects the name, birth date or sex in this hospital's Patient. */
 
-import { useSuccess } from "../lib/cases.js";
+import { birthDates, useSuccess } from "../lib/cases.js";
 import { Field, Form, Page, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { text, texts } from "../record/values.js";
@@ -63,11 +63,7 @@ function Correction({ session, person: { resource, name_index = 0 }, succeed }) 
       // Only a change of one detail may make the Patient match another, as a merge requires.
       ...(changed.length > 1 && { "Medlock-Correction": "true" }),
     };
-    await session.get(`/fhir/R4/Patient/${resource.id}`, {
-      method: "PATCH",
-      headers,
-      body: JSON.stringify(patch),
-    });
+    await session.write(`/fhir/R4/Patient/${resource.id}`, patch, headers, "PATCH");
     await succeed(t("clinician.correct.done"));
   }
 
@@ -81,7 +77,7 @@ function Correction({ session, person: { resource, name_index = 0 }, succeed }) 
     />`;
   // A date field would empty a birth date of which only the year is known.
   const isDay = /^(\d{4}-\d\d-\d\d)?$/.test(stored.birthDate);
-  const born = isDay ? { type: "date", max: new Date().toISOString().slice(0, 10) } : {};
+  const born = isDay ? { type: "date", ...birthDates(session) } : {};
   // A select has no default value, and starts with its first option.
   const sexes = [...new Set([stored.gender, ...SEXES])];
   return html`<p>${t("clinician.correct.how")}</p>

@@ -33,11 +33,17 @@ export default patientPage({
 async function load(patient) {
   const [erasures, placed, entries, hospital] = await Promise.all([
     patient.list("erasures"),
-    patient.list("holds"),
+    patient.listAll("holds"),
     entriesOf(patient),
     patient.hospital(),
   ]);
-  const holds = placed.filter(({ hold }) => hold.lifted_ms === null);
+  /** @param {string} id */
+  const hospitalOf = (id) => patient.linkOf(id)?.organization ?? hospital;
+  // Each of a hospital's merged IDs lists the holds of all of them.
+  const holds = [...new Map(placed.map((listed) => [listed.id, listed])).values()]
+    .filter(({ hold }) => hold.lifted_ms === null)
+    .map((listed) => ({ ...listed, at: hospitalOf(listed.id) }));
+  const hospitals = [hospital, ...patient.governed.map(({ id }) => hospitalOf(id))];
   erasures.sort((a, b) => b.erasure.requested_ms - a.erasure.requested_ms);
   const requests = [...Map.groupBy(erasures, ({ erasure }) => erasure.request).values()];
   return {
@@ -47,16 +53,21 @@ async function load(patient) {
     entries,
     parts: await partsOf(patient, entries),
     hospital: patient.session.nameOf(hospital),
-    state: stateOf(requests, holds),
+    state: stateOf(requests, holds, hospitals),
   };
 }
 
-/** Returns the erasure status of the whole record. @param {any[][]} requests @param {any[]} holds */
-function stateOf(requests, holds) {
+/**
+ * Returns the erasure status of the whole record. A hold covers only one of the `hospitals`' records.
+ * @param {any[][]} requests @param {any[]} holds @param {string[]} hospitals
+ */
+function stateOf(requests, holds, hospitals) {
   const parts = requests.filter((each) => each.some(isWhole)).flat();
   if (parts.some(({ complete }) => complete)) return "erased";
   if (parts.some(isErased)) return "partly";
-  if (holds.some(({ hold }) => !hold.category && !hold.author)) return "held";
+  const held = holds.filter(({ hold }) => !hold.category && !hold.author).map(({ at }) => at);
+  if (hospitals.every((hospital) => held.includes(hospital))) return "held";
+  if (held.length) return "held_partly";
   return parts.some(isOpen) ? "requested" : "possible";
 }
 
@@ -65,12 +76,16 @@ function Body({ data, view }) {
   const { patient } = view;
   return html`
     ${data.holds.map(
-      ({ id, hold }) =>
+      ({ id, hold, at }) =>
         html`<div class="notice warning" key=${id}>
           <p>
             ${t(`patient.erase.holds.${hold.author ? "own" : "all"}`, {
               who: patient.session.nameOf(hold.organization),
-              parts: partsInWords(hold.category ? [hold.category] : [], data.parts),
+              hospital: patient.session.nameOf(at),
+              parts: partsInWords(
+                hold.category ? [patient.ownCategory(hold.category, id)] : [],
+                data.parts,
+              ),
             })}
           </p>
           <${Note} patient=${patient} owner=${id.slice(0, 32)} hash=${hold.note} />

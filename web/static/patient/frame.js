@@ -40,11 +40,15 @@ const keeping = new WeakSet();
  */
 export const patientPage = ({ name, permission, load, answer, Body, isLive }) =>
   function PatientPage({ session }) {
-    const [chosen, choose] = useState(sessionStorage.getItem(CHOSEN));
+    const item = `${CHOSEN} ${session.wallet.principal}`;
+    const [chosen, choose] = useState("");
     const [confirmation, confirm] = useState({ text: "" });
     const loading = useLoad(async () => {
       const patients = await patientsOf(session);
-      const patient = patients.find((each) => each.id === chosen) ?? patients[0];
+      // Once a tab has shown someone's record, only the user can change to another.
+      const wanted = sessionStorage.getItem(item) ?? patients[0]?.id;
+      const patient = patients.find(({ id }) => id === wanted);
+      if (patient?.appointment) sessionStorage.setItem(item, wanted);
       keepOnce(patients[0]);
       const isShown = patient && (!permission || patient.sees(permission));
       await patient?.loadLinks();
@@ -53,28 +57,27 @@ export const patientPage = ({ name, permission, load, answer, Body, isLive }) =>
         patient && patient.links?.length !== 0
           ? await (await linksModule()).noticesOf(patient)
           : [];
-      return { patients, patient, data, notices };
+      return { patients, wanted, patient, data, notices };
     }, [session, chosen]);
-    const { patients = [], patient, data, notices } = loading.data ?? {};
+    const { patients = [], wanted = "", patient, data, notices } = loading.data ?? {};
     if (isLive) useAlerts(session, loading);
 
     /** @param {string} id */
     function actFor(id) {
-      sessionStorage.setItem(CHOSEN, id);
+      sessionStorage.setItem(item, id);
       confirm({ text: "" });
       choose(id);
     }
     /** @param {string} text */
     const done = (text) => loading.reload().then(() => confirm({ text }));
-    const sentence = () =>
-      !patient
-        ? t("patient.acting.nobody")
-        : data
-          ? answer(data, patient)
-          : t("patient.acting.not_covered");
+    function sentence() {
+      if (!patients.length) return t("patient.acting.nobody");
+      if (!patient) return t("patient.acting.ended", { number: shortNumber(wanted) });
+      return data ? answer(data, patient) : t("patient.acting.not_covered");
+    }
 
     return html`<${Page} title=${t(`patient.${name}.title`)} answer=${loading.data && sentence()}>
-      ${patient && html`<${Acting} ...${{ patients, patient, actFor }} />`} ${notices}
+      <${Acting} ...${{ patients, patient, actFor }} /> ${notices}
       ${confirmation.text && html`<${Confirmation} confirmation=${confirmation} />`}
       <${Loaded} load=${loading}>
         ${() => data && html`<${Body} key=${patient?.id} data=${data} view=${{ patient, done }} />`}
@@ -105,7 +108,7 @@ function keepOnce(patient) {
  */
 export const shortNumber = (id) => id.slice(0, 6).toUpperCase();
 
-/** @param {{patients: Patient[], patient: Patient, actFor: (id: string) => void}} props */
+/** @param {{patients: Patient[], patient?: Patient, actFor: (id: string) => void}} props */
 function Acting({ patients, patient, actFor }) {
   /** @param {Patient} patient */
   const nameOf = ({ id, appointment }) =>
@@ -115,17 +118,19 @@ function Acting({ patients, patient, actFor }) {
           date: date(appointment.appointed_ms),
         })
       : t("patient.acting.self");
+  const options = patients.map((other) => [other.id, nameOf(other)]);
+  if (!patient) options.unshift(["", ""]);
   return html`
     ${
-      patients.length > 1 &&
+      patients.some((other) => other !== patient) &&
       html`<${Field}
         label=${t("patient.acting.choose")}
-        value=${patient.id}
-        options=${patients.map((each) => [each.id, nameOf(each)])}
+        value=${patient?.id ?? ""}
+        options=${options}
         onChange=${(/** @type {any} */ event) => actFor(event.target.value)}
       />`
     }
-    ${patient.appointment && html`<p class="notice warning">${t("patient.acting.notice", { number: shortNumber(patient.id) })}</p>`}
+    ${patient?.appointment && html`<p class="notice warning">${t("patient.acting.notice", { number: shortNumber(patient.id) })}</p>`}
   `;
 }
 

@@ -314,7 +314,7 @@ function Erasure(props) {
   const {
     session,
     succeed,
-    item: { id, erasure, obstacle },
+    item: { id, erasure, obstacle, held_elsewhere = [] },
   } = props;
   const patient = patientOf(id);
   const scope = erasure.records.length ? "record" : erasure.category ? "category" : "all";
@@ -352,6 +352,7 @@ function Erasure(props) {
   return html`<${Case} ...${props} title=${t("privacy.erasure.title")}>
     <${People} session=${session} patients=${[patient]} isDue=${!obstacle} />
     <p>${t(`privacy.erasure.${scope}`, values)}</p>
+    ${held_elsewhere.map((/** @type {string} */ member) => html`<p class="notice warning">${t("privacy.erasure.held_elsewhere", { name: session.nameOf(member) })}</p>`)}
     ${
       erasure.status === "requested" || obstacle
         ? html`${
@@ -418,6 +419,7 @@ function Hold(props) {
     <${People} session=${session} patients=${[patientOf(id)]} isDue=${isAsking} />
     <p>${hold.category ? t("privacy.holds.category", values) : t("privacy.holds.all", values)}</p>
     ${hold.author && html`<p>${t("privacy.holds.own", values)}</p>`}
+    <p class="muted">${t("privacy.holds.extent")}</p>
     ${hold.note && html`<${StaffNote} session=${session} patient=${patientOf(id)} hash=${hold.note} />`}
     ${blocks && html`<p>${t("privacy.holds.blocks")}</p>`}
     ${isAsking && html`<p role="alert">${t("privacy.holds.sure")}</p>`}
