@@ -14,6 +14,7 @@ from msgspec import defstruct, field, structs
 from chain.codec import Codec, Record
 from chain.genesis import Parameters
 from ledger.schema.consent import AccessLog, AccessRequest, ConsentGrant, ProxyAppoint
+from ledger.schema.consent import ProxyName
 from ledger.schema.discovery import DiscoveryAction
 from ledger.schema.fields import BasisKind
 from ledger.schema.goods import EventStrike
@@ -24,6 +25,7 @@ ADDITIONS: Final[dict[int, tuple[object, ...]]] = {
     2: (
         EventStrike,
         RecallMatch,
+        ProxyName,
         *get_args(DiscoveryAction),
         (Parameters, "discoveries_max"),
         (AccessRequest, "signed"),

@@ -146,11 +146,13 @@ class Appointment(Record, frozen=True):
 
 
 class ListedAppointment(Record, frozen=True, rename={"entry": "appointment"}):
-    """An appointment of the proxy with this `id`."""
+    """An appointment of the proxy with this `id`. `name` is the hash of a note with what the
+    patient calls them, if any."""
 
     id: PrincipalId
     entry: AppointmentEntry
     status: Status
+    name: Hash | None = None
 
 
 class MemberAttestation(Record, frozen=True):

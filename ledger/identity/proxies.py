@@ -16,7 +16,8 @@ from ledger.access.revocation import end_consent
 from ledger.identity.links import counterparts, person_of
 from ledger.identity.principals import check_new
 from ledger.ids import restricted_category
-from ledger.records.scopes import end_epochs
+from ledger.notes import keep_note
+from ledger.records.scopes import check_not_erased, end_epochs
 from ledger.request import Request
 from ledger.schema.consent import (
     ACTIVE_CONSENTS,
@@ -25,13 +26,16 @@ from ledger.schema.consent import (
     CONSENT,
     PROXY_FOR,
     PROXY_PERMISSIONS,
+    READER,
     AppointmentEntry,
     ConsentEntry,
     ConsentsEntry,
     ProxyAppoint,
     ProxyForEntry,
     ProxyKeys,
+    ProxyName,
     ProxyRevoke,
+    ReaderEntry,
 )
 from ledger.schema.fields import Categories, Mandate, Permission
 from ledger.schema.identity import PRINCIPAL, PROXY_KINDS, PrincipalEntry, ValidKey
@@ -121,6 +125,16 @@ def _require_cosignature(request: Request, proxy: bytes, keys: ProxyKeys | None)
     key = ValidKey(keys.signing_key, None)
     principal = PrincipalEntry(home, "proxy", (key,), keys.encryption_key)
     PRINCIPAL.put(request.state, proxy, entry=principal)
+
+
+def name(request: Request, action: ProxyName) -> None:
+    """Stores a proxy's encrypted name, where the access log finds those of all readers."""
+    if APPOINTMENT.get(request.state, request.sender, action.proxy) is None:
+        raise Rejected("proxy.not_appointed", "proxy")
+    check_not_erased(request.state, request.sender, "note")
+    entry = ReaderEntry(request.principal.organization, action.note, request.block.timestamp_ms)
+    READER.put(request.state, request.sender, action.proxy, entry=entry)
+    keep_note(request, request.sender, action.note)
 
 
 def revoke(request: Request, action: ProxyRevoke) -> None:

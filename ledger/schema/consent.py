@@ -79,6 +79,16 @@ class ProxyAppoint(Record, frozen=True, tag="proxy.appoint"):
     except_restricted: bool = False
 
 
+class ProxyName(Record, frozen=True, tag="proxy.name"):
+    """Stores what a patient calls a present or former proxy. `note` is sealed to the patient.
+
+    Sender: the patient.
+    """
+
+    proxy: PrincipalId
+    note: Hash
+
+
 class ProxyRevoke(Record, frozen=True, tag="proxy.revoke"):
     """Ends a proxy appointment, and revokes the permissions that the proxy gave under it.
 
@@ -230,6 +240,7 @@ ConsentAction: TypeAlias = (
     | AccessDecide
     | AccessLog
     | ReaderIntroduce
+    | ProxyName
     | AccessDispute
     | AccessResolve
 )
@@ -463,7 +474,8 @@ class StaffAccessesEntry(Record, frozen=True):
 
 
 class ReaderEntry(Record, frozen=True):
-    """A reader's name, sealed to the patient by the reader's organization."""
+    """A reader's name, sealed to the patient by the reader's organization. The patient seals a
+    proxy's name, and `organization` is then the patient's hospital."""
 
     organization: MemberId
     note: Hash

@@ -196,6 +196,7 @@ class LargeCare:
             ("anna", consent.AccessDispute(self.accesses[1], None)),
             ("anna", consent.AccessDecide(case_of("anna", "please"), "deny", None)),
             ("anna", build.erasure(name, record=RECORDS[-2])),
+            ("anna", consent.ProxyName(person("proxy"), digest(name))),
             ("anna", consent.ProxyRevoke(ANNA, person("proxy"))),
             (admin, care.ErasureApprove(case_of("anna", "erasure"))),
             (admin, care.HoldLift(HOLD)),

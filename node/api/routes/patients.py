@@ -1,7 +1,7 @@
 """Routes for a patient's access requests, proxies, emergencies, care plans, erasures, legal holds
 and identity changes."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Iterator
 from itertools import starmap
 from typing import Any, Final, get_args
 
@@ -110,7 +110,13 @@ async def list_proxies(call: Call) -> Page[ListedAppointment]:
     owner = call.arguments["owner"]
     await check_owner(call, owner, "consent")
     rows = _appointment_rows(call, lambda state, *page: APPOINTMENT.page(state, owner, *page))
-    return await read_page(call, rows, ListedAppointment)
+
+    def named(state: StateSnapshot, limit: int, after: bytes) -> Iterator[tuple[Any, ...]]:
+        for row in rows(state, limit, after):
+            known = patient_queries.reader(state, owner, row[0])
+            yield *row, known and known.note
+
+    return await read_page(call, lambda *page: list(named(*page)), ListedAppointment)
 
 
 def _appointment_rows(call: Call, query: Callable[..., Any]) -> Callable[..., list[Any]]:

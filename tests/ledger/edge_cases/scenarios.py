@@ -35,6 +35,7 @@ from ledger.schema.consent import (
     AccessDispute,
     AccessResolve,
     ConsentGrant,
+    ProxyName,
     ProxyRevoke,
     ReaderIntroduce,
 )
@@ -505,6 +506,14 @@ def appoint_proxy(harness: EdgeCaseHarness, run: str) -> Scenario:
         until_ms=harness.timestamp_ms + 2 * HOUR_MS,
     )
     yield example(patient, appointed, proxy=key(proxy))
+
+
+def name_proxy(_: EdgeCaseHarness, run: str) -> Scenario:
+    patient, step = registered(run)
+    proxy = f"carol {run}"
+    yield step
+    yield by(patient, appointment(proxy, new=True), proxy=key(proxy))
+    yield example(patient, ProxyName(person(proxy), digest(f"proxy's name {run}")))
 
 
 def revoke_proxy(_: EdgeCaseHarness, run: str) -> Scenario:
@@ -1263,6 +1272,7 @@ SCENARIOS: Final[tuple[ScenarioFactory, ...]] = (
     erase_source,
     rotate_category,
     appoint_proxy,
+    name_proxy,
     revoke_proxy,
     grant_consent,
     revoke_consent,
