@@ -5,18 +5,11 @@ import { Button, Details, Field, Form, html } from "../lib/ui.js";
 import { date, dateTime, listed, t, time } from "../lib/i18n.js";
 import { looksIn } from "../lib/looks.js";
 import { ChangeNotice } from "./change-notice.js";
-import {
-  partsInWords,
-  permissionsIn,
-  purposesInWords,
-  readerInWords,
-  revocations,
-} from "./consents.js";
+import { inForce, partsInWords, purposesInWords, readerInWords, revocations } from "./consents.js";
 import { EmergencyNotice, emergenciesOf } from "./emergency-notice.js";
 import { entriesOf } from "./entries.js";
 import { partsOf } from "./parts.js";
 import { Note, Reveal, patientPage, shortNumber } from "./frame.js";
-import { hasEnded } from "./patient.js";
 /** @import {BodyProps, View} from "./frame.js" */
 /** @import {Patient} from "./patient.js" */
 
@@ -139,7 +132,7 @@ function Line({ looks, data, view }) {
     .map((look) => look.find((read) => read.access.flagged) ?? look[0]);
   // An app has none of its hospital's permissions, so disconnecting it must leave them alone.
   const isApp = reader.kind === "app";
-  const theirs = permissionsIn(patient.session, data.consents).filter(({ grantee }) =>
+  const theirs = inForce(data.consents, "permit").filter(({ grantee }) =>
     grantee.clinician
       ? grantee.clinician === access.actor
       : grantee.organization === access.organization && !isApp,
@@ -152,11 +145,8 @@ function Line({ looks, data, view }) {
     await patient.session.submit([await patient.grant("deny", access.actor)]);
     await done(t("patient.permissions.blocked"));
   }
-  const isBlocked = data.consents.some(
-    ({ consent, grantee }) =>
-      consent.effect === "deny" &&
-      grantee.clinician === access.actor &&
-      !hasEnded(consent, patient.session.nowMs()),
+  const isBlocked = inForce(data.consents, "deny").some(
+    ({ grantee }) => grantee.clinician === access.actor,
   );
   const buttons = [
     reads.some((read) => read.access.basis === "consent") &&

@@ -6,6 +6,7 @@ import { Problem } from "../lib/problems.js";
 import { Choice, Choices, Field, Form, Page, href, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { shortNumber } from "./frame.js";
+import { RestrictedBox } from "./permit-form.js";
 /** @import {Card} from "../lib/cosigning.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
@@ -27,6 +28,7 @@ export default function Appoint({ session }) {
       valid_from_ms: null,
       valid_until_ms: until ? Date.parse(`${until}T23:59:59`) : null,
       guardian: Boolean(guardian),
+      except_restricted: !all.has("restricted"),
     };
     if (!scope.permissions.length) throw new Problem("proxy.no_permission");
     const { code } = await session.post("/v1/cosignings", {
@@ -71,6 +73,7 @@ export default function Appoint({ session }) {
         chosen=${["read"]}
         options=${PERMISSIONS.map((each) => [each, t(`patient.proxies.permissions.${each}`)])}
       />
+      <${RestrictedBox} />
       <${Choice} label=${t("patient.appoint.guardian")} name="guardian" />
       <${Field}
         label=${t("patient.appoint.until")}

@@ -168,9 +168,9 @@ function typesInWords(types) {
 function Parts({ patient }) {
   const load = useLoad(async () => {
     const { categories } = patient;
-    return [...(await loadParts(patient))].filter(
-      ([id]) => !categories.length || categories.includes(id),
-    );
+    const parts = await loadParts(patient);
+    if (patient.lacksRestricted) parts.delete(await restrictedCategory(patient.id));
+    return [...parts].filter(([id]) => !categories.length || categories.includes(id));
   });
   return html`<${Loaded} load=${load}>
     <${Choices}

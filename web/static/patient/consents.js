@@ -1,9 +1,8 @@
 /** Describes consents in sentences. */
 
 import { unreachable } from "../lib/problems.js";
-import { date, listed, t } from "../lib/i18n.js";
-import { entriesModule, hasEnded } from "./patient.js";
-/** @import {Session} from "../lib/session.js" */
+import { date, listed, loadPart, t } from "../lib/i18n.js";
+import { entriesModule } from "./patient.js";
 /** @import {Patient} from "./patient.js" */
 
 export const DAY_MS = 86_400_000;
@@ -41,14 +40,35 @@ export async function loadParts(patient) {
   return parts.set(await restrictedCategory(patient.id), t("patient.parts.restricted"));
 }
 
-/**
- * Returns the permissions in `consents` that have not ended.
- * @param {Session} session @param {any[]} consents
- */
-export const permissionsIn = (session, consents) =>
+/** Returns the consents that apply now or will later. @param {any[]} consents @param {"permit" | "deny"} effect */
+export const inForce = (consents, effect) =>
   consents.filter(
-    ({ consent }) => consent.effect === "permit" && !hasEnded(consent, session.nowMs()),
+    ({ consent, status }) => consent.effect === effect && ["active", "scheduled"].includes(status),
   );
+
+/** Returns the permissions of a member and its staff. @param {any[]} consents @param {string} member */
+export const heldBy = (consents, member) =>
+  inForce(consents, "permit").filter(
+    ({ grantee }) => grantee.organization === member && !grantee.is_app,
+  );
+
+/**
+ * Answers an access request, and replaces the asker's permissions with `grants` in the same
+ * transaction. No grants mean no. Returns a warning if some permissions may remain, or else "".
+ * @param {Patient} patient @param {{id: string, request: any}} asked @param {any[]} grants
+ */
+export async function answerRequest(patient, { id, request }, grants = []) {
+  // The page may be older than a permission that was given on another device.
+  await patient.loadLinks();
+  const held = heldBy(await patient.listAll("consents"), request.organization);
+  const ours = held.filter(patient.mayRevoke);
+  const effect = grants.length ? "permit" : "deny";
+  const answer = { type: "access.decide", request: id, effect, consent: grants[0]?.consent };
+  await patient.session.submit([...revocations(ours), ...grants, answer]);
+  if (ours.length === held.length && patient.links?.length === patient.governed.length) return "";
+  await loadPart("links");
+  return ` ${t("links.may_remain")}`;
+}
 
 /** @param {{id: string}[]} consents */
 export const revocations = (consents) =>

@@ -111,8 +111,9 @@ function Request({ request, data, view: { patient, done } }) {
   const confirmations = confirmationsOf(request.filter(isErased));
   const deleted = confirmations.filter(({ atMs }) => atMs).length;
   const all = confirmations.length;
+  // A later erasure of everything also completes a request that had to keep something.
   const remaining = request
-    .filter((part) => !isErased(part))
+    .filter((part) => !complete && !isErased(part))
     .map(({ erasure, obstacle, organization }) =>
       t(`patient.erase.statuses.${obstacle ?? erasure.status}`, {
         hospital: session.nameOf(organization),

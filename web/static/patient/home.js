@@ -5,7 +5,7 @@ import { unreachable } from "../lib/problems.js";
 import { openUntilMs } from "../lib/requests.js";
 import { Button, Loaded, href, html, useLoad } from "../lib/ui.js";
 import { date, dateTime, t } from "../lib/i18n.js";
-import { DAY_MS, purposesInWords, readerInWords } from "./consents.js";
+import { DAY_MS, answerRequest, heldBy, purposesInWords, readerInWords } from "./consents.js";
 import { EmergencyNotice, emergenciesOf } from "./emergency-notice.js";
 import { Note, Reveal, patientPage } from "./frame.js";
 /** @import {KeptWallet} from "../lib/device.js" */
@@ -57,10 +57,12 @@ async function load(patient) {
   const reads = (log?.items ?? []).filter(({ access }) => access.actor !== patient.id);
   // A search must not take the place of the same person's read.
   const actors = reads.map(({ access }) => [access.actor, access.basis === "discovery"].join());
+  const open = requests.filter(({ request }) => !request.effect && nowMs < openUntilMs(request));
+  const consents = open.length ? await patient.listAll("consents") : [];
   return {
-    requests: requests
-      .filter(({ request }) => !request.effect && nowMs < openUntilMs(request))
-      .sort((a, b) => a.request.requested_ms - b.request.requested_ms),
+    requests: open
+      .sort((a, b) => a.request.requested_ms - b.request.requested_ms)
+      .map((asked) => ({ ...asked, held: heldBy(consents, asked.request.organization) })),
     emergencies: emergencies.filter(
       ({ emergency }) => nowMs < (emergency.reviewed_ms ?? nowMs) + SETTLED_MS,
     ),
@@ -128,14 +130,14 @@ function Overview({ patient }) {
   </div>`;
 }
 
-/** @param {{view: View, asked: {id: string, request: any, owner?: string}}} props */
+/** @param {{view: View, asked: {id: string, request: any, held: any[], owner?: string}}} props */
 function Request({ view, asked }) {
   const { patient, done } = view;
   const { organization, categories, purposes, requested_ms, note } = asked.request;
   const who = patient.session.nameOf(organization);
   async function refuse() {
-    await patient.session.submit([{ type: "access.decide", request: asked.id, effect: "deny" }]);
-    await done(t("patient.home.refused", { who }));
+    const warning = await answerRequest(patient, asked);
+    await done(t("patient.home.refused", { who }) + warning);
   }
   return html`<section class="notice">
     <h2>${t("patient.home.request", { who })}</h2>
@@ -143,6 +145,7 @@ function Request({ view, asked }) {
       ${t("patient.home.wants", { count: categories.length, purposes: purposesInWords(purposes), date: date(requested_ms) })}
     </p>
     <${Note} patient=${patient} hash=${note} owner=${asked.owner} />
+    ${asked.held.length > 0 && html`<${LazyHeld} patient=${patient} held=${asked.held} />`}
     ${
       patient.may("consent") &&
       html`<${Reveal}
@@ -153,6 +156,12 @@ function Request({ view, asked }) {
       <//>`
     }
   </section>`;
+}
+
+/** @param {any} props */
+function LazyHeld(props) {
+  const load = useLoad(() => import("./decisions.js").catch(unreachable));
+  return html`<${Loaded} load=${load}>${() => html`<${load.data?.Held} ...${props} />`}<//>`;
 }
 
 /** @param {any} props */

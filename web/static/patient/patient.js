@@ -4,7 +4,7 @@ import { hex, utf8 } from "../lib/bytes.js";
 import { hmac } from "../lib/crypto.js";
 import { loadPart } from "../lib/i18n.js";
 import { isUnreachable } from "../lib/node.js";
-import { unreachable } from "../lib/problems.js";
+import { Problem, unreachable } from "../lib/problems.js";
 /** @import {Action} from "../lib/actions.js" */
 /** @import {Link} from "./links.js" */
 /** @import {Session} from "../lib/session.js" */
@@ -15,10 +15,6 @@ import { unreachable } from "../lib/problems.js";
 export const notesModule = () => import("../lib/notes.js").catch(unreachable);
 export const linksModule = () => import("./links.js").catch(unreachable);
 export const entriesModule = () => import("./entries.js").catch(unreachable);
-
-/** @param {any} entry A consent or an appointment. @param {number} nowMs */
-export const hasEnded = (entry, nowMs) =>
-  entry.revoked_ms !== null || (entry.valid_until_ms ?? Infinity) <= nowMs;
 
 export class Patient {
   /** The person's other IDs, or null if they are unknown. @type {Link[] | null} */
@@ -35,6 +31,23 @@ export class Patient {
   get categories() {
     return this.appointment?.categories ?? [];
   }
+
+  /** Whether the user is a proxy who may neither read nor share restricted entries. */
+  get lacksRestricted() {
+    return Boolean(this.appointment?.except_restricted);
+  }
+
+  /** Throws unless a proxy's appointment is still the one with which the page was loaded. */
+  confirm = async () => {
+    if (!this.appointment) return;
+    const { session } = this;
+    const found = await session.list(`/v1/principals/${session.wallet.principal}/appointments`);
+    const now = found.find(({ patient, status }) => patient === this.id && status === "active");
+    if (now?.appointment.number !== this.appointment.number)
+      throw new Problem("proxy.not_appointed");
+    // A node refuses this request if it may have missed the end of the appointment.
+    await session.get(`/v1/patients/${this.id}/identity`);
+  };
 
   async loadLinks() {
     const offline = !this.appointment;
@@ -222,12 +235,8 @@ export async function patientsOf(session) {
   const own = kind === "patient" ? [new Patient(session, principal)] : [];
   try {
     const found = await session.list(`/v1/principals/${principal}/appointments`);
-    const nowMs = session.nowMs();
     const others = found
-      .filter(
-        ({ appointment: it }) =>
-          !hasEnded(it, nowMs) && it.valid_from_ms <= Math.max(nowMs, it.appointed_ms),
-      )
+      .filter(({ status }) => status === "active")
       .map(({ patient, appointment }) => new Patient(session, patient, appointment));
     return own.concat(others);
   } catch (error) {

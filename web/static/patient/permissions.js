@@ -4,16 +4,15 @@ import { HideSwitch } from "../lib/findable.js";
 import { Button, Details, Field, Form, Loaded, href, html, useLoad } from "../lib/ui.js";
 import { date, dateTime, listed, t } from "../lib/i18n.js";
 import {
+  inForce,
   loadParts,
   partsInWords,
-  permissionsIn,
-  purposesInWords,
   readerInWords,
   revocations,
   untilInWords,
 } from "./consents.js";
+import { sentenceOf, withReaders } from "./decisions.js";
 import { Reveal, patientPage, shortNumber } from "./frame.js";
-import { hasEnded } from "./patient.js";
 import { PermitForm, memberOptions } from "./permit-form.js";
 /** @import {BodyProps, View} from "./frame.js" */
 /** @import {Patient} from "./patient.js" */
@@ -38,37 +37,15 @@ async function load(patient) {
     patient.listAll("consents"),
     patient.listAll("proxies"),
   ]);
-  const names = await patient.names(found);
-  // An app's name is sealed to the patient only after its first read.
-  const isNameMissing = found.some(({ grantee }) => grantee.is_app && !names[grantee.name]);
-  /** @type {{apps: {id: string, name: string}[]}} */
-  const { apps } = isNameMissing
-    ? await patient.session.get("/v1/apps").catch(() => ({ apps: [] }))
-    : { apps: [] };
-  const consents = found
-    .sort((a, b) => b.consent.granted_ms - a.consent.granted_ms)
-    .map((each) => {
-      const { clinician, organization_name: organization, name, is_app } = each.grantee;
-      const known = names[name] ?? apps.find(({ id }) => id === clinician)?.name;
-      return {
-        ...each,
-        who: clinician
-          ? readerInWords({ kind: is_app ? "app" : "clinician", organization }, known)
-          : organization,
-        author: each.consent.by_staff && patient.session.nameOf(each.consent.by_staff.hospital),
-      };
-    });
-  const nowMs = patient.session.nowMs();
+  const consents = await withReaders(patient, found);
   const namesParts = [...found, ...appointed].some(
     (each) => (each.consent ?? each.appointment).categories.length,
   );
   return {
-    permissions: permissionsIn(patient.session, consents),
-    blocks: consents.filter(
-      ({ consent }) => consent.effect === "deny" && !hasEnded(consent, nowMs),
-    ),
-    ended: consents.filter(({ consent }) => hasEnded(consent, nowMs)),
-    proxies: appointed.filter(({ appointment }) => !hasEnded(appointment, nowMs)),
+    permissions: inForce(consents, "permit"),
+    blocks: inForce(consents, "deny"),
+    ended: consents.filter(({ status }) => ["ended", "erased"].includes(status)),
+    proxies: appointed.filter(({ status }) => status !== "ended"),
     parts: namesParts ? await loadParts(patient) : new Map(),
   };
 }
@@ -76,10 +53,11 @@ async function load(patient) {
 /** @param {BodyProps<typeof load>} props */
 function Body({ data: { permissions, blocks, ended, proxies, parts }, view }) {
   const { patient } = view;
-  /** @param {any[]} consents */
-  const cards = (consents) =>
-    consents.map(
-      (each) => html`<${Consent} key=${each.id} ...${{ each, permissions, parts, view }} />`,
+  /** @param {any[]} listed */
+  const cards = (listed) =>
+    [...Map.groupBy(listed, ({ decision }) => decision)].map(
+      ([decision, consents]) =>
+        html`<${Decision} key=${decision} ...${{ consents, permissions, parts, view }} />`,
     );
   /** @param {string} label @param {unknown} form */
   const offer = (label, form) =>
@@ -111,64 +89,45 @@ function Body({ data: { permissions, blocks, ended, proxies, parts }, view }) {
       html`<h2>${t("patient.permissions.history")}</h2>
         <${Details} summary=${t("patient.permissions.ended", { count: ended.length })}>
           <ul class="list">
-            ${ended.map((each) => html`<li>${sentenceOf(each, parts, "past")}</li>`)}
+            ${ended.map((each) => html`<li>${sentenceOf(each, parts)}</li>`)}
           </ul>
         <//>`
     }
   `;
 }
 
-/** @param {{who: string, author?: string, consent: any}} listed @param {Map<string, string>} parts @param {"present" | "past"} tense */
-function sentenceOf({ who, author, consent }, parts, tense) {
-  const { effect, data_period: period, valid_from_ms: startMs } = consent;
-  return [
-    t(`patient.permissions.${effect}.${tense}`, {
-      who,
-      parts: author
-        ? t("patient.parts.written_by", { name: author })
-        : partsInWords(consent.categories, parts, effect === "permit"),
-      purposes: purposesInWords(consent.purposes, effect),
-      until: untilInWords(consent.revoked_ms ?? consent.valid_until_ms),
-    }),
-    consent.by_staff && t(`patient.permissions.${consent.by_staff.kind}`),
-    startMs > consent.granted_ms && t("patient.permissions.start", { date: date(startMs) }),
-    period &&
-      t("patient.permissions.period", {
-        start: date(period.start_ms),
-        end: date(period.end_ms - 1),
-      }),
-  ]
-    .filter(Boolean)
-    .join(" ");
-}
-
-/** @param {{each: any, permissions: any[], parts: Map<string, string>, view: View}} props */
-function Consent({ each, permissions, parts, view: { patient, done } }) {
-  const { effect } = each.consent;
+/** Shows the consents that make up one decision. @param {{consents: any[], permissions: any[], parts: Map<string, string>, view: View}} props */
+function Decision({ consents, permissions, parts, view: { patient, done } }) {
+  const [
+    {
+      id,
+      consent: { effect },
+      grantee,
+      exemptions,
+    },
+  ] = consents;
   /** @type {string[]} */
-  const limits = each.exemptions.map((/** @type {any} */ { code, consent }) => {
+  const limits = exemptions.map((/** @type {any} */ { code, consent }) => {
     const winner = permissions.find(({ id }) => id === consent);
     const text = t(`patient.permissions.despite.${code}`);
-    return winner ? `${text} ${sentenceOf(winner, parts, "present")}` : text;
+    return winner ? `${text} ${sentenceOf(winner, parts)}` : text;
   });
-  const kind = each.grantee.is_app && effect === "permit" ? "app" : effect;
-  // An app has one permission for each time that it was connected.
-  const ofApp = permissions.filter(({ grantee }) => grantee.clinician === each.grantee.clinician);
+  const kind = grantee.is_app && effect === "permit" ? "app" : effect;
+  const sentences = new Set(consents.map((listed) => sentenceOf(listed, parts)));
+  const ours = consents.filter(patient.mayRevoke);
   async function end() {
-    await patient.session.submit(
-      revocations(kind === "app" ? ofApp.filter(patient.mayRevoke) : [each]),
-    );
+    await patient.session.submit(revocations(ours));
     await done(t(`patient.permissions.${kind}.ended`));
   }
   return html`<div class="notice ${effect === "permit" ? "good" : "bad"}">
-    <p id=${each.id}>${sentenceOf(each, parts, "present")}</p>
+    <p id=${id}>${[...sentences].join(" ")}</p>
     ${limits.map((text) => html`<p class="muted">${text}</p>`)}
-    ${!patient.mayRevoke(each) && html`<p class="muted">${t("links.not_ours")}</p>`}
+    ${ours.length < consents.length && html`<p class="muted">${t("links.not_ours")}</p>`}
     ${
       patient.may("consent") &&
-      patient.mayRevoke(each) &&
+      ours.length > 0 &&
       html`<div class="actions">
-        <${Button} kind="secondary" aria-describedby=${each.id} action=${end}
+        <${Button} kind="secondary" aria-describedby=${id} action=${end}
           >${t(`patient.permissions.${kind}.end`)}<//
         >
       </div>`
@@ -237,7 +196,10 @@ const proxyInWords = ({ id, appointment }, parts) =>
         t(`patient.proxies.permissions.${each}`),
       ),
     ),
-    parts: partsInWords(appointment.categories, parts),
+    parts:
+      appointment.categories.length || appointment.except_restricted
+        ? partsInWords(appointment.categories, parts, true)
+        : t("patient.parts.with_restricted"),
     until: untilInWords(appointment.valid_until_ms),
   });
 
@@ -246,7 +208,7 @@ export async function gainingAccess(patient) {
   const { permissions, proxies, parts } = await load(patient);
   return [...permissions, ...proxies]
     .filter(({ owner }) => !owner)
-    .map((each) => (each.consent ? sentenceOf(each, parts, "present") : proxyInWords(each, parts)));
+    .map((each) => (each.consent ? sentenceOf(each, parts) : proxyInWords(each, parts)));
 }
 
 /** @param {{id: string, owner?: string, appointment: any, parts: Map<string, string>, view: View}} props */

@@ -4,7 +4,7 @@ import { useState } from "preact/hooks";
 import { Problem } from "../lib/problems.js";
 import { Choices, Field, Form, Loaded, html, useLoad } from "../lib/ui.js";
 import { date, loadPart, t } from "../lib/i18n.js";
-import { DAY_MS, loadParts, purposesInWords, untilInWords } from "./consents.js";
+import { DAY_MS, answerRequest, loadParts, purposesInWords, untilInWords } from "./consents.js";
 import { entriesModule } from "./patient.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {View} from "./frame.js" */
@@ -23,8 +23,18 @@ export const memberOptions = (session) => [
   ...session.members.map(({ id, name }) => [id, name]),
 ];
 
+/** Restricted entries are shared only if the patient checks this box. */
+export const RestrictedBox = () =>
+  html`<${Choices}
+    several
+    legend=${t("patient.permit.restricted_why")}
+    name="restricted"
+    chosen=${[]}
+    options=${[["yes", t("patient.permit.restricted")]]}
+  />`;
+
 /**
- * The form that grants a consent. With `asked`, it also resolves that access request.
+ * The form that grants a consent. With `asked`, it answers that access request.
  * @param {{view: View, close: () => void, asked?: {id: string, request: any}}} props
  */
 export function PermitForm({ view: { patient, done }, close, asked }) {
@@ -61,17 +71,15 @@ export function PermitForm({ view: { patient, done }, close, asked }) {
     const grants = await Promise.all(
       scopes.map((categories) => patient.grant("permit", grantee, { ...terms, categories })),
     );
-    const [grant] = grants;
-    const answer = asked
-      ? [{ type: "access.decide", request: asked.id, effect: "permit", consent: grant.consent }]
-      : [];
-    await session.submit([...grants, ...answer]);
+    let warning = "";
+    if (asked) warning = await answerRequest(patient, asked, grants);
+    else await session.submit(grants);
     close();
     await done(
       t("patient.permit.done", {
         who: session.nameOf(grantee),
         until: untilInWords(terms.valid_until_ms),
-      }),
+      }) + warning,
     );
   }
 
@@ -86,13 +94,7 @@ export function PermitForm({ view: { patient, done }, close, asked }) {
       />
     </div>
     ${isLimited && html`<${PartChoices} patient=${patient} asked=${categories} />`}
-    <${Choices}
-      several
-      legend=${t("patient.permit.restricted_why")}
-      name="restricted"
-      chosen=${[]}
-      options=${[["yes", t("patient.permit.restricted")]]}
-    />
+    ${!patient.lacksRestricted && html`<${RestrictedBox} />`}
     <${Choices}
       several
       legend=${t("patient.permit.why")}
