@@ -13,8 +13,7 @@ from msgspec import defstruct, field, structs
 
 from chain.codec import Codec, Record
 from chain.genesis import Parameters
-from ledger.schema.consent import AccessLog, AccessRequest, ConsentGrant, ProxyAppoint
-from ledger.schema.consent import ProxyName
+from ledger.schema.consent import AccessLog, AccessRequest, ConsentGrant, ProxyAppoint, ProxyName
 from ledger.schema.discovery import DiscoveryAction
 from ledger.schema.fields import BasisKind
 from ledger.schema.goods import EventStrike

@@ -1,7 +1,7 @@
 """Routes for a patient's access requests, proxies, emergencies, care plans, erasures, legal holds
 and identity changes."""
 
-from collections.abc import Callable, Iterator, Iterator
+from collections.abc import Callable, Iterator
 from itertools import starmap
 from typing import Any, Final, get_args
 

@@ -2,8 +2,8 @@
 
 from chain.block import OK
 from ledger.access.patient_queries import reader
-from ledger.schema.record import NOTE
 from ledger.schema.consent import ProxyName
+from ledger.schema.record import NOTE
 from ledger.state import decoded
 from tests.ledger.consent_harness import ANNA, appointment
 from tests.ledger.harness import Harness, digest, key, person
