@@ -178,11 +178,14 @@ class ListedErasure(Record, frozen=True, rename={"entry": "erasure"}):
 
 
 class PendingErasure(Record, frozen=True, rename={"entry": "erasure"}):
-    """An unfinished part of an erasure request, and what prevents its approval, if anything."""
+    """An unfinished part of an erasure request, and what prevents its approval, if anything.
+    `held_elsewhere` lists the members with a legal hold on the person's record at another hospital,
+    which does not prevent it."""
 
     id: CaseId
     entry: ErasureEntry
     obstacle: Obstacle | None
+    held_elsewhere: tuple[str, ...] = ()
 
 
 class ExplainedDecision(Record, frozen=True):

@@ -16,11 +16,14 @@ from client.models.patients import (
 from ledger.access import task_queries
 from ledger.access.care_relationships import may_know_of
 from ledger.access.cases import CURSOR_BYTES, Case, cases_of
+from ledger.identity.links import person_of
 from ledger.ids import owner_of
 from ledger.records.erasure_requests import obstacle_of
+from ledger.records.legal_holds import holds_on
+from ledger.schema.care import HOLD
 from ledger.schema.fields import ALWAYS, Period
 from ledger.schema.identity_change import CHANGE_CURSOR_BYTES
-from ledger.state import ScannedState, StateReader, decoded
+from ledger.state import EntryReader, ScannedState, StateReader, decoded
 from node.api.auth.access import COMMON_DATA, Scope, scoped
 from node.api.auth.visibility import own_organization
 from node.api.routes.consents import listed_access, listed_consent
@@ -152,9 +155,20 @@ async def list_pending_erasures(call: Call) -> Page[PendingErasure]:
     def rows(state: StateSnapshot, *arguments: Any) -> list[tuple[Any, ...]]:
         view, now_ms = ScannedState(state), call.next_block_ms(state)
         found = task_queries.erasures_open(state, *arguments)
-        return [(*row, obstacle_of(view, row[1], row[2], now_ms)) for row in found]
+        return [
+            (place, part, entry, obstacle_of(view, part, entry, now_ms), _holders(view, part))
+            for place, part, entry in found
+        ]
 
     return await _task_page(call, rows, PendingErasure)
+
+
+def _holders(state: EntryReader, part: bytes) -> tuple[str, ...]:
+    """Returns the members with a legal hold on an ID that is joined with that of an erasure."""
+    person = person_of(state, owner_of(part))
+    joined = set(person.ids).difference(person.merged(owner_of(part)))
+    holds = (HOLD.get(state, scope.hold) for other in joined for scope in holds_on(state, other))
+    return tuple(sorted({hold.organization for hold in holds if hold}))
 
 
 @ROUTES.get(endpoints.OPEN_CHANGES, _DATA_CONTROLLER, MEMBER, *paginated(CHANGE_CURSOR_BYTES))

@@ -237,6 +237,7 @@ export async function patientsOf(session) {
     const found = await session.list(`/v1/principals/${principal}/appointments`);
     const others = found
       .filter(({ status }) => status === "active")
+      .sort((a, b) => a.appointment.appointed_ms - b.appointment.appointed_ms)
       .map(({ patient, appointment }) => new Patient(session, patient, appointment));
     return own.concat(others);
   } catch (error) {
