@@ -82,7 +82,7 @@ def test_a_trusted_person_has_a_name_that_only_the_patient_reads(
     page.get_by_label("What do you call this person?").fill("Aunt Bertha <b>")
     check(page)
     press(page, "Save the name")
-    expect(page.get_by_role("heading", name="Aunt Bertha <b>")).to_be_visible()
+    shows(page, "Aunt Bertha <b> may decide on permissions")
     go(page, "Who looked")
     expect(page.locator(".answer")).to_contain_text("Aunt Bertha <b>")
     expect(page.get_by_role("heading", name="Aunt Bertha <b>")).to_be_visible()

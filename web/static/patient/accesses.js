@@ -50,13 +50,20 @@ async function load(patient) {
     entriesOf(patient),
     patient.changes(),
   ]);
+  const names = await patient.names(accesses);
+  // A trusted person's name is stored under one ID, but they also read the linked ones.
+  const byPeople = accesses.filter(({ reader }) => !reader.organization);
+  for (const reads of Map.groupBy(byPeople, ({ access }) => access.actor).values()) {
+    const name = reads.find(({ reader }) => reader.name)?.reader.name;
+    for (const { reader } of reads) reader.name = name;
+  }
   return {
     accesses,
     hasMore,
     consents,
     emergencies,
     changes,
-    names: await patient.names(accesses),
+    names,
     labels: new Map(entries.map(({ id, label }) => [id, label])),
     parts: await partsOf(patient, entries),
   };

@@ -7,6 +7,7 @@ import { Choice, Choices, Field, Form, Page, href, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { shortNumber } from "./frame.js";
 import { RestrictedBox } from "./permit-form.js";
+import { ProxyName } from "./proxy-name.js";
 /** @import {Card} from "../lib/cosigning.js" */
 /** @import {PageProps} from "../lib/ui.js" */
 
@@ -53,7 +54,14 @@ export default function Appoint({ session }) {
       title=${title}
       answer=${t("patient.appoint.done", { number: shortNumber(appointed.id) })}
     >
-      <a class="button" href=${href("patient/permissions")}>${t("patient.appoint.back")}</a>
+      <${ProxyName}
+        session=${session}
+        proxy=${appointed.id}
+        saved=${() => location.assign(href("patient/permissions"))}
+      />
+      <a class="button secondary" href=${href("patient/permissions")}
+        >${t("patient.appoint.back")}</a
+      >
     <//>`;
   if (invited)
     return html`<${Page} key="invited" title=${title} answer=${t("patient.appoint.invited")}>

@@ -28,7 +28,8 @@ export const untilInWords = (ms) =>
 
 /** @param {{kind: string, organization: string | null}} reader @param {string} [name] */
 export function readerInWords(reader, name) {
-  const named = ["app", "service"].includes(reader.kind) ? `named_${reader.kind}` : "named";
+  const kind = reader.organization ? reader.kind : "proxy";
+  const named = ["app", "service", "proxy"].includes(kind) ? `named_${kind}` : "named";
   return t(`patient.readers.${name ? named : reader.kind}`, { ...reader, name });
 }
 

@@ -57,6 +57,9 @@ async function load(patient) {
   const reads = (log?.items ?? []).filter(({ access }) => access.actor !== patient.id);
   // A search must not take the place of the same person's read.
   const actors = reads.map(({ access }) => [access.actor, access.basis === "discovery"].join());
+  const latest = reads
+    .filter((_, index) => index === actors.indexOf(actors[index]))
+    .slice(0, READERS_SHOWN);
   const open = requests.filter(({ request }) => !request.effect && nowMs < openUntilMs(request));
   const consents = open.length ? await patient.listAll("consents") : [];
   return {
@@ -67,9 +70,8 @@ async function load(patient) {
       ({ emergency }) => nowMs < (emergency.reviewed_ms ?? nowMs) + SETTLED_MS,
     ),
     plans: plans.filter(({ plan }) => !plan.answer),
-    latest: reads
-      .filter((_, index) => index === actors.indexOf(actors[index]))
-      .slice(0, READERS_SHOWN),
+    latest,
+    names: await patient.names(latest.filter(({ reader }) => !reader.organization)),
     changes,
     reminder: lacksSheet ? await import("../account/reminder.js").catch(unreachable) : null,
     notices: changes.length ? await import("./change-notice.js").catch(unreachable) : null,
@@ -78,7 +80,7 @@ async function load(patient) {
 
 /** @param {BodyProps<typeof load>} props */
 function Body({
-  data: { requests, emergencies, plans, latest, changes, notices, reminder },
+  data: { requests, emergencies, plans, latest, names, changes, notices, reminder },
   view,
 }) {
   const { patient } = view;
@@ -102,7 +104,7 @@ function Body({
       html`<section class="card">
         <h2>${t("patient.home.latest")}</h2>
         <ul class="list">
-          ${latest.map(({ access, reader, logged_ms }) => html`<li>${readerInWords(reader)}, ${dateTime(logged_ms)}${access.basis === "discovery" && `: ${t("patient.home.found")}`}</li>`)}
+          ${latest.map(({ access, reader, logged_ms }) => html`<li>${readerInWords(reader, names[reader.name])}, ${dateTime(logged_ms)}${access.basis === "discovery" && `: ${t("patient.home.found")}`}</li>`)}
         </ul>
         <div class="actions">
           <a class="button secondary" href=${href("patient/accesses")}

@@ -14,6 +14,7 @@ import {
 import { sentenceOf, withReaders } from "./decisions.js";
 import { Reveal, patientPage, shortNumber } from "./frame.js";
 import { PermitForm, memberOptions } from "./permit-form.js";
+import { ProxyName } from "./proxy-name.js";
 /** @import {BodyProps, View} from "./frame.js" */
 /** @import {Patient} from "./patient.js" */
 
@@ -38,6 +39,8 @@ async function load(patient) {
     patient.listAll("proxies"),
   ]);
   const consents = await withReaders(patient, found);
+  const proxies = appointed.filter(({ status }) => status !== "ended");
+  const names = await patient.names(proxies.map((reader) => ({ reader, owner: reader.owner })));
   const namesParts = [...found, ...appointed].some(
     (each) => (each.consent ?? each.appointment).categories.length,
   );
@@ -45,7 +48,7 @@ async function load(patient) {
     permissions: inForce(consents, "permit"),
     blocks: inForce(consents, "deny"),
     ended: consents.filter(({ status }) => ["ended", "erased"].includes(status)),
-    proxies: appointed.filter(({ status }) => status !== "ended"),
+    proxies: proxies.map((proxy) => ({ ...proxy, called: names[proxy.name] })),
     parts: namesParts ? await loadParts(patient) : new Map(),
   };
 }
@@ -186,10 +189,10 @@ function BlockForm({ view: { patient, done }, permissions, close }) {
   <//>`;
 }
 
-/** @param {{id: string, appointment: any}} proxy @param {Map<string, string>} parts */
-const proxyInWords = ({ id, appointment }, parts) =>
+/** @param {{id: string, appointment: any, called?: string}} proxy @param {Map<string, string>} parts */
+const proxyInWords = ({ id, appointment, called }, parts) =>
   t("patient.proxies.sentence", {
-    number: shortNumber(id),
+    who: called ?? t("patient.proxies.unnamed", { number: shortNumber(id) }),
     date: date(appointment.valid_from_ms),
     permissions: listed(
       appointment.permissions.map((/** @type {string} */ each) =>
@@ -211,15 +214,23 @@ export async function gainingAccess(patient) {
     .map((each) => (each.consent ? sentenceOf(each, parts) : proxyInWords(each, parts)));
 }
 
-/** @param {{id: string, owner?: string, appointment: any, parts: Map<string, string>, view: View}} props */
-function Appointment({ id, appointment, parts, view: { patient, done }, owner = patient.id }) {
+/** @param {{id: string, owner?: string, called?: string, appointment: any, parts: Map<string, string>, view: View}} props */
+function Appointment({
+  id,
+  appointment,
+  called,
+  parts,
+  view: { patient, done },
+  owner = patient.id,
+}) {
   const { session } = patient;
   async function end() {
     await session.submit([{ type: "proxy.revoke", patient: owner, proxy: id }]);
     await done(t("patient.proxies.ended"));
   }
   return html`<div class="card">
-    <p id=${owner + id}>${proxyInWords({ id, appointment }, parts)}</p>
+    <p id=${owner + id}>${proxyInWords({ id, appointment, called }, parts)}</p>
+    ${owner === session.wallet.principal && html`<${Details} key=${called} summary=${t(`patient.proxies.name.${called ? "change" : "give"}`)}><${ProxyName} session=${session} proxy=${id} saved=${done} /><//>`}
     ${owner !== patient.id && html`<p class="muted">${t("links.not_ours")}</p>`}
     ${
       [owner, id].includes(session.wallet.principal) &&
