@@ -46,7 +46,7 @@ async function load(patient) {
     patient.changes(),
   ]);
   const store = /** @type {KeptWallet | null} */ (patient.session.store);
-  const lacksSheet = store && !store.entry.hasSheet;
+  const lacksSheet = store?.entry && !store.entry.hasSheet;
   const nowMs = patient.session.nowMs();
   // The person who reads this holds the first keys, so their completion is no news.
   const changes = history.filter(({ change: { kind, status, ended_ms } }) =>
