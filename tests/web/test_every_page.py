@@ -23,7 +23,7 @@ FORMS = {
     *(f"account/{each}" for each in ("join", "restore", "new-key", "sheet", "stolen", "replace")),
     *("account/organization", "patient/appoint", "patient/erase"),
     *("clinician/emergency", "clinician/transfer", "privacy/proof", "account/proof"),
-    "clinician/open",
+    *("clinician/open", "clinician/correct"),
 }
 """The pages that only take input, and look the same with and without data."""
 
