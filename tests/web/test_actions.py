@@ -5,9 +5,10 @@ import re
 import pytest
 from playwright.sync_api import expect
 
+from client.builder import ProxyScope
 from tests.support.randomness import random_bytes
 from tests.web.checks import check, loaded
-from tests.web.patients import go, press, shows
+from tests.web.patients import Patient, go, press, shows
 from tests.web.staff import open_emergency, propose_plan, scan
 
 REGISTER = "**/fhir/R4/Patient"
@@ -47,7 +48,7 @@ def at_the_desk(devices, doctor, born="1980-02-29"):
     """Returns the front desk with a new patient filled in, and that patient's family name."""
     page = devices.open(doctor, "clinician/desk")
     family = f"Once{random_bytes(4).hex()}"
-    page.locator("[name=family]").fill(family)
+    page.locator("form[data-draft] [name=family]").fill(family)
     page.locator("[name=birthDate]").fill(born)
     return page, family
 
@@ -82,6 +83,7 @@ def test_a_reload_during_a_save_finishes_it_once(devices, doctor, loss):
     assert family not in page.evaluate(STORAGE)
     page.reload()
     shows(page, UNCONFIRMED)
+    expect(page.locator("[name=family]")).to_have_value(family)
     register(page)
     expect(page.get_by_role("alert")).to_contain_text("was not sent")
     page.unroute_all(behavior="wait")
@@ -95,7 +97,7 @@ def test_a_network_cut_and_a_reload_keep_the_form_and_send_one_request(
 ):
     patient, reason = consortium.new_patient(), "Needs the last INR"
     page = devices.open(stranger, f"clinician/read?patient={patient}")
-    form = page.locator("form")
+    form = page.locator("form[data-draft]")
     form.get_by_role("checkbox").check()
     form.get_by_role("textbox").fill(reason)
     form.get_by_role("combobox").select_option("90")
@@ -115,8 +117,8 @@ def test_a_network_cut_and_a_reload_keep_the_form_and_send_one_request(
     shows(page, UNCONFIRMED)
     page.unroute_all(behavior="wait")
     expect(form).to_have_count(0)
-    shows(devices.open(f"patient-{patient}", "patient/home"), "One thing is waiting")
     page.reload()
+    shows(devices.open(f"patient-{patient}", "patient/home"), "One thing is waiting")
     expect(form.get_by_role("textbox")).to_have_value("")
 
 
@@ -135,7 +137,7 @@ def test_a_save_works_again_after_a_network_cut(consortium, devices, doctor):
 def test_an_impossible_birth_date_is_refused(devices, doctor, born):
     page, family = at_the_desk(devices, doctor, born)
     register(page)
-    expect(page.get_by_role("alert")).to_contain_text(re.compile("birth.*must be", re.IGNORECASE))
+    expect(page.get_by_role("alert")).to_contain_text(re.compile("Born on.*must be"))
     expect(page.locator("[name=family]")).to_have_value(family)
     assert page.evaluate(SEARCH, f"Patient?family={family}") == []
 
@@ -156,9 +158,40 @@ def test_an_emergency_needs_a_reason_and_a_second_scan_leads_to_it(consortium, d
     check(page)
 
 
+def test_the_second_click_of_a_double_click_starts_nothing(devices, doctor):
+    """By then, another button may be under the pointer, such as one that confirms."""
+    page = devices.open(doctor, "clinician/desk")
+    for name in ("Register", "Sign out"):
+        page.get_by_role("button", name=name).hover()
+        page.mouse.down(click_count=2)
+        page.mouse.up(click_count=2)
+    page.locator("[name=family]").fill("Still here")
+    expect(page.get_by_role("alert")).to_have_count(0)
+
+
+def test_a_draft_stays_with_the_person_for_whom_it_was_entered(consortium, devices):
+    son, mother = Patient(consortium, devices), Patient(consortium, devices)
+    mother.appoint(ProxyScope(("read", "consent")), known=son.name)
+    page = son.open("permissions")
+    reader = page.locator("form[data-draft]").get_by_label("Who may read?")
+
+    def open_form_for(person):
+        page.locator(f"select:has([value='{person.id}'])").select_option(person.id)
+        expect(reader).to_have_count(0)
+        press(page, "Give permission")
+
+    press(page, "Give permission")
+    reader.select_option("wholesaler")
+    open_form_for(mother)
+    loaded(page)
+    expect(reader).not_to_have_value("wholesaler")
+    open_form_for(son)
+    expect(reader).to_have_value("wholesaler")
+
+
 def revise(page, description):
     page.get_by_role("article").get_by_label("Instructions for the patient").fill(description)
-    page.get_by_role("article").locator("form .actions button").click()
+    page.get_by_role("article").locator("form .actions > button").click()
 
 
 def test_the_second_of_two_revisions_stores_nothing_and_keeps_its_text(consortium, devices, doctor):
@@ -190,6 +223,11 @@ def test_the_second_of_two_revisions_stores_nothing_and_keeps_its_text(consortiu
     second.get_by_role("article").locator("form .actions button").first.click()
     shows(second, "Version 3")
     assert descriptions() == ["An hour", "Ten minutes", "Twenty minutes"]
+
+    # If the colleague has finished, no CarePlan is written at all.
+    first.route("**/fhir/R4/CarePlan", lose_request)
+    revise(first, "Two hours")
+    expect(first.get_by_role("alert")).to_contain_text("colleague")
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,6 @@
 /** Brings back what the user has entered, if a reload or a failure removes a form from its page. */
 
+import { tab } from "./ui.js";
 import { unfinished } from "./unfinished.js";
 /** @import {Session} from "./session.js" */
 
@@ -18,17 +19,23 @@ const propertyOf = (control) => (/checkbox|radio/.test(control.type) ? "checked"
 export async function keepDraft(session, form) {
   const title = form.closest("article, li, section, main")?.querySelector("h1, h2, h3, p");
   const blank = controlsOf(form).map((control) => [nameOf(control), control.defaultValue]);
-  const id = JSON.stringify([location.hash, title?.textContent, blank]);
+  const id = JSON.stringify([location.hash, tab.patient, title?.textContent, blank]);
   form.dataset.draft = id;
-  const kept = await unfinished(session);
   /** @param {unknown} [draft] */
-  function keep(draft) {
+  async function keep(draft) {
+    const kept = await unfinished(session);
     kept.drafts[id] = draft;
     kept.save();
   }
+  const entered = () =>
+    controlsOf(form).map((control) => [nameOf(control), control[propertyOf(control)]]);
+  for (const type of ["input", "submit"]) form.addEventListener(type, () => keep(entered()));
+  for (const type of ["finished", "reset"]) form.addEventListener(type, () => keep());
+
+  const { drafts } = await unfinished(session);
   // A text must never appear in another case's form.
   if ([...document.forms].some((other) => other !== form && other.dataset.draft === id)) return;
-  for (const [name, value] of kept.drafts[id] ?? []) {
+  for (const [name, value] of drafts[id] ?? []) {
     const control = controlsOf(form).find((found) => nameOf(found) === name);
     if (!control || control[propertyOf(control)] === value) continue;
     control[propertyOf(control)] = value;
@@ -37,8 +44,4 @@ export async function keepDraft(session, form) {
     // A choice may reveal the next control.
     await new Promise((resolve) => setTimeout(resolve));
   }
-  const entered = () =>
-    controlsOf(form).map((control) => [nameOf(control), control[propertyOf(control)]]);
-  for (const type of ["input", "submit"]) form.addEventListener(type, () => keep(entered()));
-  for (const type of ["finished", "reset"]) form.addEventListener(type, () => keep());
 }

@@ -22,10 +22,11 @@ import { t } from "./i18n.js";
  */
 
 export const html = htm.bind(h);
-/** This tab's session, the form that started its latest action, and its unconfirmed writes. */
-export const tab = /** @type {{session?: Session | null, form?: any, writes: number}} */ ({
-  writes: 0,
-});
+/** This tab's session and patient, the form of its latest action, and its unconfirmed writes. */
+export const tab =
+  /** @type {{session?: Session | null, patient?: string, form?: any, writes: number}} */ ({
+    writes: 0,
+  });
 const SLOW_MS = 3000;
 
 /**
@@ -160,6 +161,12 @@ function useAction() {
   return { ...state, run };
 }
 
+/** A double click's second half must not confirm what its first has shown. @param {MouseEvent} event */
+function isFirstClick(event) {
+  if (event.detail > 1) event.preventDefault();
+  return !event.defaultPrevented;
+}
+
 /** Says what has become of an action that takes long. */
 function Slow() {
   const [key, setKey] = useState("");
@@ -184,7 +191,7 @@ export function Button({ action, kind, children, ...attributes }) {
       type="button"
       class=${kind}
       aria-disabled=${busy}
-      onClick=${() => run(action)}
+      onClick=${(/** @type {MouseEvent} */ event) => isFirstClick(event) && run(action)}
       ...${attributes}
     >
       ${children}
@@ -237,7 +244,7 @@ export function Form({ submit, action, kind, cancel, children }) {
     }
     ${children}
     <div class="actions">
-      <button class=${kind} aria-disabled=${busy}>${submit}</button>
+      <button class=${kind} aria-disabled=${busy} onClick=${isFirstClick}>${submit}</button>
       ${cancel && html`<${Button} kind="secondary" action=${discard}>${t("app.cancel")}<//>`}
     </div>
     ${busy && html`<${Slow} />`}

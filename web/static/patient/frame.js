@@ -3,7 +3,7 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { useAlerts } from "../lib/events.js";
 import { Problem } from "../lib/problems.js";
-import { Button, Field, Loaded, Page, html, useLoad } from "../lib/ui.js";
+import { Button, Field, Loaded, Page, html, tab, useLoad } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
 import { entriesModule, linksModule, patientsOf } from "./patient.js";
 /** @import {ComponentChildren as Children} from "preact" */
@@ -60,6 +60,7 @@ export const patientPage = ({ name, permission, load, answer, Body, isLive }) =>
       return { patients, wanted, patient, data, notices };
     }, [session, chosen]);
     const { patients = [], wanted = "", patient, data, notices } = loading.data ?? {};
+    tab.patient = wanted;
     if (isLive) useAlerts(session, loading);
 
     /** @param {string} id */
