@@ -12,7 +12,8 @@ SHOW = """async ([resources, props]) => {
     const {Resource} = await import("/app/lib/fhir.js");
     const {itemOf} = await import("/app/record/summary.js");
     const {RecordView} = await import("/app/record/view.js");
-    const items = JSON.parse(resources).map((it, n) => itemOf(`${n}`, it.by ?? "A", n, it));
+    const idOf = (it, n) => (it.id?.length === 64 ? it.id : `${n}`);
+    const items = JSON.parse(resources).map((it, n) => itemOf(idOf(it, n), it.by ?? "A", n, it));
     const Entry = ({item}) => h(Resource, {resource: item.resource, source: item.author});
     window.box ??= document.querySelector("main").appendChild(document.createElement("div"));
     render(null, box);

@@ -107,7 +107,7 @@ export function Read({ session, patient, query, Frame = Page }) {
     }
     ${items && whole.error && html`<${Failure} error=${whole.error} retry=${whole.reload} />`}
     <${BinaryReader.Provider} value=${readBinary}>
-      ${items && html`<${RecordView} label=${t("cases.patient", { id: shortId(patient) })} items=${items} total=${load.data?.total} Entry=${Entry} />`}
+      ${items && html`<${RecordView} label=${t("cases.patient", { id: shortId(patient) })} items=${items} total=${load.data?.total} Entry=${Entry} read=${readBinary} />`}
     <//>
     ${resources && html`<${Details} summary=${t("clinician.ask.more")}>${ask}<//>`}
   `;

@@ -31,6 +31,8 @@ import { t } from "./i18n.js";
  * @property {import("../record/values.js").Person} person
  * @property {(resource: any, link: any) => any} follow Returns the target of a Reference in
  *   `resource`, or of the one at a path.
+ * @property {import("../record/files.js").FileProps["read"]} [read] Finds a file in the record.
+ * @property {boolean} [isFlat] Whether everything is laid out in full, for printing.
  * @property {Map<any, string>} [authors] The author of each resource.
  * @property {Map<any, {report: string, position: number}>} [places] Where each result is listed.
  */
@@ -101,6 +103,9 @@ const DATES = [
   "sent",
   "timestamp",
 ];
+export const ON_LEDGER = "urn:medlock:extension:care-plan";
+/** The uses of a person's names, the least preferred first. Any other use is in the middle. */
+const NAME_RANKS = { old: -1, maiden: -1, usual: 1, official: 2 };
 const SHARED_DRUG = "urn:medlock:extension:shared-medication";
 /** The elements that an entry's title, badges and facts state. */
 const STATED =
@@ -154,6 +159,12 @@ const hasRunOut = (resource) =>
   !hasEndedStatus(resource) &&
   !isCurrent(resource);
 
+/** Returns a part of what the ledger says about a CarePlan. @param {any} resource */
+export const ledgerPart = (resource, /** @type {string} */ name) =>
+  all(resource, "extension")
+    .flatMap((outer) => (outer?.url === ON_LEDGER ? all(outer, "extension") : []))
+    .find((part) => part?.url === name);
+
 /**
  * Returns the statuses that change a resource's meaning, such as stopped or ruled out.
  * @param {any} resource
@@ -161,6 +172,7 @@ const hasRunOut = (resource) =>
 export const statusesOf = (resource) =>
   ["status", "clinicalStatus", "verificationStatus"]
     .map((name) => statusAt(resource, name))
+    .map((code) => (code === "revoked" && text(ledgerPart(resource, "ended"), "valueCode")) || code)
     .concat(hasRunOut(resource) ? "ended" : "")
     .concat(resource?.doNotPerform ? "do-not-perform" : "")
     .filter((code) => code && !USUAL_STATUSES.includes(code))
@@ -228,13 +240,14 @@ const drugName = (medicine) =>
 /** Returns what a resource is about, without its value. @param {any} resource */
 export function subjectOf(resource, around = ALONE) {
   const kind = text(resource, "resourceType");
-  const [name] = all(resource, "name");
+  const rank = (/** @type {any} */ name) => Object(NAME_RANKS)[text(name, "use")] ?? 0;
+  const [name] = all(resource, "name").sort((a, b) => rank(b) - rank(a));
   // A bill's type is only an insurer's code, such as "institutional".
   const [concept] = BILLS.includes(kind) ? [] : CONCEPTS.flatMap((path) => all(resource, path));
   const title =
     (kind === "FamilyMemberHistory" &&
       joined(": ", nameOf(resource.relationship), namesAt(resource, "condition.code"))) ||
-    text(resource, "title", "name", "name.text", "medicationReference.display") ||
+    text({ ...resource, name }, "title", "name", "name.text", "medicationReference.display") ||
     (kind === "Bundle" ? text(resource, "entry.resource.title") : "") ||
     joined(" ", ...texts(name, "given"), text(name, "family")) ||
     nameOf(concept) ||

@@ -2,17 +2,17 @@
 
 import { generate } from "lean-qr";
 import { cardCode } from "../lib/card.js";
-import { grouped } from "../lib/fhir.js";
 import { encryptionKey } from "../lib/hpke.js";
 import { QrCode } from "../lib/qr.js";
 import { emergencySummary } from "../lib/records.js";
 import { Button, Details, download, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
+import { RecordView } from "../record/view.js";
 import { summaryOf } from "./entries.js";
-import { OpenedEntry } from "./entry.js";
 import { patientPage, shortNumber } from "./frame.js";
+import { Opened } from "./opened.js";
 import { printEntries } from "./print.js";
-/** @import {Entry} from "./entries.js" */
+/** @import {ViewProps} from "../record/summary.js" */
 /** @import {BodyProps} from "./frame.js" */
 /** @import {Patient} from "./patient.js" */
 
@@ -37,6 +37,9 @@ async function load(patient) {
   };
 }
 
+/** The card is only a part of the record. @param {ViewProps} props */
+const show = (props) => html`<${RecordView} ...${props} isWhole=${false} isFlat />`;
+
 /** @param {BodyProps<typeof load>} props */
 function Body({ data: { code, entries }, view: { patient } }) {
   return html` <section class="notice bad emergency-card">
@@ -51,7 +54,7 @@ function Body({ data: { code, entries }, view: { patient } }) {
         </div>
       </div>
     </section>
-    <${EntryList} ...${{ patient, entries }} />
+    ${entries.length > 0 && html`<${Opened} listed=${entries} ...${{ patient, show }} />`}
     <div class="no-print">
       <p class="muted">${t("patient.card.footnote")}</p>
       <${Details}><code>${code}</code><//>
@@ -79,26 +82,4 @@ async function savePicture(code) {
   pen.drawImage(modules, (width - side) / 2, top, side, side);
   pen.fillText(t("patient.card.heading"), width / 2, top - 60, 0.9 * width);
   download("medlock-card.png", await picture.convertToBlob(), "image/png");
-}
-
-/**
- * Lists entries, with unreadable ones first because one could be an allergy.
- * @param {{patient: Patient, entries: Entry[]}} props
- */
-function EntryList({ patient, entries }) {
-  const failed = entries.filter((entry) => entry.error);
-  const groups = grouped(
-    entries.filter((entry) => !entry.error),
-    (entry) => entry.label.kind,
-  );
-  if (failed.length) groups.unshift({ heading: t("patient.record.failed"), items: failed });
-  return groups.map(
-    ({ heading, items }) =>
-      html`<section class="card entries" key=${heading}>
-        <h2>${heading}</h2>
-        <ul class="list">
-          ${items.map((entry) => html`<li key=${entry.id}><${OpenedEntry} ...${{ patient, entry }} /></li>`)}
-        </ul>
-      </section>`,
-  );
 }

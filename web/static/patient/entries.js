@@ -2,6 +2,7 @@
 
 import { fromUtf8, utf8 } from "../lib/bytes.js";
 import { clearCache } from "../lib/database.js";
+import { unreachable } from "../lib/problems.js";
 import { RecordReader, emergencySummary, restrictedCategory } from "../lib/records.js";
 import { t } from "../lib/i18n.js";
 import { Patient } from "./patient.js";
@@ -180,6 +181,17 @@ function hideDisplays(patient, resource) {
  * @param {Patient} patient @param {Entry} entry
  */
 export async function openEntry(patient, entry) {
+  const { raw, resource } = await decrypted(patient, entry);
+  if (resource?.resourceType !== "CarePlan") return { raw, resource };
+  const { planElements } = await import("./plan-status.js").catch(unreachable);
+  const elements = await planElements(patient, entry, resource);
+  if (!elements.status) return { raw, resource };
+  const exact = { ...JSON.parse(fromUtf8(raw), withDigits), ...elements };
+  return { raw: utf8(JSON.stringify(exact)), resource: { ...resource, ...elements } };
+}
+
+/** @param {Patient} patient @param {Entry} entry */
+async function decrypted(patient, entry) {
   if (entry.error) throw entry.error;
   let raw = await readerOf(patient, entry.id).content(entry);
   try {

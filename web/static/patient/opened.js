@@ -1,4 +1,4 @@
-/** Decrypts a patient's record step by step, for the home page and the record page. */
+/** Decrypts a patient's record step by step, for each page that shows it. */
 
 import { createContext } from "preact";
 import { useContext, useEffect, useState } from "preact/hooks";
@@ -74,7 +74,13 @@ export function Opened({ patient, listed, kinds, show }) {
     })();
     return () => (isShown = false);
   }, [listed]);
-  return html`<${Owner.Provider} value=${patient}>${show({ ...state, Entry: OwnEntry })}<//>`;
+  /** @param {string} id @param {string} [version] */
+  async function read(id, version) {
+    const { entry } = state.items.find((item) => item.id === id) ?? {};
+    if (!entry || (version && Number(version) !== entry.record.version)) return null;
+    return (await openEntry(patient, entry)).resource;
+  }
+  return html`<${Owner.Provider} value=${patient}>${show({ ...state, Entry: OwnEntry, read })}<//>`;
 }
 
 /** Returns the summary for the home page, once the record is listed. @param {Patient} patient */

@@ -1,5 +1,6 @@
 /** Shows a patient's care plans and records their responses. */
 
+import { ledgerPart } from "../lib/fhir.js";
 import { Button, Field, Form, html } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
 import { entriesOf, openEntry } from "./entries.js";
@@ -8,8 +9,6 @@ import { Note, Reveal, patientPage } from "./frame.js";
 /** @import {Entry} from "./entries.js" */
 /** @import {View} from "./frame.js" */
 /** @import {Patient} from "./patient.js" */
-
-const ON_LEDGER = "urn:medlock:extension:care-plan";
 
 export default patientPage({
   name: "plan",
@@ -55,8 +54,7 @@ async function load(patient) {
  */
 async function citationOf(patient, entry) {
   const { resource } = await openEntry(patient, entry).catch(() => ({ resource: null }));
-  const found = [resource?.extension].flat().find((each) => each?.url === ON_LEDGER);
-  return found?.extension?.[0]?.valueString;
+  return ledgerPart(resource, "document")?.valueString;
 }
 
 /** @param {{id: string, plan: any, entry?: Entry, owner?: string, view: View}} props */
@@ -90,7 +88,7 @@ function Plan({ id, plan, entry, owner, view: { patient, done } }) {
     <h2>
       ${t(`patient.plan.${plan.version > 1 ? "revised" : "proposed"}`, { who, date: date(plan.proposed_ms) })}
     </h2>
-    ${entry ? html`<${OpenedEntry} ...${{ patient, entry }} />` : html`<p>${t("patient.plan.unreadable", { who })}</p>`}
+    ${entry ? html`<${OpenedEntry} key=${plan.answer} ...${{ patient, entry }} />` : html`<p>${t("patient.plan.unreadable", { who })}</p>`}
     ${plan.answer && html`<p><strong>${t(`patient.plan.answers.${plan.answer}`, { date: date(plan.answered_ms) })}</strong></p>`}
     <${Note} patient=${patient} hash=${plan.note} owner=${owner} />
     ${

@@ -40,8 +40,9 @@ function Body({ data: listed, view: { patient, done } }) {
   }
   async function printAll() {
     setFlat(true);
+    // On a phone, `print` returns before the page has been laid out for printing.
+    addEventListener("afterprint", () => setFlat(false), { once: true });
     await printEntries();
-    setFlat(false);
   }
   /** @param {ViewProps} props */
   const show = (props) =>

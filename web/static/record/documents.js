@@ -7,12 +7,15 @@ import { useContext, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { fromBase64url } from "../lib/bytes.js";
 import { Around } from "../lib/fhir.js";
 import { Problem } from "../lib/problems.js";
-import { Button, Details, download, html } from "../lib/ui.js";
+import { Button, Details, Loaded, download, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { wordsOf } from "./elements.js";
+import { BINARY, filesOf } from "./files.js";
 import { inOrder, text } from "./values.js";
 /** @import {Bytes} from "../lib/bytes.js" */
+/** @import {RecordContext} from "../lib/fhir.js" */
 /** @import {FileProps} from "./files.js" */
+/** @import {Item} from "./summary.js" */
 
 /** Any other type is saved as `.bin`, so that a double click does not run it. */
 const EXTENSIONS = new Map([
@@ -36,40 +39,97 @@ const TEXT = /^(text\/(?!rtf)|application\/(.+\+)?(json|xml)$)/;
 const HTML = ["text/html", "application/xhtml+xml"];
 /** A CDA section states its content as text. Its entries repeat that in codes, or negate a code. */
 const CDA_ENTRY = /<entry(?:\s[^<>]*)?(?<!\/)>.*?(?:<\/entry\s*>|$)/gs;
-const BINARY = /(?:^|\/)Binary\/([0-9a-f]{64})(?:\/_history\/(\d+))?$/;
 /** Laying out a longer text would freeze the page. */
 const TEXT_BYTES_MAX = 1 << 20;
 
+/**
+ * Returns a file's content. `file` is an Attachment or a Binary in `resource`.
+ * @param {any} file @param {any} resource @param {RecordContext} around
+ */
+async function contentOf(file, resource, { follow, read }) {
+  async function source() {
+    if (file.data) return file;
+    const [, id, version] = file.url.match(BINARY) ?? [];
+    if (id) return read?.(id, version);
+    // The command line keeps an author's own IDs.
+    const isOwn = /^(urn:uuid:|Binary\/)[^/]+$/.test(file.url);
+    return isOwn && follow(resource, { reference: file.url });
+  }
+  const found = await source();
+  if (!found?.data) throw new Problem("content.elsewhere");
+  const bytes = bytesOf(found.data);
+  const declared = (text(found, "contentType") || text(file, "contentType")).toLowerCase();
+  return { bytes, type: declared.split(";")[0].trim(), charset: charsetOf(bytes, declared) };
+}
+
+/** Returns whether a file's stated type allows it to be one of `types`. @param {any} file */
+function mayBe(file, /** @type {RegExp[]} */ ...types) {
+  const type = text(file, "contentType").toLowerCase().split(";")[0].trim();
+  return !type || types.some((pattern) => pattern.test(type));
+}
+
+/**
+ * Returns what the documents of each item say, and how many items have a file that is not text or
+ * did not open. A Binary that no entry describes can be very large, so it is not fetched.
+ * @param {Item[]} items @param {RecordContext} around
+ */
+export async function lettersOf(items, around) {
+  const contents = new Map();
+  const unread = new Set();
+  for (const item of items) {
+    /** @param {unknown} error */
+    function noteUnread(error) {
+      if (!(error instanceof Problem)) throw error;
+      unread.add(item);
+    }
+    let { resource } = item;
+    if (item.kind === "DocumentReference")
+      resource ??= await around.read?.(item.id).catch(noteUnread);
+    if (!resource) unread.add(item);
+    const said = [resource];
+    for (const file of filesOf(resource)) {
+      const content =
+        mayBe(file, TEXT) && (await contentOf(file, resource, around).catch(noteUnread));
+      const letter = content && letterOf(content);
+      if (letter) said.push({ text: letter.words ?? letter.written });
+      else unread.add(item);
+    }
+    if (said.length > 1 || !item.resource) contents.set(item, said);
+  }
+  return { contents, unread: unread.size };
+}
+
+/** Shows a file without a click, for printing. @param {{file: any, resource: any}} props */
+function Printed({ file, resource }) {
+  const around = useContext(Around);
+  const load = useLoad(async () => {
+    if (!resource || !mayBe(file, TEXT, IMAGE)) return null;
+    return viewOf(await contentOf(file, resource, around));
+  }, [file.data, file.url]);
+  return html`${text(file, "title") && html`<p>${text(file, "title")}</p>`}
+    <${Loaded} load=${load}>${load.data ?? html`<p>${t("document.not_printed")}</p>`}<//>`;
+}
+
 /** @param {FileProps & {file: any}} props `file` is an Attachment or a Binary in `resource`. */
 export function Document({ file, resource, read }) {
-  const { follow } = useContext(Around);
+  const around = useContext(Around);
   const [opened, setOpened] = useState(
     /** @type {{view: unknown, save: () => void} | null} */ (null),
   );
   useLayoutEffect(() => setOpened(null), [file.data, file.url]);
   const title = text(file, "title");
 
-  async function source() {
-    if (file.data) return file;
-    const [, id, version] = file.url.match(BINARY) ?? [];
-    if (id) return read(id, version);
-    // The command line keeps an author's own IDs.
-    const isOwn = /^(urn:uuid:|Binary\/)[^/]+$/.test(file.url);
-    return isOwn && follow(resource, { reference: file.url });
-  }
   async function open() {
-    const found = await source();
-    if (!found?.data) throw new Problem("content.elsewhere");
-    const bytes = bytesOf(found.data);
-    const declared = (text(found, "contentType") || text(file, "contentType")).toLowerCase();
-    const type = declared.split(";")[0].trim();
+    const content = await contentOf(file, resource, { ...around, read });
+    const { bytes, type } = content;
     const save = () => download(`medlock-document.${EXTENSIONS.get(type) ?? "bin"}`, bytes);
-    const view = await viewOf(bytes, type, charsetOf(bytes, declared));
+    const view = await viewOf(content);
     if (!view) save();
     setOpened({ view, save });
   }
   const verb = opened ? "close" : "open";
   return html`<div class="document">
+    ${around.isFlat && !opened?.view && html`<${Printed} ...${{ file, resource }} />`}
     <${Button} kind="link" action=${opened ? () => setOpened(null) : open}
       >${t(`document.${verb}${title ? "_named" : ""}`, { title })}<//
     >
@@ -108,13 +168,28 @@ function charsetOf(bytes, declared) {
 
 /**
  * Renders a text or an image. Returns null for any other file, and for one that does not decode.
- * @param {Bytes} bytes @param {string} type @param {string} charset
+ * @param {Awaited<ReturnType<typeof contentOf>>} content
  */
-async function viewOf(bytes, type, charset) {
+async function viewOf(content) {
+  const { bytes, type } = content;
   if (IMAGE.test(type)) {
     const bitmap = await createImageBitmap(new Blob([bytes], { type })).catch(() => null);
     return bitmap && html`<${Picture} bitmap=${bitmap} />`;
   }
+  const letter = letterOf(content);
+  if (!letter) return null;
+  const source = html`<pre>${inOrder(letter.written)}</pre>`;
+  if (letter.words === undefined) return source;
+  return html`<p class="notice warning">${t("document.text_only")}</p>
+    <pre>${inOrder(letter.words)}</pre>
+    <div class="no-print"><${Details}>${source}<//></div>`;
+}
+
+/**
+ * Decodes a text. If it is markup, `words` is what it says.
+ * @param {Awaited<ReturnType<typeof contentOf>>} content
+ */
+function letterOf({ bytes, type, charset }) {
   if (!TEXT.test(type) || bytes.length > TEXT_BYTES_MAX) return null;
   let written;
   try {
@@ -122,13 +197,10 @@ async function viewOf(bytes, type, charset) {
   } catch {
     return null; // A guess at the encoding could turn "µg" into "g".
   }
-  const source = html`<pre>${inOrder(written)}</pre>`;
   const body = type.endsWith("xml") ? written.indexOf("<structuredBody") : -1;
-  if (body < 0 && !HTML.includes(type)) return source;
+  if (body < 0 && !HTML.includes(type)) return { written };
   const markup = HTML.includes(type) ? written : written.slice(body).replace(CDA_ENTRY, "");
-  return html`<p class="notice warning">${t("document.text_only")}</p>
-    <pre>${inOrder(wordsOf(markup))}</pre>
-    <${Details}>${source}<//>`;
+  return { written, words: wordsOf(markup) };
 }
 
 /** A canvas needs no URL, which could be opened as a page. @param {{bitmap: ImageBitmap}} props */

@@ -9,11 +9,12 @@ import { Loaded, html, useLoad } from "../lib/ui.js";
  *   person's record, or nothing if there is none.
  */
 
+export const BINARY = /(?:^|\/)Binary\/([0-9a-f]{64})(?:\/_history\/(\d+))?$/;
 const DEPTH_MAX = 24;
 const ATTACHMENT = /^(attachment|content|document|form|photo|presentedForm|.+Attachment)$/;
 
 /** Returns the Attachments and Binaries at any depth. @param {any} value @returns {any[]} */
-function filesOf(value, name = "", depth = 0) {
+export function filesOf(value, name = "", depth = 0) {
   if (!value || typeof value !== "object" || depth > DEPTH_MAX) return [];
   // A URL that starts with "#" names a contained Binary, which is found by itself.
   const hasContent = value.data || (typeof value.url === "string" && !value.url.startsWith("#"));

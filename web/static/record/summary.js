@@ -19,6 +19,8 @@ import { all, dayOf, text, texts } from "./values.js";
  * @property {string} [label] Tells several records on one page apart.
  * @property {number} [total] The number of items once all are decrypted.
  * @property {boolean} [isWhole] Whether the user's access covers the whole record.
+ * @property {boolean} [isFlat] Lists every entry once and in full, for printing.
+ * @property {import("./files.js").FileProps["read"]} [read] Returns the resource of any item.
  */
 
 const SHOWN_MORE = 50;
@@ -127,13 +129,17 @@ export const Entries = ({ items, Entry, first = 10 }) =>
 
 /**
  * A collapsed section whose content is rendered only while it is open.
- * @param {{summary: Children, children: () => Children}} props
+ * @param {{summary: Children, open?: boolean, children: () => Children}} props
  */
-export function Fold({ summary, children }) {
+export function Fold({ summary, open, children }) {
   const [isOpen, setOpen] = useState(false);
-  return html`<details class="fold" onToggle=${(/** @type {any} */ it) => setOpen(it.target.open)}>
+  return html`<details
+    class="fold"
+    open=${open}
+    onToggle=${(/** @type {any} */ it) => setOpen(it.target.open)}
+  >
     <summary>${summary}</summary>
-    ${isOpen && children()}
+    ${(open || isOpen) && children()}
   </details>`;
 }
 
@@ -142,8 +148,13 @@ export function Fold({ summary, children }) {
  * earlier "latest result" could be wrong.
  * @param {ViewProps & {isNamed?: boolean, children: Children}} props
  */
-export function Summary({ items, Entry, total = 0, isWhole, isNamed, children }) {
-  const around = useMemo(() => contextOf(items), [items]);
+export function Summary({ items, Entry, total = 0, isWhole, isNamed, isFlat, read, children }) {
+  const around = useMemo(() => ({ ...contextOf(items), isFlat, read }), [items, isFlat]);
+  // A prescription states its Medication, which would look like a second, past medicine.
+  const stated = useMemo(
+    () => new Set(items.map(({ resource }) => around.follow(resource, "medicationReference"))),
+    [around],
+  );
   const isLoading = items.length < total;
   const failed = items.filter(({ error }) => error).length;
   const isKnown = isWhole && !failed && !items.some(({ kind }) => OPAQUE.includes(kind));
@@ -153,7 +164,10 @@ export function Summary({ items, Entry, total = 0, isWhole, isNamed, children })
   /** @param {string} group */
   function card(group) {
     const own = newestFirst(items.filter((item) => item.group === group && !item.error));
-    const [current, past] = [own.filter(applies), own.filter((item) => !applies(item))];
+    const current = own.filter(applies);
+    const past = own.filter(
+      (item) => !applies(item) && !(item.resource && stated.has(item.resource)),
+    );
     const none = isLoading ? "still_opening" : isKnown ? `no_${group}` : "none_seen";
     return html`<section class="card entries">
       <h2>${t(`fhir.groups.${group}`)}</h2>
@@ -161,8 +175,8 @@ export function Summary({ items, Entry, total = 0, isWhole, isNamed, children })
       ${(isLoading || !current.length) && html`<p>${t(`record.${none}`)}</p>`}
       ${
         past.length > 0 &&
-        html`<${Fold} summary=${t("record.not_current", { count: past.length })}
-          >${() => html`<${Entries} items=${past} Entry=${Entry} />`}<//
+        html`<${Fold} summary=${t("record.not_current", { count: past.length })} open=${isFlat}
+          >${() => html`<${Entries} items=${past} Entry=${Entry} first=${isFlat ? Infinity : 10} />`}<//
         >`
       }
     </section>`;

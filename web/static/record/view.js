@@ -1,17 +1,21 @@
 /** A record as patients and clinicians see it: a summary, then results, visits and the rest. */
 
-import { useContext, useMemo, useState } from "preact/hooks";
+import { useContext, useMemo, useRef, useState } from "preact/hooks";
 import { Around, Badges, GROUPS, subjectOf } from "../lib/fhir.js";
-import { Details, Field, html } from "../lib/ui.js";
+import { unreachable } from "../lib/problems.js";
+import { Details, Field, Loaded, html, useLoad } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
+import { wordsOf } from "./elements.js";
+import { BINARY, filesOf } from "./files.js";
 import { Results, isResult } from "./results.js";
 import { Entries, Fold, Paged, Summary, applies, byReport } from "./summary.js";
-import { dayOf, joined, plain } from "./values.js";
+import { dayOf, joined, plain, text } from "./values.js";
 /** @import {ComponentChildren as Children} from "preact" */
 /** @import {RecordContext} from "../lib/fhir.js" */
 /** @import {Item, ViewProps} from "./summary.js" */
 
-const SEARCHED = /^(text|display|title|description|conclusion|valueString|patientInstruction)$/;
+const SEARCHED =
+  /^(text|div|display|title|description|conclusion|(value|content)String|patientInstruction)$/;
 const NO_FILTER = { search: "", group: "", author: "", from: "", to: "" };
 const SHOWN_FIRST = 5;
 /** A record with more entries collapses its less important sections. */
@@ -21,10 +25,7 @@ const LASTING = ["Condition", "Flag", "DetectedIssue", "Device", "DeviceUseState
 /** The paths that lead from an entry to its visit. */
 const TO_VISIT = ["encounter", "context", "context.encounter", "item.encounter"];
 
-/**
- * `isFlat` lists every entry in full, for printing. The children follow the record.
- * @param {ViewProps & {isFlat?: boolean, children?: Children}} props
- */
+/** The children follow the record. @param {ViewProps & {children?: Children}} props */
 export const RecordView = ({ children, ...props }) =>
   html`<${Summary} ...${props}><${Browser} ...${props} />${children}<//>`;
 
@@ -33,33 +34,50 @@ const folded = (words) => words.normalize("NFD").replace(/\p{M}/gu, "").toLowerC
 
 /** Returns the texts that people wrote in a resource. @param {any} value @returns {string[]} */
 const wordsIn = (value, name = "", depth = 0) =>
-  value && typeof value === "object" && depth < 10
+  value && typeof value === "object" && depth < 24
     ? Object.entries(value).flatMap(([key, each]) => wordsIn(each, key, depth + 1))
     : typeof value === "string" && SEARCHED.test(name)
-      ? [value]
+      ? [name === "div" ? wordsOf(value) : value]
       : [];
 
-/** @param {Item} item @param {RecordContext} around */
-const searchText = ({ resource, kind, author, title }, around) =>
-  folded(
-    [title || subjectOf(resource, around), plain("kinds", kind), author, wordsIn(resource)].join(),
-  );
+/** @param {Item} item @param {RecordContext} around @param {unknown} letter */
+function searchText({ resource, kind, author, title }, around, letter) {
+  const heading = [title || subjectOf(resource, around), plain("kinds", kind), author];
+  return folded([heading, wordsIn([resource, letter])].join());
+}
 
-/** @param {ViewProps & {isFlat?: boolean}} props */
+/** Drops each Binary that another entry shows as its file. @param {Item[]} items */
+function withoutAttached(items) {
+  if (!items.some(({ kind }) => kind === "Binary")) return items;
+  const links = items.flatMap(({ resource }) => filesOf(resource)).map((it) => text(it, "url"));
+  // A link to one version leaves the latest one to be shown by itself.
+  const attached = new Set(links.map((url) => url.match(BINARY)).map((it) => !it?.[2] && it?.[1]));
+  return items.filter(({ id, kind }) => kind !== "Binary" || !attached.has(id));
+}
+
+/** @param {ViewProps} props */
 function Browser({ items, Entry, isFlat, label }) {
   const around = useContext(Around);
   const [filter, setFilter] = useState(NO_FILTER);
   const { search, group, author, from, to } = filter;
   const isFiltered = Object.values(filter).some((each) => each.trim());
   const readable = useMemo(() => {
-    const opened = items.filter(({ error }) => !error);
+    const opened = withoutAttached(items.filter(({ error }) => !error));
     return byReport(opened, around).flat();
   }, [items]);
-  const index = useMemo(() => new Map(), [items, t("record.search")]);
   const words = folded(search).match(/\S+/g) ?? [];
+  // Letters are fetched for the first search only, because a clinician's reads are logged.
+  const hasSearched = useRef(false);
+  hasSearched.current ||= words.length > 0;
+  const letters = useLoad(async () => {
+    if (!hasSearched.current) return null;
+    return (await import("./documents.js").catch(unreachable)).lettersOf(readable, around);
+  }, [readable, hasSearched.current]);
+  const index = useMemo(() => new Map(), [items, letters.data, t("record.search")]);
   /** @param {Item} item */
   function matches(item) {
-    if (words.length && !index.has(item)) index.set(item, searchText(item, around));
+    if (words.length && !index.has(item))
+      index.set(item, searchText(item, around, letters.data?.contents.get(item)));
     // A date without a day or a month matches if any of its days does.
     const day = item.date.slice(0, 10);
     return (
@@ -83,8 +101,8 @@ function Browser({ items, Entry, isFlat, label }) {
   function section(name) {
     const heading = t(`fhir.groups.${name}`);
     let own = found.filter((item) => item.group === name);
+    if ((isFlat || !isFiltered) && ["allergies", "medicines"].includes(name)) return null;
     if (isFlat) return list(heading, own);
-    if (!isFiltered && ["allergies", "medicines"].includes(name)) return null;
     if (!isFiltered && name === "insurance") own = own.filter((item) => !visitOf(item));
     if (name === "results")
       return [
@@ -129,6 +147,7 @@ function Browser({ items, Entry, isFlat, label }) {
       onInput=${(/** @type {any} */ event) => setFilter({ ...filter, [name]: event.target.value })}
       ...${attributes}
     />`;
+  const unread = letters.data?.unread ?? 0;
   const any = ["", t("record.any")];
   const groups = Object.keys(GROUPS).filter((name) => readable.some((it) => it.group === name));
   const authors = [...new Set(readable.map((item) => item.author))].sort();
@@ -138,7 +157,7 @@ function Browser({ items, Entry, isFlat, label }) {
       items.filter(({ error }) => error),
       false,
     )}
-    <div role="search" aria-label=${label} class="no-print">
+    <div role="search" aria-label=${label} class="no-print" hidden=${isFlat}>
       ${field("search", { type: "search", autocomplete: "off", spellcheck: false })}
       <${Details} summary=${t("record.filter")}>
         <div class="filter">
@@ -149,6 +168,12 @@ function Browser({ items, Entry, isFlat, label }) {
       <//>
     </div>
     <p aria-live="polite">${isFiltered && t("record.found", { count: found.length })}</p>
+    ${
+      words.length > 0 &&
+      html`<${Loaded} load=${letters}>
+        ${unread > 0 && html`<p class="notice warning">${t("record.not_searched", { count: unread })}</p>`}
+      <//>`
+    }
     ${Object.keys(GROUPS).map(section)}`;
 }
 
