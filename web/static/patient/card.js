@@ -50,7 +50,9 @@ function Body({ data: { code, entries }, view: { patient } }) {
         <p class="muted">${t("patient.card.number", { number: shortNumber(patient.id) })}</p>
         <div class="actions">
           <${Button} action=${() => savePicture(code)}>${t("patient.card.picture")}<//>
-          <${Button} kind="secondary" action=${printEntries}>${t("patient.print")}<//>
+          <${Button} kind="secondary" action=${() => patient.confirm().then(printEntries)}
+            >${t("patient.print")}<//
+          >
         </div>
       </div>
     </section>

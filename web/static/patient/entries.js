@@ -196,7 +196,7 @@ async function decrypted(patient, entry) {
   let raw = await readerOf(patient, entry.id).content(entry);
   try {
     const resource = JSON.parse(fromUtf8(raw));
-    if (patient.categories.length && hideDisplays(patient, resource)) {
+    if (patient.isLimited && hideDisplays(patient, resource)) {
       const exact = JSON.parse(fromUtf8(raw), withDigits);
       hideDisplays(patient, exact);
       raw = utf8(JSON.stringify(exact));

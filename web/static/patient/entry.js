@@ -13,8 +13,10 @@ import { shortNumber } from "./frame.js";
 export function OpenedEntry({ patient, entry }) {
   // A file can be very large, so it is fetched only when the user opens it.
   const isSkipped = entry.error || entry.resource || entry.label.kind === "Binary";
+  const { confirm } = patient;
+  const open = () => confirm().then(() => openEntry(patient, entry));
   const load = useLoad(
-    async () => (isSkipped ? null : (await openEntry(patient, entry)).resource),
+    async () => (isSkipped ? null : (await open()).resource),
     [entry.record.content.ciphertext, isSkipped],
   );
   const { writer, record } = entry;
@@ -30,15 +32,16 @@ export function OpenedEntry({ patient, entry }) {
     if (!found || (version && Number(version) !== found.record.version)) return null;
     return (await openEntry(patient, found)).resource;
   }
-  const save = async () =>
-    download(`medlock-${entry.id.slice(-6)}.bin`, (await openEntry(patient, entry)).raw);
+  const save = async () => download(`medlock-${entry.id.slice(-6)}.bin`, (await open()).raw);
   const file =
     entry.label.kind === "Binary"
-      ? html`<${LazyDocument} file=${{ url: `Binary/${entry.id}` }} read=${read} />`
+      ? html`<${LazyDocument} file=${{ url: `Binary/${entry.id}` }} ...${{ read, confirm }} />`
       : html`<${Button} kind="link" action=${save}>${t("patient.record.save_file")}<//>`;
   const resource = entry.resource ?? load.data;
   if (resource)
-    return html`<${Resource} ...${{ resource, source }} /><${Files} ...${{ resource, read }} />`;
+    return html`<${Resource} ...${{ resource, source }} /><${Files}
+        ...${{ resource, read, confirm }}
+      />`;
   return html`<div class="resource">
     <h3>${titleOf(entry.label)}</h3>
     <p class="muted">${date(entry.record.timestamp_ms)} · ${source}</p>

@@ -37,6 +37,11 @@ export class Patient {
     return Boolean(this.appointment?.except_restricted);
   }
 
+  /** Whether the user is a proxy from whom some entries are withheld. */
+  get isLimited() {
+    return this.lacksRestricted || this.categories.length > 0;
+  }
+
   /** Throws unless a proxy's appointment is still the one with which the page was loaded. */
   confirm = async () => {
     if (!this.appointment) return;

@@ -22,7 +22,7 @@ export default patientPage({
   permission: "read",
   load: wholeRecordOf,
   answer: (entries, patient) =>
-    t(`patient.record.${patient.categories.length ? "answer_part" : "answer"}`, {
+    t(`patient.record.${patient.isLimited ? "answer_part" : "answer"}`, {
       count: entries.length,
       authors: listed([...new Set(entries.map((entry) => authorOf(patient, entry)))]),
     }),
@@ -34,11 +34,13 @@ function Body({ data: listed, view: { patient, done } }) {
   const [isFlat, setFlat] = useState(false);
   /** @param {Entry[]} entries */
   async function save(entries) {
+    await patient.confirm();
     const { text, leftOut } = await bundleOf(patient, entries);
     download("medlock-record.json", text, "application/fhir+json");
     await done(t("patient.record.saved", { count: leftOut }));
   }
   async function printAll() {
+    await patient.confirm();
     setFlat(true);
     // On a phone, `print` returns before the page has been laid out for printing.
     addEventListener("afterprint", () => setFlat(false), { once: true });
