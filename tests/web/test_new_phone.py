@@ -176,10 +176,11 @@ def test_home_reminds_until_the_current_key_has_a_sheet(
     devices: Devices, consortium: Consortium
 ) -> None:
     phone = own_device(Patient(consortium, devices), devices, "patient/home")
-    shows(phone, REMINDER, WARNING)
+    shows(phone, REMINDER)
     check(phone)
     go(phone, REMINDER)
     unlock(phone, consortium.passphrase)
+    shows(phone, WARNING)
     read_sheet(phone)
     press(phone, "I have printed it or written it down")
     shows(phone, "Your sheet is ready")

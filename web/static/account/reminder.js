@@ -22,6 +22,5 @@ export function StorageWarning({ advice }) {
 export const SheetReminder = () =>
   html`<section class="notice">
     <h2>${t("account.sheet.missing")}</h2>
-    <${StorageWarning} advice="after" />
     <a class="button" href=${href("account/sheet")}>${t("account.sheet.make")}</a>
   </section>`;

@@ -6,6 +6,7 @@ import { QrCode } from "../lib/qr.js";
 import { sheetCode } from "../lib/sheet.js";
 import { Button, Loaded, Page, href, html, useLoad } from "../lib/ui.js";
 import { date, t } from "../lib/i18n.js";
+import { StorageWarning } from "./reminder.js";
 /** @import {PageProps} from "../lib/ui.js" */
 /** @import {Wallet} from "../lib/wallet.js" */
 
@@ -16,6 +17,7 @@ const SCANNED_KEYS_MAX = 8;
 export default function SheetPage({ session }) {
   return html`<${Page} title=${t("account.sheet.title")} answer=${t("account.sheet.answer")}>
     <${Sheet} wallet=${session.wallet} kept=${session.store} />
+    ${session.store && html`<${StorageWarning} advice="after" />`}
   <//>`;
 }
 
