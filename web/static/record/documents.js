@@ -111,7 +111,7 @@ function Printed({ file, resource }) {
 }
 
 /** @param {FileProps & {file: any}} props `file` is an Attachment or a Binary in `resource`. */
-export function Document({ file, resource, read }) {
+export function Document({ file, resource, read, confirm }) {
   const around = useContext(Around);
   const [opened, setOpened] = useState(
     /** @type {{view: unknown, save: () => void} | null} */ (null),
@@ -120,12 +120,17 @@ export function Document({ file, resource, read }) {
   const title = text(file, "title");
 
   async function open() {
+    await confirm?.();
     const content = await contentOf(file, resource, { ...around, read });
     const { bytes, type } = content;
     const save = () => download(`medlock-document.${EXTENSIONS.get(type) ?? "bin"}`, bytes);
     const view = await viewOf(content);
     if (!view) save();
     setOpened({ view, save });
+  }
+  async function save() {
+    await confirm?.();
+    opened?.save();
   }
   const verb = opened ? "close" : "open";
   return html`<div class="document">
@@ -136,7 +141,7 @@ export function Document({ file, resource, read }) {
     ${
       opened &&
       html`${opened.view ?? html`<p role="status">${t("document.saved")}</p>`}
-        <${Button} kind="link" action=${opened.save}>${t("patient.record.save_file")}<//>`
+        <${Button} kind="link" action=${save}>${t("patient.record.save_file")}<//>`
     }
   </div>`;
 }

@@ -7,6 +7,7 @@ import { Loaded, html, useLoad } from "../lib/ui.js";
  * @property {any} resource
  * @property {(id: string, version?: string) => Promise<any>} read Returns a Binary of the same
  *   person's record, or nothing if there is none.
+ * @property {() => Promise<void>} [confirm] Throws if the user may no longer read the record.
  */
 
 export const BINARY = /(?:^|\/)Binary\/([0-9a-f]{64})(?:\/_history\/(\d+))?$/;
