@@ -21,6 +21,7 @@ from ledger.schema.consent import (
     AccessDecide,
     AccessDispute,
     AccessResolve,
+    ProxyName,
     ProxyRevoke,
     ReaderIntroduce,
 )
@@ -218,7 +219,11 @@ def _consents_and_accesses(harness: Harness) -> list[list[Prepared]]:
             harness.prepared(
                 "anna", grant(FOR_B), AccessDecide(case_of("anna", "please"), "permit", FOR_B)
             ),
-            harness.prepared("anna", ProxyRevoke(person("anna"), person("carol"))),
+            harness.prepared(
+                "anna",
+                ProxyName(person("carol"), digest("Aunt Carol")),
+                ProxyRevoke(person("anna"), person("carol")),
+            ),
             harness.prepared("carol", revoke(FOR_B)),
         ],
         [

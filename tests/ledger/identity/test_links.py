@@ -408,6 +408,7 @@ WITHOUT_LINKS = {
         "access.resolve reader.introduce erasure.attest identity.approve identity.cancel "
         "identity.complete identity.overrule"
     ),
+    "it concerns only the sender's own id": "proxy.name",
     "no existing patient is concerned": (
         "patient.register principal.enroll key.lease lease.delegate organization.rekey "
         "principal.block custodians.name custodians.approve handover.offer handover.accept "
