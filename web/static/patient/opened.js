@@ -80,7 +80,9 @@ export function Opened({ patient, listed, kinds, show }) {
     if (!entry || (version && Number(version) !== entry.record.version)) return null;
     return (await openEntry(patient, entry)).resource;
   }
-  return html`<${Owner.Provider} value=${patient}>${show({ ...state, Entry: OwnEntry, read })}<//>`;
+  return html`<${Owner.Provider} value=${patient}
+    >${show({ ...state, Entry: OwnEntry, read, whose: patient.id })}<//
+  >`;
 }
 
 /** Returns the summary for the home page, once the record is listed. @param {Patient} patient */
@@ -88,7 +90,7 @@ export async function homeSummary(patient) {
   const listed = await wholeRecordOf(patient);
   /** @param {ViewProps} props */
   const show = (props) =>
-    html`<${Summary} ...${props} isNamed>
+    html`<${Summary} ...${props}>
       <${Results} ...${props} heading=${t("record.latest")} most=${RESULTS_ON_HOME} />
       <div class="actions">
         <a class="button secondary" href=${href("patient/record")}>${t("record.open")}</a>

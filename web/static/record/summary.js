@@ -17,6 +17,7 @@ import { all, dayOf, text, texts } from "./values.js";
  * @property {Item[]} items
  * @property {(props: {item: Item}) => Children} Entry Renders one item in full.
  * @property {string} [label] Tells several records on one page apart.
+ * @property {string} [whose] The ID of the patient, whose name is then shown.
  * @property {number} [total] The number of items once all are decrypted.
  * @property {boolean} [isWhole] Whether the user's access covers the whole record.
  * @property {boolean} [isFlat] Lists every entry once and in full, for printing.
@@ -146,9 +147,9 @@ export function Fold({ summary, open, children }) {
 /**
  * Shows the summary of the items decrypted so far. The children follow once all are, because an
  * earlier "latest result" could be wrong.
- * @param {ViewProps & {isNamed?: boolean, children: Children}} props
+ * @param {ViewProps & {children: Children}} props
  */
-export function Summary({ items, Entry, total = 0, isWhole, isNamed, isFlat, read, children }) {
+export function Summary({ items, Entry, total = 0, isWhole, whose, isFlat, read, children }) {
   const around = useMemo(() => ({ ...contextOf(items), isFlat, read }), [items, isFlat]);
   // A prescription states its Medication, which would look like a second, past medicine.
   const stated = useMemo(
@@ -158,9 +159,10 @@ export function Summary({ items, Entry, total = 0, isWhole, isNamed, isFlat, rea
   const isLoading = items.length < total;
   const failed = items.filter(({ error }) => error).length;
   const isKnown = isWhole && !failed && !items.some(({ kind }) => OPAQUE.includes(kind));
-  const names = items.flatMap(({ kind, resource }) =>
-    kind === "Patient" && resource?.name ? subjectOf(resource) : [],
-  );
+  const named = items.filter(({ kind, resource }) => kind === "Patient" && resource?.name);
+  // A merged or joined ID may have a misspelled or provisional name.
+  const own = named.filter(({ id }) => whose && id.startsWith(whose));
+  const names = (own.length ? own : named).map(({ resource }) => subjectOf(resource));
   /** @param {string} group */
   function card(group) {
     const own = newestFirst(items.filter((item) => item.group === group && !item.error));
@@ -190,7 +192,7 @@ export function Summary({ items, Entry, total = 0, isWhole, isNamed, isFlat, rea
           <progress value=${items.length} max=${total} />
         </label>`
       }
-      ${isNamed && names.length > 0 && html`<h2>${t("record.whose", { name: [...new Set(names)].join(" / ") })}</h2>`}
+      ${whose && names.length > 0 && html`<h2>${t("record.whose", { name: [...new Set(names)].join(" / ") })}</h2>`}
       ${failed > 0 && html`<p class="notice bad">${t("record.failed", { count: failed })}</p>`}
       <div class="essentials">${card("allergies")}${card("medicines")}</div>
       ${!isLoading && children}
