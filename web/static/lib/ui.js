@@ -264,7 +264,13 @@ function Invalid({ fields }) {
   return html`<div class="notice bad" role="alert">
     <p>${t("app.invalid")}</p>
     <ul>
-      ${fields.map((field) => html`<li><${Button} kind="link" action=${() => field.focus()}>${nameOf(field)}<//> ${field.matches(":out-of-range") && field.validationMessage}</li>`)}
+      ${fields.map(
+        (field) =>
+          html`<li>
+            <${Button} kind="link" action=${() => field.focus()}>${nameOf(field)}<//>
+            <div>${field.matches(":out-of-range") && field.validationMessage}</div>
+          </li>`,
+      )}
     </ul>
   </div>`;
 }
