@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { inWords } from "../clinician/person.js";
-import { ifUnavailable } from "../lib/cases.js";
+import { ifUnavailable, shortId } from "../lib/cases.js";
 import { Button, Loaded, html, useLoad } from "../lib/ui.js";
 import { listed, t } from "../lib/i18n.js";
 /** @import {Person} from "../clinician/person.js" */
@@ -44,7 +44,7 @@ export function People({ session, patients, isDue }) {
       differs.map((element) => t(`privacy.people.elements.${element.replace(".", "_")}`)),
     );
     return html`<ul>
-        ${people.map((person) => html`<li><strong>${inWords(person)}</strong></li>`)}
+        ${people.map((person) => html`<li><strong>${inWords(person)}</strong>${person.name && people.length > 1 && ` · ${t("cases.patient", { id: shortId(person.id) })}`}</li>`)}
       </ul>
       ${differs.length > 0 && html`<p class="notice bad">${t("privacy.people.differ", { details })}</p>`}
       ${named.length === 2 && !differs.length && html`<p>${t("privacy.people.agree")}</p>`}
