@@ -5,7 +5,7 @@ import io
 import os
 from contextlib import closing
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -13,6 +13,9 @@ from cli.importing.sending import KEY_BYTES, Sender
 from cli.importing.spool import Spool
 from cli.output import json_option, print_document, print_progress, table
 from client.transport import Transport
+
+if TYPE_CHECKING:
+    from testnet.bench.main import Figure, Progress
 
 
 @click.command()
@@ -72,6 +75,7 @@ from client.transport import Transport
 @click.option("--truckload", is_flag=True, help="Benchmark only the capture of a large EPCIS file.")
 @click.option("--hl7v2", is_flag=True, help="Benchmark only HL7 v2 messages about a long chart.")
 @click.option("--notifications", is_flag=True, help="Benchmark only FHIR Subscriptions.")
+@click.option("--browser", is_flag=True, help="Benchmark only opening a record in Chromium.")
 @click.option(
     "--bundle",
     "bundles",
@@ -102,6 +106,7 @@ def bench(  # noqa: PLR0913 - one parameter per option
     truckload: bool,
     hl7v2: bool,
     notifications: bool,
+    browser: bool,
     bundles: tuple[Path, ...],
     plots: Path | None,
 ) -> None:
@@ -131,6 +136,7 @@ def bench(  # noqa: PLR0913 - one parameter per option
         truckload_figures: truckload,
         message_history: hl7v2,
         notification_figures: notifications,
+        _record_view_figures: browser,
     }
     unplotted = startup, *scaled.values(), *searches.values(), expired_lots, packs_among, entries_to
     chosen = *unplotted, resources_to, grow_to or items_to or bundles
@@ -162,6 +168,12 @@ def bench(  # noqa: PLR0913 - one parameter per option
     print_document(report, _as_text(report))
     if plots is not None:
         write_plots(report, plots)
+
+
+async def _record_view_figures(scale: float, progress: Progress) -> list[Figure]:
+    from testnet.bench.record_view import record_view_figures  # noqa: PLC0415 - needs Playwright
+
+    return await record_view_figures(scale, progress)
 
 
 def _as_text(report: dict[str, Any]) -> str:

@@ -23,6 +23,7 @@ from testnet.bench.main import (
 )
 from testnet.bench.plots import write_plots
 from testnet.bench.resources import measure_resources
+from tests.web.harness import CHROMIUM
 
 
 def test_meter_takes_a_sample_even_if_stopped_immediately_and_leaves_no_thread() -> None:
@@ -93,6 +94,20 @@ def test_benchmark_finds_people_at_three_hospitals() -> None:
     typical, _ = json.loads(subprocess.check_output(command))["figures"]
     assert typical["name"] == "finding a person at three hospitals with 100 patients each, p50"
     assert (typical["unit"], typical["aim"]) == ("ms", 1_000)
+
+
+@pytest.mark.long
+@pytest.mark.network
+@pytest.mark.skipif(CHROMIUM is None, reason="chromium is not on the PATH")
+def test_benchmark_times_a_record_in_the_browser() -> None:
+    command = [sys.executable, "-m", "medlock", "bench", "--browser", "--scale", "0.01", "--json"]
+    figures = json.loads(subprocess.check_output(command))["figures"]
+    assert [figure["name"] for figure in figures] == [
+        f"{reader}'s page, 100 entries, {moment}"
+        for reader in ("patient", "clinician")
+        for moment in ("first allergy", "whole record")
+    ]
+    assert 0 < figures[0]["value"] <= figures[1]["value"]
 
 
 @pytest.mark.long

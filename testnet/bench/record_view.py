@@ -1,0 +1,78 @@
+"""Times the web app in Chromium, until it shows a record's first allergy and until it shows all.
+
+Each page is opened in a new browser profile, so the times include loading the app and signing in.
+"""
+
+import datetime as dt
+import shutil
+from itertools import islice
+from typing import Final
+
+from playwright.async_api import Browser, async_playwright
+
+from node.operator.errors import InvalidArgument
+from testnet.bench.main import Figure, Progress
+from testnet.links import link
+from testnet.local import LocalNetwork
+from testnet.patients import bundle, drug_reaction, history_at
+from testnet.users import Patient
+
+HOSPITAL: Final = "hospital-a"
+SHORT, LONG = 100, 10_000
+_TIMEOUT_MS: Final = 600_000
+_WATCH: Final = """window.times = {};
+new MutationObserver(() => {
+    if (document.querySelector(".essentials > :first-child .resource"))
+        times.allergy ??= performance.now();
+    // The search appears once every entry is decrypted.
+    if (document.querySelector(".record [role=search]")) times.whole ??= performance.now();
+}).observe(document, {subtree: true, childList: true});"""
+
+
+async def record_view_figures(scale: float, progress: Progress) -> list[Figure]:
+    """Measures the patient's and the clinician's page. `scale` applies to the long record."""
+    chromium = shutil.which("chromium-headless-shell") or shutil.which("chromium")
+    if chromium is None:
+        raise InvalidArgument("this benchmark needs Chromium", fix="put chromium on the PATH")
+    figures = []
+    async with LocalNetwork() as network, async_playwright() as playwright:
+        browser = await playwright.chromium.launch(executable_path=chromium)
+        api, clinician = network.node(HOSPITAL).api_url, network.wallet(f"{HOSPITAL}-clinician")
+        for entries in sorted({SHORT, max(SHORT, round(LONG * scale))}):
+            progress(f"writing and opening a record of {entries:,} entries")
+            patient = _patient_with(network, entries)
+            pages = {
+                "patient": link(api, patient.wallet, "patient/record"),
+                "clinician": link(api, clinician, f"clinician/read?patient={patient.id.hex()}"),
+            }
+            for reader, url in pages.items():
+                times = await _times_ms(browser, url)
+                name = f"{reader}'s page, {entries:,} entries"
+                figures.append(Figure(f"{name}, first allergy", times["allergy"], "ms"))
+                figures.append(Figure(f"{name}, whole record", times["whole"], "ms"))
+    return figures
+
+
+def _patient_with(network: LocalNetwork, entries: int) -> Patient:
+    """Registers a patient with the demo patient's visits, repeated, and then one allergy."""
+    patient, now = network.new_patient(HOSPITAL), dt.datetime.now(dt.UTC)
+    subject, client = {"reference": patient.reference}, network.client(HOSPITAL)
+    missing = entries - 2  # The Patient and the allergy are entries too.
+    while missing:
+        # A result follows its visit, so a history that is cut short has no broken references.
+        history = list(islice(history_at(HOSPITAL, subject, now), missing))
+        client.write_record(bundle(history))
+        missing -= len(history)
+    client.write_record(drug_reaction(patient.resource, now) | {"patient": subject})
+    network.wait_for_agreement()
+    return patient
+
+
+async def _times_ms(browser: Browser, url: str) -> dict[str, float]:
+    async with await browser.new_context() as profile:
+        page = await profile.new_page()
+        await page.add_init_script(_WATCH)
+        await page.goto(url)
+        await page.wait_for_function("() => times.allergy && times.whole", timeout=_TIMEOUT_MS)
+        times: dict[str, float] = await page.evaluate("times")
+        return times
