@@ -170,9 +170,7 @@ def test_every_place_says_the_same(patient, devices, consortium, page):
     for heading in (ALLERGIES, MEDICINES):
         assert stated(phone, heading) == record[heading]
 
-    desk = devices.open(doctor, "clinician/find")
-    loaded(desk)
-    desk.evaluate(f"location.hash = '#/clinician/read?patient={patient.id}'")
+    desk = devices.open(doctor, f"clinician/read?patient={patient.id}")
     assert {heading: stated(desk, heading) for heading in headings} == record
 
     go(phone, "My record")
@@ -205,9 +203,9 @@ def test_every_place_says_the_same(patient, devices, consortium, page):
 
 def test_search_looks_inside_letters_and_says_what_it_cannot_read(patient, devices, consortium):
     write_varied_record(patient, Gateways(consortium))
-    desk = devices.open(consortium.new_staff("clinician", A), "clinician/find")
-    loaded(desk)
-    desk.evaluate(f"location.hash = '#/clinician/read?patient={patient.id}'")
+    desk = devices.open(
+        consortium.new_staff("clinician", A), f"clinician/read?patient={patient.id}"
+    )
     for tab in (patient.open("record"), desk):
         for words, title in (("muller STENT", "Discharge letter"), ("goiter", "Referral")):
             tab.get_by_label("Search the record").fill(words)
