@@ -1,0 +1,281 @@
+"""One person is one person on every page, however many IDs they have."""
+
+import json
+import re
+from dataclasses import dataclass
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from client.builder import ProxyScope
+from tests.support.randomness import random_bytes
+from tests.web.checks import check, loaded
+from tests.web.harness import Consortium, Devices, wait
+from tests.web.patients import Patient, go, press, shows
+from tests.web.staff import case, open_emergency, propose_plan
+
+BORN = "1980-02-03"
+
+
+def do(consortium: Consortium, who: str, *arguments: object, stdin: str = ""):
+    """Runs a command once every node has the blocks so far."""
+    wait(consortium.wait_for_agreement())
+    done = consortium.do(who, *arguments, stdin=stdin)
+    wait(consortium.wait_for_agreement())
+    return done
+
+
+def put(consortium: Consortium, member: str, resource: dict, *options: str) -> dict:
+    file = consortium.path.parent / "person.json"
+    file.write_text(json.dumps(resource))
+    return do(consortium, member, "record", "put", file, *options)["records"][0]
+
+
+@dataclass
+class Registered:
+    id: str
+    number: str
+
+    @property
+    def wallet(self) -> str:
+        return f"patient-{self.id}"
+
+
+def new_family() -> str:
+    return "Berg" + "".join(chr(ord("a") + byte % 26) for byte in random_bytes(6))
+
+
+def register(
+    consortium: Consortium, given: str, family: str, *options: str, member: str = "hospital-a"
+) -> Registered:
+    """Registers a Patient who lists a maiden name and an insurer's number first."""
+    number = f"MRN-{random_bytes(4).hex()}"
+    resource = {
+        "resourceType": "Patient",
+        "name": [
+            {"use": "maiden", "given": [given], "family": f"Schmidt{family}"},
+            {"use": "official", "given": [given], "family": family},
+        ],
+        "identifier": [
+            {"system": "urn:example:insurer", "value": f"INS-{random_bytes(4).hex()}"},
+            {"system": f"urn:example:{member}:mrn", "value": number},
+        ],
+        "gender": "male",
+        "birthDate": BORN,
+    }
+    return Registered(put(consortium, member, resource, *options)["patient"], number)
+
+
+@pytest.fixture(scope="module")
+def staff(consortium: Consortium) -> dict[str, str]:
+    return {
+        f"{kind} {letter}": consortium.new_staff(kind, f"hospital-{letter}")
+        for kind in ("clinician", "auditor")
+        for letter in "ab"
+    }
+
+
+def merge(consortium: Consortium, staff: dict, old: Registered, kept: Registered) -> None:
+    proposal = do(consortium, staff["clinician a"], "patient", "merge", old.id, "--into", kept.id)
+    do(consortium, staff["auditor a"], "identity", "approve", proposal["change"])
+    do(consortium, kept.wallet, "identity", "complete", proposal["change"], "--yes")
+
+
+def joined(consortium: Consortium, staff: dict, card: Registered, family: str) -> Registered:
+    """Returns hospital B's own record of the person, joined to their `card`."""
+    own = register(consortium, "Jonas", family, "--no-demo-wallet", member="hospital-b")
+    do(consortium, card.wallet, "consent", "grant", "hospital-b")
+    proposal = do(consortium, staff["clinician b"], "patient", "join", own.id, "--into", card.id)
+    do(consortium, staff["auditor b"], "identity", "approve", proposal["change"])
+    do(consortium, card.wallet, "identity", "complete", proposal["change"], "--yes")
+    return own
+
+
+def appoint(consortium: Consortium, person: Registered, known: str | None = None) -> str:
+    """Appoints a new trusted person, or the owner of the wallet `known`, who may read."""
+    return Appointing(consortium, person).appoint(ProxyScope(("read",)), known)
+
+
+class Appointing(Patient):
+    """Lends a `Patient`'s steps to a person who is already registered."""
+
+    def __init__(self, consortium: Consortium, person: Registered) -> None:
+        self.consortium, self.id, self.name = consortium, person.id, person.wallet
+
+
+def visit(page: Page, address: str) -> None:
+    page.evaluate("(address) => { location.hash = `#/${address}`; }", address)
+    page.wait_for_function("() => document.querySelector('main')?.dataset.address == location.hash")
+    loaded(page)
+
+
+def search(page: Page, name: str) -> None:
+    page.get_by_label("Name", exact=True).fill(name)
+    press(page, "Search")
+
+
+@pytest.mark.parametrize("history", ["plain", "merged", "joined", "partly erased"])
+def test_every_page_names_the_same_person(
+    consortium: Consortium, devices: Devices, staff: dict, history: str
+) -> None:
+    family, doctor = new_family(), staff["clinician a"]
+    card = own = register(consortium, "Jonas", family)
+    ids = [card.id]
+    if history == "merged":
+        old = register(consortium, "Jo", family, "--no-demo-wallet")
+        ids = [old.id, card.id]
+    if history == "joined":
+        own, doctor = joined(consortium, staff, card, family), staff["clinician b"]
+        ids = [own.id, card.id]
+    if history == "partly erased":
+        about = {"subject": {"reference": f"Patient/{card.id}"}, "code": {"text": "Gout"}}
+        record = put(consortium, "hospital-a", {"resourceType": "Condition"} | about)["id"]
+        erasure = do(consortium, card.wallet, "erasure", "request", "--record", record)["erasure"]
+        do(consortium, "hospital-a-administrator", "erasure", "approve", erasure)
+    page = devices.open(doctor, f"clinician/read?patient={ids[0]}")
+    propose_plan(page, "Walk daily", "For half an hour")
+    if history == "merged":
+        merge(consortium, staff, old, card)
+    name = f"Jonas {family}"
+    person = re.compile(rf"{name} \(born 3 Feb\w* 1980, {own.number}\)")
+
+    for address in ("find", "desk"):
+        visit(page, f"clinician/{address}")
+        search(page, family)
+        expect(page.get_by_role("link", name=family)).to_have_text([person])
+    if history == "merged":
+        page.get_by_label("Name", exact=True).fill("")
+        page.get_by_label("Record number").fill(old.number)
+        press(page, "Search")
+        expect(page.get_by_role("link", name=family)).to_have_text([person])
+    for patient in ids:
+        for address in ("read", "plan", "transfer", "repair", "correct", "desk"):
+            visit(page, f"clinician/{address}?patient={patient}")
+            expect(page.locator(".answer"), address).to_contain_text(person)
+            if history == "merged" and patient == old.id:
+                shows(page, "was merged into")
+            if address == "plan":
+                shows(page, "Walk daily")
+        expect(page.get_by_role("heading", name="first phone")).to_have_count(0)
+    visit(page, f"clinician/read?patient={ids[0]}")
+    open_emergency(page, "Unconscious")
+    expect(page.locator(".answer")).to_contain_text(f"{name} (born")
+    expect(page.locator(".answer")).to_contain_text("male", ignore_case=True)
+    expect(page.get_by_role("main")).not_to_contain_text(f"Jo {family}")
+
+    phone = devices.open(card.wallet, "patient/home")
+    for address in ("home", "record"):
+        visit(phone, f"patient/{address}")
+        expect(phone.get_by_role("heading", name="Record of")).to_have_text(f"Record of {name}")
+    trusted = devices.open(appoint(consortium, card), "patient/home")
+    for address in ("card", "home", "record"):
+        visit(trusted, f"patient/{address}")
+        shows(trusted, card.id[:6].upper())
+    # Opening the name is a logged read, which the other pages do not make by themselves.
+    expect(trusted.get_by_role("heading", name="Record of")).to_have_text(f"Record of {name}")
+
+
+def test_a_typo_is_corrected_and_the_merge_is_proposed_once(
+    consortium: Consortium, devices: Devices, staff: dict
+) -> None:
+    family = new_family()
+    kept = register(consortium, "Jonas", family, "--no-demo-wallet")
+    typo = register(consortium, "Jnoas", family, "--no-demo-wallet")
+    page = devices.open(staff["clinician a"], f"clinician/repair?patient={typo.id}")
+    go(page, "Correct the details")
+    page.get_by_label("Given names").fill("Jonas")
+    page.get_by_label("Born on").fill("2999-01-01")
+    press(page, "Save the correction")
+    expect(page.get_by_role("alert")).to_be_visible()
+    expect(page.get_by_label("Given names")).to_have_value("Jonas")
+    page.get_by_label("Born on").fill(BORN)
+    check(page)
+    press(page, "Save the correction")
+    shows(page, "The details were corrected", f"Jonas {family} (born")
+
+    visit(page, f"clinician/repair?patient={typo.id}")
+    page.get_by_role("button", name=kept.number).click()
+    page.get_by_label("The other record").check()
+    press(page, "Propose the merge")
+    shows(page, "You have proposed the merge")
+    for this, other in ((typo, kept), (kept, typo)):
+        visit(page, f"clinician/repair?patient={this.id}")
+        page.reload()
+        shows(page, "has been proposed and is waiting")
+        page.get_by_role("button", name=other.number).click()
+        shows(page, "They are two people")
+        expect(page.get_by_role("button", name="Propose the merge")).to_have_count(0)
+    colleague = consortium.new_staff("clinician", "hospital-a")
+    for who, old, into in ((staff["clinician a"], kept, typo), (colleague, typo, kept)):
+        with pytest.raises(AssertionError, match=r"patient\.merge_pending"):
+            do(consortium, who, "patient", "merge", old.id, "--into", into.id)
+
+
+def test_a_hold_says_whose_record_it_covers_and_the_other_hospital_sees_it(
+    consortium: Consortium, devices: Devices, staff: dict
+) -> None:
+    family = new_family()
+    card = register(consortium, "Jonas", family)
+    own = joined(consortium, staff, card, family)
+    place = ("legal-hold", "place", "--note-file", "-", "--patient")
+    do(consortium, staff["auditor a"], *place, card.id, stdin="Lawsuit")
+    do(consortium, card.wallet, "erasure", "request")
+    officer = devices.open(staff["auditor b"], "privacy/todo")
+    loaded(officer)
+    while (
+        (more := officer.get_by_role("button", name=re.compile("^Show")))
+        .filter(has_text="more")
+        .count()
+    ):
+        more.filter(has_text="more").first.click()
+    request = case(officer, "Request for erasure", own.id)
+    expect(request).to_contain_text("Hospital A has a legal hold on another record of this person")
+    phone = devices.open(card.wallet, "patient/erase")
+    shows(phone, "at Hospital A")
+    expect(phone.locator(".answer")).to_contain_text("Only in part")
+    do(consortium, staff["auditor b"], *place, own.id, stdin="Inquiry")
+    phone.reload()
+    shows(phone, "Hospital B has placed a legal hold", "Not at the moment")
+
+
+def test_whoever_decides_on_a_report_can_read_it(
+    consortium: Consortium, devices: Devices, staff: dict
+) -> None:
+    family = new_family()
+    card = register(consortium, "Jonas", family)
+    own = joined(consortium, staff, card, family)
+    log = do(consortium, card.wallet, "access", "log")["accesses"]
+    phone = devices.open(card.wallet, "patient/accesses")
+    loaded(phone)
+    reports = phone.get_by_role("button", name="This looks wrong")
+    for _ in range(reports.count()):
+        reports.first.click()
+        phone.get_by_label("What looks wrong?").fill("Never met them")
+        press(phone, "Send to a privacy officer")
+        expect(phone.get_by_label("What looks wrong?")).to_have_count(0)
+        loaded(phone)
+    assert any(access["id"].startswith(own.id) for access in log)
+    officer = devices.open(staff["auditor a"], "privacy/todo")
+    expect(officer.get_by_role("article", name=own.id[:6]).first).to_contain_text("Never met them")
+
+
+def test_a_trusted_persons_page_never_switches_to_someone_else(
+    consortium: Consortium, devices: Devices
+) -> None:
+    people = [register(consortium, given, new_family()) for given in ("Ada", "Bea")]
+    later, first = sorted(people, key=lambda person: person.id)
+    proxy = appoint(consortium, first)
+    page = devices.open(proxy, "patient/record")
+    shows(page, first.id[:6].upper())
+    appoint(consortium, later, proxy)
+    visit(page, "patient/card")
+    visit(page, "patient/record")
+    expect(page.get_by_label("Whose record?")).to_have_value(first.id)
+
+    principal = consortium.wallet(proxy).principal.hex()
+    do(consortium, first.wallet, "proxy", "revoke", principal)
+    page.reload()
+    shows(page, f"You no longer act for the person with card number {first.id[:6].upper()}")
+    expect(page.get_by_role("main")).not_to_contain_text("Bea" if later is people[1] else "Ada")
+    page.get_by_label("Whose record?").select_option(later.id)
+    shows(page, f"acting for the person with card number {later.id[:6].upper()}")
