@@ -35,16 +35,18 @@ def test_patient_grants_one_request_in_part_and_denies_the_next(
     press(page, "Allow")
     shows(page, "Hospital B now has your permission", "Nothing is waiting")
     expect(page.get_by_role("status")).to_be_focused()
-    patient.ask()
-    press(page, "Say no")
-    shows(page, "You said no")
-    answers = [each["effect"] for each in patient.do("access", "requests")["requests"]]
-    assert sorted(answers) == ["deny", "permit"]
     (consent,) = patient.do("consent", "list")["consents"]
     assert (consent["purposes"], len(consent["categories"])) == (["TREAT"], 1)
     assert round((consent["valid_until_ms"] - consent["valid_from_ms"]) / 86_400_000) == 30
     go(page, "Permissions")
     shows(page, "Hospital B may read the part “Main record (Hospital A)” for your treatment")
+    go(page, "Home")
+    patient.ask()
+    press(page, "Say no")
+    shows(page, "You said no")
+    answers = [each["effect"] for each in patient.do("access", "requests")["requests"]]
+    assert sorted(answers) == ["deny", "permit"]
+    assert patient.do("consent", "list")["consents"] == []
 
 
 def test_the_home_page_stays_current_at_a_node_without_a_free_stream(

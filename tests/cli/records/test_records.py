@@ -637,6 +637,19 @@ def test_auditor_lists_open_tasks_without_a_patient_id(cli: PatientCommands) -> 
         assert cli.fails(*command, "--as", "hospital-b-doctor")["number"] == "E070"
 
 
+def test_a_proxy_gets_restricted_records_only_on_request(cli: PatientCommands) -> None:
+    cli.ok("wallet", "new", "aunt", "--demo", "--kind", "proxy")
+    for options, about in (
+        ((), "all but restricted"),
+        (("--restricted",), "every category"),
+        (("--category", "restricted"), "restricted"),
+    ):
+        with cli.cosigning("aunt") as aunt:
+            cli.ok("proxy", "appoint", *aunt, "--permission", "read", *options, "--as", cli.patient)
+        (listed,) = cli.ok("proxy", "list", "--as", cli.patient)["proxies"]
+        assert (listed["about"], listed["except_restricted"]) == (about, not options)
+
+
 def test_proxy_acts_only_within_the_appointment(cli: PatientCommands) -> None:
     cli.ok("wallet", "new", "aunt", "--demo", "--kind", "proxy")
     about = ("--patient", cli.pseudonym, "--as", "aunt")

@@ -81,8 +81,8 @@ export default function Appoint({ session }) {
         chosen=${["read"]}
         options=${PERMISSIONS.map((each) => [each, t(`patient.proxies.permissions.${each}`)])}
       />
-      <${RestrictedBox} />
       <${Choice} label=${t("patient.appoint.guardian")} name="guardian" />
+      <${RestrictedBox} />
       <${Field}
         label=${t("patient.appoint.until")}
         name="until"

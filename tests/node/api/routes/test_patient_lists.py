@@ -13,7 +13,7 @@ from client.builder import AccessClaim, Provision, ProxyScope, TransactionBuilde
 from client.crypto.content import HEADER_BYTES
 from client.models.patients import RecordPreview
 from client.wallets.wallet import Wallet, card, card_code, new_wallet, recipient
-from ledger.ids import organization_owner
+from ledger.ids import organization_owner, restricted_category
 from ledger.schema.care import ErasureApprove
 from ledger.schema.consent import ProxyRevoke
 from node.api.server import paging
@@ -188,3 +188,46 @@ async def test_patients_and_proxies_leave_streams_for_the_staff(node: Node) -> N
             asked = node.session.get(f"{node.runner.url}/v1/events", headers=headers)
             await streams.enter_async_context(asked)
         await streams.enter_async_context(listening(node))
+
+
+async def test_the_node_says_which_consents_are_in_force_and_belong_together(node: Node) -> None:
+    await with_a_record(node)
+    patient, clinician = node.cast.patient.principal, await enrolled_at_b(node)
+    now_ms, restricted = int(node.clock.now_s * 1000), restricted_category(patient)
+    builder = node.transactions.builder(node.cast.patient)
+    given = {
+        "whole": (HOSPITAL_B, Provision()),
+        "restricted": (HOSPITAL_B, Provision(categories=(restricted,))),
+        "brief": (clinician, Provision(valid_until_ms=now_ms + 60_000)),
+        "block": (HOSPITAL_B, Provision("deny", ("HRESCH",), valid_from_ms=now_ms + 9_000_000)),
+    }
+    ids = {name: builder.grant_consent(patient, *terms) for name, terms in given.items()}
+    await commit(node, builder)
+    node.clock.now_s += 120
+    ids["later"] = await granted(node, HOSPITAL_B, Provision())
+
+    by_id = {consent["id"]: consent for consent in await listed(node, "consents")}
+    found = {name: by_id[consent.hex()] for name, consent in ids.items()}
+    statuses = [consent["status"] for consent in found.values()]
+    assert statuses == ["active", "active", "ended", "scheduled", "active"]
+    assert found["whole"]["decision"] == found["restricted"]["decision"]
+    assert len({consent["decision"] for consent in found.values()}) == 4
+
+
+@pytest.mark.parametrize("is_excepted", [False, True])
+async def test_a_proxy_lists_restricted_records_unless_excepted(
+    node: Node, *, is_excepted: bool
+) -> None:
+    _, ordinary = await with_a_record(node)
+    patient = node.cast.patient
+    builder = node.transactions.builder(patient)
+    category = restricted_category(patient.principal)
+    key = builder.open_category(patient.principal, (recipient(patient),), category)
+    restricted = builder.put(b"{}", key)
+    await commit(node, builder)
+    proxy = await appointed(node, ProxyScope(("read",), except_restricted=is_excepted))
+    found = {record["id"] for record in await listed(node, "records", wallet=proxy)}
+    assert ordinary.hex() in found
+    assert (restricted.hex() not in found) == is_excepted
+    asked = await node.get(f"/v1/records/{restricted.hex()}", proxy)
+    assert asked.status == (404 if is_excepted else 200)
