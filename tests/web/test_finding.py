@@ -101,7 +101,7 @@ def test_start_page_leads_a_clinician_of_b_to_an_allergy_from_a(
     break_glass(page)
     record = page.get_by_role("region", name="Hospital A")
     expect(record).to_contain_text("Allergy to cefazolin")
-    expect(record).to_contain_text("Amara Diallo (born 14 June 1990)")
+    expect(record).to_contain_text("Amara Diallo (born 14 June 1990, Female)")
     expect(record).to_contain_text("Female")
     check(page)
     patient = page.url.partition("patient=")[2][:32]

@@ -114,6 +114,16 @@ def search(page: Page, name: str) -> None:
     press(page, "Search")
 
 
+def open_staff_pages(page: Page, patient: str, person: re.Pattern, *, is_merged: bool) -> None:
+    for address in ("read", "plan", "transfer", "repair", "correct", "desk"):
+        visit(page, f"clinician/{address}?patient={patient}")
+        expect(page.locator(".answer"), address).to_contain_text(person)
+        expect(page.get_by_text("was merged into")).to_have_count(int(is_merged))
+        if address == "plan":
+            shows(page, "Walk daily")
+    expect(page.get_by_role("heading", name="Connect their phone")).to_have_count(0)
+
+
 @pytest.mark.parametrize("history", ["plain", "merged", "joined", "partly erased"])
 def test_every_page_names_the_same_person(
     consortium: Consortium, devices: Devices, staff: dict, history: str
@@ -149,14 +159,9 @@ def test_every_page_names_the_same_person(
         press(page, "Search")
         expect(page.get_by_role("link", name=family)).to_have_text([person])
     for patient in ids:
-        for address in ("read", "plan", "transfer", "repair", "correct", "desk"):
-            visit(page, f"clinician/{address}?patient={patient}")
-            expect(page.locator(".answer"), address).to_contain_text(person)
-            if history == "merged" and patient == old.id:
-                shows(page, "was merged into")
-            if address == "plan":
-                shows(page, "Walk daily")
-        expect(page.get_by_role("heading", name="first phone")).to_have_count(0)
+        open_staff_pages(
+            page, patient, person, is_merged=history == "merged" and patient != card.id
+        )
     visit(page, f"clinician/read?patient={ids[0]}")
     open_emergency(page, "Unconscious")
     expect(page.locator(".answer")).to_contain_text(f"{name} (born")
