@@ -58,7 +58,7 @@ def test_patient_sees_an_officers_lookup(devices: Devices, consortium: Consortiu
     officer = consortium.new_staff("auditor", "hospital-a")
     consortium.do(officer, "access", "log", "--number", f"urn:ward|{number}")
     page = devices.open(f"patient-{patient}", "patient/accesses")
-    shows(page, "A privacy officer at Hospital A", "They looked up this list by your record number")
+    shows(page, "A privacy officer at Hospital A", "and this list. They read nothing else")
     expect(page.get_by_role("alert")).to_have_count(0)
     check(page)
     # The network is shared, so other tests' unusual reads fill the first page of the whole list.

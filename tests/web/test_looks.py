@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Page, Route, expect
 
 from client.builder import ProxyScope
 from tests.support.randomness import random_bytes
@@ -35,6 +35,15 @@ def test_one_opening_is_one_look_on_every_page(devices: Devices, consortium: Con
     go(page, "Who looked")
     expect(page.locator(".access")).to_have_count(1)
     expect(page.locator(".access")).not_to_contain_text("times")
+
+    def after_pauses(route: Route) -> None:
+        log = route.fetch().json()
+        route.fulfill(json=log | {"items": [row | {"continues": None} for row in log["items"]]})
+
+    page.route("**/accesses?order=*", after_pauses)
+    page.reload()
+    expect(page.locator(".access")).to_contain_text("times, last at")
+
     go(officer, "Accesses")
     go(officer, "Dr Uma Once")
     shows(officer, "out of 1.")

@@ -81,7 +81,8 @@ def test_patient_sees_stops_and_disputes_a_reader(
     expect(page.get_by_role("heading", level=3)).to_have_text(
         ["Dr Bo Lind at Hospital B", "Software at Hospital A"]
     )
-    shows(page, "7 times", "for your treatment", "Blood clotting test", "because you said yes on")
+    shows(page, "for your treatment", "Blood clotting test", "because you said yes on")
+    expect(page.get_by_role("main")).not_to_contain_text("times")
     check(page)
     press(page, "Stop their access")
     shows(page, "cannot be taken back")
@@ -109,16 +110,21 @@ def test_patient_sees_stops_and_disputes_a_reader(
     shows(page, "Dr Bo Lind at Hospital B is blocked")
 
 
-def test_a_long_log_is_shown_page_by_page(patient: Patient) -> None:
+def test_a_long_log_is_shown_page_by_page(patient: Patient, consortium: Consortium) -> None:
+    record = patient.do("record", "list")["records"][0]["id"]
+    consortium.do(consortium.new_staff("clinician", "hospital-a"), "record", "get", record)
     builder, owner = patient.builder("hospital-a"), bytes.fromhex(patient.id)
     part = {"category": emergency_summary(owner), "author": organization_owner("hospital-a")}
     for _ in range(205):
         builder.log_access(AccessClaim(owner, builder.sender.principal, "TREAT", "author", **part))
     patient.commit(builder)
     page = patient.open("accesses")
-    shows(page, "200 times", "Everything in the part “Emergency card”")
+    shows(page, "Everything in the part “Emergency card”")
+    readers = page.get_by_role("heading", level=3)
+    expect(readers).to_have_text(["Software at Hospital A"])
     press(page, "Show earlier ones")
-    shows(page, "205 times")
+    expect(readers).to_have_text(["A doctor or nurse at Hospital A", "Software at Hospital A"])
+    expect(page.get_by_role("main")).not_to_contain_text("times")
 
 
 def test_an_emergency_appears_with_its_reason_and_then_its_review(
@@ -236,7 +242,7 @@ def test_a_proxy_reads_and_decides_until_the_patient_ends_it(
     shows(theirs, "What is kept")
     expect(theirs.get_by_role("button", name="Ask for erasure")).to_have_count(0)
     own = patient.open("accesses")
-    shows(own, "A trusted person", "2 times", "because you appointed")
+    shows(own, "A trusted person", "because you appointed")
     go(own, "Permissions")
     press(own, "End this appointment")
     shows(own, "Nobody acts for you")
