@@ -169,7 +169,7 @@ def test_card_shows_only_the_summary_and_its_picture_scans(patient: Patient) -> 
     page = patient.open("card")
     shows(page, "Can be life-threatening")
     expect(page.get_by_role("heading", level=3)).to_have_text(
-        ["Allergy to amoxicillin", "warfarin", "warfarin sodium 5 MG Oral Tablet"]
+        ["Allergy to amoxicillin", "warfarin sodium 5 MG Oral Tablet", "warfarin"]
     )
     check(page)
     with page.expect_download() as saved:
