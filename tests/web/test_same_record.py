@@ -226,6 +226,16 @@ def test_the_browser_and_the_gateway_agree_on_which_plans_have_ended(patient, co
         assert ended is None or ended in json.dumps(saved[steps]["extension"]), steps
 
 
+def test_a_declined_plan_is_current_again_once_it_is_accepted(patient, consortium):
+    doctor = consortium.new_staff("clinician", A)
+    Plan(patient, Gateways(consortium), "Avoid salt").do("propose decline relabel", doctor)
+    tab = patient.open("plan")
+    expect(tab.locator(".resource .badge")).to_have_text("Declined")
+    tab.get_by_role("button", name="accept").click()
+    expect(tab.locator(".notice.good .resource")).to_contain_text("Meant as")
+    expect(tab.locator(".resource .badge")).to_have_count(0)
+
+
 def test_a_plan_does_not_look_current_if_its_answer_cannot_be_loaded(patient, devices, consortium):
     doctor = consortium.new_staff("clinician", A)
     Plan(patient, Gateways(consortium), "Avoid salt").do("propose decline", doctor)
