@@ -78,14 +78,16 @@ def rank_of(state: EntryReader, record: bytes, member: str) -> int:
     is_foreign = not author or (acting_for(state, author) or author) != _home(state, owner)
     is_merged = person_of(state, owner).survivor(owner) != owner
     is_elsewhere = id_in_use(state, owner, member) != owner
-    content = entry and entry.content
+    content = entry.content if entry else None
     is_summary = content is not None and content.category == emergency_summary(owner)
     return 8 * is_foreign + 4 * is_merged + 2 * is_elsewhere + is_summary
 
 
 def _home(state: EntryReader, patient: bytes) -> str | None:
     entry = PRINCIPAL.get(state, patient)
-    return entry and (acting_for(state, entry.organization) or entry.organization)
+    if entry is None:
+        return None
+    return acting_for(state, entry.organization) or entry.organization
 
 
 def person_extension(
