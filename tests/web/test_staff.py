@@ -160,8 +160,9 @@ def test_work_account_has_access_only_while_the_provider_accepts_it(
 
 
 def test_a_work_account_gets_its_draft_back_after_a_reload(
-    devices: Devices, provider: IdentityProvider
+    devices: Devices, consortium: Consortium, provider: IdentityProvider
 ) -> None:
+    consortium.do("hospital-a-administrator", "gateway", "allow-sign-in", "clinician")
     provider.accounts = {"ida": {"name": "Dr Ida Roth", "roles": ["doctors"]}}
     page = devices.open(None, "clinician/desk")
     log_in(page, "ida")
