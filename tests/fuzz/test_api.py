@@ -217,6 +217,7 @@ def populate(network: Testnet) -> tuple[dict[str, Wallet | None], dict[str, list
         "compartment": ["Patient"],
         "file": ["app.js"],
         "code": [bytes(16).hex()],
+        "change": [bytes(32).hex()],
         "version": ["1"],
         "request": ["AAAA"],
         "owner": [patient.principal.hex()],
@@ -374,9 +375,10 @@ def fhir_bodies(target: Target) -> dict[str, dict[str, Any]]:
 
 
 def person_bodies(target: Target) -> dict[str, dict[str, Any]]:
-    """Returns request bodies for the operations that merge, join and separate patients."""
+    """Returns request bodies for the operations that look up, merge, join and separate patients."""
     (owner,), (other,) = target.known["owner"], target.known["other"]
     bodies = {
+        "lookUp": {"patients": [owner]},
         "mergePatients": {"patient": other, "into": owner},
         "joinPatients": {"patient": other, "into": owner},
         "separatePatients": {"patient": owner, "other": None, "records": []},
