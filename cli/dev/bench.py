@@ -5,7 +5,7 @@ import io
 import os
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -13,9 +13,6 @@ from cli.importing.sending import KEY_BYTES, Sender
 from cli.importing.spool import Spool
 from cli.output import json_option, print_document, print_progress, table
 from client.transport import Transport
-
-if TYPE_CHECKING:
-    from testnet.bench.main import Figure, Progress
 
 
 @click.command()
@@ -123,6 +120,7 @@ def bench(  # noqa: PLR0913 - one parameter per option
     from testnet.bench.plots import write_plots  # noqa: PLC0415 - help must be instant
     from testnet.bench.recall import measure_recall  # noqa: PLC0415
     from testnet.bench.recall_records import measure_recall_records  # noqa: PLC0415
+    from testnet.bench.record_view import record_view_figures  # noqa: PLC0415
     from testnet.bench.resources import measure_resources  # noqa: PLC0415
     from testnet.bench.state_tree import measure_state_tree  # noqa: PLC0415
 
@@ -136,7 +134,7 @@ def bench(  # noqa: PLR0913 - one parameter per option
         truckload_figures: truckload,
         message_history: hl7v2,
         notification_figures: notifications,
-        _record_view_figures: browser,
+        record_view_figures: browser,
     }
     unplotted = startup, *scaled.values(), *searches.values(), expired_lots, packs_among, entries_to
     chosen = *unplotted, resources_to, grow_to or items_to or bundles
@@ -168,12 +166,6 @@ def bench(  # noqa: PLR0913 - one parameter per option
     print_document(report, _as_text(report))
     if plots is not None:
         write_plots(report, plots)
-
-
-async def _record_view_figures(scale: float, progress: Progress) -> list[Figure]:
-    from testnet.bench.record_view import record_view_figures  # noqa: PLC0415 - needs Playwright
-
-    return await record_view_figures(scale, progress)
 
 
 def _as_text(report: dict[str, Any]) -> str:

@@ -5,10 +5,12 @@ Each page is opened in a new browser profile, so the times include loading the a
 
 import datetime as dt
 import shutil
+from importlib.util import find_spec
 from itertools import islice
 from typing import Final
 
-from playwright.async_api import Browser, async_playwright
+# Only developers have Playwright, so it is loaded when the benchmark first uses it.
+lazy from playwright.async_api import Browser, async_playwright
 
 from node.operator.errors import InvalidArgument
 from testnet.bench.main import Figure, Progress
@@ -32,8 +34,11 @@ new MutationObserver(() => {
 async def record_view_figures(scale: float, progress: Progress) -> list[Figure]:
     """Measures the patient's and the clinician's page. `scale` applies to the long record."""
     chromium = shutil.which("chromium-headless-shell") or shutil.which("chromium")
-    if chromium is None:
-        raise InvalidArgument("this benchmark needs Chromium", fix="put chromium on the PATH")
+    if chromium is None or find_spec("playwright") is None:
+        raise InvalidArgument(
+            "this benchmark needs Chromium and Playwright",
+            fix="put chromium on the PATH, and run `scripts/bench --browser` in a clone",
+        )
     figures = []
     async with LocalNetwork() as network, async_playwright() as playwright:
         browser = await playwright.chromium.launch(executable_path=chromium)
