@@ -16,6 +16,12 @@ TRANSACTIONS = "**/v1/transactions?*"
 UNCONFIRMED = "has not been confirmed yet"
 SAVED = "The change that you sent before the page was reloaded is saved"
 STORAGE = "JSON.stringify([sessionStorage, localStorage])"
+UNTIL_SAVED = """async () => {
+    const { tab } = await import("/app/lib/ui.js");
+    const pause = () => new Promise((resolve) => setTimeout(resolve, 200));
+    while (tab.writes) await pause();
+    await pause();
+}"""
 SEARCH = """async (path) => {
     const { demoSession } = await import("/app/lib/demo.js");
     const { knownNetwork } = await import("/app/lib/node.js");
@@ -63,6 +69,29 @@ def test_a_lost_response_to_register_makes_one_patient(devices, doctor):
     register(page)
     expect(page).to_have_url(re.compile("patient="))
     assert len(page.evaluate(SEARCH, f"Patient?family={family}")) == 1
+
+
+def test_a_late_answer_does_not_take_over_another_page(devices, doctor):
+    page, _ = at_the_desk(devices, doctor)
+    page.route(REGISTER, lose_request)
+    register(page)
+    shows(page, UNCONFIRMED)
+    page.evaluate("location.hash = '#/clinician/find'")
+    page.unroute(REGISTER)
+    page.evaluate(UNTIL_SAVED)
+    loaded(page)
+    assert page.url.endswith("#/clinician/find")
+
+
+def test_a_save_that_is_under_way_cannot_be_canceled(consortium, devices):
+    page = Patient(consortium, devices).open("permissions")
+    press(page, "Give permission")
+    page.get_by_label("Who may read?").select_option("hospital-b")
+    expect(page.get_by_role("button", name="Cancel")).to_be_visible()
+    page.route(TRANSACTIONS, lose_request)
+    press(page, "Allow")
+    shows(page, UNCONFIRMED)
+    expect(page.get_by_role("button", name="Cancel")).to_have_count(0)
 
 
 def test_a_double_tap_makes_one_patient(devices, doctor):

@@ -216,6 +216,37 @@ def test_a_typo_is_corrected_and_the_merge_is_proposed_once(
             do(consortium, who, "patient", "merge", old.id, "--into", into.id)
 
 
+@pytest.mark.parametrize(
+    ("name", "label", "value", "changes"),
+    [
+        (
+            {"given": ["Maria Elena"], "family": "Garcia"},
+            "Family name",
+            "Garzia",
+            {"name": [{"given": ["Maria Elena"], "family": "Garzia"}]},
+        ),
+        (
+            {"text": "张无忌"},
+            "Born on",
+            "1974-12-26",
+            {"birthDate": "1974-12-26", "_birthDate": None},
+        ),
+    ],
+)
+def test_a_correction_changes_only_its_own_detail(
+    consortium: Consortium, devices: Devices, staff: dict, name, label, value, changes
+) -> None:
+    time = {"url": "urn:example:birth-time", "valueDateTime": "1974-12-25T14:35:00Z"}
+    stored = {"name": [name], "birthDate": "1974-12-25", "_birthDate": {"extension": [time]}}
+    written = put(consortium, "hospital-a", {"resourceType": "Patient", **stored})
+    page = devices.open(staff["clinician a"], f"clinician/correct?patient={written['patient']}")
+    page.get_by_label(label).fill(value)
+    press(page, "Save the correction")
+    shows(page, "The details were corrected")
+    corrected = consortium.do("hospital-a", "record", "get", written["id"])
+    assert {element: corrected.get(element) for element in stored} == stored | changes
+
+
 def test_a_hold_says_whose_record_it_covers_and_the_other_hospital_sees_it(
     consortium: Consortium, devices: Devices, staff: dict
 ) -> None:

@@ -117,6 +117,16 @@ def test_a_request_shows_what_the_reader_has_and_the_answer_replaces_it(patient,
     assert unrevoked(patient) == []
 
 
+def test_an_answer_leaves_permissions_for_other_purposes(patient):
+    permit_everything(patient)
+    before = unrevoked(patient)
+    patient.run_about("hospital-b", "access", "request", "--purpose", "HRESCH", note="A study")
+    page = patient.open("home")
+    press(page, "Say no")
+    shows(page, "You said no")
+    assert unrevoked(patient) == before
+
+
 def test_one_decision_is_stopped_at_once(patient):
     page = patient.open("permissions")
     press(page, "Give permission")

@@ -49,9 +49,13 @@ function Correction({ session, person: { resource, name_index = 0 }, succeed }) 
     const patch = [];
     for (const key of changed.filter((key) => ["birthDate", "gender"].includes(key)))
       patch.push({ op: "add", path: `/${key}`, value: values[key] });
+    // Its extensions, such as the time of birth, would repeat the mistake.
+    if (changed.includes("birthDate") && resource._birthDate)
+      patch.push({ op: "remove", path: "/_birthDate" });
     if (changed.includes("given") || changed.includes("family")) {
-      const given = values.given.match(/\S+/g) ?? undefined;
-      const corrected = { ...name, text: undefined, given, family: values.family.trim() };
+      const corrected = { ...name, text: undefined };
+      if (changed.includes("given")) corrected.given = values.given.match(/\S+/g) ?? undefined;
+      if (changed.includes("family")) corrected.family = values.family.trim();
       const names = (resource.name ?? []).toSpliced(name_index, 1, corrected);
       patch.push({ op: "add", path: "/name", value: names });
     }
@@ -82,7 +86,7 @@ function Correction({ session, person: { resource, name_index = 0 }, succeed }) 
   const sexes = [...new Set([stored.gender, ...SEXES])];
   return html`<p>${t("clinician.correct.how")}</p>
     <${Form} submit=${t("clinician.correct.save")} action=${save}>
-      ${field("given", "given")} ${field("family", "family", { required: true })}
+      ${field("given", "given")} ${field("family", "family", { required: Boolean(stored.family) })}
       ${field("birthDate", "born", { required: Boolean(stored.birthDate), ...born })}
       ${field("gender", "sex", { options: sexes.map((sex) => [sex, t(`clinician.desk.sexes.${sex}`)]) })}
     <//>`;

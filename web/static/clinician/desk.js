@@ -5,7 +5,18 @@ import { birthDates, patientOf } from "../lib/cases.js";
 import { Fingerprint } from "../lib/cosigning.js";
 import { HideSwitch } from "../lib/findable.js";
 import { Invitation } from "../lib/invitation.js";
-import { Button, Choice, Details, Field, Form, Page, href, html, useLoad } from "../lib/ui.js";
+import {
+  Button,
+  Choice,
+  Details,
+  Field,
+  Form,
+  Page,
+  fromThisPage,
+  href,
+  html,
+  useLoad,
+} from "../lib/ui.js";
 import { dateTime, t } from "../lib/i18n.js";
 import { CorrectLink, PatientSearch, aboutPatient, identify } from "./patients.js";
 import { SEXES } from "./person.js";
@@ -23,13 +34,14 @@ export default function Desk(props) {
 
   /** @param {Record<string, string>} values */
   async function register({ given, family, birthDate, gender }) {
+    const goOn = fromThisPage();
     const name = [{ family: family.trim(), given: given.match(/\S+/g) ?? undefined }];
     const { id } = await session.write(
       "/fhir/R4/Patient",
       { resourceType: "Patient", name, gender, birthDate },
       { Prefer: "return=representation, no-demo-wallet" },
     );
-    location.assign(href("clinician/desk", { patient: patientOf(id) }));
+    goOn(href("clinician/desk", { patient: patientOf(id) }));
   }
 
   if (query.patient) return html`<${OnePatient} ...${props} />`;

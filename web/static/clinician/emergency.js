@@ -8,7 +8,7 @@ import {
   submitWithNote,
   useSuccess,
 } from "../lib/cases.js";
-import { Button, Form, Page, href, html, useLoad } from "../lib/ui.js";
+import { Button, Form, Page, fromThisPage, href, html, useLoad } from "../lib/ui.js";
 import { date, relative, t, time } from "../lib/i18n.js";
 import { BackToRecord, aboutPatient } from "./patients.js";
 /** @import {Session} from "../lib/session.js" */
@@ -26,8 +26,9 @@ function Emergency({ session, patient }) {
 
   /** @param {{noteText: string}} values */
   async function begin({ noteText }) {
+    const goOn = fromThisPage();
     await openEmergency(session, /** @type {State} */ (load.data), noteText);
-    location.assign(reading);
+    goOn(reading);
   }
 
   /** @param {string} emergency */

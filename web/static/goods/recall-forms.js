@@ -3,7 +3,7 @@
 import { useState } from "preact/hooks";
 import { sealNote } from "../lib/notes.js";
 import { Problem } from "../lib/problems.js";
-import { Choice, Choices, Details, Field, Form, href, html } from "../lib/ui.js";
+import { Choice, Choices, Details, Field, Form, fromThisPage, href, html } from "../lib/ui.js";
 import { t } from "../lib/i18n.js";
 import { ownerId } from "../lib/wallet.js";
 import { amountOf, amountsText, goodsName, unitName, valueOf, verdictOn } from "./wording.js";
@@ -96,6 +96,7 @@ function Confirm({ session, draft: { recall, scope, outcomes, cut, quantities } 
 
   /** @param {Record<string, string>} values */
   async function open({ recall_class, noteText, follow }) {
+    const goOn = fromThisPage();
     const note = noteText.trim() ? await noteToAll(session, noteText) : null;
     for (let start = 0; start < scope.length; start += RECALLED_MAX) {
       const sealed = start ? null : note;
@@ -112,7 +113,7 @@ function Confirm({ session, draft: { recall, scope, outcomes, cut, quantities } 
         if (error.code !== "recall.unchanged") throw error;
       });
     }
-    location.assign(href("goods/recalls", { id: recall }));
+    goOn(href("goods/recalls", { id: recall }));
   }
 
   return html`<${Form} submit=${t("goods.new.open")} kind="danger" action=${open}>

@@ -36,6 +36,12 @@ const SLOW_MS = 3000;
 export const href = (page, query = {}) =>
   `#/${page}?${new URLSearchParams(query)}`.replace(/\?$/, "");
 
+/** Returns a function that opens a URL, unless the user has left the current page by then. */
+export function fromThisPage() {
+  const page = location.hash;
+  return (/** @type {string} */ url) => location.hash === page && location.assign(url);
+}
+
 /** Makes the browser save a file. @param {string} name @param {BlobPart} content */
 export function download(name, content, type = "application/octet-stream") {
   const url = URL.createObjectURL(new Blob([content], { type }));
@@ -201,7 +207,8 @@ export function Button({ action, kind, children, ...attributes }) {
 }
 
 /**
- * A form that shows its errors at the top. `action` receives the values by field name.
+ * A form that shows its errors at the top. `action` receives the values by field name. It cannot be
+ * canceled while that runs, because a write that was sent may still take effect.
  * @param {{submit: string, action: (values: any, all: FormData) => unknown, kind?: string,
  *   cancel?: () => void, children?: Children}} props
  */
@@ -245,7 +252,7 @@ export function Form({ submit, action, kind, cancel, children }) {
     ${children}
     <div class="actions">
       <button class=${kind} aria-disabled=${busy} onClick=${isFirstClick}>${submit}</button>
-      ${cancel && html`<${Button} kind="secondary" action=${discard}>${t("app.cancel")}<//>`}
+      ${cancel && !busy && html`<${Button} kind="secondary" action=${discard}>${t("app.cancel")}<//>`}
     </div>
     ${busy && html`<${Slow} />`}
   </form>`;

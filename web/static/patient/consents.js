@@ -47,10 +47,20 @@ export const inForce = (consents, effect) =>
     ({ consent, status }) => consent.effect === effect && ["active", "scheduled"].includes(status),
   );
 
-/** Returns the permissions of a member and its staff. @param {any[]} consents @param {string} member */
-export const heldBy = (consents, member) =>
+/** No purposes mean all but research. @param {string[]} purposes @param {string} purpose */
+const covers = (purposes, purpose) =>
+  purposes.length ? purposes.includes(purpose) : purpose !== "HRESCH";
+
+/**
+ * Returns the permissions that the asking member and its staff have for a requested purpose.
+ * @param {any[]} consents @param {{organization: string, purposes: string[]}} request
+ */
+export const heldBy = (consents, { organization, purposes }) =>
   inForce(consents, "permit").filter(
-    ({ grantee }) => grantee.organization === member && !grantee.is_app,
+    ({ grantee, consent }) =>
+      grantee.organization === organization &&
+      !grantee.is_app &&
+      purposes.some((purpose) => covers(consent.purposes, purpose)),
   );
 
 /**
@@ -61,7 +71,7 @@ export const heldBy = (consents, member) =>
 export async function answerRequest(patient, { id, request }, grants = []) {
   // The page may be older than a permission that was given on another device.
   await patient.loadLinks();
-  const held = heldBy(await patient.listAll("consents"), request.organization);
+  const held = heldBy(await patient.listAll("consents"), request);
   const ours = held.filter(patient.mayRevoke);
   const effect = grants.length ? "permit" : "deny";
   const answer = { type: "access.decide", request: id, effect, consent: grants[0]?.consent };

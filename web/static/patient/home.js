@@ -65,7 +65,7 @@ async function load(patient) {
   return {
     requests: open
       .sort((a, b) => a.request.requested_ms - b.request.requested_ms)
-      .map((asked) => ({ ...asked, held: heldBy(consents, asked.request.organization) })),
+      .map((asked) => ({ ...asked, held: heldBy(consents, asked.request) })),
     emergencies: emergencies.filter(
       ({ emergency }) => nowMs < (emergency.reviewed_ms ?? nowMs) + SETTLED_MS,
     ),
