@@ -17,8 +17,10 @@ from tests.web.harness import ROOT, Consortium, Devices, wait
 from tests.web.patients import go, press, shows
 from web.libraries import STATIC
 
-CONTENT = "li, tbody tr, article, dl, option + option, .samples, .card:not(:has(form))"
-"""The elements in which pages show data."""
+CONTENT = (
+    "li, tbody tr, article, dl, option + option, .samples, .card:not(:has(form)), .notice > p[id]"
+)
+"""The elements in which pages show data. The last is the sentence of a consent."""
 FORMS = {
     *(f"account/{each}" for each in ("join", "restore", "new-key", "sheet", "stolen", "replace")),
     *("account/organization", "patient/appoint", "patient/erase"),
