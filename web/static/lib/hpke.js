@@ -1,4 +1,8 @@
-/** Seals a key to one principal: HPKE (RFC 9180) in base mode, as in `client/crypto/sealing.py`. */
+/**
+ * Seals a key to one principal: HPKE (RFC 9180) in base mode, as in `client/crypto/sealing.py`.
+ * `@hpke/core` with X-Wing opens the same seals, but needs 63 modules in place of 7, and takes
+ * three times as long to load and to open a key. Every page of a record waits for both.
+ */
 
 import { sha3_256, shake256 } from "@noble/hashes/sha3.js";
 import { ml_kem768 } from "@noble/post-quantum/ml-kem.js";
