@@ -369,7 +369,7 @@ class Comparison:
         others get no changes, but share the message's restriction and source."""
         own, stored = sent.placeholder, self._stored
         duplicates, has_erased = self._duplicates.get(own, ((), False))
-        names = [name for name in (own, *duplicates) if name in stored and self._may_concern(name)]
+        names = [name for name in (own, *duplicates) if name in stored]
         if not (names and own in stored and own in self._duplicates):
             yield sent
             return
@@ -385,10 +385,6 @@ class Comparison:
             fact = replace(sent.fact, doses=tuple(doses))
             placeholder = {own: first, first: own}.get(name, name)
             yield replace(sent, placeholder=placeholder, changes=changes, fact=fact)
-
-    def _may_concern(self, name: str) -> bool:  # noqa: ARG002 - a replay knows better
-        """Returns whether the message may be about the stored resource `name`."""
-        return True
 
     def _restricted_reports(self) -> list[Converted]:
         return [

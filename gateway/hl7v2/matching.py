@@ -49,8 +49,9 @@ OTHER_DRUG: Final = Problem(
 )
 OTHER_TEXT: Final = Problem(
     UNCLEAR.code,
-    "the stored report has other text with this code, which the message may or may not replace; "
-    "send all of it from its first line, or have staff cancel the results that it replaces",
+    "the stored report has other text, which the message may or may not replace; send all of it "
+    "from its first line, without OBX-4 if that only numbers the lines, or have staff cancel the "
+    "results that it replaces",
 )
 CORRECTED_SINCE: Final = Problem(
     UNCLEAR.code,
@@ -76,6 +77,8 @@ _RESULTS: Final = ("Observation", "DiagnosticReport")
 _WITHDRAWN: Final = frozenset({"cancelled", "entered-in-error"})
 _CORRECTIONS: Final = frozenset(CORRECTED) - {"cancelled"}
 _TYPED_VALUES: Final = ("value-concept", "value-date", "value-quantity")
+_NARRATIVE_SUFFIXES: Final = ("&gdt", "&imp")
+"""How the codes of a description and an impression end, in the index's lowercase."""
 _CODES: Final = {"Immunization": "vaccine-code", "DocumentReference": "type"}
 """The search parameter that says what a resource is about, if it is not `code`."""
 _Entries = dict[bytes, Entry]
@@ -93,6 +96,8 @@ class Matcher:
         """The URNs of the orders and amendments that resemble a stored record without its key."""
         self.replaced_lines: dict[str, set[bytes]] = {}
         """The further results that hold the earlier version of a text, by the text's URN."""
+        self._sections_left: set[bytes] = set()
+        """The stored descriptions and impressions beside one that the message replaces."""
         self._with = cache(self._with_token)
         self._known_entries: dict[bytes, Entry | None] = {}
 
@@ -109,6 +114,7 @@ class Matcher:
                     raise Busy("gateway.behind", "the gateway is still erasing or moving a record")
                 self._found[each.placeholder] = fits[0]
         self._find_in_reports(resources)
+        self._check_sections()
         for sent in last_of_their_kind:
             self._check_last(sent)
         self._adopt_allergies(resources)
@@ -156,6 +162,13 @@ class Matcher:
             following = set(_current(self._entries(following)))
         if following:
             raise Rejected(UNCLEAR)
+
+    def _check_sections(self) -> None:
+        """Raises `Rejected` if the message changes a report's narrative, but omits a section of it.
+        An impression of the old description must neither stay nor be canceled on a guess."""
+        replaced = set(self._found.values()).union(*self.replaced_lines.values())
+        if self._sections_left - replaced:
+            raise Rejected(OTHER_TEXT)
 
     def _find_in_reports(self, resources: Sequence[Converted]) -> None:
         """Compares the results of each stored report with those that the message omits."""
@@ -208,7 +221,12 @@ class Matcher:
             self._found.setdefault(name, min(lines))
             self.replaced_lines[name] = lines - {self._found[name]}
         others = {record: entry for record, entry in omitted.items() if record not in lines}
-        return _current(others) if name in self._found else others
+        if name not in self._found:
+            return others
+        others = _current(others)
+        if _is_section(self._extractor.entry(sent.resource)):
+            self._sections_left |= {record for record in others if _is_section(others[record])}
+        return others
 
     def _at_other_time(self, sent: Converted, stored: set[bytes], omitted: _Entries) -> _Entries:
         """Returns those of the `omitted` results of the same test that `sent` may be about,
@@ -385,6 +403,10 @@ class Matcher:
 
 def _current(results: _Entries) -> _Entries:
     return {record: entry for record, entry in results.items() if _status(entry) not in _WITHDRAWN}
+
+
+def _is_section(result: Entry) -> bool:
+    return any(code.endswith(_NARRATIVE_SUFFIXES) for _, code in _codes(result))
 
 
 def _references(sent: Converted, element: str) -> set[str]:

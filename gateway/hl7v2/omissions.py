@@ -35,7 +35,7 @@ class Omissions:
     def may_follow_from(self, sent: Converted) -> bool:
         stored = self._stored.get(sent.placeholder)
         if sent.type == "Encounter":
-            return stored is not None and (sent.fact.is_whole_list or is_canceled(sent.changes))
+            return stored is not None and (sent.fact.is_whole_list or self._has_cancellation(sent))
         has_results = stored is not None and "result" in stored.resource
         return has_results or sent.type == "AllergyIntolerance"
 
@@ -63,9 +63,12 @@ class Omissions:
             listed = next((sent for sent in allergies if sent.fact.is_whole_list), allergies[0])
             self._add(listed, listed.type, self._readable(identity.allergies(self._store, known)))
 
+    def _has_cancellation(self, visit: Converted) -> bool:
+        return is_canceled(visit.changes) or is_canceled(self._stored[visit.placeholder].resource)
+
     def _find_in_visit(self, visit: Converted) -> None:
         kinds = ["Condition"]
-        if is_canceled(visit.changes):
+        if self._has_cancellation(visit):
             kinds.append("Observation")
         record = self._stored[visit.placeholder].record
         for kind in kinds:

@@ -16,6 +16,7 @@ from gateway.hl7v2.resources import (
     apply,
     is_older,
     is_same_but_for_times,
+    is_withdrawn,
     stamped,
     times_of,
 )
@@ -25,7 +26,13 @@ NOT_APPLIED: Final = Problem(
     "the message is older than a record whose history cannot be replayed, so that record was left "
     "as it is; compare the two, and add what the record lacks",
 )
-"""Goes to the inbox, and not to the sender, who can do nothing about it."""
+VISIT_RESUMED: Final = Problem(
+    "hl7v2.visit_resumed",
+    "the visit went on after a cancellation, which has withdrawn its diagnoses and measurements; "
+    "restore those that still hold",
+)
+FOR_INBOX: Final = (NOT_APPLIED, VISIT_RESUMED)
+"""The warnings that go to the inbox, and not to the sender, who can do nothing about them."""
 
 
 class Target(NamedTuple):
@@ -61,7 +68,9 @@ class RecordUpdate:
             self._apply(statement)
         for holder in sent:
             if holder.converted.type in HOLDERS or holder.converted.placeholder in omitted:
-                self._apply_to_members(holder, sent, omitted.get(holder.converted.placeholder, ()))
+                members = omitted.get(holder.converted.placeholder, ())
+                self._apply_to_members(holder, sent, members)
+                self._check_resumed(holder.converted, members)
         self._end_denials(sent)
 
     def _apply(self, statement: Statement) -> None:
@@ -126,6 +135,16 @@ class RecordUpdate:
             is_overtaken = is_canceled(visit_or_report) and stated_at < times_of(visit_or_report)
             if is_overtaken or is_canceled_visit:
                 self._imply(holder._replace(converted=canceled), member)
+
+    def _check_resumed(self, visit: Converted, members: Collection[str]) -> None:
+        """Warns if `visit` has outlasted a cancellation that withdrew some of its `members`. Only
+        staff can tell whether those were the mistake, or only the admission was."""
+        name = visit.placeholder
+        if visit.type != "Encounter" or not members or is_canceled(self._current(name)):
+            return
+        had_cancellation = is_canceled(visit.changes) or is_canceled(self._targets[name].resource)
+        if had_cancellation and any(is_withdrawn(self._current(member)) for member in members):
+            self._warn(VISIT_RESUMED)
 
     def _imply(self, holder: Statement, member: str) -> list[Converted]:
         """Applies and returns what `holder` says about `member`, if anything."""

@@ -83,6 +83,14 @@ class ReportText:
         return "part" if obx.value(4) in _FIRST_SUB_IDS and not is_value else "single"
 
 
+def stable_sub_id(obx: Segment, extent: _Extent) -> str:
+    """Returns the sub-ID by which later messages find the result that starts with `obx`. The
+    number of a section's first line changes with the length of the sections above it."""
+    if extent == "whole" and obx.value(4) not in _FIRST_SUB_IDS:
+        return "1"
+    return obx.value(4)
+
+
 def line_with_status(result: Message) -> Segment:
     """Returns the segment whose status (OBX-11) holds for all lines of `result`. A text is pending
     while any line is, and some senders mark only the changed line as corrected."""

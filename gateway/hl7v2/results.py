@@ -26,7 +26,7 @@ from gateway.hl7v2.devices import (
 )
 from gateway.hl7v2.message import SEGMENTS_MAX, Field, Message, Rejected, Segment
 from gateway.hl7v2.report_context import ReportContext
-from gateway.hl7v2.report_text import LINES, line_with_status
+from gateway.hl7v2.report_text import LINES, line_with_status, stable_sub_id
 from gateway.hl7v2.resources import ADDENDUM, NO_CONTENT, UNNAMED, Fact, placeholder_of
 from gateway.hl7v2.values import CODED, reference_range, result_text, result_value
 
@@ -300,7 +300,7 @@ def _add_observation(
     if "focus" in shared and isinstance(elements["code"], dict):  # Few readers show the focus.
         name, parent_name = datatypes.label(obx.field(3)), shared["focus"][0]["display"]
         elements["code"]["text"] = f"{elements['code']['text'] or name} ({parent_name})"
-    series = key_of(parent.series, identity(obx.field(3)), obx.value(4))
+    series = key_of(parent.series, identity(obx.field(3)), stable_sub_id(obx, parent.text))
     status = status_line.value(11).upper()
     fact = Fact(
         parent.numbers,

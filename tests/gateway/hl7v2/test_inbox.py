@@ -295,6 +295,29 @@ async def test_what_an_older_message_cannot_change_stays_listed(ward: Ward) -> N
     assert await listed(ward) == [entry]
 
 
+DIAGNOSIS = "DG1|1||I26^Embolism^I10|||F"
+
+
+@pytest.mark.parametrize(
+    ("first", "later", "codes"),
+    [
+        ([DIAGNOSIS], [("A11", 2), ("A01", 3), ("A03", 4)], ["hl7v2.visit_resumed"]),
+        (["OBX|1|NM|WT||80|kg"], [("A11", 2), ("A03", 3)], ["hl7v2.visit_resumed"]),
+        ([DIAGNOSIS], [("A01", 3), ("A11", 2)], ["hl7v2.visit_resumed"]),
+        ([DIAGNOSIS], [("A11", 2), ("A01", 3, DIAGNOSIS)], []),
+        ([DIAGNOSIS], [("A11", 2), ("A08", 3)], []),
+        ([], [("A11", 2), ("A01", 3)], []),
+    ],
+)
+async def test_what_a_resumed_visit_has_lost_is_listed(
+    ward: Ward, first: list[str], later: list[tuple[Any, ...]], codes: list[str]
+) -> None:
+    await ward.accept(adt("A04", 1, pid(), "V1", *first))
+    for trigger, minute, *segments in later:
+        await ward.accept(adt(trigger, minute, pid(), "V1", *segments))
+    assert await listed(ward, "code") == codes
+
+
 async def test_an_entry_outlives_the_database_until_it_is_dismissed(ward: Ward) -> None:
     await reject(ward, faulty(), faulty(order="O2"))
     dismissed, entry = await listed(ward)

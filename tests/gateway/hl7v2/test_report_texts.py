@@ -89,6 +89,16 @@ def test_a_text_has_the_status_and_flags_of_all_its_lines(statuses: str, expecte
     assert (result["status"], flags) == (expected, ["A"])
 
 
+def sections(texts: str, status: str = "F") -> list[str]:
+    """Returns an OBX for each word such as `IMP:a`, and numbers them through all sections."""
+    parts = enumerate((word.split(":") for word in texts.split()), 1)
+    return [
+        segment("OBX", f2="ST", f3=f"&{section}", f4=str(number), f5=text, f11=status)
+        for number, (section, text) in parts
+    ]
+
+
+SIGNED_REPORT = "GDT:a IMP:b GDT:c"
 NUMBERED, ORGANISMS = lines("TX", "1:a 2:b 3:c"), lines("ST", "1:a 2:b")
 STORIES: dict[str, tuple[str, list[str], list[str], list[str] | str]] = {
     "shorter final": ("", lines("ST", "1:a 1:b 1:c", "P"), lines("ST", "1:d 1:e"), ["d\ne"]),
@@ -122,6 +132,22 @@ STORIES: dict[str, tuple[str, list[str], list[str], list[str] | str]] = {
         [*lines("TX", "1:d"), *lines("TX", "2:e", code="U")],
         ["d", "e"],
     ),
+    "a longer body moves the signature": (
+        "RAD",
+        sections(SIGNED_REPORT, "P"),
+        sections("GDT:a GDT:d IMP:e GDT:c"),
+        ["a\nd", "c", "e"],
+    ),
+    "an addendum on top": (
+        "RAD",
+        sections(SIGNED_REPORT),
+        sections(f"ADT:d {SIGNED_REPORT}", "C"),
+        ["a", "b", "c", "d"],
+    ),
+    "only an addendum": ("RAD", sections("GDT:a IMP:b"), sections("ADT:d", "C"), ["a", "b", "d"]),
+    "only the body corrected": ("RAD", sections("GDT:a IMP:b"), sections("GDT:d", "C"), UNCLEAR),
+    "only the body final": ("RAD", sections("GDT:a IMP:b", "P"), sections("GDT:d"), UNCLEAR),
+    "impression follows": ("RAD", sections("GDT:a"), sections("IMP:b"), ["a", "b"]),
     "next note": ("", lines("TX", "a", time=at(1)), lines("TX", "b", time=at(2)), ["a", "b"]),
     "first note, late": (
         "",
