@@ -106,6 +106,8 @@ def _grade_person(
     if contradictions(sought, *records):
         return None
     records = [variant for record in records for variant in _by_name(record)]
+    records = [_with_first_name_of(record, [sought]) for record in records]
+    sought = _with_first_name_of(sought, records)
     fitting = [
         record
         for record in records
@@ -130,12 +132,19 @@ def _by_name(record: Demographics) -> list[Demographics]:
 def _has_name(sought: Demographics, record: Demographics) -> bool:
     families = set(spellings(sought.families)).intersection(spellings(record.families))
     first_names = set(spellings(sought.givens[:1])).intersection(spellings(record.givens[:1]))
-    # One system stores "Mary Ann" as one given name, and another as two.
-    return bool(families) and (bool(first_names) or _joined(sought) == _joined(record) != "")
+    return bool(families) and bool(first_names)
 
 
-def _joined(person: Demographics) -> str:
-    return "".join(name.partition("|")[0] for name in person.givens)
+def _with_first_name_of(person: Demographics, others: Sequence[Demographics]) -> Demographics:
+    """Returns `person` with their leading given names as one, if that is the first given name of
+    one of `others`. One system stores "Mary Ann" as one given name, and another as two."""
+    first_names = {name for other in others for name in spellings(other.givens[:1])}
+    joined = ""
+    for count, name in enumerate(person.givens, 1):
+        joined += name.partition("|")[0]
+        if count > 1 and joined in first_names:
+            return replace(person, givens=(joined, *person.givens[count:]))
+    return person
 
 
 def _may_be_twins(sought: Demographics, records: Sequence[Demographics]) -> bool:

@@ -16,10 +16,12 @@ from client.errors import NotARecipient, Tampered
 from client.fhir_json import parse
 from gateway.core.chain import NoQuorum
 from gateway.core.contents import Contents
+from gateway.core.errors import ReadError
 from gateway.core.follower import FollowedBlock
 from gateway.fhir.demographics import Demographics
 from gateway.fhir.outcome import FhirProblem
 from gateway.fhir.questions import grade, question_of
+from gateway.repository.discovery.earlier_patients import add_missing_copies
 from gateway.repository.store import ResourceStore
 from ledger.access.decision import is_restricted
 from ledger.access.hiding import may_name
@@ -66,12 +68,20 @@ class Answerer:
             contents = await chain.obtain([asked.note])
             hits = await chain.in_thread(partial(self._hits, asked, contents))
             if hits is not None:
+                await self._add_names(hits)
                 await chain.commit_actions(DiscoveryAnswer(asked.question, hits))
         except (Busy, NoQuorum, Rejected, *_UNUSABLE) as error:
             # Nobody waits long enough for a retry, and the asker reports the missing answer.
             _LOG.info("question %s gets no answer: %s", asked.question.hex(), error.code)
         except AttachmentErased, AttachmentMissing:
             _LOG.info("question %s gets no answer: its note is gone", asked.question.hex())
+
+    async def _add_names(self, hits: Collection[Hit]) -> None:
+        """Lets the clinician check each hit. A hit without a name is still better than none."""
+        try:
+            await add_missing_copies(self._store, [hit.patient for hit in hits])
+        except (ReadError, Rejected) as error:
+            _LOG.warning("a hit's emergency summary may lack the name: %s", error.code)
 
     def _awaiting(self, state: DecodedState, asked: DiscoveryAsk) -> QuestionEntry | None:
         """Returns the question's entry if this hospital can still answer it."""

@@ -9,6 +9,7 @@ from chain.errors import Rejected
 from chain.genesis import Parameters
 from client.builder import Provision
 from client.crypto.category import Recipient
+from client.wallets.wallet import recipient
 from client.writing import organization_recipient
 from gateway.fhir.names import CATEGORY
 from gateway.repository.discovery import asking
@@ -106,6 +107,21 @@ async def ask_by_hand(harness, text):
     builder.add(DiscoveryAsk(question, clinician, "TREAT", (A,), note))
     await harness.finish(builder)
     return question
+
+
+async def test_a_hit_adds_the_name_of_an_earlier_patient_to_their_summary(harness):
+    await turn(harness, A, on=False)
+    anna = await admit(harness)
+    await turn(harness, A, on=True)
+    for _ in range(2):
+        assert hits(await match(harness)) == {anna: "probable"}
+    builder = harness.builder(harness.b.staff["clinician"])
+    builder.open_emergency(anna, builder.note("why", anna, (recipient(builder.sender),)))
+    await harness.finish(builder)
+    reply = await harness.b.get(f"/Patient?_id={anna.hex()}", headers={"Purpose-Of-Use": "ETREAT"})
+    (details,) = reply.resources
+    assert (details["name"], details["birthDate"]) == (ANNA["name"], ANNA["birthDate"])
+    assert (details["meta"]["versionId"], "identifier" in details) == ("1", False)
 
 
 async def test_a_hit_has_only_an_id_and_is_logged_and_its_question_erased(harness):

@@ -79,6 +79,27 @@ ONE_PERSON = {
     "F7 a further name of the second": (ANNA, named(["Eva"], ["Ida", "Anna"]), None),
     "F7 two words are one name": (person("Anna Eva/Berg"), named(["Anna Eva"]), "probable"),
     "F7 one name is two words": (named(["Anna-Eva"]), person("Anna Eva/Berg"), "probable"),
+    "F7 two words before a further name": (
+        person("Anna Eva/Berg"),
+        named(["Anna Eva", "Ida"]),
+        "probable",
+    ),
+    "F7 two words and a further name": (
+        person("Anna Eva Ida/Berg"),
+        named(["Anna Eva"]),
+        "probable",
+    ),
+    "F7 one name before a further name": (
+        named(["Anna Eva"]),
+        person("Anna Eva Ida/Berg"),
+        "probable",
+    ),
+    "F7 only the first word agrees": (person("Anna Ida/Berg"), named(["Anna Eva"]), None),
+    "F8 other names after two words": (
+        person("Anna Eva Lena/Berg"),
+        named(["Anna Eva", "Ida"]),
+        None,
+    ),
     "F8 a nickname is no further name": (
         person("Anna Eva/Berg"),
         named(["Anna"], ["Nan"]),
