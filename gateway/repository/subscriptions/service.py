@@ -12,6 +12,7 @@ from gateway.core.webhooks import Webhooks
 from gateway.database.encrypted_map import EncryptedMap
 from gateway.fhir.names import Resource
 from gateway.fhir.outcome import problem
+from gateway.index.used_keys import key_reused
 from gateway.repository.context import Context
 from gateway.repository.errors import unknown
 from gateway.repository.store import ResourceStore
@@ -73,6 +74,10 @@ class FhirSubscriptions:
         read = partial(stored.from_resource, context, resource, self._hosts)
         subscription = await context.in_search_thread(read)
         async with self._changing:
+            if earlier := self._notifiers.get(subscription.id):
+                if not stored.is_repeat(subscription, earlier.subscription):
+                    raise key_reused()
+                return stored.to_resource(subscription, self._webhooks.errors.get(subscription.id))
             if self._quota().available((subscription.caller,)) < 1:
                 text = (
                     f"you have used your share of this gateway's {SUBSCRIPTIONS_MAX} subscriptions"

@@ -1,8 +1,11 @@
 """A subscription as it is stored, and its conversion from and to a FHIR resource (R4 §2.46)."""
 
+import hmac
 import re
 from collections.abc import Collection
 from typing import Any, Final
+
+from msgspec.structs import replace
 
 from chain.codec import Codec
 from chain.errors import InvalidMessage
@@ -82,7 +85,7 @@ def from_resource(context: Context, resource: Resource, hosts: Collection[str]) 
     if "end" in sent and (end_ms is None or end_ms <= chain.clock.wall_ms()):
         raise _unsupported("a time in the future", ".end")
     return FhirSubscription(
-        id=chain.random(16),
+        id=_new_id(context),
         caller=caller,
         term=queries.term_of(chain.state, caller),
         base=context.caller.base,
@@ -95,6 +98,21 @@ def from_resource(context: Context, resource: Resource, hosts: Collection[str]) 
         examined_ms=chain.tip().timestamp_ms,
         pending_ms=None,
     )
+
+
+def is_repeat(sent: FhirSubscription, earlier: FhirSubscription) -> bool:
+    """Returns whether both subscriptions were asked for with the same resource."""
+    return replace(sent, examined_ms=earlier.examined_ms, pending_ms=earlier.pending_ms) == earlier
+
+
+def _new_id(context: Context) -> bytes:
+    """Returns the same ID for each request of one caller with one idempotency key."""
+    key = context.caller.idempotency_key
+    if key is None:
+        return context.store.chain.random(16)
+    secret = context.store.vault.derive_for_ids(b"subscribe")
+    named = ascii((context.requester.principal.hex(), key)).encode()
+    return hmac.digest(secret, named, "sha256")[:16]
 
 
 def _endpoint(channel: dict[str, Any], hosts: Collection[str]) -> str:

@@ -143,6 +143,21 @@ async def ward(
         yield Ward(harness, receiver, tmp_path, liz, wallet, consent)
 
 
+async def test_a_repeat_with_its_key_is_the_same_subscription(ward: Ward) -> None:
+    await ward.enroll("other")
+
+    async def post(who: str = "service", **more: Any) -> Reply:
+        key = {"Idempotency-Key": "admissions"}
+        return await ward.b.post("/Subscription", ward.request(**more), who=who, headers=key)
+
+    first = await post()
+    await ward.admit()
+    assert (await post()).document == first.document
+    assert (await post(criteria="Condition?")).reason == "fhir.key_reused"
+    assert (await ward.get("/Subscription")).resources == [first.document]
+    assert (await post("other")).document["id"] != first.document["id"]
+
+
 async def test_a_service_subscribes_to_later_blocks_within_its_share(ward: Ward) -> None:
     await ward.admit()
     await ward.enroll("other")
