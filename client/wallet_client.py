@@ -251,16 +251,19 @@ class WalletClient(Client):
     async def person_items(
         self, listing: endpoints.Listing[T], patient: bytes
     ) -> list[tuple[bytes, T]]:
-        """Returns (ID, item) pairs from `listing` for `patient` and, unless the wallet belongs to
-        staff, the IDs that `patient` governs. Passes each linked ID that it omits to `report`."""
+        """Returns (ID, item) pairs from `listing` for `patient` and their linked IDs: those that
+        `patient` governs or, for a privacy officer, those of the officer's hospital. Other staff
+        get none. Passes each linked ID that it omits to `report`."""
         found = [(patient, each) async for each in self.items(listing, patient)]
         is_staff = self.wallet.organization is not None
+        is_officer = self.wallet.kind == "auditor"
         look_up = self.find if is_staff else self.get
         identity = await look_up(endpoints.IDENTITY, patient)
         if identity is None:
             return found  # An author may list its own records without knowing the patient.
         for link in identity.linked:
-            if link.status == "governed" and not is_staff:
+            is_overseen = is_officer and link.organization == self.wallet.organization
+            if is_overseen or (link.status == "governed" and not is_staff):
                 found += [(link.id, each) async for each in self.items(listing, link.id)]
             else:
                 self.report(

@@ -111,11 +111,16 @@ async def list_command(session: Session, *, patient: bytes | None, opened: bool)
         organization="organization",
         opened_by="opened_by",
         opened="opened_ms",
-        ends="ends_ms",
+        ends=_end,
         status=lambda each: "transfer" if each["transfer"] else each["status"],
         review=_review_status,
         reason="reason",
     )
+
+
+def _end(emergency: dict[str, Any]) -> str:
+    # A transfer lasts as long as its consent, which is not part of its review.
+    return "-" if emergency["transfer"] else format_time(emergency["ends_ms"])
 
 
 def _review_status(emergency: dict[str, Any]) -> str:

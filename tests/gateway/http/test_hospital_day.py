@@ -14,6 +14,7 @@ from tests.gateway.http.decision_table import Person
 from tests.gateway.http.exports import exported
 from tests.gateway.http.harness import Harness, observation, patient, transaction
 from tests.gateway.http.helpers import save_wallets
+from tests.gateway.http.patients import repaired
 
 USER = "Medlock-User"
 
@@ -102,6 +103,19 @@ async def test_command_lists_the_log_by_number_and_the_patient_sees_the_lookup(
     (lookup,) = (row for row in own if row["basis"] == "lookup")
     assert lookup["who"].startswith("a privacy officer of")
     assert lookup["what"] == "name, birth date, number and this log"
+
+
+async def test_the_log_by_number_has_the_reads_from_before_a_merge(
+    harness: Harness, command: Any
+) -> None:
+    liz, _ = await harness.liz()
+    duplicate = (await harness.a.post("/Patient", patient("Liz", "2"))).document["id"][:32]
+    await harness.a.get(f"/Patient/{duplicate}", who="service", headers={USER: "Dr Bo Lind"})
+    merged = await repaired(harness, "merge", {"patient": duplicate, "into": liz.hex()})
+    assert merged.status == 200, merged.body
+    for number in ("Liz-1", "Liz-2"):
+        outcome = await command(harness.a.staff["auditor"], "--number", number)
+        assert "Dr Bo Lind" in {row["name"] for row in outcome.document["accesses"]}
 
 
 @pytest.mark.guarantee("P43")
