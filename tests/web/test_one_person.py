@@ -15,6 +15,7 @@ from tests.web.patients import Patient, go, press, shows
 from tests.web.staff import case, open_emergency, propose_plan
 
 BORN = "1980-02-03"
+NAME_PART = {"extension": [{"url": "urn:example:name-part", "valueString": "Putten"}]}
 
 
 def do(consortium: Consortium, who: str, *arguments: object, stdin: str = ""):
@@ -180,6 +181,18 @@ def test_every_page_names_the_same_person(
     expect(trusted.get_by_role("heading", name="Record of")).to_have_text(f"Record of {name}")
 
 
+def test_the_card_of_a_merged_person_has_one_name(
+    consortium: Consortium, devices: Devices, staff: dict
+) -> None:
+    family, summary = new_family(), ("--category", "emergency-summary")
+    card = register(consortium, "Jonas", family, *summary)
+    merge(consortium, staff, register(consortium, "Jo", family, "--no-demo-wallet", *summary), card)
+    phone = devices.open(card.wallet, "patient/card")
+    shows(phone, f"Record of Jonas {family}")
+    loaded(phone)
+    expect(phone.get_by_role("main")).not_to_contain_text(f"Jo {family}")
+
+
 def test_a_typo_is_corrected_and_the_merge_is_proposed_once(
     consortium: Consortium, devices: Devices, staff: dict
 ) -> None:
@@ -224,6 +237,18 @@ def test_a_typo_is_corrected_and_the_merge_is_proposed_once(
             "Family name",
             "Garzia",
             {"name": [{"given": ["Maria Elena"], "family": "Garzia"}]},
+        ),
+        (
+            {"given": ["Jo", "Ann"], "_given": [None, NAME_PART], "family": "Berg"},
+            "Given names",
+            "Joan",
+            {"name": [{"given": ["Joan"], "family": "Berg"}]},
+        ),
+        (
+            {"given": ["Jo"], "_given": [NAME_PART], "family": "Putten", "_family": NAME_PART},
+            "Family name",
+            "Berg",
+            {"name": [{"given": ["Jo"], "_given": [NAME_PART], "family": "Berg"}]},
         ),
         (
             {"text": "张无忌"},

@@ -7,8 +7,9 @@ from playwright.sync_api import expect
 
 from client.builder import Provision, ProxyScope
 from client.wallets.wallet import recipient
-from ledger.ids import organization_owner, restricted_category
+from ledger.ids import emergency_summary, organization_owner, restricted_category
 from ledger.schema.consent import ProxyRevoke
+from ledger.schema.fields import Period
 from tests.web.checks import check
 from tests.web.patients import Patient, compare, go, new_phone, press, shows
 
@@ -125,6 +126,33 @@ def test_an_answer_leaves_permissions_for_other_purposes(patient):
     press(page, "Say no")
     shows(page, "You said no")
     assert unrevoked(patient) == before
+
+
+@pytest.mark.parametrize(
+    ("given", "asked", "answer", "expected"),
+    [
+        (("HPAYMT", "TREAT"), "HPAYMT", "Allow", [["HPAYMT"], ["TREAT"]]),
+        (("HPAYMT", "HRESCH", "TREAT"), "TREAT", "Say no", [["HPAYMT", "HRESCH"]]),
+        ((), "HPAYMT", "Say no", [["TREAT"]]),
+    ],
+)
+def test_an_answer_keeps_a_permissions_other_purposes(patient, given, asked, answer, expected):
+    owner, builder = bytes.fromhex(patient.id), patient.builder(patient.name)
+    period = Period(1_000, 2_000)
+    terms = Provision(purposes=given, categories=(emergency_summary(owner),), data_period=period)
+    builder.grant_consent(owner, organization_owner("hospital-b"), terms)
+    patient.commit(builder)
+    (before,) = unrevoked(patient)
+    patient.run_about("hospital-b", "access", "request", "--purpose", asked, note="A question")
+    page = patient.open("home")
+    if answer == "Allow":
+        press(page, "Choose what they may see")
+    press(page, answer)
+    shows(page, "now has your permission" if answer == "Allow" else "You said no")
+    after = sorted(unrevoked(patient), key=lambda consent: consent["purposes"])
+    assert [consent["purposes"] for consent in after] == expected
+    for term in ("categories", "data_period", "valid_until_ms"):
+        assert after[-1][term] == before[term]
 
 
 def test_one_decision_is_stopped_at_once(patient):

@@ -56,6 +56,8 @@ function Correction({ session, person: { resource, name_index = 0 }, succeed }) 
       const corrected = { ...name, text: undefined };
       if (changed.includes("given")) corrected.given = values.given.match(/\S+/g) ?? undefined;
       if (changed.includes("family")) corrected.family = values.family.trim();
+      // A part's extensions, such as a partner's name, describe its old value.
+      for (const part of changed) delete corrected[`_${part}`];
       const names = (resource.name ?? []).toSpliced(name_index, 1, corrected);
       patch.push({ op: "add", path: "/name", value: names });
     }

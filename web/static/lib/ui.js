@@ -180,7 +180,7 @@ function Slow() {
     const timer = setInterval(() => setKey(tab.writes ? "app.unconfirmed" : "app.slow"), SLOW_MS);
     return () => clearInterval(timer);
   }, []);
-  return html`<p class=${key ? "notice warning" : "silent"} aria-live="polite">
+  return html`<p class=${key ? "notice warning no-print" : "silent"} aria-live="polite">
     ${key && t(key)}
   </p>`;
 }

@@ -38,7 +38,15 @@ async function load(patient) {
 }
 
 /** The card is only a part of the record. @param {ViewProps} props */
-const show = (props) => html`<${RecordView} ...${props} isWhole=${false} isFlat />`;
+function show(props) {
+  // Whoever reads the card in a hurry must not take a merged ID's name for a second person's.
+  const people = props.items.filter(({ kind }) => kind === "Patient");
+  const others = people.filter(({ id }) => !id.startsWith(props.whose ?? ""));
+  const hidden = others.length < people.length ? others : [];
+  const items = props.items.filter((item) => !hidden.includes(item));
+  const total = (props.total ?? 0) - hidden.length;
+  return html`<${RecordView} ...${{ ...props, items, total }} isWhole=${false} isFlat />`;
+}
 
 /** @param {BodyProps<typeof load>} props */
 function Body({ data: { code, entries }, view: { patient } }) {

@@ -1,7 +1,7 @@
 /** Describes consents in sentences. */
 
 import { unreachable } from "../lib/problems.js";
-import { date, listed, loadPart, t } from "../lib/i18n.js";
+import { date, listed, t } from "../lib/i18n.js";
 import { entriesModule } from "./patient.js";
 /** @import {Patient} from "./patient.js" */
 
@@ -62,24 +62,6 @@ export const heldBy = (consents, { organization, purposes }) =>
       !grantee.is_app &&
       purposes.some((purpose) => covers(consent.purposes, purpose)),
   );
-
-/**
- * Answers an access request, and replaces the asker's permissions with `grants` in the same
- * transaction. No grants mean no. Returns a warning if some permissions may remain, or else "".
- * @param {Patient} patient @param {{id: string, request: any}} asked @param {any[]} grants
- */
-export async function answerRequest(patient, { id, request }, grants = []) {
-  // The page may be older than a permission that was given on another device.
-  await patient.loadLinks();
-  const held = heldBy(await patient.listAll("consents"), request);
-  const ours = held.filter(patient.mayRevoke);
-  const effect = grants.length ? "permit" : "deny";
-  const answer = { type: "access.decide", request: id, effect, consent: grants[0]?.consent };
-  await patient.session.submit([...revocations(ours), ...grants, answer]);
-  if (ours.length === held.length && patient.links?.length === patient.governed.length) return "";
-  await loadPart("links");
-  return ` ${t("links.may_remain")}`;
-}
 
 /** @param {{id: string}[]} consents */
 export const revocations = (consents) =>

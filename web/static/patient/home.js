@@ -5,7 +5,7 @@ import { unreachable } from "../lib/problems.js";
 import { openUntilMs } from "../lib/requests.js";
 import { Button, Loaded, href, html, useLoad } from "../lib/ui.js";
 import { date, dateTime, t } from "../lib/i18n.js";
-import { DAY_MS, answerRequest, heldBy, purposesInWords, readerInWords } from "./consents.js";
+import { DAY_MS, heldBy, purposesInWords, readerInWords } from "./consents.js";
 import { EmergencyNotice, emergenciesOf } from "./emergency-notice.js";
 import { Note, Reveal, patientPage } from "./frame.js";
 /** @import {KeptWallet} from "../lib/device.js" */
@@ -138,6 +138,7 @@ function Request({ view, asked }) {
   const { organization, categories, purposes, requested_ms, note } = asked.request;
   const who = patient.session.nameOf(organization);
   async function refuse() {
+    const { answerRequest } = await import("./answer.js").catch(unreachable);
     const warning = await answerRequest(patient, asked);
     await done(t("patient.home.refused", { who }) + warning);
   }

@@ -4,7 +4,8 @@ import { useState } from "preact/hooks";
 import { Problem } from "../lib/problems.js";
 import { Choices, Field, Form, Loaded, html, useLoad } from "../lib/ui.js";
 import { date, loadPart, t } from "../lib/i18n.js";
-import { DAY_MS, answerRequest, loadParts, purposesInWords, untilInWords } from "./consents.js";
+import { answerRequest } from "./answer.js";
+import { DAY_MS, loadParts, purposesInWords, untilInWords } from "./consents.js";
 import { entriesModule } from "./patient.js";
 /** @import {Session} from "../lib/session.js" */
 /** @import {View} from "./frame.js" */
