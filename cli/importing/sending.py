@@ -40,6 +40,7 @@ _MAY_PASS: Final = frozenset(
 _UNRESOLVED: Final = ("reference.unknown", "condition.none", "bundle.unresolved_reference")
 _INVALID_REFERENCE: Final = ("fhir.wrong_reference", "fhir.wrong_target")
 _KNOWN: Final = "patient.other_id"
+_NOT_REPLACED: Final = "patient.not_replaced"
 _ENTRY: Final = re.compile(r"Bundle\.entry\[(\d+)\](?:\.resource)?\.?(.*)")
 _NEXT_OWNERS: Final = """
 SELECT owner, count(*), sum(sealed_size(size)), max(type = 'Patient') FROM resource
@@ -70,6 +71,8 @@ class Sender:
         """Whether a resource that fails now can be tried again in a later pass."""
         self._erased: dict[str, Row] = {}
         """The erased Patients, by name, for whom a later transaction may still have new care."""
+        self._not_stored: dict[str, InvalidMessage] = {}
+        """What to report, by name, for known Patients with elements that the stored ones lack."""
 
     async def run(self) -> None:
         """Writes all resources, then applies the deletions. Raises `ApiError` if the node fails."""
@@ -152,14 +155,14 @@ class Sender:
                 parts = [
                     it for it in (cycles[: len(cycles) // 2], cycles[len(cycles) // 2 :]) if it
                 ]
-            if len(parts) > 1 and any(_code(each) != _KNOWN for each in issues):
+            codes = set(map(_code, issues))
+            if len(parts) > 1 and codes - {_KNOWN, _NOT_REPLACED}:
                 for part in parts:
                     await self._send(part)
                 return
             for issue, place in zip(issues, places, strict=True):
                 code, row = _code(issue), rows[int(place[1]) if place else 0]
-                if code == _KNOWN and row.name not in known:
-                    known.add(row.name)
+                if self._keep_known(issue, row, known):
                     continue
                 if code == "patient.erased" and row.type == "Patient":
                     # This transaction has no new care. The Patient is sent again with the next one.
@@ -172,6 +175,17 @@ class Sender:
                 if place and not (self._may_wait and code in _MAY_PASS):
                     cycle = self._spool.with_adopted(row)  # The others can do without it.
                 self._fail(row, cycle, InvalidMessage(code, field, issue["details"]["text"]))
+
+    def _keep_known(self, issue: Any, row: Row, known: set[str]) -> bool:
+        """Notes what `issue` newly says about the known Patient `row`, so that the next attempt
+        keeps the stored one. Returns False for any other issue."""
+        if _code(issue) == _KNOWN and row.name not in known:
+            known.add(row.name)
+            return True
+        if _code(issue) == _NOT_REPLACED and row.name not in self._not_stored:
+            self._not_stored[row.name] = _new_elements(issue)
+            return True
+        return False
 
     def _leave_unresolved(self, issue: Any, rows: list[Row]) -> bool:
         """Gives up the reference that `issue` is about, if there is one and its resource among
@@ -223,7 +237,9 @@ class Sender:
         resource = self._spool.resource(row)
         request: Resource = {"method": "PUT", "url": row.name}
         if is_known:  # A conditional create keeps the Patient that has this patient number.
-            request = {"method": "POST", "url": row.type, "ifNoneExist": f"_id={resource['id']}"}
+            # No Patient has either id. Given the imported one, the gateway lists what is new.
+            unused_id = "0" * 64 if row.name in self._not_stored else resource["id"]
+            request = {"method": "POST", "url": row.type, "ifNoneExist": f"_id={unused_id}"}
         entry: Resource = {"resource": resource, "request": request}
         return entry | {"fullUrl": row.name} if row.type == "Binary" else entry
 
@@ -262,7 +278,12 @@ class Sender:
     def _finish(self, row: Row, outcome: str) -> None:
         if outcome == "kept":
             self._spool.kept.append(row.place)
-        self._spool.counts[outcome] += self._spool.move(row.name, "queued", "done")
+        is_finished = self._spool.move(row.name, "queued", "done")
+        not_stored = self._not_stored.pop(row.name, None)
+        if not_stored is not None and outcome == "existing":
+            self._spool.reject(row.place, not_stored)
+        else:
+            self._spool.counts[outcome] += is_finished
         self._advance()
 
 
@@ -277,6 +298,13 @@ def _alias(patient: Row) -> Resource:
         "subject": {"reference": patient.name},
     }
     return {"resource": resource, "request": {"method": "PUT", "url": f"Basic/{alias}"}}
+
+
+def _new_elements(issue: Any) -> InvalidMessage:
+    """Returns the report on a known Patient, with the elements that the gateway's `issue` lists."""
+    names = ", ".join(place.rpartition(".")[2] for place in issue["expression"])
+    cause = f"the known Patient was kept without these elements, so add them with PATCH: {names}"
+    return InvalidMessage(_NOT_REPLACED, cause=cause)
 
 
 def _code(issue: Any) -> str:

@@ -35,6 +35,7 @@ from gateway.patients.known_patients import CONTRADICTED, AnotherPerson
 from gateway.records.reading import Opened
 from gateway.records.writing import NewPatient
 from gateway.repository.context import Context
+from gateway.repository.naming import IMPORTED_ID
 from gateway.repository.resources import resource_of
 from ledger import queries
 from ledger.access.decision import target_of
@@ -278,17 +279,30 @@ class PatientEntries:
 
 async def check_nothing_dropped(context: Context, steps: Sequence[Step]) -> None:
     """Raises `FhirProblem` (409) if a posted Patient has something that the Patient who is kept in
-    its place lacks. A conditional create passes, because it asks for what is stored to be kept."""
+    its place lacks. The error has an issue for each such Patient."""
     updated = {step.id: step.resource for step in steps if step.action == "update"}
+    issues = []
     for step in steps:
-        request = step.entry.request
-        if step.action != "keep" or request is None or request.if_none_exist is not None:
+        if step.action != "keep" or _asks_to_keep(step.entry):
             continue
         if dropped := await _dropped_elements(context, step, updated.get(step.id)):
             text = "the listed elements are new, but this Patient cannot replace the stored one"
             fix = "update the stored Patient with PATCH or PUT, or keep it with If-None-Exist"
             places = tuple(f"{step.entry.resource_expression}.{name}" for name in dropped)
-            raise FhirProblem(409, Issue("conflict", "patient.not_replaced", text, places, fix))
+            issues.append(Issue("conflict", "patient.not_replaced", text, places, fix))
+    if issues:
+        raise FhirProblem(409, *issues)
+
+
+def _asks_to_keep(entry: Entry) -> bool:
+    """Returns whether `entry` is a conditional create, which asks for what is stored to be kept.
+    An import's Patient does not count, because the import must report what it cannot store."""
+    request = entry.request
+    assert request is not None, "a validated bundle entry must have a request"
+    if request.if_none_exist is None:
+        return False
+    named_id = request.if_none_exist.removeprefix("_id=")
+    return request.type != "Patient" or not IMPORTED_ID.fullmatch(named_id)
 
 
 async def _dropped_elements(context: Context, step: Step, update: Resource | None) -> list[str]:

@@ -2,9 +2,11 @@
 
 from typing import Any
 
+from gateway.fhir.identity import IMPORT_ID_DIGITS
 from tests.gateway.http.feeds import Feed, by, named, requesting, stub
 from tests.gateway.http.harness import Harness, observation, transaction
 
+IMPORTED = "a" * IMPORT_ID_DIGITS
 PHONE = {"system": "phone", "value": "555"}
 ANNA = named("1", "Anna Ames") | {
     "address": [{"city": "Ulm", "country": "DE"}],
@@ -68,3 +70,13 @@ async def test_second_patient_of_a_bundle_is_compared_with_the_first(harness: Ha
     moved = ANNA | {"address": [{"city": "Rom"}]}
     assert (await feed.send("POST", "", transaction(moved, ANNA))).status == 409
     assert (await feed.send("POST", "", transaction(moved, moved))).status == 200
+
+
+async def test_conditional_create_of_an_import_names_what_is_new(harness: Harness) -> None:
+    feed = Feed(harness)
+    await feed.create(ANNA)
+    for new in NEW:
+        bundle = transaction(named("1", "Anna Ames") | new)
+        reply = await feed.send("POST", "", requesting(bundle, 0, ifNoneExist=f"_id={IMPORTED}"))
+        assert reply.status == 409, new
+        assert reply.issue["expression"] == [f"Bundle.entry[0].resource.{name}" for name in new]

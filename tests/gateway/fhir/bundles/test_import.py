@@ -200,7 +200,7 @@ async def test_known_patient_is_kept_and_erased_patients_stay_erased(
     monkeypatch.setattr(sending, "RESOURCES_MAX", 2)
     harness = importer.harness
     known = bytes.fromhex((await harness.a.post("/Patient", patient("Liz"))).document["id"])
-    people = [patient("Liz", id="1", active=True), patient("Ann", id="2")]
+    people = [patient("Liz", id="1"), patient("Ann", id="2")]
     results = [observation(f"Patient/{it[0]}", id=it) for it in ("1a", "1b", "1c", "2a")]
     importer.write("a.ndjson", people + results)
     assert await importer.counts() == {"created": 5, "existing": 1}
@@ -216,6 +216,31 @@ async def test_known_patient_is_kept_and_erased_patients_stay_erased(
         assert await importer.counts() == {"erased": 8}
         await harness.settled()
     assert (importer.versions(), await importer.stored("Patient")) == (before, [])
+
+
+@pytest.mark.slow
+async def test_new_elements_of_known_patients_are_reported(importer: Importer) -> None:
+    for name in ("Liz", "Ann", "Eve"):
+        await importer.harness.a.post("/Patient", patient(name))
+    people = [
+        patient("Liz", id="1", deceasedDateTime="2020-05-06", address=[{"city": "Ulm"}]),
+        patient("Ann", id="2", active=False),
+        patient("Eve", id="3"),
+    ]
+    results = [observation(f"Patient/{number}", id=number) for number in "123"]
+    importer.write("a.ndjson", people + results)
+    reported = ("a.ndjson:1 patient.not_replaced", "a.ndjson:2 patient.not_replaced")
+    assert await importer.counts(*reported) == {"created": 3, "existing": 1, "rejected": 2}
+    assert len(await importer.stored("Observation")) == 3
+    assert set(importer.versions().values()) == {1}
+
+    again = await importer.run()
+    assert "deceasedDateTime, address" in again.err
+    assert "Ulm" not in again.err
+
+    by_number = "/Patient?identifier=urn:hospital-a|Ann-1"
+    await importer.harness.a.put(by_number, patient("Ann", active=False), who="service")
+    assert await importer.counts(reported[0]) == {"existing": 5, "rejected": 1}
 
 
 @pytest.mark.slow
