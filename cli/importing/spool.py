@@ -31,6 +31,7 @@ from gateway.fhir.meta import is_ledgers, last_updated_ms, with_meta, with_sourc
 from gateway.fhir.names import CATEGORY, IMPORTED
 from gateway.fhir.opt_outs import denial_marker, denies
 from gateway.fhir.ownership import (
+    ADMINISTRATIVE_TYPES,
     PRIVATE,
     PUBLIC,
     SHAREABLE_TYPES,
@@ -140,6 +141,7 @@ _RELATIVE: Final = re.compile(r"([A-Z][A-Za-z]{1,63})/(.+?)(?:/_history/[^/]+)?"
 _UNIQUE_ID_LENGTH: Final = 32
 """The length from which an id, such as a UUID or a hash, is not expected on another server."""
 _NEVER_PRIVATE: Final = ("Endpoint", "Organization", "Practitioner", "PractitionerRole")
+_CLINICAL: Final = SUPPORTED.keys() - ADMINISTRATIVE_TYPES - {"Patient"}
 
 
 class Row(NamedTuple):
@@ -456,6 +458,9 @@ class Spool:
                 display = holder.get("display", type_of(target))
                 holder.clear()
                 holder["display"] = display
+                # With the type, readers can tell that the display may describe a restricted record.
+                if display != type_of(target) and type_of(target) in _CLINICAL:
+                    holder["type"] = type_of(target)
             elif target and (key == "reference" or type_of(target) == "Binary"):
                 holder[key] = target
                 unresolved += key == "url" and size is None

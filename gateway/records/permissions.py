@@ -324,6 +324,13 @@ class Permissions:
         tombstone = ERASED_RECORD.get(self._state, record)
         return tombstone is not None and owner_of(tombstone.erasure) != owner_of(record)
 
+    def hides_unidentified(self, owner: bytes, author: bytes) -> bool:
+        """Returns whether what `author` wrote about `owner` must lose the displays of clinical
+        references without a record ID. Their targets are unknown, so any may be restricted."""
+        if self._is_organization(owner):
+            return False
+        return self.hides_category(owner, restricted_category(owner), author)
+
     def hides_category(self, owner: bytes, category: bytes, author: bytes) -> bool:
         """Returns whether `category` is the restricted category of `owner`, and the requester may
         not read all of the records that `author` wrote in it."""

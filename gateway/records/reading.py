@@ -25,6 +25,7 @@ from typing import Final, NamedTuple, TypeVar
 from chain.errors import InvalidMessage, Rejected
 from client.builder import AccessClaim
 from client.crypto.category import CategoryKey, CategoryName
+from client.displays import UNIDENTIFIED
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.contents import WHOLE_BYTES_MAX, Contents, Sealed, ciphertexts, name_of
 from gateway.core.errors import Denied, Erased, ReadError, TooLarge, Unavailable, Unknown
@@ -468,8 +469,10 @@ class AuditedReader:
         wanted = [_wanted(it) for it in logged if isinstance(it, _Permitted) and it.key is None]
 
         @cache
-        def hides_display(record: bytes) -> bool:
+        def hides_display(owner: bytes, author: bytes, record: bytes) -> bool:
             with self.permissions_for(requester) as permissions:
+                if record == UNIDENTIFIED:
+                    return permissions.hides_unidentified(owner, author)
                 return permissions.hides_display(record)
 
         def finish(keys: Mapping[CategoryName, CategoryKey | ReadError]) -> T:
@@ -525,7 +528,7 @@ class AuditedReader:
         self,
         contents: Contents,
         keys: Mapping[CategoryName, CategoryKey | ReadError],
-        hides_display: Callable[[bytes], bool],
+        hides_display: Callable[[bytes, bytes, bytes], bool],
         permitted: _Permitted,
     ) -> _Outcome:
         plan = permitted.plan
@@ -538,7 +541,8 @@ class AuditedReader:
         except ReadError as error:
             return error
         access_ids = _access_ids(permitted.logged)
-        return Opened(plan.record, plan.entry, name, *parts, *access_ids, hides_display)
+        is_hidden = partial(hides_display, owner_of(plan.record), plan.author)
+        return Opened(plan.record, plan.entry, name, *parts, *access_ids, is_hidden)
 
     # Access logging, which always precedes decryption.
 

@@ -18,6 +18,7 @@ from chain.errors import Rejected
 from client.builder import TransactionBuilder
 from client.crypto.content import sealed_size
 from client.crypto.sealing import Random, seeded
+from client.displays import has_unidentified
 from client.fhir_json import canonical, parse
 from gateway.core.errors import Denied, Erased, Unavailable
 from gateway.fhir.bundles import Entry
@@ -614,10 +615,8 @@ class Transaction:
             return _Change(step, record, entry.version + 1, None, b"")
         assert step.resource is not None, "an update must have content"
         self._patients.check_update(step, record, entry.version)
-        if self._context.read_unlogged is None:
-            referenced = map(bytes.fromhex, referenced_records(step.resource))
-            if any(map(self._context.permissions(state).hides_display, referenced)):
-                self._partly_hidden.add(record)
+        if self._context.read_unlogged is None and self._may_hide(state, record, step.resource):
+            self._partly_hidden.add(record)
         target = target_of(state, record)
         assert target is not None, "a committed record is missing from the state"
         stays = chosen[record] == StoredRecords(self._store, state).category(record)
@@ -634,6 +633,16 @@ class Transaction:
             may_be_cited=is_plan,
         )
         return self._compared_by_size(update, entry)
+
+    def _may_hide(self, state: DecodedState, record: bytes, update: Resource) -> bool:
+        """Returns whether the `update` of `record` has a reference whose display is hidden."""
+        permissions = self._context.permissions(state)
+        referenced = map(bytes.fromhex, referenced_records(update))
+        if any(map(permissions.hides_display, referenced)):
+            return True
+        if not has_unidentified(update):
+            return False
+        return permissions.hides_unidentified(owner_of(record), self._store.chain.owner)
 
     def _existing_record(self, state: DecodedState, step: Step) -> tuple[bytes, RecordEntry]:
         """Returns the id and ledger entry of the record that the planned `step` updates or deletes.

@@ -15,6 +15,7 @@ from client.crypto.sealing import new_private_key
 from client.wallets.wallet import card, card_code, recipient
 from testnet.links import link
 from tests.client.crypto.dishonest_author import DishonestAuthor, chunks
+from tests.support.displays import WITHOUT_RECORD_ID
 from tests.support.randomness import random_bytes
 from tests.support.waiting import until
 from tests.web.checks import check, loaded, wait_until_cached
@@ -226,6 +227,9 @@ def test_a_proxy_sees_only_the_displays_of_entries_that_they_may_read(consortium
     order = {"resourceType": "MedicationRequest", "reasonReference": reasons, "text": narrative}
     order |= {"status": "active", "medicationCodeableConcept": {"text": "Prednisone"}}
     order["dispenseRequest"] = {"quantity": {"value": 7.25}}
+    order["contained"] = []
+    for index, (element, reference, _) in enumerate(WITHOUT_RECORD_ID):
+        order["contained"].append({element: [{"display": f"Case {index}."} | reference]})
     builder.put(json.dumps(order).replace("7.25", "7.250").encode(), shared)
     patient.commit(builder)
     proxy = patient.appoint(ProxyScope(("read",), (shared.name.category,)))
@@ -238,3 +242,6 @@ def test_a_proxy_sees_only_the_displays_of_entries_that_they_may_read(consortium
         assert "Wheezing" in saved
         assert "7.250" in saved
         assert ("HIV" in saved + page.content()) == may_read_all
+        for index, (_, reference, is_kept) in enumerate(WITHOUT_RECORD_ID):
+            display = reference.get("display", f"Case {index}.")
+            assert (display in saved) == (is_kept or may_read_all), index

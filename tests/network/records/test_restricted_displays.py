@@ -37,6 +37,7 @@ async def test_a_proxy_gets_only_the_displays_of_what_they_may_read(network):
             condition = {"resourceType": "Condition", "code": {"text": text}, **subject}
             written = await author.write_record(condition, category=category)
             reasons.append({"reference": f"Condition/{written.id.hex()}", "display": text})
+        reasons.append({"identifier": {"value": "7"}, "display": "HIV infection"})
         doctor = await author.write_record({"resourceType": "Practitioner", "active": True})
         prescription = await author.write_record(
             {
@@ -53,5 +54,5 @@ async def test_a_proxy_gets_only_the_displays_of_what_they_may_read(network):
             assert b"HIV infection" in (await reader.read_record(prescription.id)).content
         async with connect(wallet) as proxy:
             seen = (await proxy.read_record(prescription.id)).resource
-    assert [reason.get("display") for reason in seen["reasonReference"]] == [None, "Asthma"]
+    assert [reason.get("display") for reason in seen["reasonReference"]] == [None, "Asthma", None]
     assert seen["requester"]["display"] == "Dr. Oh"

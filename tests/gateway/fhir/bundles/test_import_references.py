@@ -66,6 +66,31 @@ async def test_unresolved_references_are_counted_and_later_restored(importer: Im
     assert result["performer"][0] == to(f"Practitioner/{doctor['id']}", display="Dr. Lee")
 
 
+@pytest.mark.parametrize("is_deleted", [False, True])
+async def test_display_of_a_missing_target_stays_at_the_hospital(
+    importer: Importer, is_deleted: bool
+) -> None:
+    harness = importer.harness
+    order = prescription("1", "Patient/1", "Medication/m") | {
+        "medicationReference": to("Medication/m", display="Prednisone"),
+        "requester": to("Practitioner/d", display="Dr. Lee"),
+        "encounter": to("Encounter/e"),
+        "reasonReference": [to("Condition/c", display="HIV infection")],
+    }
+    importer.write("a.ndjson", [patient("Liz", id="1"), order])
+    if is_deleted:
+        importer.write("b.ndjson", [deletions("Condition/c")])
+    await importer.counts()
+    (stored,) = await importer.stored("MedicationRequest")
+    assert "HIV infection" in str(stored)
+
+    await harness.grant(harness.wallet(bytes.fromhex(stored["id"][:32])))
+    history = await harness.b.get(f"/MedicationRequest/{stored['id']}/_history")
+    for display in (b"Prednisone", b"Dr. Lee", b"Encounter that was not imported"):
+        assert display in history.body
+    assert b"HIV" not in history.body
+
+
 async def test_rejection_does_not_spread_to_referrers(importer: Importer) -> None:
     visit, condition = cycle("Patient/1")
     lines = [

@@ -14,13 +14,18 @@ SECRET = "HIV infection"
 NARRATIVE = '<div xmlns="http://www.w3.org/1999/xhtml">Taken for <b>HIV</b> infection</div>'
 
 
-async def prescribe(harness, subject, **diagnosis):
+async def prescribe(harness, subject, *, by_identifier=False, **diagnosis):
     """Stores a prescription for two diagnoses. Returns it and the first diagnosis."""
+    number = {"system": "urn:diagnoses", "value": "1"}
+    diagnosis["identifier"] = [number]
     reasons = []
     for text, more in ((SECRET, diagnosis), ("Asthma", {})):
         condition = {"resourceType": "Condition", "subject": subject, "code": {"text": text}}
         reference = located(await harness.a.post("/Condition", condition | more))
         reasons.append({"reference": reference, "display": text})
+    first = reasons[0]["reference"]
+    if by_identifier:
+        reasons[0] = {"identifier": number, "display": SECRET}
     prescription = {
         "resourceType": "MedicationRequest",
         "status": "active",
@@ -31,7 +36,7 @@ async def prescribe(harness, subject, **diagnosis):
         "reasonReference": reasons,
     }
     stored = located(await harness.a.post("/MedicationRequest", prescription))
-    return stored, reasons[0]["reference"]
+    return stored, first
 
 
 async def outputs(hospital, liz, prescription):
@@ -51,10 +56,12 @@ async def outputs(hospital, liz, prescription):
     return bodies | {"history": history.body, "content": raw.body}
 
 
-@pytest.mark.parametrize("is_labeled_later", [False, True])
-async def test_only_readers_of_a_restricted_record_get_its_display(harness, is_labeled_later):
+@pytest.mark.parametrize("case", ["labeled", "labeled later", "by identifier"])
+async def test_only_readers_of_a_restricted_record_get_its_display(harness, case):
     liz, wallet, subject = await liz_of(harness)
-    if is_labeled_later:
+    if case == "by identifier":
+        prescription, _ = await prescribe(harness, subject, by_identifier=True, meta=label("R"))
+    elif case == "labeled later":
         prescription, diagnosis = await prescribe(harness, subject)
         await patch(harness, diagnosis, meta=label("R"))
     else:
@@ -94,10 +101,15 @@ async def test_an_export_does_not_reveal_the_display(harness):
     assert "HIV" not in text
 
 
+@pytest.mark.parametrize("by_identifier", [False, True])
 @pytest.mark.parametrize("method", ["PUT", "PATCH"])
-async def test_an_update_of_the_hidden_form_keeps_and_reveals_nothing_hidden(harness, method):
+async def test_an_update_of_the_hidden_form_keeps_and_reveals_nothing_hidden(
+    harness, method, by_identifier
+):
     liz, wallet, subject = await liz_of(harness)
-    prescription, _ = await prescribe(harness, subject, meta=label("R"))
+    prescription, _ = await prescribe(
+        harness, subject, by_identifier=by_identifier, meta=label("R")
+    )
     path = f"/{prescription}"
     before = (await harness.a.get(path)).document
     builder = harness.builder(wallet)
