@@ -21,7 +21,11 @@ from gateway.records.reading import Listed, Opened
 from gateway.repository.context import OTHER_AUTHORS
 from gateway.repository.errors import to_problem
 from gateway.repository.export.jobs import File, Job
-from gateway.repository.export.outdated import FULL_EXPORT_NEEDED, ChangesSince
+from gateway.repository.export.outdated import (
+    FULL_EXPORT_NEEDED,
+    ChangesSince,
+    has_changed_category,
+)
 from gateway.repository.resources import resource_of
 from gateway.repository.store import ResourceStore
 from gateway.repository.unfetched import has_others_record
@@ -79,6 +83,8 @@ class _Run:
         self._organizations: set[bytes] = set()
         self._shared: set[bytes] = set()
         """The organizations' records that belong in the export."""
+        self._closed: list[bytes] = []
+        """The records that were updated since `_since`, and that the service may not export."""
         self._count = 0
 
     async def run(self) -> None:
@@ -96,6 +102,8 @@ class _Run:
             for line, error in failed.items():
                 self._omit(line, error)
             await self._sort(listed)
+        if self._closed and FULL_EXPORT_NEEDED not in self._job.notices:
+            await self._chain.in_thread(self._note_closed)
         done: set[bytes] = set()
         while records := await self._chain.in_thread(lambda: sorted(self._shared - done)):
             done.update(records)
@@ -173,6 +181,8 @@ class _Run:
                 is_changed |= is_recent
             else:
                 left_out.append(record)
+                if is_recent and entry.version > 1 and self._job.since_ms is not None:
+                    self._closed.append(record)
         if left_out and OTHER_AUTHORS not in self._job.notices:
             self._note_left_out(permissions, patient, left_out)
         return plans if is_changed else []
@@ -184,6 +194,12 @@ class _Run:
         since_ms = 0 if patient in self._new else self._since_ms + 1
         if has_others_record(permissions, self._chain.owner, patient, left_out, since_ms):
             self._job.notices.append(OTHER_AUTHORS)
+
+    def _note_closed(self) -> None:
+        """Warns if the service may have a record that has since moved out of its reach."""
+        with self._chain.snapshot() as state:
+            if has_changed_category(state, self._closed, self._since_ms):
+                self._job.notices.append(FULL_EXPORT_NEEDED)
 
     def _current(self, records: Sequence[bytes]) -> list[Listed]:
         entries = ((each, queries.record(self._chain.state, each)) for each in records)

@@ -1,25 +1,26 @@
 """Finds the changes that an export with `_since` cannot express, because they write no version."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from gateway.core.chain import Chain
 from gateway.fhir.outcome import Issue
 from gateway.records.permissions import Requester
 from ledger import queries
+from ledger.access.decision import is_restricted, target_of
 from ledger.identity.links import person_of
 from ledger.ids import grantee_of, owner_of
-from ledger.schema.care import ERASURE
+from ledger.schema.care import ERASURE, TOMBSTONE
 from ledger.schema.consent import CONSENT, ConsentEntry
 from ledger.schema.identity_change import IDENTITY_CHANGE
 from ledger.schema.person import MOVED
-from ledger.schema.record import CATEGORY
+from ledger.schema.record import CATEGORY, RECORD, RECORD_VERSION
 from ledger.state import DecodedState
 
 FULL_EXPORT_NEEDED: Final = Issue(
     "incomplete",
     "export.full_needed",
-    "an erasure, or a change of a consent or an identity, affects records from before _since",
+    "an erasure, or a change of a consent, label or identity, affects records from before _since",
     ("http._since",),
     "run an export without _since, and replace your copy with it",
     "warning",
@@ -92,3 +93,25 @@ class ChangesSince:
         for key, consent in CONSENT.scan(self._state, patient):
             if grantee_of(key) in self._grantees and self._purpose in consent.covered_purposes:
                 yield consent
+
+
+def has_changed_category(state: DecodedState, records: Iterable[bytes], since_ms: int) -> bool:
+    """Returns whether one of `records` may have changed category since `since_ms`. Blocking."""
+    restricted = set()
+    for record in records:
+        current = RECORD.get(state, record)
+        earlier = current
+        while earlier is not None and earlier.timestamp_ms > since_ms:
+            earlier = RECORD_VERSION.get(state, record, earlier.version - 1)
+        if earlier is None or earlier is current or earlier.content is None:
+            continue
+        target = target_of(state, record)
+        assert target is not None, "a committed record is missing from the state"
+        if earlier.content.category != target.category:
+            return True
+        if is_restricted(state, record):
+            restricted.add(record)
+    if not restricted:
+        return False
+    # A label moves the earlier versions too, so only the tombstones of their ciphertexts show it.
+    return any(tombstone.erasure in restricted for _, tombstone in TOMBSTONE.scan(state))

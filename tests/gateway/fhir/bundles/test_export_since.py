@@ -2,12 +2,13 @@
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
 from client.wallets.wallet import card, new_wallet
-from ledger.ids import new_case_id
+from ledger.ids import emergency_summary, new_case_id
 from ledger.schema.care import ErasureApprove, ErasureRequest
 from ledger.schema.identity_change import IdentityComplete
 from ledger.schema.recovery import PatientActivate
@@ -15,6 +16,8 @@ from tests.gateway.http.exports import allow, download, manifest
 from tests.gateway.http.harness import Harness, Hospital, observation, patient
 from tests.gateway.http.joins import NO_KEYS, wait_out
 from tests.gateway.http.patients import repaired
+
+RESTRICTED = {"security": [{"code": "R"}]}
 
 
 @dataclass
@@ -27,13 +30,14 @@ class Story:
     bea: bytes = b""
     consent: bytes = b""
     record: str = ""
+    restricted: str = ""
 
     async def begin(self) -> None:
         self.ann, self.duplicate = await self.admit("Ann", "1"), await self.admit("Ann", "2")
         self.bea = await self.admit("Bea", "3")
         await self.merge_into_ann(self.duplicate)
-        reply = await self.harness.a.post("/Observation", observation(f"Patient/{self.ann.hex()}"))
-        self.record = reply.document["id"]
+        self.record = await self.write(self.ann)
+        self.restricted = await self.write(self.ann, meta=RESTRICTED)
         self.consent = await self.harness.grant(
             self.harness.wallet(self.ann), purposes=("HOPERAT",)
         )
@@ -59,6 +63,22 @@ class Story:
     async def grant(self, owner: bytes, effect: str, purpose: str) -> None:
         await self.harness.grant(self.harness.wallet(owner), effect=effect, purposes=(purpose,))
 
+    async def change(self, record: str, **elements: Any) -> None:
+        path = f"/Observation/{record}"
+        stored = (await self.harness.a.get(path)).document
+        assert (await self.harness.a.put(path, stored | elements)).status == 200
+
+    async def write(self, owner: bytes, **elements: Any) -> str:
+        result = observation(f"Patient/{owner.hex()}", **elements)
+        return str((await self.harness.a.post("/Observation", result)).document["id"])
+
+    async def restrict_and_delete(self) -> None:
+        await self.change(self.record, meta=RESTRICTED)
+        assert (await self.harness.a.ask("DELETE", f"/Observation/{self.record}")).status == 204
+
+    async def restrict_new_record(self) -> None:
+        await self.change(await self.write(self.ann), meta=RESTRICTED)
+
     async def revoke(self) -> None:
         await self.harness.revoke(self.harness.wallet(self.ann), self.consent)
 
@@ -72,6 +92,11 @@ CHANGES: dict[str, tuple[Callable[[Story], Awaitable[None]], str]] = {
     "erased patient without a consent": (lambda story: story.erase(story.bea), "a"),
     "separation": (Story.separate, "b"),
     "move": (lambda story: story.separate(story.record), "ab"),
+    "label": (lambda story: story.change(story.record, meta=RESTRICTED), "b"),
+    "label and deletion": (Story.restrict_and_delete, "b"),
+    "label on a record that was never exported": (Story.restrict_new_record, ""),
+    "update": (lambda story: story.change(story.record, status="amended"), ""),
+    "restricted update": (lambda story: story.change(story.restricted, status="amended"), ""),
 }
 """Each change, and the hospitals whose next export must ask for a full one."""
 
@@ -96,6 +121,27 @@ async def test_only_the_next_export_asks_for_a_full_one(harness: Harness, name: 
         after, asks = await export(site, before[letter])
         assert asks == (letter in asking), letter
         assert not (await export(site, after))[1], letter
+
+
+async def test_export_asks_for_a_full_one_after_a_move_to_a_closed_category(
+    harness: Harness,
+) -> None:
+    story = Story(harness)
+    await story.begin()
+    closed = (emergency_summary(story.ann),)
+    wallet = harness.wallet(story.ann)
+    await harness.grant(wallet, effect="deny", purposes=("HOPERAT",), categories=closed)
+    medicine = {
+        "resourceType": "MedicationStatement",
+        "status": "stopped",
+        "subject": {"reference": f"Patient/{story.ann.hex()}"},
+        "medicationCodeableConcept": {"text": "Warfarin"},
+    }
+    stored = (await harness.a.post("/MedicationStatement", medicine)).document
+    before, _ = await export(harness.b)
+    # Current medication moves into the emergency summary.
+    await harness.a.put(f"/MedicationStatement/{stored['id']}", stored | {"status": "active"})
+    assert (await export(harness.b, before))[1]
 
 
 async def test_export_asks_for_a_full_one_once_provisional_keys_are_confirmed(
