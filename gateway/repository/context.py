@@ -33,9 +33,9 @@ Versions = Sequence[tuple[bytes, int | None]]
 OTHER_AUTHORS: Final = Issue(
     "incomplete",
     "search.incomplete",
-    "a list across patients may lack permitted records that other authors wrote",
+    "this list may lack permitted records that other authors wrote",
     ("http.request",),
-    "search by each patient's id, or read their $everything",
+    "search by each patient's id, or read their $everything without _since",
     "warning",
 )
 
@@ -49,7 +49,7 @@ class OmittedRecords:
     - `undecided`: some consents have not been evaluated yet.
     - `unconfirmed`: the node may have missed the revocation of a consent.
     - `unopened`: the patient may have records that this gateway has not indexed.
-    - `unfetched`: a list across patients may lack permitted records of other authors.
+    - `unfetched`: a poll or a list across patients may lack permitted records of other authors.
     - `withheld`: the caller may not read the records under one of a person's linked pseudonyms.
     - `lacks_emergency`: no open emergency covers such a pseudonym.
     - `changed`: earlier pages of the result are out of date.

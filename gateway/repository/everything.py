@@ -37,6 +37,7 @@ from gateway.repository.search_results import (
     read_page,
 )
 from gateway.repository.searchsets import search_entry, warning_entries
+from gateway.repository.unfetched import note_opened_older
 from ledger import queries
 from ledger.identity.links import person_of
 from ledger.schema.record import RECORD
@@ -92,6 +93,8 @@ async def everything(context: Context, fhir_id: str, inputs: Inputs) -> Resource
         ",".join(prefix + values[name] for name, prefix in ends if inputs.date(name)),
     )
     page = await _page(context, parameters, inputs.position())
+    if parameters.since_ms is not None:
+        await context.in_thread(partial(note_opened_older, context, owner, parameters.since_ms))
     return await context.in_thread(lambda: _bundle(context, page, inputs.links(page.following)))
 
 

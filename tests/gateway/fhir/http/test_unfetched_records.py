@@ -76,6 +76,26 @@ async def test_poll_warns_of_recent_records_and_named_patients_are_complete(
         assert WARNING not in (await harness.b.get(path, who="service")).body
 
 
+@pytest.mark.parametrize("is_fetched", [False, True])
+@pytest.mark.parametrize("path", ["/_history", "/Observation/_history", "/Patient/{}/$everything"])
+async def test_only_the_next_poll_warns_of_older_records_that_a_permission_opens(
+    harness: Harness, path: str, is_fetched: bool
+) -> None:
+    def next_poll(owner: bytes) -> str:
+        since = instant(harness.a.gateway.chain.tip().timestamp_ms + 1)
+        return f"{path.format(owner.hex())}?_since={since}"
+
+    owner = await admit(harness)
+    await write_at_a(harness, owner)
+    poll = next_poll(owner)
+    await harness.grant(harness.wallet(owner))
+    if is_fetched:
+        await harness.b.get(f"/Patient/{owner.hex()}/$everything")
+    assert WARNING in (await harness.b.get(poll, who="service")).body
+    assert WARNING not in (await harness.a.get(poll, who="service")).body
+    assert WARNING not in (await harness.b.get(next_poll(owner), who="service")).body
+
+
 async def test_list_warns_if_there_are_too_many_consents_to_check(
     harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
