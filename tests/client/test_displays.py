@@ -91,6 +91,6 @@ def test_only_elements_for_people_places_and_drugs_keep_their_display():
     kept = {name for name in elements if is_display_kept({name: link})}
     assert kept == elements - clinical
 
-    script = (Path(__file__).parents[2] / "web/static/patient/entries.js").read_text()
+    script = (Path(__file__).parents[2] / "web/static/patient/displays.js").read_text()
     in_browser = re.search(r"const NOT_CLINICAL = new Set\(\s*`([^`]*)`", script)
     assert set(in_browser[1].split()) == kept | named

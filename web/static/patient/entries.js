@@ -14,27 +14,6 @@ import { Patient } from "./patient.js";
 export { emergencySummary, restrictedCategory };
 
 const BATCH_SIZE = 50;
-const WITHHELD = '<div xmlns="http://www.w3.org/1999/xhtml">This text is withheld.</div>';
-const PLACEHOLDER = /^(?:\w+ that was not imported|More readings, which are not listed here)$/;
-/** The resource types for people, places, drugs and catalogs, and the elements that name them. */
-const NOT_CLINICAL = new Set(
-  `CapabilityStatement CodeSystem DeviceDefinition Endpoint HealthcareService InsurancePlan Location
-  Medication MedicationKnowledge Organization OrganizationAffiliation Patient PlanDefinition
-  Practitioner PractitionerRole Questionnaire ResearchStudy Slot StructureDefinition Substance
-  ValueSet actor additive additiveReference asserter assessor assigner associatedMedication
-  authenticator author authorReference authority beneficiary careManager collector contributor
-  costCenter coverageArea custodian definition deliverFrom deliverTo destination domain endpoint
-  enterer entity expressedBy facility generalPractitioner healthcareService individual
-  informationSource insurer interpreter issuer location locationReference managingEntity
-  managingOrganization manufacturer medicationReference member network observer onBehalfOf operator
-  orderer organization origin other owner participant participatingOrganization party patient payor
-  performer performingOrganization policyHolder practitioner prescriber principalInvestigator
-  productReference protocol providedBy provider publisher receiver recipient recorder referrer
-  regulatoryAuthority reportedReference requester requestingOrganization requestor responsible
-  responsibleParty resultsInterpreter sender serviceProvider site slot source sourcePatientInfo
-  sponsor study subject subscriber substanceReference supplier usedReference verifiedWith
-  who`.split(/\s+/),
-);
 const NO_LABEL = { kind: "", date: "", code: "", title: "" };
 /** @type {Map<string, RecordReader>} */
 const readers = new Map();
@@ -175,47 +154,6 @@ const withDigits = (_, value, context) =>
   typeof value === "number" && context ? Object(JSON).rawJSON(context.source) : value;
 
 /**
- * Returns whether a reference without a record ID may name a clinical entry.
- * @param {any} resource @param {string} element @param {any} reference
- */
-function isUnidentified(resource, element, reference) {
-  const url = reference.reference;
-  let kind = /(?:^|\/)([A-Z][A-Za-z]+)$/.exec(reference.type)?.[1];
-  if (typeof url === "string") {
-    // Such a URL names a part of the same entry.
-    if (resource.resourceType === "Bundle" || url.startsWith("#")) return false;
-    kind = /(?:^|\/)([A-Z][A-Za-z]+)\/[^/]+(?:\/_history\/[^/]+)?$/.exec(url)?.[1] ?? kind;
-  } else if (!kind && !reference.identifier) return false;
-  return !NOT_CLINICAL.has(kind ?? element) && !PLACEHOLDER.test(reference.display);
-}
-
-/**
- * As in `client/displays.py`. A proxy cannot tell which of the person's other entries are
- * restricted, so all count. Returns whether `resource` was changed.
- * @param {Patient} patient @param {any} resource
- */
-function hideDisplays(patient, resource) {
-  /** @type {[string, any][]} */
-  const objects = [["", resource]];
-  let hasHidden = false;
-  for (const [element, object] of objects) {
-    for (const [name, value] of Object.entries(object))
-      if (value instanceof Object) objects.push([Array.isArray(object) ? element : name, value]);
-    if (!(object.display || object._display)) continue;
-    const id = /\/([0-9a-f]{64})(?:[/#]|$)/.exec(object.reference)?.[1];
-    if (id) {
-      const isOwn = id.startsWith(patient.id) || patient.linkOf(id);
-      if (!isOwn || readerOf(patient, id).listed.has(id)) continue;
-    } else if (!isUnidentified(resource, element, object)) continue;
-    delete object.display;
-    delete object._display;
-    hasHidden = true;
-  }
-  if (hasHidden) for (const [, object] of objects) if (object.div) object.div = WITHHELD;
-  return hasHidden;
-}
-
-/**
  * Returns an entry's bytes and its FHIR resource, which is null for other content.
  * @param {Patient} patient @param {Entry} entry
  */
@@ -233,11 +171,18 @@ export async function openEntry(patient, entry) {
 async function decrypted(patient, entry) {
   if (entry.error) throw entry.error;
   let raw = await readerOf(patient, entry.id).content(entry);
+  const displays = patient.isLimited ? await import("./displays.js").catch(unreachable) : null;
+  // A proxy cannot tell which of the person's other entries are restricted, so all count.
+  /** @param {string} id */
+  function isHidden(id) {
+    const isOwn = id.startsWith(patient.id) || Boolean(patient.linkOf(id));
+    return isOwn && !readerOf(patient, id).listed.has(id);
+  }
   try {
     const resource = JSON.parse(fromUtf8(raw));
-    if (patient.isLimited && hideDisplays(patient, resource)) {
+    if (displays?.hideDisplays(resource, isHidden)) {
       const exact = JSON.parse(fromUtf8(raw), withDigits);
-      hideDisplays(patient, exact);
+      displays.hideDisplays(exact, isHidden);
       raw = utf8(JSON.stringify(exact));
     }
     return { raw, resource: typeof resource.resourceType === "string" ? resource : null };
