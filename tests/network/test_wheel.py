@@ -94,7 +94,9 @@ class Project:
 def create_project(path: Path) -> Project:
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", path / ".venv"], check=True)
     project = Project(path)
-    (project.programs / "git").symlink_to(shutil.which("git") or "git")
+    # plyvel has no wheel, so uv compiles it unless its cache has an earlier build.
+    for name in ("git", "g++", "gcc", "as", "ld"):
+        (project.programs / name).symlink_to(shutil.which(name) or name)
     return project
 
 

@@ -19,7 +19,7 @@ from consensus.height_state import HeightState
 from consensus.messages import Prepare
 from consensus.votes import VoteRecord
 from simulator.faults.swarm import FaultProfile, draw
-from simulator.run import Outcome, run_seed
+from simulator.run import Outcome, guarded, run_seed
 from simulator.runtime.network import NetworkConditions
 from simulator.scenarios.recorder import ScenarioRecorder
 from simulator.scenarios.runner import play
@@ -169,6 +169,10 @@ def test_returns_the_best_result_so_far_at_the_time_limit(
     """Uses a clock on which every attempt takes three seconds."""
     clock = SimpleNamespace(monotonic=count(0, 3).__next__)
     monkeypatch.setattr("simulator.scenarios.shrink.time", clock)
+    # The seconds that are left on that clock must not limit an attempt's real time.
+    monkeypatch.setattr(
+        "simulator.scenarios.shrink.guarded", lambda run, make, _: guarded(run, make)
+    )
     found = smaller(65, within_s=60)
     assert not found.is_finished
     assert found.tries == 19
