@@ -6,6 +6,7 @@ Precedence: flag, `MEDLOCK_*` variable, node.toml, default. An unknown key is an
 import difflib
 import ipaddress
 import re
+import shlex
 import tomllib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -168,6 +169,24 @@ def _texts(value: Any) -> tuple[str, ...]:
     return tuple(map(_text, value if isinstance(value, list | tuple) else [value]))
 
 
+def _command(value: Any) -> tuple[str, ...]:
+    expected = 'a program and its arguments, such as ["systemd-creds", "cat", "medlock"]'
+    try:
+        words = shlex.split(value) if isinstance(value, str) else value
+    except ValueError:
+        raise ValueError(expected) from None
+    is_list = isinstance(words, list | tuple) and all(isinstance(word, str) for word in words)
+    if not is_list or not words:
+        raise ValueError(expected)
+    return tuple(words)
+
+
+def _proxy_url(value: Any) -> str:
+    if not isinstance(value, str) or not re.fullmatch(r"https?://[\w.:\[\]-]+:\d{1,5}/?", value):
+        raise ValueError("http://HOST:PORT or https://HOST:PORT, without user or password")
+    return value.rstrip("/")
+
+
 def _networks(value: Any) -> tuple[str, ...]:
     if isinstance(value, str):
         value = [part.strip() for part in value.split(",") if part.strip()]
@@ -318,6 +337,15 @@ class NodeConfig:
     api_tls_key: Annotated[
         Path | None, Setting("api.tls_key", _path, "PEM private key, mode 0600", reloads=True)
     ] = None
+    api_without_tls: Annotated[
+        bool,
+        Setting(
+            "api.without_tls",
+            _boolean,
+            "lets the API and MLLP listen beyond loopback without TLS, as in a container",
+            development=True,
+        ),
+    ] = False
     api_public_url: Annotated[
         str | None,
         Setting(
@@ -565,6 +593,14 @@ class NodeConfig:
         tuple[str, ...],
         Setting("oidc.acr_values", _texts, "OIDC authentication classes, one of which is required"),
     ] = ()
+    oidc_subject_claim: Annotated[
+        str,
+        Setting(
+            "oidc.subject_claim",
+            _choice("sub", "oid"),
+            "OIDC claim that identifies a person; use oid for Entra ID",
+        ),
+    ] = "sub"
     oidc_name_claim: Annotated[
         str, Setting("oidc.name_claim", _text, "OIDC claim with the staff name shown to patients")
     ] = "name"
@@ -585,6 +621,22 @@ class NodeConfig:
     ] = ()
     keys_passphrase_file: Annotated[
         Path | None, Setting("keys.passphrase_file", _path, "file with the passphrase for keys/")
+    ] = None
+    keys_passphrase_command: Annotated[
+        tuple[str, ...],
+        Setting("keys.passphrase_command", _command, "command that prints the passphrase for keys/"),
+    ] = ()
+    outgoing_proxy: Annotated[
+        str | None,
+        Setting("outgoing.proxy", _proxy_url, "HTTP proxy for sign-in, object stores and webhooks"),
+    ] = None
+    outgoing_proxy_exceptions: Annotated[
+        tuple[str, ...],
+        Setting("outgoing.proxy_exceptions", _strings, "hosts and domains to reach without it"),
+    ] = ()
+    outgoing_proxy_credentials_file: Annotated[
+        Path | None,
+        Setting("outgoing.proxy_credentials_file", _path, "file with USER:PASSWORD, mode 0600"),
     ] = None
     log_level: Annotated[
         str,
@@ -711,7 +763,9 @@ def _variables(environ: Mapping[str, str]) -> dict[str, str]:
 
 
 def _unknown(given: str, known: list[str], where: str) -> OperatorError:
-    close = difflib.get_close_matches(given, known, n=1, cutoff=0.5)
+    # An abbreviation, such as tls_cert, is closer to its whole word than to a short neighbor.
+    completions = [name for name in known if name.startswith(given)]
+    close = difflib.get_close_matches(given, completions or known, n=1, cutoff=0.5)
     fix = f"did you mean {close[0]}?" if close else None
     return UnknownSetting(f"unknown configuration key {given!r} {where}", fix=fix)
 
@@ -730,6 +784,11 @@ def _check_together(config: NodeConfig, origins: Mapping[str, str]) -> None:
                 raise DevelopmentOnlySetting(
                     f"{setting.toml} is set ({origins[name]}), but development is false"
                 )
+    if config.keys_passphrase_file and config.keys_passphrase_command:
+        raise InvalidSetting(
+            "keys.passphrase_file and keys.passphrase_command are both set",
+            fix="remove one of them",
+        )
     if (config.oidc_issuer is None) != (config.oidc_client_id is None):
         raise InvalidSetting("oidc.issuer and oidc.client_id must be set together")
     if (config.storage_objects is None) != (config.storage_objects_credentials_file is None):
@@ -738,7 +797,8 @@ def _check_together(config: NodeConfig, origins: Mapping[str, str]) -> None:
         )
     if (config.api_tls_certificate is None) != (config.api_tls_key is None):
         raise InvalidSetting("api.tls_certificate and api.tls_key must be set together")
-    if config.api_tls_certificate is None and not _is_loopback(split_address(config.api_listen)[0]):
+    is_exposed = not _is_loopback(split_address(config.api_listen)[0])
+    if is_exposed and config.api_tls_certificate is None and not config.api_without_tls:
         raise TlsRequired(f"api.listen is {config.api_listen}, but TLS is not configured")
     metrics, is_protected = config.metrics_listen, config.api_tls_key and config.metrics_token_file
     if metrics is not None and not is_protected and not _is_loopback(split_address(metrics)[0]):
@@ -754,7 +814,9 @@ def _check_hl7v2(config: NodeConfig) -> None:
     tls = any(each.certificate for each in config.hl7v2_senders.values())
     check_senders(config.hl7v2_senders, config.gateway_patient_systems, tls=tls)
     listen = config.hl7v2_listen
-    if listen and not (config.api_tls_key if tls else _is_loopback(split_address(listen)[0])):
+    if listen is None or (config.api_without_tls and not tls):
+        return
+    if not (config.api_tls_key if tls else _is_loopback(split_address(listen)[0])):
         raise TlsRequired(
             f"hl7v2.listen is {listen}, but TLS is not fully configured",
             why="anyone on the network could read messages and write to patients' records",
