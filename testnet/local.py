@@ -8,6 +8,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, closing
+from datetime import timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, Self, TypeAlias, TypeVar
@@ -19,7 +20,7 @@ from client.wallet_client import connect
 from client.wallets.wallet import Wallet
 from node.health.condition import RECOVERING
 from node.operator.errors import InvalidArgument, NetworkNotReady, NodeNotRunning, NoTestnet
-from testnet import network, processes
+from testnet import clocks, network, processes
 from testnet.blocking import BlockingClient, LoopThread, block
 from testnet.creation import Settings, make_testnet
 from testnet.state import Testnet, TestnetNode, load_testnet
@@ -214,6 +215,14 @@ class LocalNetwork:
         self._await_links()
         for ms, names in self._latencies:
             block(network.set_latency(self._testnet, ms, names))
+
+    def advance_time(self, duration: timedelta | float) -> None:
+        """Moves the clocks of all nodes forward by `duration`, which may be in seconds, and commits
+        a block at the new time. Every node must be running. Nothing turns the clocks back."""
+        self._check_running(*self.names)
+        self._check_quorum(self.names)
+        block(clocks.advance(self._testnet, duration))
+        self.wait_for_agreement()
 
     def reset(self) -> None:
         """Removes all faults, and waits until the nodes agree. The ledger keeps its contents."""

@@ -16,6 +16,7 @@ from typing import Any, Final
 import click
 
 from cli.connection import testnet_directory, timeout_option
+from cli.dev.advance import advance
 from cli.dev.demo import demo
 from cli.dev.environment import env
 from cli.dev.sample_users import HOSPITAL, link_as
@@ -72,7 +73,7 @@ def milliseconds(text: str) -> int:
     return int(match[1]) * (1_000 if match[2] == "s" else 1)
 
 
-testnet = click.Group("testnet", [demo, env])
+testnet = click.Group("testnet", [advance, demo, env])
 
 
 @testnet.command()
