@@ -624,7 +624,9 @@ class NodeConfig:
     ] = None
     keys_passphrase_command: Annotated[
         tuple[str, ...],
-        Setting("keys.passphrase_command", _command, "command that prints the passphrase for keys/"),
+        Setting(
+            "keys.passphrase_command", _command, "command that prints the passphrase for keys/"
+        ),
     ] = ()
     outgoing_proxy: Annotated[
         str | None,
