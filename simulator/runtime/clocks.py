@@ -39,6 +39,9 @@ class MachineClock:
     def wall_ms(self) -> int:
         return self._drifted_ms() + self.offset_ms
 
+    def real_ms(self) -> int:
+        return self.wall_ms()
+
     def boot_ms(self) -> int:
         return self._drifted_ms() + self.suspended_ms
 
