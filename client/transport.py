@@ -60,7 +60,9 @@ WARN_EVERY_S: Final = 60.0
 _SECONDS: Final = re.compile(r"[0-9]{1,6}\Z")
 _TOKEN: Final = re.compile(r"[A-Za-z0-9._~+/-]+=*\Z")
 """The token syntax of RFC 6750 §2.1, which is safe in a header and in shell quotes."""
+_HOST_AND_PORT: Final = re.compile(r"([A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\])(:[0-9]{1,5})?/?\Z")
 _TIMEOUT: Final = "api.timeout"
+_CONNECTION_LOST: Final = "api.connection_lost"
 _CONNECTION_ERRORS: Final = (
     aiohttp.ClientConnectionError,
     aiohttp.ClientPayloadError,
@@ -175,6 +177,7 @@ class Transport:
         self._token: Token | None = None
         self._signing_in = asyncio.Lock()
         self._next_warning_s = 0.0
+        self._is_scheme_known = URL(self._base).scheme == "https"
 
     async def call(self, call: Request) -> Response:
         """Sends a request and returns its 2xx response. Raises `ApiError` for an error response.
@@ -303,6 +306,7 @@ class Transport:
                 finally:
                     if upload:
                         upload.limit = None
+            self._is_scheme_known = True
             if response.status not in _RETRY_STATUSES and BEHIND_HEADER in response.headers:
                 self._warn_of_old_answers()
             if call.streamed and response.status == HTTPStatus.OK:
@@ -332,7 +336,23 @@ class Transport:
             failure = _connection_error(error)
             if limit.expired() and upload and upload.is_sending:
                 failure = _stalled("upload", policy.deadline_s)
+            await self._check_scheme(failure, deadline_s)
             raise failure if call.once else _Retry(failure) from None
+
+    async def _check_scheme(self, failure: ApiError, deadline_s: float) -> None:
+        """Raises `ApiError` if the cause of `failure` is that the port expects TLS. Such a port
+        hangs up on plain HTTP, which looks like a crash."""
+        if failure.code != _CONNECTION_LOST or self._is_scheme_known:
+            return
+        secure = URL(self._base).with_scheme("https")
+        try:
+            async with asyncio.timeout(deadline_s - time.monotonic()):
+                # Any certificate will do, because no secret is sent and the response is not used.
+                async with self._session.head(secure.with_path(DISCOVERY_PATH), ssl=False):
+                    pass
+        except aiohttp.ClientError, TimeoutError:
+            return
+        raise _wrong_url("the address starts with http://, but the node expects TLS", str(secure))
 
     def _warn_of_old_answers(self) -> None:
         if (now_s := time.monotonic()) >= self._next_warning_s:
@@ -537,7 +557,7 @@ def _connection_error(error: BaseException) -> ApiError:
         )
     if isinstance(error, TimeoutError):
         return ApiError(_TIMEOUT, "the node did not respond in time", "try again")
-    return ApiError("api.connection_lost", "the connection was lost", "try again")
+    return ApiError(_CONNECTION_LOST, "the connection was lost", "try again")
 
 
 def _stalled(what: str, limit_s: float) -> ApiError:
@@ -549,6 +569,9 @@ def _stalled(what: str, limit_s: float) -> ApiError:
 
 
 def _checked_base(base: str) -> str:
+    if _HOST_AND_PORT.match(base):
+        advice = f"https://{base}, or http:// for a node on this machine that has no certificate"
+        raise _wrong_url("the address does not start with https://", advice)
     try:
         url = URL(base)
         host = url.host or ""
@@ -570,8 +593,8 @@ def _is_below(url: str, start: str) -> bool:
     return actual == base or actual.startswith(f"{base}/")
 
 
-def _wrong_url(cause: str) -> ApiError:
-    return ApiError("api.url", cause, "use https://HOST:PORT, or http://127.0.0.1:PORT", "url")
+def _wrong_url(cause: str, advice: str = "https://HOST:PORT, or http://127.0.0.1:PORT") -> ApiError:
+    return ApiError("api.url", cause, f"use {advice}", "url")
 
 
 def _is_this_machine(host: str) -> bool:
