@@ -21,6 +21,10 @@ class Clock(Protocol):
     def wall_ms(self) -> int:
         """Returns milliseconds since 1970-01-01 UTC."""
 
+    def real_ms(self) -> int:
+        """Returns `wall_ms` without the time that a test network has skipped. Sign-in uses this,
+        because it is compared with the clocks of clients and identity providers."""
+
     def boot_ms(self) -> int:
         """Returns milliseconds since an arbitrary point, including any time that the machine was
         suspended. Setting the wall clock does not affect the value."""
@@ -29,20 +33,40 @@ class Clock(Protocol):
         """Returns the calling thread's CPU time. Compare values only within one blocking call."""
 
 
+class MovableClock(Protocol):
+    """What the API needs to move a development node's clock forward."""
+
+    @property
+    def advanced_ms(self) -> int:
+        """The total time that the node has skipped."""
+
+    async def advance_to(self, advanced_ms: int) -> None:
+        """Sets that total, which must not decrease."""
+
+    async def commit_block(self) -> None:
+        """Commits a block at the new time."""
+
+
 class SystemClock:
     """The operating system's clocks. `offset_ms` skews the wall clock for testing."""
 
     def __init__(self, offset_ms: int = 0) -> None:
         self._offset_ms = offset_ms
+        self.advanced_ms = 0
+        """The time that a test network has skipped. It passes like a suspension of the machine, so
+        it is no jump."""
 
     def monotonic_s(self) -> float:
         return time.monotonic()
 
     def wall_ms(self) -> int:
+        return time.time_ns() // 1_000_000 + self._offset_ms + self.advanced_ms
+
+    def real_ms(self) -> int:
         return time.time_ns() // 1_000_000 + self._offset_ms
 
     def boot_ms(self) -> int:
-        return time.clock_gettime_ns(_SINCE_BOOT) // 1_000_000
+        return time.clock_gettime_ns(_SINCE_BOOT) // 1_000_000 + self.advanced_ms
 
     def cpu_s(self) -> float:
         return time.thread_time()

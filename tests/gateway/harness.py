@@ -133,6 +133,9 @@ class WallClock:
     def wall_ms(self) -> int:
         return self.clock.now_ms
 
+    def real_ms(self) -> int:
+        return self.clock.now_ms
+
 
 class RecordingLog(LocalLog):
     """A local log that keeps a list of all repeated reads, also after they are committed."""

@@ -46,7 +46,7 @@ from node.api.server.problems import Problem
 from node.api.server.product_groups import ProductGroups
 from node.api.server.response_memory import RESPONSE, HeldResponse, ResponseMemory
 from node.backend import Backend
-from node.clock import next_block_ms
+from node.clock import MovableClock, next_block_ms
 from node.health.condition import Freshness
 from p2p.network import Network as PeerNetwork
 from storage.protocols import StateSnapshot
@@ -159,6 +159,8 @@ class ApiState:
     """The URL of the web app that patients' invitations link to, or None for this node's own."""
     demo_path: Path | None = None
     """The file with a test network's demo keys, which only a development node serves."""
+    time_travel: MovableClock | None = None
+    """Moves the time of blocks on a development node. `clock` keeps the real time."""
     product_groups: ProductGroups = field(init=False)
     started_s: float = field(init=False)
     expiry: LatestExpiry = field(init=False)
@@ -247,7 +249,8 @@ class ApiState:
     def next_block_ms(self, tip: Header) -> int:
         """Returns the earliest possible timestamp of the next block, which is always after that of
         `tip`, even if the clock is behind."""
-        return next_block_ms(int(self.clock() * 1_000), tip)
+        advanced_ms = 0 if self.time_travel is None else self.time_travel.advanced_ms
+        return next_block_ms(int(self.clock() * 1_000) + advanced_ms, tip)
 
 
 @dataclass(frozen=True, slots=True)
