@@ -186,3 +186,15 @@ install() {
     fi
     echo "$wanted $1" >"$stamp"
 }
+
+# install_lowest FOLDER: creates another environment in FOLDER, with the lowest version of each direct
+# dependency that pyproject.toml allows. It uses the uv that `install "[dev]"` has put in .venv.
+install_lowest() {
+    local uv=.venv/bin/uv python="$1/bin/python" requirements="$1/requirements.txt"
+    prepare_for_plyvel .venv/bin/python
+    step "[1/3] A new environment in $1" "$uv" venv --clear --python .venv/bin/python "$1"
+    step "[2/3] The lowest versions" "$uv" pip compile --python "$python" --extra dev \
+        --resolution lowest-direct --output-file "$requirements" pyproject.toml
+    step "[3/3] Python packages" "$uv" pip install --python "$python" \
+        --requirement "$requirements" --editable .
+}

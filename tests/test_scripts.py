@@ -13,13 +13,18 @@ from tests.support.waiting import TIMEOUT_S, until
 
 ROOT = Path(__file__).parents[1]
 CHECKS = ("ruff", "mypy", "lint-imports")
+ENVIRONMENT = """
+install() { :; }
+step() { :; }
+install_lowest() { mkdir -p "$1" && mv .venv/bin "$1"; }
+"""
 
 
 def start(path: Path, tools: dict[str, str], *arguments: str) -> subprocess.Popen[str]:
     """Starts a copy of the script in `path`. Each tool runs its code in `tools`, or succeeds."""
     (path / "scripts").mkdir()
     shutil.copy(ROOT / "scripts" / "test", path / "scripts")
-    (path / "scripts" / "environment.bash").write_text("install() { :; }; step() { :; }\n")
+    (path / "scripts" / "environment.bash").write_text(ENVIRONMENT)
     (path / ".venv" / "bin").mkdir(parents=True)
     for name in ("pytest", *CHECKS):
         tool = path / ".venv" / "bin" / name
@@ -73,6 +78,14 @@ def test_the_default_runs_the_quick_tier_without_mypy_and_ends_with_its_verdict(
     assert (process.returncode, output.splitlines()[-1]) == (1 if failing else 0, verdict)
     assert "--tier quick" in output
     assert [tool for tool in ("pytest", *CHECKS) if f"{tool} ran" not in output] == ["mypy"]
+
+
+def test_lowest_runs_the_quick_tier_in_its_own_environment(tmp_path: Path) -> None:
+    process = start(tmp_path, {"pytest": 'echo "$0 $*"'}, "lowest", "-n", "0")
+    output, _ = process.communicate(timeout=TIMEOUT_S)
+    assert process.returncode == 0, output
+    (command,) = [line for line in output.splitlines() if line.startswith("build/lowest/bin/")]
+    assert command.endswith("--tier quick -n 0")
 
 
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 143)])

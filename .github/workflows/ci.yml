@@ -20,8 +20,8 @@ jobs:
     env:
       # Hosted runners lack the third-party test data, so the tests that need it are skipped.
       MEDLOCK_REQUIRE_TEST_DATA: ""
-      # The image has no micromamba, which installs the S3 server.
-      OPTIONAL_PROGRAMS: weed
+      # The image has no micromamba, which installs the S3 server and Compose.
+      OPTIONAL_PROGRAMS: weed docker-compose
     steps:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$PWD"
@@ -29,3 +29,15 @@ jobs:
       - name: Nightly campaign
         if: github.event_name == 'schedule'
         run: scripts/campaign --seeds ${{ github.run_number }}..${{ github.run_number }}
+
+  lowest:
+    name: Lowest allowed dependencies
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-latest
+    container: python:3.15-bookworm
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$PWD"
+      - run: apt-get update && apt-get install --yes --no-install-recommends libleveldb-dev
+      - run: scripts/test lowest
