@@ -112,6 +112,8 @@ class Replica:
         self.unrecorded_ms = unrecorded_ms
         self.clock_is_wrong = False
         """Set by the node while its clock makes it reject new blocks. Heartbeats pass it on."""
+        self.view_cause = "it resumed the view in its vote record"
+        """Why this replica last left a view, for the node's log. No rule reads it."""
         self._peers = Peers(timing)
         self._future = FutureVotes()
         self._work_pending = False
@@ -334,6 +336,7 @@ class Replica:
             and not self._state.is_primary
             and (deposed or self.primary == self._suspected)
         ):
+            self.view_cause = "the primary has just been replaced, or seems to censor transactions"
             self._request_view(1)
         self._suspected = None
         return self._apply_rules(now)
@@ -372,8 +375,10 @@ class Replica:
         """Runs the timers that are due. It is safe to call this before `deadline`."""
         if is_due(self._timers.view, now):
             self._emit(Regossip())
+            self.view_cause = "no block was decided in time"
             self._request_view(self.view + 1)
         elif is_due(self._timers.idle, now) and self._can_vote:
+            self.view_cause = "the primary has been silent"
             self._request_view(1)
         elif is_due(self._timers.idle, now):
             self._started_at = now
@@ -433,6 +438,7 @@ class Replica:
         if not is_valid_new_view(message, state.tip.validators):
             return
         if message.view > self.view:
+            self.view_cause = "a quorum has started that view"
             self._move(message.view)
         fresh = highest_prepared(message.view_changes) is None
         state.consider(Proposal(message.view, message.block_hash, fresh), block)
@@ -591,6 +597,7 @@ class Replica:
         # an honest validator's. Byzantine nodes alone cannot force a view change (PBFT §4.5.2).
         has_jumped = len(above) > state.tip.validators.f and self._can_vote
         if has_jumped:
+            self.view_cause = "other validators have asked for it"
             self._request_view(above[0])
         return has_jumped
 

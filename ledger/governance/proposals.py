@@ -161,6 +161,12 @@ def count_votes(state: Overlay, proposal: bytes, subject: Subject) -> Count:
     return count(members, _barred(state, subject, members), votes)
 
 
+def may_vote(state: Overlay, member: bytes, subject: Subject) -> bool:
+    """Returns whether the organization with the owner ID `member` has a vote on `subject`."""
+    members = _members(state)
+    return member in members and member not in _barred(state, subject, members)
+
+
 def _members(state: Overlay) -> list[bytes]:
     """Returns the owner ids of the current members, except those declared permanently gone."""
     absent = {*_ids(state, FORMER_MEMBER), *_ids(state, GONE)}

@@ -2,8 +2,9 @@
 
 from ledger.authority import is_organization_suspended
 from ledger.governance.decisions import current_proposal, is_void, with_status
-from ledger.governance.proposals import count_votes
+from ledger.governance.proposals import count_votes, may_vote
 from ledger.governance.voting import Count
+from ledger.ids import organization_owner
 from ledger.queries import members
 from ledger.schema.consortium import PROPOSAL, VOTE, ProposalEntry, VoteEntry
 from ledger.state import Overlay, StateReader, decoded
@@ -27,6 +28,19 @@ def votes_on(state: StateReader, proposal: bytes) -> tuple[VoteEntry, ...]:
     entry = current_proposal(view, proposal)
     is_open = entry is not None and entry.status == "open"
     return tuple(each for each in votes if not (is_open and is_void(view, each)))
+
+
+def awaiting_vote(state: StateReader, member: str, at_ms: int) -> list[tuple[bytes, ProposalEntry]]:
+    """Returns the (id, proposal) pairs that are open at `at_ms`, and on which `member` may vote but
+    has not. It reads all proposals, so no rule may call it."""
+    view, found = decoded(state), []
+    for proposal_id, entry in PROPOSAL.scan(state):
+        if not entry.is_open(at_ms) or not with_status(view, entry).is_open(at_ms):
+            continue
+        has_voted = any(vote.organization == member for vote in votes_on(state, proposal_id))
+        if not has_voted and may_vote(Overlay(view), organization_owner(member), entry.subject):
+            found.append((proposal_id, entry))
+    return found
 
 
 def count_on(state: StateReader, proposal: bytes, entry: ProposalEntry) -> Count:

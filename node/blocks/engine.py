@@ -27,6 +27,7 @@ network and disk.
 """
 
 import asyncio
+import logging
 import math
 from collections import OrderedDict, deque
 from collections.abc import Sequence
@@ -68,6 +69,7 @@ from node.operator.errors import Diverged, OtherHistory, SwitchRefused
 from node.workers import Workers
 from storage.votes import Condition, VoteStore
 
+_LOG = logging.getLogger("medlock.consensus")
 PACKET_BYTES_MEMBER_MAX = 64 << 20
 """The maximum number of bytes of one peer's packets that can wait in the engine's queue. Excess
 packets are dropped and later retransmitted."""
@@ -277,6 +279,7 @@ class Engine:
         self._flush_s = math.inf
         self._building: tuple[int, int] | None = None
         self._validators_since = _validators_since(tip)
+        self._logged_view = (0, 0)
         self.dropped_inputs = 0
 
     @property
@@ -594,7 +597,22 @@ class Engine:
                 case _:
                     assert_never(effect)
 
+    def _log_view(self) -> None:
+        """Logs the replica's view if it is new. The first view of a height is no news."""
+        replica = self.replica
+        if (replica.height, replica.view) != self._logged_view and replica.view > 0:
+            self._logged_view = (replica.height, replica.view)
+            _LOG.info(
+                "changing to view %d at height %d, with the primary %s, because %s",
+                replica.view,
+                replica.height,
+                replica.primary,
+                replica.view_cause,
+            )
+
     async def _persist(self, effect: Persist) -> None:
+        if effect.record.view > 0:
+            self._log_view()
         await self._workers.run(partial(self._save, effect))
         self._flush_s = min(self._flush_s, self._clock.monotonic_s() + FLUSH_S)
 

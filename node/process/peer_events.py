@@ -1,11 +1,15 @@
 """Forwards peer connection events to a node, so that one bad message does not stop the node."""
 
+import logging
 from collections.abc import Awaitable
+from typing import Final
 
 from chain.errors import InvalidMessage
 from node.containment import message_failed
 from node.member import MemberNode
 from p2p.mesh import Channel
+
+_LOG: Final = logging.getLogger("medlock.peers")
 
 
 class PeerEvents:
@@ -29,7 +33,11 @@ class PeerEvents:
             return None
 
     def connected(self, member: str, channel: Channel) -> None:
+        if channel is Channel.CONSENSUS:
+            _LOG.info("connected to peer %s", member)
         self.node.connected_to(member, channel)
 
     def disconnected(self, member: str, channel: Channel) -> None:
+        if channel is Channel.CONSENSUS:
+            _LOG.info("lost peer %s", member)
         self.node.disconnected_from(member, channel)

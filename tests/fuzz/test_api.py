@@ -65,6 +65,8 @@ CHECKS: Final = (
     response_schema_conformance,
 )
 ELSEWHERE: Final = {
+    # This would move the node's clock; see the test network's tests of time travel.
+    "advanceClock",
     # These need an identity provider; see the gateway's OIDC tests.
     *("beginSignIn", "finishSignIn", "renewLease", "signOut"),
     # These need a listed app; see the gateway's tests of patients' apps.
@@ -98,7 +100,8 @@ ELSEWHERE: Final = {
     "getDemo",
 }
 """Operations that succeed only within a multi-step flow, which other tests cover."""
-STREAMING: Final = "streamEvents"
+NOT_FUZZED: Final = ("streamEvents", "advanceClock")
+"""One never ends, and the other would part the node's clock from those of its peers."""
 EXAMPLES: Final = 2
 """The number of requests per role and operation, outside a campaign."""
 
@@ -265,7 +268,7 @@ def test_every_response_matches_the_openapi_document(target: Target) -> None:
     """Sends each request in every role, because generating one costs more than serving it."""
     for result in target.schema.get_all_operations():
         operation = result.ok()
-        if operation.definition.raw["operationId"] == STREAMING:
+        if operation.definition.raw["operationId"] in NOT_FUZZED:
             continue
 
         @campaign.budget(EXAMPLES)

@@ -121,7 +121,9 @@ class Pair:
         with (
             closing(votes),
             closing(_open_store(directory, self.genesis, config)) as store,
-            closing(_open_attachments(directory.attachments_path, config)) as attachments,
+            closing(
+                _open_attachments(directory.attachments_path, config, SystemClock())
+            ) as attachments,
             closing(workers),
             ExitStack() as stack,
         ):

@@ -6,6 +6,7 @@ from typing import Any
 import plyvel
 import pytest
 
+from node.clock import SystemClock
 from node.daemon import _open_attachments
 from node.operator.config import NodeConfig
 

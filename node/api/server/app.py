@@ -22,6 +22,7 @@ from node.api.routes import (
     attachments,
     batch,
     blocks,
+    clock,
     consents,
     consortium,
     cosigning,
@@ -52,7 +53,7 @@ from node.backend import Backend
 _MODULES: Final = (
     *(web_app, transactions, batch, blocks, attachments, events, records, consents, patients),
     *(cosigning, privacy, discovery, verdict, items, registers),
-    *(recalls, findings, stock, supply_alerts, consortium, operations),
+    *(recalls, findings, stock, supply_alerts, consortium, operations, clock),
 )
 ROUTES: Final = tuple(route for module in _MODULES for route in module.ROUTES)
 _HANDLE_ERRORS: Final = web.AppKey[Middleware]("handle errors")

@@ -131,6 +131,7 @@ ALLOWED = {
     "getPeers": OPERATORS,
     "reindexGateway": OPERATORS,
     "getMetrics": OPERATORS,
+    "advanceClock": OPERATORS,
     "cutLinks": OPERATORS,
     "delayLinks": OPERATORS,
     "healLinks": OPERATORS,

@@ -1,0 +1,21 @@
+"""The file in which a development node keeps the time that its clock has skipped."""
+
+from pathlib import Path
+from typing import Final
+
+from chain.types import DAY_MS
+from node.operator.directory import Directory
+
+ADVANCED_MS_MAX: Final = 36_500 * DAY_MS
+
+
+def advanced_path(directory: Directory) -> Path:
+    return directory.path / "advanced-ms"
+
+
+def read_advanced_ms(directory: Directory) -> int:
+    """Returns the milliseconds that the node in `directory` has skipped."""
+    try:
+        return int(advanced_path(directory).read_bytes())
+    except FileNotFoundError:
+        return 0
