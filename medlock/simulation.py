@@ -5,9 +5,34 @@ from simulator.async_simulation import AsyncSimulation
 from simulator.checks.observers import Observer
 from simulator.clients import Submission
 from simulator.cluster import Violation
+from simulator.faults.adversaries import (
+    ADVERSARIES,
+    BadBlockSource,
+    Censor,
+    CertificateHider,
+    CommitWithholder,
+    DoubleVoter,
+    Equivocator,
+    Flooder,
+    Forger,
+    FormerValidator,
+    Garbler,
+    HeightInflater,
+    InvalidBlocks,
+    Replayer,
+    SelectiveSender,
+    ViewRacer,
+    Withholder,
+    WrongRoots,
+)
+from simulator.faults.copycat import Copycat
+from simulator.faults.counterfeits import Counterfeiter
 from simulator.simulation import NotReached, Simulation
 
 __all__ = [
-    "Adversary", "AsyncSimulation", "NotReached", "Observer", "Simulation", "Submission",
-    "Violation",
+    "ADVERSARIES", "Adversary", "AsyncSimulation", "BadBlockSource", "Censor", "CertificateHider",
+    "CommitWithholder", "Copycat", "Counterfeiter", "DoubleVoter", "Equivocator", "Flooder",
+    "Forger", "FormerValidator", "Garbler", "HeightInflater", "InvalidBlocks", "NotReached",
+    "Observer", "Replayer", "SelectiveSender", "Simulation", "Submission", "ViewRacer", "Violation",
+    "Withholder", "WrongRoots",
 ]  # fmt: skip

@@ -4,8 +4,9 @@ The test runs as a task on the virtual event loop, so every `await` lets virtual
 """
 
 import asyncio
+import io
 import math
-from collections.abc import Callable, Collection, Coroutine
+from collections.abc import Callable, Collection, Coroutine, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from types import TracebackType
@@ -13,8 +14,11 @@ from typing import Any, Final
 
 from consensus.explain import Stage
 from ledger.actions import Action
+from simulator.adversary import Adversary
+from simulator.campaign import current_commit
 from simulator.clients import Submission
 from simulator.cluster import Violation
+from simulator.reports.page import PageInfo, write_page
 from simulator.runtime.disk import Loss
 from simulator.simulation import WAIT_S, NotReached, Simulation
 
@@ -42,10 +46,19 @@ class NodeStatus:
 class AsyncSimulation(AbstractContextManager["AsyncSimulation"]):
     """A simulated network of `n` nodes named `a`, `b` and so on. It is deterministic per seed."""
 
-    def __init__(self, n: int, seed: int, *, within_s: float, reproduce: str) -> None:
+    def __init__(
+        self,
+        n: int,
+        seed: int,
+        *,
+        within_s: float,
+        reproduce: str,
+        byzantine: Mapping[str, Adversary] | None = None,
+        keep_trace: bool = False,
+    ) -> None:
         """Creates the network. `within_s` limits the test's duration in virtual seconds, and
-        `reproduce` is the command that reruns the test."""
-        self.simulation = Simulation(n, seed)
+        `reproduce` is the command that reruns the test. `timeline` needs `keep_trace`."""
+        self.simulation = Simulation(n, seed, byzantine=byzantine, keep_trace=keep_trace)
         self.seed = seed
         self._within_s = within_s
         self._reproduce = reproduce
@@ -180,9 +193,25 @@ class AsyncSimulation(AbstractContextManager["AsyncSimulation"]):
                 self._end(task)
             task.result()
             self.simulation.advance(0)
-        except (Exception, asyncio.CancelledError) as failure:
+        except BaseException as failure:  # `pytest.fail` does not raise an `Exception`.
             failure.add_note(self._failure_note(failure))
             raise
+
+    def timeline(self, test: str, failure: BaseException) -> str:
+        """Returns an HTML page with the events of the test named `test`, up to its `failure`."""
+        trace = self.simulation.trace
+        info = PageInfo(
+            title=f"{test}, seed {self.seed}",
+            lanes={name: machine.honest for name, machine in self.simulation.machines.items()},
+            violation=f"{type(failure).__name__}: {failure}",
+            reproduce=self._reproduce,
+            commit=current_commit(),
+            trace_hash=trace.hash,
+            last=[str(event) for event in trace.last()],
+        )
+        page = io.StringIO()
+        write_page(list(trace), info, page)
+        return page.getvalue()
 
     def _end(self, task: asyncio.Task[object]) -> None:
         if not task.done():

@@ -11,6 +11,7 @@ from chain.errors import InvalidMessage, Rejected
 from chain.transaction import BODY, SIGNED, by_hash
 from node.backend import Busy
 from node.backend import Committed as Place
+from node.blocks.mempool import dropped_here
 from simulator.cluster import Violation
 from simulator.runtime.loop import VirtualLoop
 from simulator.runtime.machine import NodeProcess
@@ -100,10 +101,24 @@ class Clients:
         if place is not None:
             submission.place = place
             if place.result.ok:
-                submission.state = "acknowledged"
+                submission.state, submission.error = "acknowledged", ""
             else:
                 submission.state, submission.error = "rejected", place.result.code
             self._acknowledged(submission, place)
+
+    @staticmethod
+    def check_expiry(process: NodeProcess, submission: Submission) -> None:
+        """Gives up on the pending `submission` if its node has let it expire.
+
+        Only block time settles the outcome, so without a quorum the node tells its clients nothing,
+        and real ones time out. This one still listens, because a prepared block may contain the
+        transaction.
+        """
+        parts = process.node.parts
+        if not submission.id or submission.id in parts.mempool:
+            return
+        if BODY.decode(SIGNED.decode(submission.raw).body).valid_until_ms <= parts.clock.wall_ms():
+            submission.state, submission.error = "unknown", dropped_here("it has expired").code
 
     @staticmethod
     def _upload_large(process: NodeProcess, submission: Submission) -> tuple[bytes, ...]:

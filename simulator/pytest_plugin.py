@@ -8,21 +8,23 @@ from __future__ import annotations
 
 import functools
 import inspect
+import os
+import shlex
 from collections.abc import Callable, Generator, Iterator
 from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
+from simulator.pytest_trace import SIMULATION, TraceWriter
+
 if TYPE_CHECKING:
     from simulator.async_simulation import AsyncSimulation
 
 FIXTURE: Final = "medlock_simulation"
-N_DEFAULT: Final = 4
 MARKER: Final = (
-    "medlock_simulation(n=4, seed=0, seeds=0, within_s=3600): sets the simulation's size, "
-    "its seed or number of seeds, and the test's time limit in virtual seconds"
+    "medlock_simulation(validators=4, byzantine={}, seed=0, seeds=0, within_s=3600): sets the "
+    "simulation's nodes, its seed or number of seeds, and the test's time limit in virtual seconds"
 )
-_OPTIONS: Final = frozenset({"n", "seed", "seeds", "within_s"})
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -36,19 +38,29 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         metavar="N",
         help="run medlock_simulation tests with seeds 1 to N",
     )
+    group.addoption(
+        "--medlock-trace",
+        metavar="FILE",
+        help="write the HTML timeline of the first medlock_simulation test that fails",
+    )
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", MARKER)
+    if (trace := config.getoption("--medlock-trace")) is not None:
+        config.pluginmanager.register(TraceWriter(config, config.invocation_params.dir / trace))
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Parametrizes a test by seed if several seeds were requested."""
     if FIXTURE not in metafunc.fixturenames:
         return
-    options = _marker_options(metafunc.definition)
-    seeds = metafunc.config.getoption("--medlock-seeds") or options.get("seeds", 0)
-    if seeds and metafunc.config.getoption("--medlock-seed") is None:
+    marker = metafunc.definition.get_closest_marker(FIXTURE)
+    seeds = metafunc.config.getoption("--medlock-seeds")
+    if not seeds and marker is not None:
+        seeds = marker.kwargs.get("seeds")
+    # The fixture reports a wrong marker, because an error here would stop every test.
+    if isinstance(seeds, int) and seeds > 0 and metafunc.config.getoption("--medlock-seed") is None:
         ids = [f"seed-{seed}" for seed in range(1, seeds + 1)]
         metafunc.parametrize(FIXTURE, range(1, seeds + 1), indirect=True, ids=ids)
 
@@ -77,34 +89,38 @@ def _driven(test: Callable[..., Any]) -> Callable[..., None]:
 def medlock_simulation(request: pytest.FixtureRequest) -> Iterator[AsyncSimulation]:
     """Provides a simulated network whose nodes are all running and connected."""
     from simulator.async_simulation import AsyncSimulation  # noqa: PLC0415 - slow to import
+    from simulator.pytest_marker import marker_options  # noqa: PLC0415 - slow to import
 
     if not inspect.iscoroutinefunction(inspect.unwrap(request.function)):
         raise pytest.UsageError(
             f"{FIXTURE} needs an async test: use async def {request.function.__name__}"
         )
-    options = _marker_options(request.node)
-    option = request.config.getoption("--medlock-seed")
-    reproduce = f"pytest '{request.node.nodeid}'"
-    if hasattr(request, "param"):
-        seed = request.param
-    else:
-        seed = options.get("seed", 0) if option is None else option
-        reproduce += f" --medlock-seed {seed}"
+    options = marker_options(request.node.get_closest_marker(FIXTURE))
+    seed = request.config.getoption("--medlock-seed")
+    if seed is None:
+        seed = getattr(request, "param", options.seed)
     with AsyncSimulation(
-        options.get("n", N_DEFAULT),
+        options.validators,
         seed,
-        within_s=options.get("within_s", 3_600.0),
-        reproduce=reproduce,
+        within_s=options.within_s,
+        reproduce=_reproduce_command(request, seed),
+        byzantine=options.byzantine,
+        keep_trace=request.config.getoption("--medlock-trace") is not None,
     ) as network:
+        request.node.stash[SIMULATION] = network
         yield network
+        del request.node.stash[SIMULATION]  # pytest keeps every test until the session ends.
 
 
-def _marker_options(node: pytest.Item | pytest.Function) -> dict[str, Any]:
-    """Returns the keyword arguments of a test's `medlock_simulation` marker."""
-    marker = node.get_closest_marker(FIXTURE)
-    if marker is None:
-        return {}
-    unknown = sorted(set(marker.kwargs) - _OPTIONS)
-    if unknown or marker.args:
-        raise pytest.UsageError(f"expected the marker {MARKER.partition(':')[0]}, got {marker}")
-    return dict(marker.kwargs)
+def _reproduce_command(request: pytest.FixtureRequest, seed: int) -> str:
+    """Returns the command that runs only this test with `seed`, from the same folder."""
+    config, test = request.config, request.node
+    # The test's own ID may end with the name of a group that exists only under pytest-xdist.
+    classes = test.parent.nodeid.split("::")[1:]
+    file = os.path.relpath(test.path, config.invocation_params.dir)
+    words = ["pytest", "::".join([file, *classes, test.name])]
+    if not hasattr(request, "param"):
+        words += ["--medlock-seed", str(seed)]
+    elif seeds := config.getoption("--medlock-seeds"):
+        words += ["--medlock-seeds", str(seeds)]  # The ID with the seed exists only with this.
+    return shlex.join(words)

@@ -553,6 +553,9 @@ class Simulation(Cluster):
 
     def _sample(self) -> None:
         self._sampled_us = self.loop.now_us
+        for submission in self.submissions:
+            if submission.state == "pending" and (node := self.machines[submission.node].process):
+                self._clients.check_expiry(node, submission)
         for observer in self.observers:
             observer.sampled()
         self._check()

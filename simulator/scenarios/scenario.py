@@ -555,6 +555,8 @@ class _Reader:
         self, table: Any, name: str, least: int, most: int, default: int | None = None
     ) -> int:
         value = table.get(name, default)
+        if value is None:
+            raise self.fault(1, f"{name} is missing; add a line such as {name} = 4 at the top")
         if not _is(value, int) or not least <= value <= most:
             raise self.fault(
                 self._line(name), f"{name}: expected an integer from {least} to {most}"

@@ -1,7 +1,9 @@
 """The `medlock_simulation` fixture, as used from separate projects."""
 
+import json
 import math
 import re
+import shlex
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -11,9 +13,11 @@ import pytest
 # `pytester` runs projects in this process and unloads the modules that they import. Importing the
 # simulator here keeps it loaded, so that later projects do not get duplicate modules.
 import medlock
-from medlock.simulation import AsyncSimulation, NotReached
+from medlock.simulation import ADVERSARIES, AsyncSimulation, Garbler, NotReached, Simulation
 from node.blocks import waiting
 from simulator.consortium import enroll_action
+from simulator.runtime.filters import Filter
+from simulator.runtime.trace import LAST_EVENTS
 
 pytest_plugins = ["pytester"]
 PAGE = Path(__file__).parents[2] / "docs" / "simulator.md"
@@ -120,7 +124,7 @@ def test_violation_fails_the_test_and_prints_how_to_reproduce_it(
         [
             "*Violation: S5 at *: the block has 1 valid signatures; 3 of 4 are needed",
             "*an invariant was violated:",
-            "*medlock: seed 7; reproduce: pytest 'test_it.py::test_alone' --medlock-seed 7",
+            "*medlock: seed 7; reproduce: pytest test_it.py::test_alone --medlock-seed 7",
         ]
     )
     assert "not reached" not in "".join(each for each in result.outlines if each.startswith("E "))
@@ -149,7 +153,7 @@ def test_failure_names_its_seed(pytester: pytest.Pytester) -> None:
     result.stdout.fnmatch_lines(
         [
             "*not met within 5 virtual seconds*",
-            "*reproduce: pytest 'test_it.py::test_never?seed-1?'",
+            "*reproduce: pytest 'test_it.py::test_never?seed-1?' --medlock-seeds 2",
             "*not met within 60 virtual seconds*",
             "*the transaction is rejected*",
         ]
@@ -181,33 +185,148 @@ def test_same_seed_gives_the_same_run(pytester: pytest.Pytester) -> None:
 
 
 @pytest.mark.parametrize(
-    ("source", "expected"),
+    ("marker", "options", "folder"),
     [
-        ("def test_it(medlock_simulation): pass", "*medlock_simulation needs an async test*"),
-        (
-            """
-            import pytest
-            @pytest.mark.medlock_simulation(nodes=7)
-            async def test_it(medlock_simulation): pass
-            """,
-            "*the marker medlock_simulation(n=4, seed=0, seeds=0, within_s=3600), got*nodes*",
-        ),
-        (
-            """
-            import pytest
-            @pytest.mark.medlock_simulation(n=35)
-            async def test_it(medlock_simulation): pass
-            """,
-            "*needs 1 to 34 members*",
-        ),
+        ("", ("--medlock-seeds", "3"), "."),
+        ("seeds=3", (), "."),
+        ("seed=2", (), "tests"),
     ],
 )
-def test_misuse_is_reported_clearly(pytester: pytest.Pytester, source: str, expected: str) -> None:
-    arguments = project(pytester, source)
+def test_the_printed_command_reproduces_a_failure(
+    pytester: pytest.Pytester,
+    monkeypatch: pytest.MonkeyPatch,
+    marker: str,
+    options: tuple[str, ...],
+    folder: str,
+) -> None:
+    source = f"""
+        import pytest
+
+        @pytest.mark.medlock_simulation({marker})
+        @pytest.mark.parametrize("name", ["O'Neil's $order"])
+        async def test_it(medlock_simulation, name):
+            if medlock_simulation.seed == 2:
+                pytest.fail("the second seed")
+    """
+    pytester.makepyfile(**{"tests/test_seed": source})
+    pytester.makeini("[pytest]\naddopts = --disable-plugin-autoload -p medlock")
+    monkeypatch.chdir(folder)
+    (command,) = set(re.findall(r"reproduce: (.*)", pytester.runpytest(*options).stdout.str()))
+    program, *arguments = shlex.split(command)
+    assert program == "pytest"
     result = pytester.runpytest(*arguments)
-    assert result.ret != 0
-    result.assert_outcomes(passed=0, failed=0, errors=1)
-    result.stdout.fnmatch_lines([expected])
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines(["*medlock: seed 2;*"])
+
+
+@pytest.mark.parametrize("workers", [(), pytest.param(("-pxdist", "-n1"), marks=pytest.mark.slow)])
+def test_writes_the_timeline_of_the_first_failed_test(
+    pytester: pytest.Pytester, workers: tuple[str, ...]
+) -> None:
+    source = """
+        async def test_passes(medlock_simulation):
+            pass
+
+        async def test_first(medlock_simulation):
+            await medlock_simulation.acknowledged(await medlock_simulation.submit("a"))
+            await medlock_simulation.partition({"a", "b"}, {"c", "d"})
+            await medlock_simulation.until(lambda: False, within_s=3)
+
+        async def test_second(medlock_simulation):
+            assert False
+    """
+    arguments = (*project(pytester, source, "none"), *workers, "--medlock-trace")
+    result = pytester.runpytest(*arguments, "run.html")
+    result.assert_outcomes(passed=1, failed=2)
+    result.stdout.fnmatch_lines(["medlock: the timeline of *::test_first is in *run.html"])
+    page = (pytester.path / "run.html").read_text()
+    assert "<title>test_it.py::test_first, seed 0</title>" in page
+    assert "not met within 3 virtual seconds" in page
+    (data,) = re.findall(r'id="run">(.*?)</script>', page)
+    picture = json.loads(data)
+    assert len(picture["arrows"]) > LAST_EVENTS
+    assert [label for _, _, label in picture["partitions"]] == ["ab | cd"]
+
+    result = pytester.runpytest(*arguments, "missing/run.html")
+    assert result.ret == pytest.ExitCode.USAGE_ERROR
+    result.stderr.fnmatch_lines(["*--medlock-trace needs a file in an existing folder*"])
+
+
+MISUSES = {
+    "nodes=7": "unknown argument nodes",
+    "7": "its arguments need names",
+    "n=35": "validators must be a number from 1 to 34",
+    "validators='4'": "validators must be a number from 1 to 34",
+    "n=4, validators=4": "n is another name for validators",
+    "seeds='many'": "seeds must be a number",
+    "within_s=None": "within_s must be",
+    "byzantine=['d']": "byzantine must map",
+    "byzantine={'e': 'censor'}": "no node named 'e'",
+    "byzantine={'d': 'liar'}": "'liar' is not an adversary*equivocator",
+}
+
+
+def test_misuse_is_explained_and_fails_only_its_test(pytester: pytest.Pytester) -> None:
+    lines = ["import pytest"]
+    for number, arguments in enumerate(MISUSES):
+        lines.append(f"@pytest.mark.medlock_simulation({arguments})")
+        lines.append(f"async def test_{number}(medlock_simulation): pass")
+    lines.append("def test_not_async(medlock_simulation): pass")
+    lines.append("async def test_right(medlock_simulation): pass")
+    result = pytester.runpytest(*project(pytester, "\n".join(lines)))
+    result.assert_outcomes(passed=1, errors=len(MISUSES) + 1)
+    causes = (*MISUSES.values(), "medlock_simulation needs an async test")
+    result.stdout.fnmatch_lines([f"E *{cause}*" for cause in causes])
+
+
+@pytest.mark.medlock_simulation(validators=7, byzantine={"a": "equivocator", "g": Garbler})
+async def test_the_marker_makes_nodes_byzantine(medlock_simulation: AsyncSimulation) -> None:
+    network = medlock_simulation
+    assert (len(network.names), network.simulation.byzantine) == (7, {"a", "g"})
+    await network.acknowledged(await network.submit("b"))
+
+
+@pytest.mark.medlock_simulation(n=2)
+async def test_n_is_the_number_of_validators(medlock_simulation: AsyncSimulation) -> None:
+    assert medlock_simulation.names == ("a", "b")
+
+
+@pytest.mark.parametrize("name", ADVERSARIES)
+def test_every_adversary_is_exported_and_documented(name: str) -> None:
+    adversary = ADVERSARIES[name]
+    assert getattr(medlock.simulation, adversary.__name__) is adversary
+    assert f"| `{name}` | `{adversary.__name__}` |" in PAGE.read_text()
+    with AsyncSimulation(4, 0, within_s=1, reproduce="", byzantine={"a": adversary()}) as network:
+        assert network.simulation.byzantine == {"a"}
+
+
+def test_every_method_of_a_simulation_is_documented() -> None:
+    listed = PAGE.read_text().partition("## Python API")[2]
+    internal = {"deliver", "leaked_tasks", "runs_during_healing", "timeout_error"}
+    methods = {name for name in vars(Simulation) if not name.startswith("_")}
+    assert {name for name in methods if not re.search(rf"`{name}[(`]", listed)} == internal
+
+
+@pytest.mark.parametrize("is_prepared", [False, True])
+async def test_a_transaction_that_expires_during_an_outage_has_an_unknown_outcome(
+    medlock_simulation: AsyncSimulation, is_prepared: bool
+) -> None:
+    network, simulation = medlock_simulation, medlock_simulation.simulation
+    if is_prepared:
+        simulation.drop(Filter({"message": "commit"}))
+    else:
+        await network.partition({"a", "b"}, {"c", "d"})
+    order = await network.submit("a")
+    await network.advance(3)
+    assert order.state == "pending"
+    simulation.skip(hours=1)
+    with pytest.raises(NotReached, match=r"unknown: mempool\.dropped"):
+        await network.acknowledged(order, within_s=10)
+
+    await network.heal()
+    await network.acknowledged(await network.submit("a"))
+    expected = ("acknowledged", "") if is_prepared else ("unknown", "mempool.dropped")
+    assert (order.state, order.error) == expected
 
 
 async def test_a_transaction_that_fails_in_its_block_is_rejected(

@@ -103,6 +103,7 @@ BAD = {
         "network.__class__: unknown key",
     ),
     "a duplicate key": ("nodes = 4", "nodes = 4\nnodes = 4", 3, "verwrite"),
+    "no number of nodes": ("nodes = 4\n", "", 1, "nodes is missing; add a line such as"),
     "a duplicate table": ("[expect]", "[expect]\n[expect]", 31, "twice"),
     "a string for a number": ("nodes = 4", 'nodes = "4"', 2, "nodes: expected an integer"),
     "a number for a string": ('title = "a scenario"', "title = 3", 1, "title"),
