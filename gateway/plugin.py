@@ -14,6 +14,7 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 import tzlocal
 from aiohttp import web
 
+from client.proxy import Proxy
 from gateway.epcis.service.supply import EpcisSettings
 from gateway.fhir.categories import CategoryRules
 from gateway.fhir.supported import SUPPORTED
@@ -38,6 +39,7 @@ from node.operator.descriptors import mllp_connections, raise_limit
 from node.operator.directory import Directory
 from node.operator.errors import InvalidSetting
 from node.operator.keys import read_secret
+from node.operator.proxy import outgoing_proxy
 from node.process.reload import tls_files
 from node.workers import ThreadWorkers, using
 
@@ -166,6 +168,7 @@ def open_plugin(
     plugin does nothing."""
     gateway = None
     if config.gateway_enabled:
+        proxy = outgoing_proxy(config)
         gateway = Gateway.open(
             directory.path,
             passphrase,
@@ -184,13 +187,14 @@ def open_plugin(
                     config.gateway_epcis_grace_s * 1_000,
                 ),
                 patient_webhook=config.gateway_patient_webhook,
-                oidc=_oidc(config),
+                oidc=_oidc(config, proxy),
                 database=config.gateway_database,
                 time_zone=time_zone_of(config),
                 category_rules=category_rules_of(config),
                 identity_feeds=tuple(map(bytes.fromhex, config.gateway_identity_feeds)),
                 recall_check_s=config.gateway_recall_check_s,
                 subscription_hosts=config.gateway_subscription_hosts,
+                proxy=proxy,
             ),
         )
     if gateway is not None:
@@ -254,7 +258,7 @@ def category_rules_of(config: NodeConfig) -> CategoryRules:
     )
 
 
-def _oidc(config: NodeConfig) -> OidcSettings | None:
+def _oidc(config: NodeConfig, proxy: Proxy) -> OidcSettings | None:
     if config.oidc_issuer is None or config.oidc_client_id is None:
         return None
     secret_file = config.oidc_client_secret_file
@@ -271,4 +275,6 @@ def _oidc(config: NodeConfig) -> OidcSettings | None:
             "administrator": config.oidc_administrator_roles,
         },
         config.oidc_acr_values,
+        config.oidc_subject_claim,
+        proxy,
     )

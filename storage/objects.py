@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from io import BytesIO
-from typing import Final
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 import urllib3
@@ -57,13 +57,30 @@ logging.getLogger("urllib3").setLevel(logging.CRITICAL)
 class ObjectStore:
     """The objects below `url`, which has the form https://HOST/BUCKET/PREFIX. It is thread-safe."""
 
-    def __init__(self, url: str, access_key: str, secret_key: str, owner: str) -> None:
+    def __init__(
+        self,
+        url: str,
+        access_key: str,
+        secret_key: str,
+        owner: str,
+        *,
+        proxy: str | None = None,
+        proxy_credentials: str | None = None,
+    ) -> None:
         """Creates the client without contacting the object store. `owner` is this node's name in
-        the marker object, which records the one node that may use the S3 prefix."""
+        the marker object, which records the one node that may use the S3 prefix. All requests
+        go through the URL `proxy`, if it is given, with USER:PASSWORD in `proxy_credentials`."""
         self.url, parts = url, urlsplit(url)
         self._bucket, _, self._prefix = f"{parts.path[1:]}/".partition("/")
         self._owner = owner.encode()
-        self._http = urllib3.PoolManager(timeout=TIMEOUT_S, retries=_RETRIES, maxsize=8)
+        pool: dict[str, Any] = {"timeout": TIMEOUT_S, "retries": _RETRIES, "maxsize": 8}
+        if proxy is None:
+            self._http = urllib3.PoolManager(**pool)
+            self._route = ""
+        else:
+            headers = urllib3.make_headers(proxy_basic_auth=proxy_credentials)
+            self._http = urllib3.ProxyManager(proxy, proxy_headers=headers, **pool)
+            self._route = f" through the proxy {proxy}"
         is_secure = parts.scheme == "https"
         self._client = Minio(
             parts.netloc, access_key, secret_key, secure=is_secure, http_client=self._http
@@ -81,7 +98,7 @@ class ObjectStore:
             owner = self._get(MARKER, 0, 1_024)
             if not owner and may_claim:
                 self.check_conditions()
-                with _translated():
+                with self._translated():
                     marker = BytesIO(self._owner), len(self._owner)
                     self._client.put_object(self._bucket, self._prefix + MARKER, *marker)
                 owner = self._get(MARKER, 0, 1_024)
@@ -146,7 +163,7 @@ class ObjectStore:
     def listing(self, start: bytes = b"") -> Iterator[tuple[bytes, int]]:
         """Yields the hash and size of each object whose hash begins with `start`, in the order of
         the hashes."""
-        with _translated():
+        with self._translated():
             for each in self._client.list_objects(self._bucket, self._prefix + start.hex()):
                 name = str(each.object_name).removeprefix(self._prefix)
                 if re.fullmatch("[0-9a-f]{64}", name):
@@ -170,12 +187,12 @@ class ObjectStore:
 
     def _etag_of(self, name: str) -> str:
         """Returns the bare ETag of an object that exists."""
-        with _translated():
+        with self._translated():
             listed, *_ = self._client.list_objects(self._bucket, self._prefix + name)
         return str(listed.etag)
 
     def _remove(self, name: str) -> None:
-        with _translated():
+        with self._translated():
             self._client.remove_object(self._bucket, self._prefix + name)
 
     def _put(
@@ -184,7 +201,7 @@ class ObjectStore:
         """Uploads the object `name` and returns the HTTP status. Raises `ObjectStoreProblem` unless
         the status is among the trailing `*expected` arguments."""
         # The client would use a multipart upload, whose parts survive a crash and an erasure.
-        with _translated():
+        with self._translated():
             response = self._http.request(
                 "PUT",
                 self._client.presigned_put_object(self._bucket, self._prefix + name),
@@ -199,11 +216,11 @@ class ObjectStore:
 
     def _check_bucket(self) -> None:
         has_lock = False
-        with _translated(absent_ok=True):
+        with self._translated(absent_ok=True):
             has_lock = bool(self._client.get_object_lock_config(self._bucket))
         if has_lock:
             raise ObjectStoreProblem("objects.retained", "the bucket has object lock")
-        with _translated(absent_ok=True):
+        with self._translated(absent_ok=True):
             # Suspended versioning still keeps the versions from before the suspension.
             if self._client.get_bucket_versioning(self._bucket).status in {"Enabled", "Suspended"}:
                 raise ObjectStoreProblem("objects.retained", "the bucket has versioning")
@@ -212,7 +229,7 @@ class ObjectStore:
         content = bytearray()
         deadline_s = time.monotonic() + TIMEOUT_S + size / BYTES_PER_S_MIN
         with (
-            _translated(absent_ok=True),
+            self._translated(absent_ok=True),
             self._client.get_object(self._bucket, self._prefix + name, start, size) as response,
         ):
             while len(content) < size and (part := response.read1(size - len(content))):
@@ -221,27 +238,28 @@ class ObjectStore:
                     raise TimeoutError
         return bytes(content)
 
-
-@contextmanager
-def _translated(*, absent_ok: bool = False) -> Iterator[None]:
-    """A context manager that turns the S3 client's errors into `ObjectStoreProblem`, without their
-    messages, which can contain the access key. With `absent_ok`, the error for a missing object or
-    bucket setting is suppressed."""
-    try:
-        yield
-    except ObjectStoreProblem, AttachmentDamaged, AttachmentErased:
-        raise
-    except S3Error as error:
-        if not (absent_ok and error.code in _ABSENT):
-            code = "objects.denied" if error.code in _DENIED else "objects.failing"
-            name = re.sub("[^A-Za-z]", "", str(error.code))[:40]
-            raise ObjectStoreProblem(code, f"the object store responded with {name}") from None
-    except MaxRetryError as error:
-        # A `ResponseError` has only the status, but other reasons can quote the URL.
-        reason = error.reason
-        why = reason if isinstance(reason, ResponseError) else type(reason).__name__
-        what = f"a request to the object store failed ({why})"
-        raise ObjectStoreProblem("objects.failing", what) from None
-    except Exception as error:  # noqa: BLE001 - a malformed response can cause any exception
-        what = f"a request to the object store failed ({type(error).__name__})"
-        raise ObjectStoreProblem("objects.failing", what) from None
+    @contextmanager
+    def _translated(self, *, absent_ok: bool = False) -> Iterator[None]:
+        """Turns the S3 client's errors into `ObjectStoreProblem`, without their messages, which can
+        contain the access key. With `absent_ok`, the error for a missing object or bucket setting
+        is suppressed."""
+        try:
+            yield
+        except ObjectStoreProblem, AttachmentDamaged, AttachmentErased:
+            raise
+        except S3Error as error:
+            if not (absent_ok and error.code in _ABSENT):
+                code = "objects.denied" if error.code in _DENIED else "objects.failing"
+                name = re.sub("[^A-Za-z]", "", str(error.code))[:40]
+                raise ObjectStoreProblem(code, f"the object store responded with {name}") from None
+        except MaxRetryError as error:
+            # A `ResponseError` has only the status, but other reasons can quote the URL.
+            reason = error.reason
+            why = reason if isinstance(reason, ResponseError) else type(reason).__name__
+            if refusal := re.search(r"Tunnel connection failed: (\d{3})", str(reason)):
+                why = f"refused with HTTP {refusal[1]}"
+            what = f"a request to the object store failed{self._route} ({why})"
+            raise ObjectStoreProblem("objects.failing", what) from None
+        except Exception as error:  # noqa: BLE001 - a malformed response can cause any exception
+            what = f"a request to the object store failed{self._route} ({type(error).__name__})"
+            raise ObjectStoreProblem("objects.failing", what) from None

@@ -32,7 +32,7 @@ INTERNAL = {
     ),
     "Conditions whose meaning depends on the caller, which raises its own error": (
         "AnotherPerson AttachmentDamaged AttachmentErased AttachmentMismatch AttachmentMissing "
-        "LocalLogBroken LocalLogFull MergePending ProviderError QuotaExceeded"
+        "LocalLogBroken LocalLogFull MergePending ProviderError ProxyFailed QuotaExceeded"
     ),
     "Conditions of the supply view, which it or its host handles": (
         "TooCostlyError TooLongError UnusableViewError ViewError"

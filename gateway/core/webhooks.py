@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 import aiohttp
 
 from chain.errors import InvalidMessage
+from client.proxy import DIRECT, ProxyFailed
 from limits.budget import FairBudget
 from node.clock import Clock
 
@@ -63,6 +64,8 @@ class Webhooks:
         self._session: aiohttp.ClientSession | None = None
         self._connections = FairBudget(CONNECTIONS_MAX)
         self._disconnected = asyncio.Condition()
+        self.proxy = DIRECT
+        """The node's outgoing proxy. The checks of a URL are the same with or without one."""
         self.errors: dict[bytes, DeliveryError] = {}
         """The subscriptions whose delivery is failing, by ID. Their owner removes them."""
 
@@ -74,6 +77,7 @@ class Webhooks:
             timeout=aiohttp.ClientTimeout(total=RESPONSE_TIMEOUT_S),
             cookie_jar=aiohttp.DummyCookieJar(),
             trust_env=False,
+            middlewares=(self.proxy.route,),
         )
         async with self._session:
             yield
@@ -96,6 +100,9 @@ class Webhooks:
                 return Fault(f"{terms.refused}{reply.status}", detail)
         except InvalidMessage:
             return Fault(terms.target, "this node's configuration does not allow the webhook's URL")
+        except ProxyFailed as error:
+            _LOG.warning("a webhook was not delivered: %s; check [outgoing] in node.toml", error)
+            return Fault(terms.unreachable, str(error))
         except TimeoutError:
             return Fault(terms.slow, f"no response within {RESPONSE_TIMEOUT_S:g} s")
         except aiohttp.ClientError, OSError, ValueError:

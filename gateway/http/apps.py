@@ -25,7 +25,7 @@ from ledger.schema.fields import ConsentId
 from node.api.auth.access import OPERATORS, PUBLIC, Scope, scoped
 from node.api.auth.apps import AUTHORIZE_PATH, CONTEXT_SCOPES, OFFLINE_SCOPE, Approval
 from node.api.auth.fhir_scopes import ANY_TYPE, patient_scopes
-from node.api.server.bodies import read_document
+from node.api.server.bodies import FORM, read_document, read_form
 from node.api.server.calls import JSON, Call
 from node.api.server.limits import SCOPES_MAX
 from node.api.server.paging import read_state
@@ -38,6 +38,7 @@ APPROVAL_PAGE: Final = "/#/patient/connect?"
 QUERY_BYTES_MAX: Final = 4_096
 """The longest query in an app's authorization request. It is passed on in a URL, in Base64."""
 _PEOPLE: Final = scoped(Scope.RECORDS_READ)
+_FORM_FIELDS: Final = {"type": "object", "additionalProperties": TEXT}
 _REQUEST: Final = Parameter(
     "request",
     "path",
@@ -143,14 +144,21 @@ async def authorize_app(call: Call) -> web.Response:
     The query needs `response_type=code`, `client_id`, `redirect_uri`, `scope`, `state`, `aud`,
     `code_challenge` and `code_challenge_method=S256`.
     """
-    query = call.request.rel_url.raw_query_string
-    request = await _parse(call, query)
-    if (fault := request.fault(call)) is not None:
-        location = request.redirect(error=fault[0], error_description=fault[1])
-    else:
-        encoded = urlsafe_b64encode(query.encode(errors="replace")).decode().rstrip("=")
-        location = f"{call.api.page_url(call.request, APPROVAL_PAGE)}request={encoded}"
+    location = await _next_page(call, call.request.rel_url.raw_query_string)
     return web.Response(status=302, headers={"Location": location})
+
+
+@APP_ROUTES.route(
+    f"POST {AUTHORIZE_PATH}",
+    PUBLIC,
+    (ResponseSpec(303, "a redirect to the approval page, or to the app with an error"),),
+    body=(Media(FORM, _FORM_FIELDS),),
+    problems=(400, 413, 415, 503),
+)
+async def authorize_app_by_form(call: Call) -> web.Response:
+    """Starts connecting a patient's app, with the parameters of the GET request in a form."""
+    location = await _next_page(call, urlencode(await read_form(call.request)))
+    return web.Response(status=303, headers={"Location": location})
 
 
 @APP_ROUTES.route("GET /v1/apps", _PEOPLE, responds_with(AppList))
@@ -199,6 +207,15 @@ async def approve_app(call: Call) -> web.Response:
             "no limit on the dates of the records",
         )
     return call.reply(ApprovedApp(request.redirect(code=code)))
+
+
+async def _next_page(call: Call, query: str) -> str:
+    """Returns the URL to which an app's authorization request sends the browser."""
+    request = await _parse(call, query)
+    if (fault := request.fault(call)) is not None:
+        return request.redirect(error=fault[0], error_description=fault[1])
+    encoded = urlsafe_b64encode(query.encode(errors="replace")).decode().rstrip("=")
+    return f"{call.api.page_url(call.request, APPROVAL_PAGE)}request={encoded}"
 
 
 def _check_not_operator(call: Call) -> None:

@@ -16,6 +16,7 @@ import aiohttp
 import msgspec
 
 from chain.keys import without_suite
+from client.proxy import DIRECT, Proxy, ProxyFailed
 from gateway.core.chain import Chain
 from gateway.core.follower import FollowedBlock
 from gateway.core.retry import backoff
@@ -46,8 +47,9 @@ class PatientWebhook:
     name = "webhook"
     kinds = frozenset(ALERTING) - {ErasureAttest}
 
-    def __init__(self, chain: Chain, url: str) -> None:
+    def __init__(self, chain: Chain, url: str, proxy: Proxy = DIRECT) -> None:
         self._chain = chain
+        self._proxy = proxy
         self._url = url
         self.problem: str | None = None
         """The error from the last delivery attempt, or None if it succeeded."""
@@ -111,9 +113,12 @@ class PatientWebhook:
                 },
                 allow_redirects=False,
                 timeout=aiohttp.ClientTimeout(total=RESPONSE_TIMEOUT_S),
+                middlewares=(self._proxy.route,),
             ) as response:
                 accepted = HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES
                 return None if accepted else f"the receiver returned HTTP {response.status}"
+        except ProxyFailed as error:
+            return str(error)
         except TimeoutError:
             return f"the receiver did not respond within {RESPONSE_TIMEOUT_S:g} s"
         except aiohttp.ClientError, OSError, ValueError:

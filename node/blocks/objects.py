@@ -26,6 +26,7 @@ from node.operator.config import NodeConfig
 from node.operator.directory import Directory
 from node.operator.errors import OBJECT_ERRORS, InvalidSetting, ObjectsLeftBehind
 from node.operator.keys import read_secret
+from node.operator.proxy import outgoing_proxy
 from node.workers import ThreadWorkers, Workers
 from storage.attachments import AttachmentStore
 from storage.errors import (
@@ -368,8 +369,16 @@ def connect(directory: Directory, config: NodeConfig, member: str) -> ObjectStor
     if credentials is None:
         raise InvalidSetting(f"{path} is malformed", fix="write one line, ACCESS_KEY:SECRET_KEY")
     owner = f"{member} of the network {directory.genesis().hash.hex()}"
+    proxy = outgoing_proxy(config)
     try:
-        return ObjectStore(url, credentials[1].decode(), credentials[2].decode(), owner)
+        return ObjectStore(
+            url,
+            credentials[1].decode(),
+            credentials[2].decode(),
+            owner,
+            proxy=proxy.url if proxy.serves(url) else None,
+            proxy_credentials=proxy.credentials,
+        )
     except ValueError:
         raise InvalidSetting(f"the S3 client rejects the host name in {url}") from None
 

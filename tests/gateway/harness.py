@@ -120,9 +120,11 @@ class WallClock:
     """A `node.clock.Clock` that follows the test's block clock."""
 
     clock: Clock
+    skipped_ms: int = 0
+    """How much of that clock's advance was time travel."""
 
     def monotonic_s(self) -> float:
-        return self.clock.now_s
+        return self.clock.now_s - self.skipped_ms / 1_000
 
     def boot_ms(self) -> int:
         return self.clock.now_ms
@@ -134,7 +136,7 @@ class WallClock:
         return self.clock.now_ms
 
     def real_ms(self) -> int:
-        return self.clock.now_ms
+        return self.clock.now_ms - self.skipped_ms
 
 
 class RecordingLog(LocalLog):

@@ -85,7 +85,7 @@ class Subscriptions:
         self._indexer = indexer
         self._subscriptions: dict[bytes, Subscription] = {}
         self._changing = Turns()
-        self._webhooks = Webhooks(chain.clock, hosts, TERMS)
+        self.webhooks = Webhooks(chain.clock, hosts, TERMS)
         self._tasks: dict[bytes, asyncio.Task[None]] = {}
         self._queue: asyncio.Queue[bytes] = asyncio.Queue()
 
@@ -118,7 +118,7 @@ class Subscriptions:
 
     def failing(self) -> int:
         """Returns the number of subscriptions whose delivery is currently failing."""
-        return len(self._webhooks.errors)
+        return len(self.webhooks.errors)
 
     # Requests.
 
@@ -210,7 +210,7 @@ class Subscriptions:
 
     def to_json(self, subscription: Subscription) -> dict[str, Value]:
         """Returns the subscription's API representation, including any delivery error."""
-        delivery_error = self._webhooks.errors.get(subscription.id)
+        delivery_error = self.webhooks.errors.get(subscription.id)
         error: dict[str, Value] = (
             {} if delivery_error is None else {"deliveryError": _error_json(delivery_error)}
         )
@@ -220,7 +220,7 @@ class Subscriptions:
         """Durably deletes a subscription and stops its deliveries."""
         await self._chain.in_thread(lambda: self._storage.remove(subscription.id))
         self._subscriptions.pop(subscription.id, None)
-        self._webhooks.errors.pop(subscription.id, None)
+        self.webhooks.errors.pop(subscription.id, None)
         task = self._tasks.pop(subscription.id, None)
         if task is not None:
             task.cancel()
@@ -243,7 +243,7 @@ class Subscriptions:
     # Delivery.
 
     async def run(self) -> None:
-        async with self._webhooks.opened(), asyncio.TaskGroup() as tasks:
+        async with self.webhooks.opened(), asyncio.TaskGroup() as tasks:
             while True:
                 name = await self._queue.get()
                 if name in self._subscriptions:
@@ -327,8 +327,8 @@ class Subscriptions:
         while fault := await self._attempt(subscription, body):
             if fault.code == "epcis.receiver_413" and len(events) > 1:
                 return False
-            await self._webhooks.back_off(subscription.id, fault)
-        self._webhooks.errors.pop(subscription.id, None)
+            await self.webhooks.back_off(subscription.id, fault)
+        self.webhooks.errors.pop(subscription.id, None)
         return True
 
     async def _attempt(self, subscription: Subscription, body: bytes) -> Fault | None:
@@ -339,7 +339,7 @@ class Subscriptions:
         headers = [("Content-Type", "application/json")]
         if subscription.signature_token:
             headers.append((SIGNATURE, signature(subscription.signature_token, body)))
-        return await self._webhooks.post(subscription.caller, subscription.target, headers, body)
+        return await self.webhooks.post(subscription.caller, subscription.target, headers, body)
 
     def _is_authorized(self, subscription: Subscription) -> bool:
         state, caller = self._chain.state, subscription.caller

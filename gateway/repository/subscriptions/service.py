@@ -38,7 +38,7 @@ class FhirSubscriptions:
         self._failures = failures
         self._hosts = hosts
         self._storage = EncryptedMap(store.vault.database, NAMESPACE)
-        self._webhooks = Webhooks(store.chain.clock, hosts, TERMS)
+        self.webhooks = Webhooks(store.chain.clock, hosts, TERMS)
         self._notifiers: dict[bytes, Notifier] = {}
         self._new: asyncio.Queue[Notifier] = asyncio.Queue()
         self._changing = Turns()
@@ -55,7 +55,7 @@ class FhirSubscriptions:
         return FairBudget.among(SUBSCRIPTIONS_MAX, callers)
 
     def is_failing(self) -> bool:
-        return bool(self._webhooks.errors)
+        return bool(self.webhooks.errors)
 
     def heights(self) -> dict[str, int]:
         """Returns the height that all subscriptions have examined, if there are any."""
@@ -77,7 +77,7 @@ class FhirSubscriptions:
             if earlier := self._notifiers.get(subscription.id):
                 if not stored.is_repeat(subscription, earlier.subscription):
                     raise key_reused()
-                return stored.to_resource(subscription, self._webhooks.errors.get(subscription.id))
+                return stored.to_resource(subscription, self.webhooks.errors.get(subscription.id))
             if self._quota().available((subscription.caller,)) < 1:
                 text = (
                     f"you have used your share of this gateway's {SUBSCRIPTIONS_MAX} subscriptions"
@@ -93,7 +93,7 @@ class FhirSubscriptions:
         """Returns the Subscriptions that `caller` has created, by id, oldest first."""
         await self._load()
         return {
-            name.hex(): stored.to_resource(notifier.subscription, self._webhooks.errors.get(name))
+            name.hex(): stored.to_resource(notifier.subscription, self.webhooks.errors.get(name))
             for name, notifier in self._notifiers.items()
             if notifier.subscription.caller == caller
         }
@@ -130,7 +130,7 @@ class FhirSubscriptions:
             except Busy:
                 await asyncio.sleep(RETRY_S_MAX)
         await self._drop_failures_of_deleted()
-        async with self._webhooks.opened(), asyncio.TaskGroup() as tasks:
+        async with self.webhooks.opened(), asyncio.TaskGroup() as tasks:
             while True:
                 notifier = await self._new.get()
                 tasks.create_task(self._serve(notifier), name=notifier.name)
@@ -144,9 +144,7 @@ class FhirSubscriptions:
                 self._is_loaded = True
 
     def _start(self, subscription: FhirSubscription) -> None:
-        notifier = Notifier(
-            subscription, self._store, self._storage, self._webhooks, self._failures
-        )
+        notifier = Notifier(subscription, self._store, self._storage, self.webhooks, self._failures)
         self._notifiers[subscription.id] = notifier
         self._new.put_nowait(notifier)
 
@@ -155,7 +153,7 @@ class FhirSubscriptions:
         await notifier.run()
         await run_with_retries(self._chain, partial(self._storage.remove, name))
         self._notifiers.pop(name, None)
-        self._webhooks.errors.pop(name, None)
+        self.webhooks.errors.pop(name, None)
         await self._drop_failures_of_deleted()
 
     async def _drop_failures_of_deleted(self) -> None:

@@ -32,7 +32,7 @@ from ledger.identity.proxies import covers, is_active
 from ledger.ids import grantee_of, owner_of
 from ledger.records.scopes import is_closed
 from ledger.schema.consent import APPOINTMENT, CONSENT
-from node.api.auth.apps import OFFLINE_SCOPE, Approval
+from node.api.auth.apps import OFFLINE_SCOPE, Approval, PatientFinder
 from node.operator.directory import APPS_FILE
 
 SCHEMA: Final = Primary(
@@ -73,11 +73,14 @@ class Connections:
     """Stores the connections between patients and apps, one for each consent. Methods block, and
     raise `DatabaseProblem`."""
 
-    def __init__(self, database: Database, chain: Chain, directory: Path) -> None:
+    def __init__(
+        self, database: Database, chain: Chain, directory: Path, patient_id: PatientFinder
+    ) -> None:
         database.declare(SCHEMA)
         self._database = database
         self._keys = database.keys
         self._chain = chain
+        self.patient_id = patient_id
         self._count_path, self._count_lock = directory / "app-changes", Lock()
         self._count = 0
         with suppress(OSError, ValueError):
@@ -88,7 +91,7 @@ class Connections:
         """Connects the app that a patient has approved, and returns its OAuth authorization code.
         `challenge` is the app's PKCE code challenge. Any earlier connection under the same consent
         ends. Returns None if the approval is no longer valid."""
-        code = Code(redirect_uri, challenge, self._chain.clock.wall_ms() + CODE_LIFE_MS)
+        code = Code(redirect_uri, challenge, self._chain.clock.real_ms() + CODE_LIFE_MS)
         # Checked inside the transaction, so that an erasure cannot miss the new row.
         with self._changing() as rows:
             if not self._is_valid(approval):
@@ -175,7 +178,7 @@ class Connections:
             return form.get("client_id", client_id) == client_id
         challenge = urlsafe_b64encode(_digest(form.get("code_verifier", ""))).decode().rstrip("=")
         sent = form.get("client_id"), form.get("redirect_uri"), challenge
-        is_fresh = self._chain.clock.wall_ms() < code.expires_ms
+        is_fresh = self._chain.clock.real_ms() < code.expires_ms
         return is_fresh and sent == (client_id, code.redirect_uri, code.challenge)
 
     def _is_valid(self, approval: Approval) -> bool:

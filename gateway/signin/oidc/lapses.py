@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from chain.errors import MedlockError
 from gateway.core.chain import Chain
 from gateway.signin.oidc.sessions import LEASE_MS
+from gateway.signin.oidc.staff import leased_staff
 from ledger import queries
 from ledger.identity.leases import LEASE_MS_MAX
 from ledger.schema.identity import KeyLease, LeasedKind
@@ -20,7 +21,6 @@ from ledger.schema.identity import KeyLease, LeasedKind
 _LOG: Final = logging.getLogger("medlock.gateway")
 POLL_MS: Final = (LEASE_MS_MAX - LEASE_MS) // 2
 """One poll finds a lease and another ends it, and both delays fit within the ledger's limit."""
-_PAGE: Final = 500
 
 
 class LapsedLeases:
@@ -56,15 +56,10 @@ class LapsedLeases:
                     _LOG.warning("a lapsed lease is still valid: %s", error.code)
 
     def _leases(self) -> Iterator[KeyLease]:
-        state, at_ms, after = self._chain.state, self._chain.next_block_ms(), b""
-        while page := queries.staff_of(state, self._chain.member, _PAGE, after):
-            after = page[-1]
-            for principal in page:
-                entry = queries.principal(state, principal)
-                if entry is None or not entry.leased:
-                    continue
-                valid = queries.sender_keys(state, principal, at_ms)
-                kind = cast("LeasedKind", entry.kind)
-                for key in entry.signing_keys:
-                    if key.public_key in valid:
-                        yield KeyLease(principal, kind, key.public_key, key.valid_until_ms or 0)
+        state, at_ms = self._chain.state, self._chain.next_block_ms()
+        for principal, entry in leased_staff(state, self._chain.member):
+            valid = queries.sender_keys(state, principal, at_ms)
+            kind = cast("LeasedKind", entry.kind)
+            for key in entry.signing_keys:
+                if key.public_key in valid:
+                    yield KeyLease(principal, kind, key.public_key, key.valid_until_ms or 0)

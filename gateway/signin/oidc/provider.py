@@ -17,6 +17,7 @@ import jwt
 import msgspec
 
 from chain.errors import Kind, MedlockError
+from client.proxy import DIRECT, Proxy, ProxyFailed
 from ledger.schema.identity import LeasedKind
 from node.operator.config import is_private_url
 
@@ -40,13 +41,18 @@ CACHE_S: Final = 300.0
 LEEWAY_S: Final = 60.0
 AUTHENTICATION_AGE_S_MAX: Final = 120.0
 """A sign-in must finish within this many seconds of the user's authentication at the provider."""
+BEHIND_S_MAX: Final = 5
+"""How far the provider's clock may be behind, which matters when authentication takes no time."""
+_REFUSALS: Final = ("invalid_grant", "interaction_required", "login_required", "consent_required")
+"""The token endpoint's errors that are about the user, who must sign in again."""
 
 
 @dataclass(frozen=True, slots=True)
 class OidcSettings:
     """The [oidc] table of node.toml. `roles` maps each kind of staff to the provider's role names
     that grant it. If `acr_values` is not empty, the provider must report one of these
-    authentication levels, such as one for two-factor sign-in."""
+    authentication levels, such as one for two-factor sign-in. Staff IDs are derived from the claim
+    `subject_claim`."""
 
     issuer: str
     client_id: str
@@ -56,6 +62,8 @@ class OidcSettings:
     roles_claim: str
     roles: Mapping[LeasedKind, tuple[str, ...]]
     acr_values: tuple[str, ...] = ()
+    subject_claim: str = "sub"
+    proxy: Proxy = DIRECT
 
 
 class NotAccepted(MedlockError):  # noqa: N818 - names the condition
@@ -73,9 +81,11 @@ class ProviderError(Exception):
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Person:
-    """A user authenticated by the provider. `kinds` lists their staff roles, if any."""
+    """A user authenticated by the provider. `subject` is the value of the configured subject claim,
+    and `kinds` lists their staff roles, if any."""
 
     subject: str
+    sub: str
     name: str | None
     kinds: tuple[LeasedKind, ...]
     refresh_token: str
@@ -156,13 +166,8 @@ class Provider:
             )
         person = await self._person(claims, tokens.access_token, tokens.refresh_token)
         # The browser can remove any parameter from the sign-in URL, so check what was done.
-        at_s, now_s, classes = claims.get("auth_time"), self._clock(), self._settings.acr_values
-        if not isinstance(at_s, int | float):
-            raise ProviderError("the ID token has no auth_time; the provider must support max_age")
-        # Anyone can begin a sign-in in advance, and complete it after a colleague has left.
-        is_fresh = max(begun_s, now_s - AUTHENTICATION_AGE_S_MAX) <= at_s <= now_s + LEEWAY_S
-        if not is_fresh or (classes and claims.get("acr") not in classes):
-            raise NotAccepted
+        self._check_time(claims, begun_s)
+        self._check_strength(claims)
         endpoint = (await self._discover()).end_session_endpoint
         query = {
             "client_id": self._settings.client_id,
@@ -176,35 +181,78 @@ class Provider:
         """Refreshes the tokens and roles of `person`. Raises `NotAccepted` if the provider
         refuses."""
         tokens = await self._tokens(grant_type="refresh_token", refresh_token=person.refresh_token)
-        claims = {"sub": person.subject}
+        claims = {"sub": person.sub, self._settings.subject_claim: person.subject}
         if tokens.id_token is not None:
             claims = await self._verify(tokens.id_token)
-        if claims["sub"] != person.subject:
+        if (claims["sub"], self._subject(claims)) != (person.sub, person.subject):
             raise ProviderError("the refreshed ID token is for a different user")
         refresh_token = tokens.refresh_token or person.refresh_token
         return await self._person(claims, tokens.access_token, refresh_token)
 
+    def _check_time(self, claims: dict[str, Any], begun_s: int) -> None:
+        at_s, now_s = claims.get("auth_time"), self._clock()
+        if not isinstance(at_s, int | float):
+            raise ProviderError(
+                "the ID token has no auth_time; the provider must support max_age, and Entra ID "
+                "needs auth_time as an optional claim"
+            )
+        # Anyone can begin a sign-in in advance, and complete it after a colleague has left.
+        earliest_s = max(begun_s - BEHIND_S_MAX, now_s - AUTHENTICATION_AGE_S_MAX)
+        if not earliest_s <= at_s <= now_s + LEEWAY_S:
+            _LOG.warning(
+                "a sign-in was refused, because the identity provider's auth_time %s is not from "
+                "%d to %d; if the user has just authenticated, synchronize the clocks",
+                at_s,
+                earliest_s,
+                now_s,
+            )
+            raise NotAccepted
+
+    def _check_strength(self, claims: dict[str, Any]) -> None:
+        required = self._settings.acr_values
+        reported = [claims.get("acr")]
+        # Entra ID sends no `acr`, but lists authentication contexts and methods.
+        for name in ("acrs", "amr"):
+            if isinstance(claims.get(name), list):
+                reported += claims[name]
+        if required and not any(value in reported for value in required):
+            _LOG.warning(
+                "a sign-in was refused, because the identity provider reported none of "
+                "oidc.acr_values in acr, acrs or amr; require a second factor there, and add the "
+                "claim to the ID token"
+            )
+            raise NotAccepted
+
+    def _subject(self, claims: dict[str, Any]) -> str:
+        name = self._settings.subject_claim
+        subject = claims.get(name)
+        if not subject or not isinstance(subject, str):
+            raise ProviderError(
+                f"the ID token has no {name} (oidc.subject_claim); Entra ID sends it only with "
+                "profile in oidc.scopes"
+            )
+        return subject
+
     async def _person(
         self, claims: dict[str, Any], access_token: str, refresh_token: str
     ) -> Person:
-        settings = self._settings
+        settings, subject = self._settings, self._subject(claims)
         endpoint = (await self._discover()).userinfo_endpoint
         wanted = (settings.roles_claim, settings.name_claim)
         if endpoint is not None and any(_claim(claims, each) is None for each in wanted):
             more = await _fetch(
-                dict[str, Any], "user information", endpoint, f"Bearer {access_token}"
+                settings.proxy,
+                dict[str, Any],
+                "user information",
+                endpoint,
+                f"Bearer {access_token}",
             )
             if more.get("sub") != claims["sub"]:
                 raise ProviderError("the UserInfo response is for a different user")
             claims = more | claims
         for setting, claim in zip(("roles_claim", "name_claim"), wanted, strict=True):
             if _claim(claims, claim) is None:
-                _LOG.warning(
-                    "the identity provider did not send the claim %r (oidc.%s); "
-                    "add it to the ID token or user info, or correct the setting",
-                    claim,
-                    setting,
-                )
+                _warn_of_missing(claims, claim, setting)
         roles, name = (_claim(claims, each) for each in wanted)
         assigned = roles if isinstance(roles, list) else [roles]
         kinds = tuple(
@@ -212,7 +260,8 @@ class Provider:
             for kind, values in settings.roles.items()
             if any(each in assigned for each in values)
         )
-        return Person(claims["sub"], name if isinstance(name, str) else None, kinds, refresh_token)
+        name = name if isinstance(name, str) else None
+        return Person(subject, claims["sub"], name, kinds, refresh_token)
 
     async def _tokens(self, **form: str) -> _Tokens:
         settings, authorization = self._settings, None
@@ -223,8 +272,8 @@ class Provider:
             both = f"{quote_plus(settings.client_id)}:{quote_plus(settings.client_secret)}"
             authorization = f"Basic {base64.b64encode(both.encode()).decode()}"
         endpoint = (await self._discover()).token_endpoint
-        tokens = await _fetch(_Tokens, "tokens", endpoint, authorization, form)
-        if tokens.error == "invalid_grant":
+        tokens = await _fetch(settings.proxy, _Tokens, "tokens", endpoint, authorization, form)
+        if tokens.error in _REFUSALS:
             raise NotAccepted
         if tokens.error is not None or not tokens.access_token:
             raise ProviderError("the provider issued no tokens; check the client ID and secret")
@@ -235,7 +284,8 @@ class Provider:
         claims = self._decode_signed(id_token)
         if claims is None:
             # Fetch the key set again, in case the provider has rotated its keys.
-            self._key_set = await _fetch(_KeySet, "keys", (await self._discover()).jwks_uri)
+            url = (await self._discover()).jwks_uri
+            self._key_set = await _fetch(self._settings.proxy, _KeySet, "keys", url)
             claims = self._decode_signed(id_token)
         if claims is None:
             raise ProviderError(
@@ -276,7 +326,7 @@ class Provider:
     async def _discover(self) -> _Metadata:
         if self._metadata is None or not 0 <= self._clock() - self._fetched_s < CACHE_S:
             url = self._settings.issuer.rstrip("/") + "/.well-known/openid-configuration"
-            found = await _fetch(_Metadata, "configuration", url)
+            found = await _fetch(self._settings.proxy, _Metadata, "configuration", url)
             if found.issuer != self._settings.issuer:
                 raise ProviderError("the provider's issuer does not match oidc.issuer")
             if not all(
@@ -299,7 +349,23 @@ def _claim(claims: Mapping[str, Any], name: str) -> Any:
     return found
 
 
+def _warn_of_missing(claims: Mapping[str, Any], claim: str, setting: str) -> None:
+    fix = "add it to the ID token or user info, or correct the setting"
+    # OpenID Connect Core §5.6.2. Entra ID says "groups" even if it emits them as roles.
+    elsewhere = claims.get("_claim_names")
+    is_linked = isinstance(elsewhere, dict) and (claim in elsewhere or "groups" in elsewhere)
+    if is_linked and setting == "roles_claim":
+        fix = (
+            "it sent a link instead, as Entra ID does for a user with over 200 groups; use app "
+            "roles, or send only the groups that are assigned to the application"
+        )
+    _LOG.warning(
+        "the identity provider did not send the claim %r (oidc.%s); %s", claim, setting, fix
+    )
+
+
 async def _fetch[T](
+    proxy: Proxy,
     schema: type[T],
     resource: str,
     url: str,
@@ -320,6 +386,7 @@ async def _fetch[T](
             headers=headers,
             allow_redirects=False,
             timeout=aiohttp.ClientTimeout(total=TIMEOUT_S),
+            middlewares=(proxy.route,),
         ) as response:
             is_oauth_error = form is not None and response.status // 100 == 4
             if response.status != HTTPStatus.OK and not is_oauth_error:
@@ -330,6 +397,8 @@ async def _fetch[T](
                 if len(body) > RESPONSE_BYTES_MAX:
                     raise ProviderError(f"the response to the request for {resource} is too large")
         return msgspec.json.decode(body, type=schema)
+    except ProxyFailed as error:
+        raise ProviderError(f"{error}; check [outgoing] in node.toml") from None
     except (aiohttp.ClientError, OSError) as error:
         raise ProviderError(f"the request for {resource} failed ({type(error).__name__})") from None
     except msgspec.DecodeError, ValueError, RecursionError:

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from chain.errors import Kind, MedlockError, Rejected
 from chain.ownership import owned
 from gateway.core.chain import Chain
+from gateway.signin.oidc.id_source import IdSource
 from gateway.signin.oidc.provider import NotAccepted, OidcSettings, Person, Provider
 from gateway.signin.staff_names import StaffNames
 from ledger import queries
@@ -85,20 +86,26 @@ class StaffSessions:
     Runs in the event loop, and propagates errors from the identity provider and the ledger."""
 
     def __init__(
-        self, settings: OidcSettings, chain: Chain, names: StaffNames, id_key: bytes
+        self,
+        settings: OidcSettings,
+        chain: Chain,
+        names: StaffNames,
+        id_key: bytes,
+        source: IdSource,
     ) -> None:
         self.issuer = settings.issuer
-        self._provider = Provider(settings, lambda: chain.clock.wall_ms() / 1_000)
+        self._provider = Provider(settings, lambda: chain.clock.real_ms() / 1_000)
         self._chain = chain
         self._names = names
         self._id_key = id_key
+        self._source = source
         self._ticket_key = chain.random(32)
         self._sessions: FairTable[bytes, bytes, _Session] = FairTable(SESSIONS_MAX)
 
     async def begin(self, redirect: str) -> tuple[str, bytes]:
         """Returns the provider's sign-in URL, and a secret ticket that the browser must present
         after the provider sends it back to the URL `redirect`."""
-        now_ms = self._chain.clock.wall_ms()
+        now_ms = self._chain.clock.real_ms()
         ticket = now_ms.to_bytes(_TIME_BYTES) + self._chain.random(SECRET_BYTES - _TIME_BYTES)
         return await self._provider.authorization_url(
             redirect, *self._derive_secrets(ticket)
@@ -112,7 +119,7 @@ class StaffSessions:
         user of a new staff session that will sign with `signing_key`, and the provider's sign-out
         URL, if any. Raises `NotAccepted` if the sign-in fails, or `NoRole` if the user has no
         staff role."""
-        now_ms = self._chain.clock.wall_ms()
+        now_ms = self._chain.clock.real_ms()
         expected, nonce, verifier = self._derive_secrets(ticket)
         is_ours = state.isascii() and hmac.compare_digest(state, expected)
         begun_ms = int.from_bytes(ticket[:_TIME_BYTES])
@@ -182,6 +189,7 @@ class StaffSessions:
             raise
         if kind not in session.person.kinds:
             raise NoRole
+        await chain.in_thread(self._source.record)
         if name := session.person.name:
             # Store the name first, because it is sent to the patient on the user's first read.
             await self._chain.in_thread(lambda: self._names.keep(principal, name))
@@ -215,7 +223,7 @@ class StaffSessions:
 
     def _session(self, token: bytes) -> _Session:
         session = self._sessions.get(*_table_key(token))
-        if session is None or session.ends_ms <= self._chain.clock.wall_ms():
+        if session is None or session.ends_ms <= self._chain.clock.real_ms():
             raise NotAccepted
         return session
 

@@ -36,10 +36,19 @@ class Approval(msgspec.Struct, frozen=True):
     term: int
 
 
+class PatientFinder(Protocol):
+    """Returns the FHIR ID of the patient for the app that has `consent`. If `may_open` is true, it
+    can read the patient's records for the app, and so wait for other hospitals."""
+
+    async def __call__(self, consent: bytes, *, may_open: bool) -> bytes: ...
+
+
 class AppConnections(Protocol):
     """The token endpoint's interface to the connections that patients have approved between their
     apps and their records. The gateway's `Connections` implements and documents the
     methods."""
+
+    patient_id: PatientFinder
 
     def redeem(self, form: Mapping[str, str]) -> tuple[bytes, Approval, str | None] | None: ...
     def approval(self, connection: bytes) -> Approval | None: ...

@@ -14,7 +14,7 @@ from aiohttp import web
 from client.wire import ASSERTION_TYPE
 from ledger import queries
 from ledger.authority import organization_of
-from ledger.ids import grantee_of, owner_of
+from ledger.ids import grantee_of
 from ledger.schema.identity import PROXY_KINDS
 from ledger.state import decoded
 from ledger.succession import former_member
@@ -110,7 +110,9 @@ async def _sign_in_app(api: ApiState, apps: AppConnections, form: dict[str, str]
     # Charged to the person, so that one user cannot exhaust the limits of an app's other users.
     party, app = party_of(person, api.backend.me), grantee_of(approval.consent)
     token = api.tokens.issue(party, app, connection, frozenset(patient_scopes(names)), api.clock())
-    patient = owner_of(approval.consent).hex()
+    # An app that gave up on a slow refresh would lose its connection, so a refresh opens nothing.
+    is_first = form["grant_type"] == "authorization_code"
+    patient = (await apps.patient_id(approval.consent, may_open=is_first)).hex()
     return _reply(
         IssuedToken(token, "Bearer", TOKEN_LIFE_S, " ".join(names), patient, refresh_token)
     )

@@ -71,9 +71,9 @@ async def test_an_app_reads_two_hospitals_records_until_the_patient_revokes(
 
     consent = await app.permit(liz)
     tokens = await app.connect(liz, consent, scope=scope)
-    assert (tokens["scope"], tokens["patient"]) == (kept, me)
+    assert tokens["scope"] == kept
     assert await status(app, tokens) == 200
-    results = (await app.get(tokens, f"/Observation?patient={me}")).resources
+    results = (await app.get(tokens, f"/Observation?patient={tokens['patient']}")).resources
     assert len({each["meta"]["source"] for each in results}) == 2
     assert (await app.get(tokens, f"/Condition?patient={me}")).status == 403
     await harness.settled()
@@ -90,6 +90,55 @@ async def test_an_app_reads_two_hospitals_records_until_the_patient_revokes(
     await harness.revoke(liz, consent)
     assert await status(app, tokens) == 401
     assert error_of(await app.refresh(tokens)) == (400, "invalid_grant")
+
+
+@pytest.mark.parametrize("at", ["a", "b"])
+async def test_an_app_gets_the_id_that_the_patient_resource_has(
+    harness: Harness, liz: Wallet, tmp_path: Path, at: str
+) -> None:
+    app = await enroll_app(harness, getattr(harness, at), tmp_path)
+    await harness.settled()
+    tokens = await app.connect(liz, await app.permit(liz))
+    if at == "a":
+        assert app.id not in {access.actor for access in harness.accesses(liz.principal)}
+    patient_id = tokens["patient"]
+    assert (await app.get(tokens, f"/Patient/{patient_id}")).document["id"] == patient_id
+    (result,) = (await app.get(tokens, f"/Observation?patient={patient_id}")).resources
+    assert result["subject"]["reference"] == f"Patient/{patient_id}"
+    assert (await app.refresh(tokens)).document["patient"] == patient_id
+
+
+async def test_an_app_that_may_read_no_patient_resource_gets_the_pseudonym(
+    app: App, liz: Wallet
+) -> None:
+    consent = await app.permit(liz, categories=(restricted_category(liz.principal),))
+    tokens = await app.connect(liz, consent)
+    assert tokens["patient"] == liz.principal.hex()
+    assert (await app.refresh(tokens)).document["patient"] == liz.principal.hex()
+
+
+async def test_an_app_can_post_its_authorization_request(app: App, liz: Wallet) -> None:
+    posted = await app.post_authorization()
+    assert posted.status == 303
+    request = query_of(posted.headers["Location"])["request"]
+    url = f"{app.hospital.runner.url}/v1/app-requests/{request}"
+    shown = (await app.hospital.get(url, who=app.signed_in(liz))).document
+    assert query_of(shown["denial"])["state"] == "a b&c"
+    faulty = await app.post_authorization(state=None)
+    assert query_of(faulty.headers["Location"])["error"] == "invalid_request"
+    for changes in ({"redirect_uri": ORIGIN}, {"state": "s" * 5_000}):
+        reply = await app.post_authorization(**changes)
+        assert (reply.status, reply.headers.get("Location")) == (400, None)
+
+
+async def test_a_code_outlasts_the_time_that_a_network_skips(
+    harness: Harness, app: App, liz: Wallet
+) -> None:
+    code = await app.code(liz, await app.permit(liz))
+    clock: Any = harness.a.gateway.chain.clock
+    clock.skipped_ms = 86_400_000
+    harness.clock.now_s += clock.skipped_ms / 1_000
+    assert (await app.redeem(code)).status == 200
 
 
 async def test_a_bad_authorization_request_gets_no_code(

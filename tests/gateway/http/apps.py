@@ -42,6 +42,14 @@ class App:
         return self.wallet.principal
 
     async def authorize(self, **changes: str | None) -> Reply:
+        url, params = f"{self.hospital.runner.url}/auth/authorize", self._parameters(changes)
+        return await self.hospital.get(url, who=None, params=params, allow_redirects=False)
+
+    async def post_authorization(self, **changes: str | None) -> Reply:
+        url, form = f"{self.hospital.runner.url}/auth/authorize", self._parameters(changes)
+        return await self.hospital.ask("POST", url, who=None, data=form, allow_redirects=False)
+
+    def _parameters(self, changes: dict[str, str | None]) -> dict[str, str]:
         query = {
             "response_type": "code",
             "client_id": self.id.hex(),
@@ -52,9 +60,7 @@ class App:
             "code_challenge": CHALLENGE,
             "code_challenge_method": "S256",
         }
-        url = f"{self.hospital.runner.url}/auth/authorize"
-        params = {name: value for name, value in (query | changes).items() if value is not None}
-        return await self.hospital.get(url, who=None, params=params, allow_redirects=False)
+        return {name: value for name, value in (query | changes).items() if value is not None}
 
     async def request_url(self, **changes: str | None) -> str:
         """Returns the URL at which the approval page reads the app's request."""

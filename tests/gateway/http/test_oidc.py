@@ -3,6 +3,7 @@
 import asyncio
 import re
 from collections.abc import AsyncIterator, Iterator
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -12,12 +13,14 @@ import pytest
 
 from chain.errors import InvalidMessage
 from client.crypto.note import open_note
+from gateway.signin.oidc.id_source import IdSource
 from gateway.signin.oidc.lapses import LapsedLeases
 from gateway.signin.oidc.provider import CACHE_S, RESPONSE_BYTES_MAX, OidcSettings
 from gateway.signin.oidc.sessions import SESSION_MS, TICKET_MS
 from ledger.access import patient_queries
 from ledger.schema.consent import AccessRequest
 from ledger.schema.identity import SIGNING_KEYS_MAX, LeaseDelegate
+from node.operator.errors import FileUnusable, InvalidSetting
 from tests.gateway.harness import Hospitals
 from tests.gateway.http.harness import Harness, served
 from tests.gateway.http.staff_browser import Browser
@@ -46,13 +49,23 @@ def acr_values() -> tuple[str, ...]:
 
 
 @pytest.fixture
-async def harness(
-    hospitals: Hospitals, tmp_path: Path, provider: IdentityProvider, acr_values: tuple[str, ...]
-) -> AsyncIterator[Harness]:
+def subject_claim() -> str:
+    return "sub"
+
+
+@pytest.fixture
+def oidc(
+    provider: IdentityProvider, acr_values: tuple[str, ...], subject_claim: str
+) -> OidcSettings:
     roles: Any = {"clinician": ("doctors",), "auditor": ("privacy",), "administrator": ("it",)}
-    oidc = OidcSettings(
-        provider.issuer, CLIENT_ID, CLIENT_SECRET, (), "name", "realm.roles", roles, acr_values
-    )
+    client = provider.issuer, CLIENT_ID, CLIENT_SECRET
+    return OidcSettings(*client, (), "name", "realm.roles", roles, acr_values, subject_claim)
+
+
+@pytest.fixture
+async def harness(
+    hospitals: Hospitals, tmp_path: Path, provider: IdentityProvider, oidc: OidcSettings
+) -> AsyncIterator[Harness]:
     async with served(hospitals, tmp_path, oidc=oidc) as harness:
         provider.clock = harness.clock
         delegation = LeaseDelegate(harness.a.staff["service"].principal, ("auditor", "clinician"))
@@ -296,12 +309,16 @@ async def test_validates_the_id_token(provider: IdentityProvider, browser: Brows
 
 @pytest.mark.guarantee("G21", "P20")
 async def test_requires_an_authentication_during_this_sign_in(
-    harness: Harness, provider: IdentityProvider, browser: Browser
+    harness: Harness, provider: IdentityProvider, browser: Browser, caplog: pytest.LogCaptureFixture
 ) -> None:
     now_s = int(harness.clock.now_s)
-    for auth_time in (now_s - 8 * 3_600, now_s - 1, now_s + 3_600, float("nan"), True):
+    provider.claims = {"auth_time": now_s - 5}
+    assert await browser.finish() == "ok", "the provider's clock may be slightly behind"
+    for auth_time in (now_s - 8 * 3_600, now_s - 6, now_s + 3_600, float("nan"), True):
         provider.claims = {"auth_time": auth_time}
+        caplog.clear()
         assert await browser.finish() == "oidc.not_accepted", auth_time
+        assert "auth_time" in caplog.text
     for missing in (None, str(now_s)):
         provider.claims = {"auth_time": missing}
         assert await browser.finish() == "oidc.provider_failed", missing
@@ -323,13 +340,130 @@ async def test_ticket_obtained_in_advance_does_not_reuse_a_colleagues_authentica
 @pytest.mark.guarantee("G21", "P20")
 @pytest.mark.parametrize("acr_values", [("mfa", "card")])
 async def test_requires_one_of_the_configured_authentication_classes(
-    provider: IdentityProvider, browser: Browser
+    provider: IdentityProvider, browser: Browser, caplog: pytest.LogCaptureFixture
 ) -> None:
-    for provider.claims in ({}, {"acr": "password"}, {"acr": ["mfa"]}, {"acr": "mfa card"}):
+    for provider.claims in ({"acr": "card"}, {"acrs": ["c1", "card"]}, {"amr": ["pwd", "mfa"]}):
+        assert await browser.finish() == "ok", provider.claims
+    weak: list[dict[str, Any]] = [
+        {},
+        {"acr": "password"},
+        {"acr": ["mfa"]},
+        {"acr": "mfa card"},
+        {"acrs": ["c1"], "amr": ["pwd", ["mfa"]]},
+        {"acrs": {"mfa": False}, "amr": "no mfa"},
+    ]
+    for provider.claims in weak:
+        caplog.clear()
         assert await browser.finish() == "oidc.not_accepted", provider.claims
-    provider.claims = {"acr": "card"}
-    assert await browser.finish() == "ok"
+        assert "oidc.acr_values" in caplog.text
     assert "acr_values=mfa+card" in (await browser.post("begin")).document["url"]
+
+
+async def test_log_explains_that_a_user_has_too_many_groups(
+    provider: IdentityProvider, browser: Browser, caplog: pytest.LogCaptureFixture
+) -> None:
+    provider.accounts["ada"] = {"name": NAME, "_claim_names": {"groups": "src1"}}
+    assert await browser.finish() == "oidc.no_role"
+    assert ("app roles" in caplog.text, "correct the setting" in caplog.text) == (True, False)
+
+
+@pytest.mark.parametrize("error", ["interaction_required", "login_required", "consent_required"])
+async def test_session_ends_when_the_provider_wants_to_see_the_user(
+    harness: Harness, provider: IdentityProvider, browser: Browser, error: str
+) -> None:
+    await browser.sign_in()
+    harness.clock.now_s += 200
+    provider.changes["/token"] = {"error": error}
+    assert await browser.renew() == "oidc.not_accepted"
+    provider.changes["/token"] = b"must not be requested"
+    assert await browser.renew() == "oidc.not_accepted"
+
+
+@pytest.mark.parametrize("subject_claim", ["oid"])
+async def test_oid_identifies_a_person_whose_sub_has_changed(
+    harness: Harness, provider: IdentityProvider, browser: Browser
+) -> None:
+    provider.accounts["ada"]["oid"] = "object of ada"
+    provider.accounts["ada at the new client"] = provider.accounts["ada"]
+    await browser.sign_in()
+    again = Browser(harness, provider)
+    assert await again.finish(await again.come_back("ada at the new client")) == "ok"
+    provider.changes["/token"] = {"id_token": None}
+    assert await again.renew() == "ok"
+    assert again.wallet.principal == browser.wallet.principal
+    provider.changes = {}
+    for oid in (None, "", 7):
+        provider.claims = {"oid": oid}
+        assert await browser.finish() == "oidc.provider_failed", oid
+
+
+@pytest.mark.parametrize("subject_claim", ["sub", "oid"])
+async def test_settings_that_give_staff_new_ids_are_refused(
+    harness: Harness,
+    provider: IdentityProvider,
+    browser: Browser,
+    oidc: OidcSettings,
+    tmp_path: Path,
+) -> None:
+    provider.accounts["ada"]["oid"] = "object of ada"
+    chain, directory = harness.a.gateway.chain, tmp_path / "hospital-a"
+    file = directory / "staff-ids.json"
+
+    def start(**changes: Any) -> None:
+        IdSource(directory, replace(oidc, **changes)).check(chain)
+
+    start(client_id="mistyped")
+    start()
+    await browser.sign_in()
+    other_claim = {"sub": "oid", "oid": "sub"}[oidc.subject_claim]
+    refused = {"issuer": "https://other.example", "subject_claim": other_claim}
+    if oidc.subject_claim == "sub":
+        refused["client_id"] = "new"
+    else:
+        start(client_id="new")
+    for name, value in refused.items():
+        with pytest.raises(InvalidSetting, match=rf"oidc\.{name}") as raised:
+            start(**{name: value})
+        assert getattr(oidc, name) in raised.value.fix
+        assert str(file) in raised.value.fix
+    start(client_secret="new", roles_claim="groups")
+    with pytest.raises(InvalidSetting) as raised:
+        start(subject_claim=other_claim)
+    file.write_text(re.findall(r"write (.*) to ", raised.value.fix)[0])
+    start(subject_claim=other_claim)
+    with pytest.raises(InvalidSetting, match=r"oidc\.subject_claim"):
+        start()
+    file.write_text("{")
+    with pytest.raises(FileUnusable, match=r"staff-ids\.json"):
+        start()
+
+
+async def test_staff_who_signed_in_before_the_settings_were_recorded_keep_their_ids(
+    harness: Harness, browser: Browser, oidc: OidcSettings, tmp_path: Path
+) -> None:
+    await browser.sign_in()
+    chain, directory = harness.a.gateway.chain, tmp_path / "hospital-a"
+    (directory / "staff-ids.json").unlink()
+    with pytest.raises(InvalidSetting, match=r"oidc\.subject_claim"):
+        IdSource(directory, replace(oidc, subject_claim="oid")).check(chain)
+    IdSource(directory, oidc).check(chain)
+    with pytest.raises(InvalidSetting, match=r"oidc\.client_id"):
+        IdSource(directory, replace(oidc, client_id="new")).check(chain)
+
+
+async def test_sign_in_keeps_the_real_clock_when_a_network_skips_time(
+    harness: Harness, provider: IdentityProvider, browser: Browser
+) -> None:
+    clock: Any = harness.a.gateway.chain.clock
+    await browser.sign_in()
+    begun = await browser.come_back()
+    clock.skipped_ms = 30 * 86_400_000
+    harness.clock.now_s += clock.skipped_ms / 1_000
+    provider.clock = lambda: clock.real_ms() / 1_000
+    assert await browser.renew() == "ok"
+    assert await browser.finish(begun) == "ok"
+    await browser.sign_in()
+    assert await browser.get(harness.b) == 200
 
 
 async def test_misbehaving_provider_signs_no_one_in(
