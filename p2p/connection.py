@@ -14,6 +14,7 @@ from aiohttp.http_websocket import WebSocketError
 from chain.errors import InvalidMessage
 from limits.progress import Progress
 from p2p import frames, versions
+from p2p.faults import Throttle
 from p2p.limits import CLOCK_BYTES, PING_TOKEN_BYTES, Limits
 from p2p.mesh import Channel
 from p2p.outbox import Outbox
@@ -65,6 +66,8 @@ class Connection:
         ping."""
         self.ended: str | None = None
         self.fault: InvalidMessage | None = None
+        self.throttle: Throttle | None = None
+        """Simulates a silent or narrow link, for development."""
         self.outbox = Outbox(limits.queue_bytes_max(channel))
         self.joiner = frames.Joiner(limits.frame_bytes_max(channel), version)
         self._progress = Progress(limits.silence_s)
@@ -223,6 +226,8 @@ class Connection:
             ready = self.outbox.take(until_s, limits.batch_bytes_max, limits.batch_frames_max)
             if ready:
                 for raw in frames.split(frames.encode(ready, self.version), self.version):
+                    if self.throttle is not None and self.throttle.is_active:
+                        await self.throttle.admit(len(raw))
                     self._writing_since = self._clock()
                     await self._socket.send_bytes(raw)
                     self.bytes_out += len(raw)

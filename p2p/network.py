@@ -17,6 +17,7 @@ from chain.errors import InvalidMessage
 from p2p import handshake
 from p2p.connection import Connection, Socket
 from p2p.dialer import Backoff, dial
+from p2p.faults import LinkFault, Throttle
 from p2p.frames import FIRST_KIND, LAST_KIND
 from p2p.handshake import HANDSHAKE, Hello, Refused, Rejection, agree, check_hello
 from p2p.limits import Limits
@@ -60,6 +61,7 @@ class _Peer:
     """The old TLS certificate, accepted until `former_until_s` or the first use of the new one."""
     former_until_s: float = 0.0
     delay_s: float = 0.0
+    throttle: Throttle = field(default_factory=Throttle)
 
     def connections(self) -> Iterator[Connection]:
         return (link.connection for link in self.links.values() if link.connection is not None)
@@ -97,6 +99,7 @@ class Network:
         self._instance = rng.randbytes(16)
         self._peers: dict[str, _Peer] = {}
         self._cut: frozenset[str] = frozenset()
+        self._unreachable: frozenset[str] = frozenset()
         self._scores = Scores(limits.ban_points, limits.ban_s, limits.forgiven_points_per_s)
         self._trusted = TrustedPeers(identity, {})
         self._listener = Listener(listen, limits, lambda: self._trusted.server)
@@ -230,15 +233,23 @@ class Network:
             for connection in peer.connections():
                 connection.delay(self.latency_s + seconds)
 
-    def heal(self) -> None:
-        """Undoes `cut` and `delay`, and reconnects to all members immediately."""
-        self.delay(self._peers, 0.0)
-        self._cut = frozenset()
-        for peer in self._peers.values():
+    def set_faults(self, faults: Sequence[LinkFault]) -> None:
+        """Replaces all simulated faults, and reconnects immediately where that is possible."""
+        by_member = {fault.member: fault for fault in faults}
+        for member, peer in self._peers.items():
+            fault = by_member.get(member, LinkFault(member, "open", 0, None))
+            self.delay([member], fault.latency_ms / 1_000)
+            peer.throttle.set(is_silent=fault.state == "silent", bytes_per_s=fault.bytes_per_s)
             for link in peer.links.values():
                 link.backoff.reset()
                 link.dial_now.set()
-        self._refresh_all()
+        silent = [fault.member for fault in faults if fault.state in {"silent", "unheard"}]
+        self._unreachable = frozenset(silent)
+        self.cut([fault.member for fault in faults if fault.state == "cut"])
+
+    def heal(self) -> None:
+        """Removes all simulated faults."""
+        self.set_faults(())
 
     # Members.
 
@@ -298,7 +309,7 @@ class Network:
 
     def _rejection_code(self, member: str) -> str | None:
         """Returns the code with which to reject a connection to `member`, or None to allow it."""
-        if member in self._cut:
+        if member in self._cut or member in self._unreachable:
             return handshake.CUT
         if self._scores.banned_until_s(member, self._clock()) is not None:
             return handshake.BANNED
@@ -378,6 +389,7 @@ class Network:
         link.connection = connection
         link.wanted.clear()
         connection.delay(self.latency_s + peer.delay_s)
+        connection.throttle = peer.throttle
         self._events.connected(connection.member, connection.channel)
         return True
 
@@ -451,6 +463,9 @@ class Network:
         member = self._trusted.member_of(arrival.certificate_der)
         if member is None:
             raise ConnectionRefusedError("the TLS certificate does not belong to a member")
+        if member in self._unreachable:
+            await asyncio.sleep(self._limits.handshake_s)  # A rejection would not be silent.
+            raise TimeoutError
         socket, channel = arrival.socket, arrival.channel
         try:
             hello = await self._read_hello(socket, member, channel)

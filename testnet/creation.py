@@ -4,7 +4,9 @@ import os
 import shutil
 import time
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
+from ipaddress import IPv4Address
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -18,7 +20,7 @@ from client.genesis_file import save_card, save_genesis
 from client.wallets.wallet import save_wallet
 from node.operator.config import load_file
 from node.operator.directory import Directory
-from node.operator.errors import AlreadyExists, CannotListen, UnknownNode
+from node.operator.errors import AlreadyExists, CannotListen, InvalidArgument, UnknownNode
 from node.operator.founding import make_genesis
 from node.operator.keys import (
     RANDOM_PASSPHRASE,
@@ -36,6 +38,8 @@ from testnet.state import PASSPHRASE, WALLETS, Testnet, TestnetNode, save_testne
 
 CHAIN_ID: Final = "medlock-testnet"
 DIAL_CAP_S: Final = 1
+ANY_HOST: Final = "0.0.0.0"  # noqa: S104 - only on request
+GITIGNORE: Final = b"# A test network has private keys and their passphrase.\n*\n"
 PATIENT_SYSTEMS: Final = (
     "urn:example:hospital-a:mrn",
     "urn:example:hospital-b:mrn",
@@ -50,7 +54,7 @@ ADMINISTRATOR: Final = "-administrator"
 class Settings:
     """The settings of a new test network. `overrides` maps a node name ("" for all) to node.toml
     settings. `launcher` is a command prefix for starting each node. `default_ports` asks for the
-    documented ports if they are free."""
+    documented ports if they are free. `listen` is the address for clients, if not 127.0.0.1."""
 
     validators: int = 4
     seed: int | None = None
@@ -58,6 +62,7 @@ class Settings:
     overrides: Mapping[str, Mapping[str, object]] | None = None
     launcher: str = ""
     default_ports: bool = False
+    listen: str | None = None
 
     def given(self, name: str) -> dict[str, object]:
         """Returns the node.toml overrides that apply to node `name`."""
@@ -69,6 +74,7 @@ def make_testnet(path: Path, settings: Settings) -> Testnet:
     """Creates a network in `path`. Raises `AlreadyExists` if that directory is not empty."""
     members = plan_members(settings.validators)
     _check_overrides(settings, [member.id for member in members if member.with_node])
+    _check_listen(settings.listen)
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
     if Directory(path).contents():
         raise AlreadyExists(
@@ -115,7 +121,7 @@ def _write_testnet(path: Path, settings: Settings, members: tuple[PlannedMember,
     chosen, conflict = _choose_ports(path, settings, [it.id for it in members if it.with_node])
     ports = iter(chosen)
     nodes = tuple(
-        _testnet_node(each, settings.given(each.id), tuple(islice(ports, 3)))
+        _testnet_node(each, settings, tuple(islice(ports, 3)))
         for each in organizations
         if each.node is not None
     )
@@ -135,7 +141,9 @@ def _write_testnet(path: Path, settings: Settings, members: tuple[PlannedMember,
         nodes,
         settings.launcher,
         conflict,
+        settings.listen,
     )
+    write_atomically(path / ".gitignore", GITIGNORE, 0o644)
     save_genesis(testnet.genesis, genesis)
     for organization, card in zip(organizations, cards, strict=True):
         directory = _create_directory(testnet, organization, settings, random)
@@ -146,15 +154,18 @@ def _write_testnet(path: Path, settings: Settings, members: tuple[PlannedMember,
 
 
 def _testnet_node(
-    organization: Organization, given: Mapping[str, object], ports: tuple[int, ...]
+    organization: Organization, settings: Settings, ports: tuple[int, ...]
 ) -> TestnetNode:
-    """Returns the entry for the node of `organization`. It listens on the loopback `ports`, unless
-    its node.toml overrides in `given` specify other addresses."""
-    api = given.get("api.listen", f"{HOST}:{ports[0]}")
+    """Returns the entry for the node of `organization`. This machine reaches it at the loopback
+    `ports`, unless its node.toml overrides specify other addresses."""
+    given = settings.given(organization.id)
+    host = HOST if settings.listen in {None, ANY_HOST} else settings.listen
+    api = given.get("api.listen", f"{host}:{ports[0]}")
     scheme = "https" if "api.tls_certificate" in given else "http"
-    # The sample senders' record numbers belong to the default identifier systems.
-    has_senders = organization.role == "hospital" and "gateway.patient_systems" not in given
-    mllp = given.get("hl7v2.listen", f"{HOST}:{ports[2]}")
+    # A sender's record numbers must belong to one of the identifier systems.
+    has_systems = bool(given.get("gateway.patient_systems", PATIENT_SYSTEMS))
+    has_senders = organization.role == "hospital" and has_systems
+    mllp = given.get("hl7v2.listen", f"{host}:{ports[2]}")
     return TestnetNode(
         organization.id,
         organization.id,
@@ -162,6 +173,19 @@ def _testnet_node(
         f"{scheme}://{api}",
         str(given.get("p2p.listen", f"{HOST}:{ports[1]}")),
         str(mllp) if has_senders else None,
+    )
+
+
+def _check_listen(listen: str | None) -> None:
+    if listen in {None, ANY_HOST}:
+        return
+    with suppress(ValueError):
+        if IPv4Address(listen).is_loopback:
+            return
+    raise InvalidArgument(
+        f"a test network cannot listen on {listen!r}",
+        why="its own commands reach the nodes through loopback, because they have no TLS",
+        fix=f"use {ANY_HOST}, or a loopback address such as 127.0.0.2, without a port",
     )
 
 
@@ -211,6 +235,9 @@ def _node_settings(node: TestnetNode, settings: Settings) -> dict[str, object]:
     if node.mllp is not None:
         system = f"urn:example:{node.org}:mrn"
         made["gateway.patient_systems"] = tuple(dict.fromkeys((*PATIENT_SYSTEMS, system)))
+        match settings.given(node.name).get("gateway.patient_systems"):
+            case [first, *others] if system not in others:
+                system = first
         made["hl7v2.listen"] = node.mllp
         made["time_zone"] = local_time_zone()
         for name, master in (("admissions", True), ("laboratory", False)):
@@ -218,6 +245,11 @@ def _node_settings(node: TestnetNode, settings: Settings) -> dict[str, object]:
             made[f"hl7v2.senders.{name}.master"] = master
             made[f"hl7v2.senders.{name}.numbers"] = {"HOSP": system, "": system}
         made["hl7v2.senders.laboratory.result_category"] = "laboratory"
+    if settings.listen is not None:
+        made["api.without_tls"] = True
+        for key in made.keys() & {"api.listen", "hl7v2.listen"}:
+            port = str(made[key]).rpartition(":")[2]
+            made[key] = f"{settings.listen}:{port}"
     made |= settings.given(node.name)
     if "hl7v2.listen" not in made:
         # Settings for all nodes may change a sender that only the hospitals have.

@@ -8,7 +8,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, closing
-from datetime import timedelta
+from datetime import datetime, timedelta
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, Self, TypeAlias, TypeVar
@@ -20,11 +20,13 @@ from client.wallet_client import connect
 from client.wallets.wallet import Wallet
 from node.health.condition import RECOVERING
 from node.operator.errors import InvalidArgument, NetworkNotReady, NodeNotRunning, NoTestnet
-from testnet import clocks, network, processes
+from testnet import clocks, injection, network, processes
 from testnet.blocking import BlockingClient, LoopThread, block
 from testnet.creation import Settings, make_testnet
+from testnet.faults import SlowLink, load_faults, log_time
 from testnet.state import Testnet, TestnetNode, load_testnet
 from testnet.temporary import owned, temporary_directory
+from testnet.timeline import Timeline
 from testnet.users import Patient, enroll_staff, register_patient
 
 T = TypeVar("T")
@@ -34,7 +36,7 @@ MEMBER-clinician, MEMBER-auditor and MEMBER-device name its staff."""
 TIMEOUT_S: Final = 30.0
 NO_QUORUM_S: Final = 2.0
 """How long a wait continues without a quorum, so that nodes can finish the blocks they have."""
-LOG_LINES: Final = 20
+TIMELINE_EVENTS_MAX: Final = 200
 
 
 class LocalNetwork:
@@ -45,6 +47,7 @@ class LocalNetwork:
     Without `with`, the object controls a network that is already running in `path`.
 
     Methods block until they have taken effect, also in asynchronous code, and raise `MedlockError`.
+    Wherever they take a node's name, "primary" stands for the current primary.
     """
 
     def __init__(
@@ -58,7 +61,6 @@ class LocalNetwork:
         self._path = None if path is None else Path(path).absolute()
         self._cleanup = ExitStack()
         self._clients: LoopThread | None = None
-        self._latencies: list[tuple[int, tuple[str, ...]]] = []
 
     def __enter__(self) -> Self:
         try:
@@ -109,9 +111,19 @@ class LocalNetwork:
         """The names of the nodes, which are also the IDs of their members."""
         return tuple(node.name for node in self._testnet.nodes)
 
+    def primary(self) -> str:
+        """Returns the name of the node that proposes blocks, according to most running nodes."""
+        return self.node(injection.PRIMARY).name
+
+    def status(self, name: str) -> dict[str, Any]:
+        """Returns what `medlock status --json` prints for a node, such as `height` and `view`."""
+        name = self.node(name).name
+        self._check_running(name)
+        return self._get("/v1/status", [name])[0]
+
     def node(self, name: str) -> TestnetNode:
         """Returns a node, with its `api_url`, `fhir_url`, `epcis_url` and `mllp_address`."""
-        return self._testnet.node(name)
+        return self._testnet.node(self._resolve(name)[0])
 
     def wallet(self, user: User) -> Wallet:
         """Returns the keys of `user`."""
@@ -127,7 +139,7 @@ class LocalNetwork:
     def token(self, user: User, node: str | None = None) -> str:
         """Returns a new bearer token for `node`, by default the user's own. The token lasts for
         five minutes or until the node restarts, so call this method whenever you need one."""
-        name, wallet = node or self.home(user), self.wallet(user)
+        name, wallet = self.node(node or self.home(user)).name, self.wallet(user)
         self._check_running(name)
 
         async def sign_in() -> str:
@@ -150,6 +162,7 @@ class LocalNetwork:
     def new_patient(self, hospital: str = "hospital-a", **elements: Any) -> Patient:
         """Registers a patient, and waits until every node that `hospital` can reach knows them.
         `elements` are those of a FHIR Patient, such as `birthDate="1961-03-21"`."""
+        (hospital,) = self._resolve(hospital)
         if self.node(hospital).role != "hospital":
             raise InvalidArgument(f"{hospital} is not a hospital", fix='pass "hospital-a"')
         self._check_running(hospital)
@@ -164,6 +177,8 @@ class LocalNetwork:
         if isinstance(user, Patient):
             node = node or user.hospital
             user = f"patient-{user.id.hex()}"
+        if node == injection.PRIMARY:
+            node = self.primary()
         variables = {"DIR": self.path, "TESTNET": self.path, "AS": user, "NODE": node}
         ours = {f"MEDLOCK_{name}": str(value) for name, value in variables.items() if value}
         try:
@@ -180,41 +195,67 @@ class LocalNetwork:
 
     # Faults.
 
-    def partition(self, *groups: str | Sequence[str]) -> None:
+    def partition(self, *groups: str | Sequence[str], abrupt: bool = True) -> None:
         """Cuts the links between `groups`, each of which is a name or a list of names. The other
-        nodes form one more group. This replaces any earlier partition. Clients are not cut off."""
+        nodes form one more group. This replaces any earlier partition. Clients are not cut off.
+        Connections close at once if `abrupt`, and otherwise must time out."""
         named = [[group] if isinstance(group, str) else group for group in groups]
-        block(network.partition(self._testnet, named))
+        block(injection.partition(self._testnet, named, abrupt=abrupt))
         self._await_links()
+
+    def cut(self, source: str, target: str, *, one_way: bool = False, abrupt: bool = True) -> None:
+        """Cuts one link, in addition to other cuts. With `one_way`, only what `source` sends is
+        lost. Then, or if the cut is not `abrupt`, the connections must time out."""
+        block(injection.cut(self._testnet, source, target, one_way=one_way, abrupt=abrupt))
 
     def set_latency(self, ms: int, *names: str) -> None:
         """Delays messages by `ms` milliseconds each way on the links of `names` (default: all)."""
-        block(network.set_latency(self._testnet, ms, names))
-        self._latencies.append((ms, names))
+        block(injection.set_latency(self._testnet, ms, names))
+
+    def slow_link(
+        self,
+        source: str,
+        target: str,
+        *,
+        latency_ms: int = 0,
+        bytes_per_s: int | None = None,
+        one_way: bool = False,
+    ) -> None:
+        """Gives one link a latency and a rate limit, each way or only for what `source` sends."""
+        wanted = SlowLink(source, target, one_way, latency_ms, bytes_per_s)
+        block(injection.slow_link(self._testnet, wanted))
+
+    def lose_response(self, node: str) -> None:
+        """Makes `node` carry out the next write, but close the connection instead of answering."""
+        (node,) = self._resolve(node)
+        self._check_running(node)
+        block(injection.lose_response(self._testnet, node))
+
+    def pause(self, name: str, *others: str) -> None:
+        """Suspends nodes with SIGSTOP. Their connections stay open, but they answer nothing."""
+        block(injection.pause(self._testnet, name, *others))
+
+    def resume(self, name: str, *others: str) -> None:
+        """Lets paused nodes continue, and waits until they have reconnected."""
+        block(injection.resume(self._testnet, name, *others))
+        self._await_links()
 
     def heal(self) -> None:
-        """Removes the partition and all latency, and waits until the running nodes reconnect."""
-        block(network.heal(self._testnet))
-        self._latencies = []
+        """Removes all faults, resumes paused nodes, and waits until the running nodes reconnect.
+        Nodes that were killed stay down."""
+        block(injection.heal(self._testnet))
         self._await_links()
 
     def kill(self, name: str, *others: str) -> None:
         """Kills nodes with SIGKILL, unless they are down already. They keep their files."""
-        processes.kill(*map(self._testnet.directory, (name, *others)))
+        block(injection.kill(self._testnet, name, *others))
 
     def restart(self, name: str, *others: str) -> None:
         """Starts nodes, after killing any of them that are running, and waits until they have
-        reconnected. They keep their addresses, their latency and their side of a partition."""
-        self.kill(name, *others)
-        # A node starts without its cuts, so the other groups must be down or enforcing theirs.
-        for group in self._groups or [list(self.names)]:
-            started = self._start([each for each in group if each in {name, *others}])
-            block(network.await_api(self._testnet, started))
-            if self._groups:
-                block(network.partition(self._testnet, self._groups))
+        reconnected. They keep their addresses and the faults of their links."""
+        names = block(injection.kill(self._testnet, name, *others))
+        block(injection.start(self._testnet, sorted(set(names)), self._start))
         self._await_links()
-        for ms, names in self._latencies:
-            block(network.set_latency(self._testnet, ms, names))
 
     def advance_time(self, duration: timedelta | float) -> None:
         """Moves the clocks of all nodes forward by `duration`, which may be in seconds, and commits
@@ -226,8 +267,6 @@ class LocalNetwork:
 
     def reset(self) -> None:
         """Removes all faults, and waits until the nodes agree. The ledger keeps its contents."""
-        for name in self.names:
-            processes.resume(self._testnet.directory(name))
         self.heal()
         if stopped := [name for name in self.names if not self._is_running(name)]:
             self.restart(*stopped)
@@ -264,7 +303,7 @@ class LocalNetwork:
         """Waits until the nodes `names` (default: all) have committed their pending transactions
         and have the same blocks and attachments. Returns their height. Fails at once if one of
         them is down, they are partitioned from each other, or they lack a quorum that they need."""
-        names, start_s = names or self.names, time.monotonic()
+        names, start_s = tuple(self._resolve(*names)) or self.names, time.monotonic()
         while True:
             self._check_running(*names)
             if apart := sorted(set(names) - set(self._reachable(names[0]))):
@@ -282,21 +321,31 @@ class LocalNetwork:
             self._check_wait(start_s, timeout_s, "the nodes to agree")
             time.sleep(network.POLL_S)
 
-    def report(self) -> str:
-        """Describes the faults, what each node's consensus is waiting for, and its latest logs."""
-        lines = self._faults()
+    def report(self, since: datetime | None = None) -> str:
+        """Describes the faults and what each node's consensus is waiting for. A timeline of all
+        logs and faults follows, which starts at `since` if that is given."""
+        lines = block(injection.describe(self._testnet))
         for name in self.names:
-            log = processes.log_tail(self._testnet.directory(name), LOG_LINES)
-            lines += ["", f"{name} {self._describe(name)}", *(f"    {line}" for line in log)]
+            console = processes.console_tail(self._testnet.directory(name)).splitlines()
+            lines += ["", f"{name} {self._describe(name)}", *(f"    {line}" for line in console)]
+        events = Timeline(self._testnet, self.names).read()
+        if since is not None:
+            start = log_time(since)
+            events = [event for event in events if event.time >= start]
+        lines += ["", "Timeline:"]
+        if len(events) > TIMELINE_EVENTS_MAX:
+            lines.append(f"({len(events) - TIMELINE_EVENTS_MAX} earlier events are left out)")
+        lines += map(str, events[-TIMELINE_EVENTS_MAX:])
         return "\n".join(lines).strip()
 
     @property
     def _testnet(self) -> Testnet:
         return load_testnet(self.path)
 
-    @property
-    def _groups(self) -> list[list[str]]:
-        return network.partition_groups(self._testnet)
+    def _resolve(self, *names: str) -> list[str]:
+        if injection.PRIMARY in names:
+            return block(injection.resolve(self._testnet, *names))
+        return [self._testnet.node(name).name for name in names]
 
     def _start(self, names: Sequence[str]) -> dict[str, subprocess.Popen[bytes]]:
         started = network.start(self._testnet, names)
@@ -315,13 +364,27 @@ class LocalNetwork:
 
         return block(get_all())
 
+    def _state(self, name: str) -> processes.ProcessState:
+        return processes.process_state(self._testnet.directory(name))[0]
+
     def _is_running(self, name: str) -> bool:
-        return processes.process_state(self._testnet.directory(name))[0] == "running"
+        return self._state(name) == "running"
+
+    def _neighbors(self, name: str) -> list[str]:
+        """Returns `name` and the nodes to which its link is not cut, if they are running."""
+        faults = load_faults(self._testnet)
+        linked = [other for other in self.names if faults.state(name, other) == "open"]
+        return list(filter(self._is_running, linked))
 
     def _reachable(self, name: str) -> list[str]:
-        """Returns the running nodes on the same side of the partition as `name`."""
-        group = next((group for group in self._groups if name in group), self.names)
-        return list(filter(self._is_running, group))
+        """Returns the running nodes that `name` can reach, if necessary through others."""
+        faults, found = load_faults(self._testnet), self._neighbors(name)
+        for reached in found:  # The list grows during the loop.
+            for other in self.names:
+                is_new = other not in found and faults.state(reached, other) == "open"
+                if is_new and self._is_running(other):
+                    found.append(other)
+        return found
 
     def _await_links(self) -> None:
         """Waits until each running node is connected to all nodes that it should reach, and has
@@ -338,17 +401,24 @@ class LocalNetwork:
     def _lags(self, status: Mapping[str, Any]) -> bool:
         """Returns whether the node with `status` can reach a quorum, but may still reject writes.
         An open link is not enough, because the node waits for a heartbeat on it."""
-        voters = set(self._reachable(status["node"])) & set(status["validators"])
+        voters = set(self._neighbors(status["node"])) & set(status["validators"])
         is_recovering = any(reason["code"] == RECOVERING.code for reason in status["reasons"])
         return len(voters) >= status["quorum"] and (is_recovering or not status["caught_up"])
 
     def _is_connected(self, name: str) -> bool:
-        peers, reachable = self._get("/v1/peers", [name])[0]["peers"], self._reachable(name)
-        return all(each["connected"] for each in peers if each["member"] in reachable)
+        peers, neighbors = self._get("/v1/peers", [name])[0]["peers"], self._neighbors(name)
+        return all(peer["connected"] for peer in peers if peer["member"] in neighbors)
 
     def _check_running(self, *names: str) -> None:
         for name in names:
-            if not self._is_running(name):
+            state = self._state(name)
+            if state == "paused":
+                raise NodeNotRunning(
+                    f"{name} is paused",
+                    why="its process is suspended, so it answers nothing",
+                    fix=f'call resume("{name}") first, or name only nodes that are running',
+                )
+            if state == "stopped":
                 raise NodeNotRunning(
                     f"{name} is not running",
                     fix=f'call restart("{name}") first, or name only nodes that are running',
@@ -376,14 +446,11 @@ class LocalNetwork:
             )
 
     def _faults(self) -> list[str]:
-        faults = [f"{name} is down" for name in self.names if not self._is_running(name)]
-        if self._groups:
-            faults.append("partition: " + " | ".join(map(", ".join, self._groups)))
-        for ms, names in self._latencies:
-            faults.append(f"latency set to {ms} ms for {', '.join(names) or 'all nodes'}")
-        return faults
+        return injection.describe_known(self._testnet)
 
     def _describe(self, name: str) -> str:
+        if self._state(name) == "paused":
+            return "is paused."
         if not self._is_running(name):
             return "is not running."
         try:

@@ -1,13 +1,12 @@
-"""Starts, inspects, partitions, heals and stops a test network."""
+"""Starts, inspects and stops a test network."""
 
 import asyncio
 import dataclasses
-import json
 import re
 import shutil
 import subprocess
 import time
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -22,14 +21,12 @@ from node.health.condition import CUT_OFF
 from node.operator.config import NodeConfig
 from node.operator.errors import (
     CannotListen,
-    InvalidArgument,
     NetworkNotReady,
-    NotADevelopmentNode,
     NoTestnet,
     OperatorError,
 )
 from node.operator.own_certificate import OwnCertificate
-from p2p.limits import LATENCY_MS_MAX
+from testnet.faults import forget_faults
 from testnet.ports import release, reserve
 from testnet.processes import (
     console_tail,
@@ -46,20 +43,21 @@ READY_S: Final = 60.0
 RESPONSE_TIMEOUT_S: Final = 3.0
 POLL_S: Final = 0.05
 END_S: Final = 15.0
-_PARTITION_FILE: Final = "partition.json"
 _TRANSIENT_REASONS: Final = CUT_OFF | {"attachments.missing", "chain.recovering"}
 """The reasons for a node not being ready that go away by themselves soon after startup."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeStatus:
-    """A node's current status. The height and hash are None if it does not respond."""
+    """A node's current status. The last four fields are None if it does not respond."""
 
     node: TestnetNode
     pid: int | None
     state: str
     height: int | None
     block_hash: str | None
+    view: int | None = None
+    primary: str | None = None
 
     def document(self) -> dict[str, Any]:
         """Returns the JSON that `medlock testnet ps --json` prints."""
@@ -74,6 +72,8 @@ class NodeStatus:
             "mllp": self.node.mllp,
             "height": self.height,
             "block_hash": self.block_hash,
+            "view": self.view,
+            "primary": self.primary,
         }
 
 
@@ -117,7 +117,7 @@ def stop_all(testnet: Testnet) -> list[str]:
         if not wait_until(lambda name=name: directories[name].running() is None, END_S):  # type: ignore[misc]
             kill(directories[name])
     release(testnet.path)
-    (testnet.path / _PARTITION_FILE).unlink(missing_ok=True)
+    forget_faults(testnet)
     return ran
 
 
@@ -212,75 +212,6 @@ async def await_agreement(
         await asyncio.sleep(POLL_S)
 
 
-async def partition(testnet: Testnet, groups: Sequence[Sequence[str]]) -> list[list[str]]:
-    """Disconnects the `groups` of nodes from each other. Unlisted nodes form one more group.
-
-    Returns all groups. Only running nodes apply the partition.
-    """
-    named = [name for group in groups for name in group]
-    if len(set(named)) != len(named):
-        raise InvalidArgument(
-            "a node is listed in more than one group of the partition",
-            fix="list each node only once",
-        )
-    for name in named:
-        testnet.node(name)
-    rest = [node.name for node in testnet.nodes if node.name not in named]
-    whole = [list(group) for group in (*groups, rest) if group]
-    if len(whole) < 2:
-        raise InvalidArgument(
-            "a partition needs at least two groups",
-            fix="put some of the nodes in another group; on the command line, write A,B/C,D",
-        )
-    cuts = {
-        name: [other for each in whole if name not in each for other in each]
-        for group in whole
-        for name in group
-    }
-    bodies = {name: {"cut": sorted(others)} for name, others in cuts.items()}
-    await _post_to_each(testnet, "/v1/dev/links", bodies)
-    pending = testnet.path / f"{_PARTITION_FILE}.new"
-    pending.write_text(json.dumps(whole), "utf-8")
-    pending.replace(testnet.path / _PARTITION_FILE)
-    return whole
-
-
-def partition_groups(testnet: Testnet) -> list[list[str]]:
-    """Returns the groups of the current partition, if any, whichever process has made it."""
-    try:
-        return list(json.loads((testnet.path / _PARTITION_FILE).read_bytes()))
-    except FileNotFoundError:
-        return []
-
-
-async def set_latency(testnet: Testnet, ms: int, names: Sequence[str] = ()) -> None:
-    """Delays every message to or from the nodes in `names` (default: all) by `ms` milliseconds, so
-    a round trip takes twice as long as that. Other links keep their delays, and clients have none.
-
-    Only running nodes delay what they send, until `heal` or a restart. Raises `InvalidArgument` or
-    `UnknownNode`.
-    """
-    if type(ms) is not int or not 0 <= ms <= LATENCY_MS_MAX:
-        raise InvalidArgument(
-            f"invalid latency {ms!r}: expected 0 to {LATENCY_MS_MAX:,} whole milliseconds",
-            fix="pass a latency in that range, or use a partition to stop all messages",
-        )
-    everyone = {node.name for node in testnet.nodes}
-    slow = {testnet.node(name).name for name in names} or everyone
-    bodies = {
-        name: {"members": sorted(everyone - {name} if name in slow else slow), "latency_ms": ms}
-        for name in everyone
-    }
-    await _post_to_each(testnet, "/v1/dev/links/latency", bodies)
-
-
-async def heal(testnet: Testnet) -> None:
-    """Undoes `partition` and `set_latency` on the running nodes."""
-    call = Request("DELETE", "/v1/dev/links")
-    await asyncio.gather(*(_call_development_api(testnet, it.name, call) for it in testnet.nodes))
-    (testnet.path / _PARTITION_FILE).unlink(missing_ok=True)
-
-
 def purge(testnet: Testnet) -> None:
     """Permanently deletes the network's directory, with any other files in it."""
     shutil.rmtree(testnet.path)
@@ -345,35 +276,8 @@ async def _node_status(testnet: Testnet, node: TestnetNode) -> NodeStatus:
             document = (await transport.call(Request("GET", "/v1/status"))).document()
     except ApiError:
         return NodeStatus(node, running.pid, "unreachable", None, None)
-    return NodeStatus(node, running.pid, state, document["height"], document["block_hash"])
-
-
-async def _post_to_each(testnet: Testnet, path: str, bodies: Mapping[str, object]) -> None:
-    """Posts to the development endpoint `path`. `bodies` maps node names to JSON documents."""
-
-    async def post(name: str) -> None:
-        body, headers = json.dumps(bodies[name]).encode(), {"Content-Type": "application/json"}
-        await _call_development_api(testnet, name, Request("POST", path, {}, body, headers))
-
-    await asyncio.gather(*map(post, bodies))
-
-
-async def _call_development_api(testnet: Testnet, name: str, call: Request) -> None:
-    """Sends the API request `call` to an endpoint of node `name` that exists only in development
-    mode, if the node is running. Raises `NotADevelopmentNode` in any other mode."""
-    if process_state(testnet.directory(name))[0] != "running":
-        return
-    try:
-        async with operating(testnet, name) as transport:
-            await transport.call(call)
-    except ApiError as error:
-        if error.code != "http.no_such_path":
-            raise
-        raise NotADevelopmentNode(
-            f"{name} is not in development mode",
-            fix=f"set development = true in {testnet.directory(name).config_path} and restart it",
-            origin=error,
-        ) from None
+    position = (document[field] for field in ("height", "block_hash", "view", "primary"))
+    return NodeStatus(node, running.pid, state, *position)
 
 
 def _start_failure(testnet: Testnet, name: str, returncode: int) -> OperatorError:

@@ -7,6 +7,7 @@ heavy or affect tests that do not use the fixture.
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
 import pytest
@@ -17,6 +18,8 @@ if TYPE_CHECKING:
 _MARKER: Final = "medlock_network(validators=4, settings={})"
 _NETWORK: Final = pytest.StashKey["LocalNetwork"]()
 """The shared network in the session's stash, and the network that a test uses in the test's."""
+_STARTED: Final = pytest.StashKey[datetime]()
+"""When a test got its network."""
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -27,13 +30,17 @@ def pytest_configure(config: pytest.Config) -> None:
 def medlock_network(request: pytest.FixtureRequest) -> Iterator[LocalNetwork]:
     """Provides a `medlock.LocalNetwork` without faults. The tests of one process share it, with the
     contents of its ledger, unless they have the marker `medlock_network`."""
-    from testnet.local import LocalNetwork  # noqa: PLC0415 - only where it is used
+    # Imported only where they are used.
+    from testnet.clocks import advanced_ms  # noqa: PLC0415
+    from testnet.local import LocalNetwork  # noqa: PLC0415
+    from testnet.state import load_testnet  # noqa: PLC0415
 
     if marker := request.node.get_closest_marker("medlock_network"):
         if marker.args or marker.kwargs.keys() - {"validators", "settings"}:
             raise pytest.UsageError(f"expected the marker {_MARKER}, got {marker}")
         with LocalNetwork(**marker.kwargs) as own:
             request.node.stash[_NETWORK] = own
+            request.node.stash[_STARTED] = datetime.now(UTC)
             yield own
         return
     session = request.session
@@ -41,22 +48,28 @@ def medlock_network(request: pytest.FixtureRequest) -> Iterator[LocalNetwork]:
         shared = session.stash[_NETWORK] = LocalNetwork().__enter__()
         session.addfinalizer(shared.close)
     request.node.stash[_NETWORK] = shared
+    request.node.stash[_STARTED] = datetime.now(UTC)
     yield shared
+    is_reusable = False
     try:
-        shared.reset()
-    except BaseException:
-        # The test that broke the network gets the error, and the next one gets a new network.
-        del session.stash[_NETWORK]
-        shared.close()
-        raise
+        # Nothing turns the clocks back.
+        if not advanced_ms(load_testnet(shared.path)):
+            shared.reset()
+            is_reusable = True
+    finally:
+        # A test that broke the network gets the error, and the next one gets a new network.
+        if not is_reusable:
+            del session.stash[_NETWORK]
+            shared.close()
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(
     item: pytest.Item,
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Adds the state and logs of the nodes to the report of a failed test."""
+    """Adds the state of the nodes and the test's timeline to the report of a failed test."""
     report = yield
     if report.failed and report.when != "teardown" and _NETWORK in item.stash:
-        report.sections.append(("Medlock network", item.stash[_NETWORK].report()))
+        text = item.stash[_NETWORK].report(item.stash[_STARTED])
+        report.sections.append(("Medlock network", text))
     return report

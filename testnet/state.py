@@ -56,7 +56,7 @@ class TestnetNode:
         if self.mllp is None:
             raise InvalidArgument(
                 f"{self.name} does not receive HL7 v2 messages",
-                fix="use a hospital's node with the default gateway.patient_systems",
+                fix="use a hospital's node whose gateway.patient_systems is not empty",
             )
         return split_address(self.mllp)
 
@@ -80,6 +80,13 @@ class Testnet:
     launcher: str = ""
     port_conflict: str | None = None
     """Why the network did not get the default ports, if it asked for them."""
+    listen: str | None = None
+    """The address on which the APIs and MLLP ports listen, if it is not the default."""
+
+    @property
+    def dir_option(self) -> str:
+        """The option that points a command to this network, quoted for a shell."""
+        return f"--dir {shlex.quote(str(self.path))}"
 
     @property
     def ports(self) -> list[int]:

@@ -8,10 +8,10 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from types import FrameType
-from typing import Any, Final
+from typing import Final
 
 import click
 
@@ -19,6 +19,8 @@ from cli.connection import testnet_directory, timeout_option
 from cli.dev.advance import advance
 from cli.dev.demo import demo
 from cli.dev.environment import env
+from cli.dev.faults import COMMANDS as FAULT_COMMANDS
+from cli.dev.faults import milliseconds
 from cli.dev.sample_users import HOSPITAL, link_as
 from cli.dev.samples import load_samples
 from cli.output import (
@@ -37,43 +39,29 @@ from node.operator.errors import (
     SwitchRefused,
     TestnetExists,
 )
-from testnet import processes
-from testnet.creation import ADMINISTRATOR, Settings, make_testnet
+from testnet import injection, processes
+from testnet.creation import ADMINISTRATOR, ANY_HOST, Settings, make_testnet
+from testnet.faults import has_faults
 from testnet.local import LocalNetwork
 from testnet.network import (
     NodeStatus,
     await_agreement,
-    await_api,
     await_ready,
     is_down,
     kill_started,
     node_statuses,
     purge,
-    restart,
-    set_latency,
     start,
     stop_all,
     take_down,
 )
-from testnet.network import heal as heal_links
-from testnet.network import partition as cut_links
 from testnet.state import DEFAULT_DIRECTORY, Testnet, is_testnet, load_testnet
+from testnet.timeline import LogReader, Timeline
 from testnet.upgrade import needs_upgrade, upgrade
 
 FOLLOW_POLL_S: Final = 0.2
 
-_NAME = click.argument("name")
-
-
-def milliseconds(text: str) -> int:
-    """A click type for a duration such as 20ms or 1s."""
-    match = re.fullmatch(r"(\d{1,5})(ms|s)?", text)
-    if match is None:
-        raise click.BadParameter("must be a duration such as 20ms or 1s")
-    return int(match[1]) * (1_000 if match[2] == "s" else 1)
-
-
-testnet = click.Group("testnet", [advance, demo, env])
+testnet = click.Group("testnet", [advance, demo, env, *FAULT_COMMANDS])
 
 
 @testnet.command()
@@ -91,6 +79,11 @@ testnet = click.Group("testnet", [advance, demo, env])
     "overrides",
     multiple=True,
     help="A node.toml setting, as [NODE:]KEY=VALUE. Repeatable.",
+)
+@click.option(
+    "--listen",
+    metavar="ADDRESS",
+    help=f"Serve clients on this address without TLS, such as {ANY_HOST} in a container.",
 )
 @click.option("--launcher", help="Prefix for each node's command, such as 'ip netns exec {node}'.")
 @click.option(
@@ -111,6 +104,7 @@ def up(  # noqa: PLR0913 - one parameter per option
     seed: int | None,
     latency_ms: int | None,
     overrides: tuple[str, ...],
+    listen: str | None,
     launcher: str | None,
     no_samples: bool,
     may_upgrade: bool,
@@ -123,6 +117,10 @@ def up(  # noqa: PLR0913 - one parameter per option
     if is_testnet(path):
         network = load_testnet(path)
         _check_same(network, validators, seed, latency_ms, launcher)
+        if listen not in {None, network.listen}:
+            raise TestnetExists(
+                f"the network in {path} already exists; --listen applies only to new networks"
+            )
         if overrides:
             raise TestnetExists(
                 f"the network in {path} already exists; --set applies only to new networks"
@@ -137,16 +135,21 @@ def up(  # noqa: PLR0913 - one parameter per option
             _overrides(overrides),
             _launcher(launcher),
             default_ports=True,
+            listen=listen,
         )
         network = make_testnet(path, settings)
         print_progress(f"Created {settings.validators} validators in {path}")
+    if network.listen is not None:
+        print_progress(
+            f"warning: the nodes listen on {network.listen} without TLS. Anyone who can reach them "
+            "can read their traffic and send HL7 v2 messages, so use only made-up data."
+        )
     names = [node.name for node in network.nodes]
     if all(processes.process_state(network.directory(name))[0] == "running" for name in names):
         print_progress(f"The network in {path} is already running.")
         _show(network, asyncio.run(node_statuses(network)))
         return
-    for name in names:
-        processes.resume(network.directory(name))
+    _remove_faults(network)
     started: dict[str, subprocess.Popen[bytes]] = {}
     try:
         started = start(network, names)
@@ -165,9 +168,9 @@ def up(  # noqa: PLR0913 - one parameter per option
 @testnet_directory
 @json_option
 def ps(path: Path) -> None:
-    """List the nodes with their PID, state, address, height and block hash."""
+    """List the nodes with their state, address, block, view and primary, and then any faults."""
     network = load_testnet(path)
-    _print_nodes(asyncio.run(node_statuses(network)))
+    _print_nodes(asyncio.run(node_statuses(network)), asyncio.run(injection.describe(network)))
 
 
 @testnet.command()
@@ -181,7 +184,7 @@ def link(wallet: str, path: Path) -> None:
 
 
 @testnet.command()
-@_NAME
+@click.argument("name", required=False)
 @testnet_directory
 @click.option("-f", "--follow", is_flag=True, help="Print new lines as they are written.")
 @click.option(
@@ -193,90 +196,26 @@ def link(wallet: str, path: Path) -> None:
     help="Number of log lines to show.",
 )
 @json_option
-def logs(name: str, path: Path, follow: bool, count: int) -> None:  # noqa: FBT001 - click's
-    """Print the end of a node's log and of its console output."""
-    directory = load_testnet(path).directory(name)
-    lines = processes.log_tail(directory, count)
-    print_document({"node": name, "lines": lines}, "\n".join(lines))
-    if follow:
-        for line in _follow(directory.log_path / processes.LOG):
-            print_line(line.removesuffix("\n"))
+def logs(name: str | None, path: Path, follow: bool, count: int) -> None:  # noqa: FBT001 - click's
+    """Print the logs of all nodes and the injected faults, merged by time.
 
-
-@testnet.command()
-@_NAME
-@testnet_directory
-@json_option
-def kill(name: str, path: Path) -> None:
-    """Kill a node (SIGKILL)."""
-    _send_signal(path, name, "killed", processes.kill)
-
-
-@testnet.command()
-@_NAME
-@testnet_directory
-@json_option
-def pause(name: str, path: Path) -> None:
-    """Pause a node (SIGSTOP)."""
-    _send_signal(path, name, "paused", processes.pause)
-
-
-@testnet.command()
-@_NAME
-@testnet_directory
-@json_option
-def resume(name: str, path: Path) -> None:
-    """Resume a paused node (SIGCONT)."""
-    _send_signal(path, name, "resumed", processes.resume)
-
-
-@testnet.command("restart")
-@_NAME
-@testnet_directory
-@json_option
-def restart_command(name: str, path: Path) -> None:
-    """Restart a node, or start it if it is stopped."""
-    network = load_testnet(path)
-    process = restart(network, name)
-    asyncio.run(await_api(network, {name: process}))
-    print_document({"node": name, "restarted": True, "pid": process.pid}, f"{name} restarted")
-
-
-@testnet.command()
-@click.argument("groups")
-@testnet_directory
-@json_option
-def partition(groups: str, path: Path) -> None:
-    """Cut all links between groups of nodes, given as A,B/C,D."""
-    named = [[name for name in group.split(",") if name] for group in groups.split("/")]
-    made = asyncio.run(cut_links(load_testnet(path), named))
-    print_document({"groups": made}, "cut: " + " | ".join(", ".join(group) for group in made))
-
-
-@testnet.command()
-@click.argument("delay", type=milliseconds)
-@click.argument("names", nargs=-1)
-@testnet_directory
-@json_option
-def latency(delay: int, names: tuple[str, ...], path: Path) -> None:
-    """Delay the messages between nodes, for example by 200ms.
-
-    DELAY applies in each direction to every link of the nodes in NAMES (default: all), in addition
-    to the --latency with which the network was created. `medlock testnet heal` removes it.
+    With NAME, print the end of that node's log as it was written, and of its console output.
     """
     network = load_testnet(path)
-    asyncio.run(set_latency(network, delay, names))
-    slow = list(names) or [node.name for node in network.nodes]
-    print_document({"latency_ms": delay, "nodes": slow}, f"{delay} ms latency: {', '.join(slow)}")
-
-
-@testnet.command()
-@testnet_directory
-@json_option
-def heal(path: Path) -> None:
-    """Undo `medlock testnet partition` and `medlock testnet latency`."""
-    asyncio.run(heal_links(load_testnet(path)))
-    print_document({"healed": True}, "healed")
+    read: Callable[[], Sequence[object]]
+    if name is None:
+        read = Timeline(network, [node.name for node in network.nodes]).read
+        lines = [str(event) for event in read()[-count:]]
+    else:
+        (name,) = asyncio.run(injection.resolve(network, name))
+        read = LogReader(network.directory(name).log_path / processes.LOG).read
+        read()
+        lines = processes.log_tail(network.directory(name), count)
+    print_document({"node": name, "lines": lines}, "\n".join(lines))
+    while follow:
+        time.sleep(FOLLOW_POLL_S)
+        for line in read():
+            print_line(str(line))
 
 
 @testnet.command()
@@ -289,10 +228,13 @@ def wait(names: tuple[str, ...], path: Path, timeout_s: float) -> None:
 
     NAMES are the nodes to wait for (default: all).
     """
+    network = load_testnet(path)
+    wanted = asyncio.run(injection.resolve(network, *names))
+    injection.check_running(network, *(wanted or [node.name for node in network.nodes]))
     try:
-        height = LocalNetwork(path=path).wait_for_agreement(*names, timeout_s=timeout_s)
+        height = LocalNetwork(path=path).wait_for_agreement(*wanted, timeout_s=timeout_s)
     except (NetworkNotReady, NodeNotRunning) as error:
-        fix = "run medlock testnet heal, restart or resume first, or name only connected nodes"
+        fix = "run medlock testnet heal or restart first, or name only connected nodes"
         raise type(error)(error.cause, fix=fix) from None
     print_document({"height": height}, f"the nodes agree at height {height}")
 
@@ -332,6 +274,15 @@ def _upgrade(network: Testnet, *, is_confirmed: bool) -> None:
     print_progress(f"Upgraded the network, which continues after block {last.height}.")
 
 
+def _remove_faults(network: Testnet) -> None:
+    """Removes what would keep the nodes from becoming ready."""
+    if has_faults(network):
+        asyncio.run(injection.heal(network))
+        print_progress("Removed the network's faults.")
+    for node in network.nodes:
+        processes.resume(network.directory(node.name))
+
+
 def _bring_up(
     network: Testnet, started: dict[str, subprocess.Popen[bytes]], *, samples: bool
 ) -> list[NodeStatus]:
@@ -359,18 +310,22 @@ def _run_in_foreground(
     network: Testnet, started: dict[str, subprocess.Popen[bytes]], statuses: list[NodeStatus]
 ) -> None:
     """Prints how to use the network, and runs it until Ctrl-C, SIGTERM or `testnet down`. Reports
-    any of the `started` node processes that exit. `--json` prints the nodes' `statuses`."""
+    faults, and any of the `started` processes that exit. `--json` prints the nodes' `statuses`."""
 
     def interrupt(_: int, __: FrameType | None) -> None:
         raise KeyboardInterrupt
 
     gone: set[str] = set()
+    faults = Timeline(network, ())
+    faults.read()  # Those of earlier runs.
     try:
         signal.signal(signal.SIGTERM, interrupt)
         _show(network, statuses)
         print_progress("Press Ctrl-C to stop the network.")
         while not is_down(network):
             time.sleep(FOLLOW_POLL_S)
+            for event in faults.read():
+                print_progress(event.text)
             for name in started.keys() - gone:
                 if started[name].poll() is not None:
                     gone.add(name)
@@ -385,7 +340,7 @@ def _show(network: Testnet, statuses: list[NodeStatus]) -> None:
     """Prints the web app's address and what to do next or, with `--json`, the nodes' `statuses`."""
     program = f"{_program_name()} testnet"
     directory = "" if network.path == DEFAULT_DIRECTORY else f" --dir {network.path}"
-    if network.directory(HOSPITAL).demo_path.exists():
+    if network.directory(HOSPITAL).demo_path.exists() and network.listen is None:
         advice = "Try it as a patient, clinician, pharmacist, privacy officer or operator."
     else:
         advice = f"To sign in, run: {program} link {HOSPITAL}{ADMINISTRATOR}{directory}"
@@ -413,8 +368,8 @@ def _program_name() -> str:
     return str(program.relative_to(Path.cwd()) if program.is_relative_to(Path.cwd()) else program)
 
 
-def _print_nodes(statuses: list[NodeStatus]) -> None:
-    titles = ("node", "role", "pid", "state", "api", "mllp", "height", "block")
+def _print_nodes(statuses: list[NodeStatus], faults: list[str]) -> None:
+    titles = ("node", "role", "pid", "state", "api", "mllp", "height", "block", "view", "primary")
     rows = [
         (
             each.node.name,
@@ -425,36 +380,14 @@ def _print_nodes(statuses: list[NodeStatus]) -> None:
             each.node.mllp or "-",
             "-" if each.height is None else each.height,
             (each.block_hash or "-")[:16],
+            "-" if each.view is None else each.view,
+            each.primary or "-",
         )
         for each in statuses
     ]
-    print_document({"nodes": [each.document() for each in statuses]}, table(titles, rows))
-
-
-def _send_signal(path: Path, name: str, done: str, act: Callable[[Any], bool]) -> None:
-    if not act(load_testnet(path).directory(name)):
-        raise NodeNotRunning(
-            f"{name} is not running",
-            fix=f"start it with medlock testnet restart {name} and the same --dir",
-        )
-    print_document({"node": name, done: True}, f"{name} {done}")
-
-
-def _follow(log: Path) -> Iterator[str]:
-    """Yields the lines appended to `log` from now on, even if the file is rotated."""
-    position = log.stat().st_size if log.exists() else 0
-    while True:
-        if log.exists():
-            size = log.stat().st_size
-            position = 0 if size < position else position
-            if size > position:
-                with log.open("rb") as file:
-                    file.seek(position)
-                    whole = file.read().rpartition(b"\n")[0]
-                if whole:
-                    position += len(whole) + 1
-                    yield whole.decode("utf-8", "replace") + "\n"
-        time.sleep(FOLLOW_POLL_S)
+    lines = [table(titles, rows), *(f"fault: {fault}" for fault in faults)]
+    nodes = [status.document() for status in statuses]
+    print_document({"nodes": nodes, "faults": faults}, "\n".join(lines))
 
 
 def _check_same(

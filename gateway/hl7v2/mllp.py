@@ -31,6 +31,7 @@ from limits.progress import Progress
 from limits.table import FairTable
 from limits.usage import Producer, Usage
 from node.api.server.addresses import party_of
+from node.api.server.lost_response import LOST_RESPONSE
 from node.clock import Clock
 from node.containment import is_local
 from node.operator.hl7_senders import Sender
@@ -191,6 +192,8 @@ class MllpServer:
         name, now_ms = UNKNOWN if sender is None else sender.name, self._clock.wall_ms()
         code = problems[0].code if problems else ""
         self.traffic.count(name, outcome, code, header.value(10), now_ms)
+        if outcome == "AA" and LOST_RESPONSE.take("an HL7 v2 message"):
+            return False
         if outcome:
             writer.write(START + acknowledge(header, outcome, problems, now_ms) + END)
             async with asyncio.timeout(TRANSFER_S_MAX):

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from p2p.faults import LinkFault
 from p2p.mesh import Channel, PeerAddress
 from tests.support.waiting import TIMEOUT_S, async_until
 
@@ -289,6 +290,44 @@ async def test_latency_spares_other_links_and_healing_releases_the_delayed_frame
     alice.network.heal()
     alice.send("bob", b"2")
     await async_until(lambda: bob.payloads == [b"1", b"2"])
+
+
+async def test_a_short_silence_in_one_direction_loses_no_frame(harness):
+    alice, bob = await harness.mesh("alice", "bob")
+    alice.network.set_faults([LinkFault("bob", "silent", 0, None)])
+    alice.send("bob", b"1")
+    bob.send("alice", b"2")
+    await async_until(lambda: alice.payloads == [b"2"])
+    assert bob.payloads == []
+    alice.network.heal()
+    await async_until(lambda: bob.payloads == [b"1"])
+    assert bob.events.downs == []
+
+
+async def test_a_peer_must_time_out_on_a_silent_link(harness):
+    alice, bob = await harness.mesh("alice", "bob", clock="fake")
+    alice.network.set_faults([LinkFault("bob", "silent", 0, None)])
+    bob.network.set_faults([LinkFault("alice", "unheard", 0, None)])
+    assert len(bob.sees("alice")) == 2
+    bob.now_s += 60
+    await async_until(lambda: not bob.sees("alice") and not alice.sees("bob"))
+    assert bob.view("alice").last_error == "silent"
+    bob.network.heal()
+    alice.network.heal()
+    await async_until(lambda: len(bob.sees("alice")) == 2)
+
+
+async def test_a_rate_limit_holds_a_large_frame_until_it_is_lifted(harness):
+    alice, bob, carol = await harness.mesh("alice", "bob", "carol")
+    alice.network.set_faults([LinkFault("bob", "open", 0, 1_000)])
+    alice.send("bob", b"1")
+    await async_until(lambda: bob.payloads == [b"1"])
+    alice.send("bob", bytes(1 << 20))
+    alice.send("carol", bytes(2 << 20))
+    await async_until(lambda: carol.payloads)
+    assert len(bob.payloads) == 1
+    alice.network.heal()
+    await async_until(lambda: len(bob.payloads) == 2)
 
 
 async def test_reading_pauses_until_the_handlers_awaitable_completes(harness):

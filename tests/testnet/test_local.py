@@ -210,7 +210,12 @@ def test_has_no_faults_but_breaks_a_node(medlock_network):
     medlock_network.kill("wholesaler")
     (medlock_network.path / "wholesaler" / "genesis.json").unlink()
 
-def test_gets_a_replacement(medlock_network):
+def test_gets_a_replacement_and_advances_it(medlock_network):
+    assert medlock_network.path not in paths
+    paths.append(medlock_network.path)
+    medlock_network.advance_time(60)
+
+def test_gets_another_replacement(medlock_network):
     assert medlock_network.path not in paths
 
 @pytest.mark.medlock_network(validators=1)
@@ -228,14 +233,16 @@ def test_the_fixture_shares_resets_and_reports(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "pytest", "--disable-plugin-autoload", "-pmedlock", "-Werror"]
     out = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False).stdout
     for expected in (
-        "1 failed, 4 passed, 2 errors",
+        "1 failed, 5 passed, 2 errors",
         "partition: hospital-a | hospital-b, manufacturer, wholesaler",
         "a quorum is 3 of 4 validators",
-        "wholesaler is not running.\n    ",
+        "wholesaler is not running.\n",
+        "fault   wholesaler killed",
         "wholesaler exited with code",
         "expected the marker medlock_network(validators=4",
     ):
         assert expected in out, out
+    assert "node is up" not in out, "the timeline starts with the test"
 
 
 def test_knows_about_a_partition_that_a_command_makes_or_heals(network: LocalNetwork) -> None:

@@ -20,7 +20,7 @@ from client.genesis_file import load_genesis, save_card
 from ledger.schema.consortium import ParametersChange, ParameterValue
 from ledger.schema.identity import PrincipalEnroll
 from node.operator.keys import for_restore, new_organization
-from testnet.network import partition
+from testnet.injection import partition
 from testnet.state import load_testnet
 from tests.ledger.governance_harness import card_of
 from tests.support.randomness import random_bytes

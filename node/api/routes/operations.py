@@ -33,12 +33,14 @@ from node.api.auth.fhir_scopes import FHIR_SCOPES
 from node.api.routes.blocks import tip_header
 from node.api.server.bodies import FORM, read_document
 from node.api.server.calls import CHAIN_BYTES, JSON, Call
+from node.api.server.lost_response import LOST_RESPONSE
 from node.api.server.openapi import PAGE_POLICY
 from node.api.server.paging import or_404
 from node.api.server.parameters import identifier, named
 from node.api.server.problems import Problem
 from node.api.server.routing import OBJECT, TEXT, Media, Router, responds_as, responds_with
 from node.blocks.authentication import signing_payload
+from p2p.faults import LinkFault
 from p2p.limits import LATENCY_MS_MAX
 from p2p.network import Network
 
@@ -84,6 +86,20 @@ class DelayLinks(Record, frozen=True):
 
     members: Annotated[tuple[MemberId, ...], Meta(max_length=VALIDATORS_MAX)]
     latency_ms: Annotated[int, Meta(ge=0, le=LATENCY_MS_MAX)]
+
+
+class NodeFaults(Record, frozen=True):
+    """The faults of a development node. Links that are not listed have none. If `lose_response` is
+    true, the next successful write gets no response, and if it is null, that stays as it is."""
+
+    links: Annotated[tuple[LinkFault, ...], Meta(max_length=VALIDATORS_MAX)]
+    lose_response: bool | None
+
+
+class PendingFaults(Record, frozen=True):
+    """The faults of a development node that end once they have struck."""
+
+    lose_response: bool
 
 
 @ROUTES.get(endpoints.STATUS, _STATUS)
@@ -273,6 +289,30 @@ async def delay_links(call: Call) -> web.Response:
     return call.reply(links)
 
 
+@ROUTES.route("GET /v1/dev/faults", _OPERATE, responds_with(PendingFaults), development=True)
+async def get_faults(call: Call) -> web.Response:
+    """Returns whether the response to the next successful write will be lost."""
+    return call.reply(PendingFaults(LOST_RESPONSE.is_pending))
+
+
+@ROUTES.route(
+    "PUT /v1/dev/faults",
+    _OPERATE,
+    responds_with(NodeFaults),
+    body=(Media(JSON, NodeFaults),),
+    problems=(404, 422),
+    development=True,
+)
+async def set_faults(call: Call) -> web.Response:
+    """Replaces the node's simulated faults."""
+    faults = from_document(NodeFaults, await read_document(call.request))
+    _check_peers(call, tuple(link.member for link in faults.links), "links")
+    _network(call).set_faults(faults.links)
+    if faults.lose_response is not None:
+        LOST_RESPONSE.is_pending = faults.lose_response
+    return call.reply(faults)
+
+
 def _network(call: Call) -> Network:
     return or_404(call.api.network, "peer network", "path")
 
@@ -288,6 +328,6 @@ def _check_peers(call: Call, members: tuple[str, ...], field: str) -> None:
     "DELETE /v1/dev/links", _OPERATE, responds_with(CutLinks), problems=(404,), development=True
 )
 async def heal_links(call: Call) -> web.Response:
-    """Ends a simulated network partition, and removes the latency that was set through the API."""
+    """Removes all faults of links that were set through the API."""
     _network(call).heal()
     return call.reply(CutLinks(()))

@@ -1,6 +1,7 @@
 """The context that handlers receive: the request, its caller, and the state that routes share."""
 
 import asyncio
+import re
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -58,6 +59,8 @@ MSGPACK: Final = CONTENT_TYPE
 JSON: Final = "application/json"
 CHAIN_BYTES: Final = 16
 """How many bytes of the genesis hash appear in the path of the token endpoint."""
+ORIGINS_MAX: Final = 64
+_ORIGIN: Final = re.compile(r"http://[A-Za-z0-9._-]{1,253}(:[0-9]{1,5})?")
 
 
 def too_many_requests() -> Problem:
@@ -151,6 +154,9 @@ class ApiState:
     """Locked while the node sends a chain export."""
     origins: set[str] = field(default_factory=set)
     """The origins (scheme, host and port) at which clients can reach the API directly."""
+    learns_origins: bool = False
+    """Whether to add the origins that callers use. A test network in a container needs that,
+    because it cannot know its published names and ports."""
     public_url: str | None = None
     """The configured URL at which callers reach the node, regardless of its listen address."""
     trusted_proxies: Sequence[Network] = ()
@@ -209,11 +215,14 @@ class ApiState:
 
     def base_url(self, request: web.Request) -> str:
         """Returns the base URL for links in responses: `public_url` if set, else the origin that
-        the caller used if it is one of the node's, else a default. A forged Host is never echoed.
+        the caller used if it is one of the node's, else a default. A forged Host is never echoed,
+        unless `learns_origins` is set.
         """
         if self.public_url is not None:
             return self.public_url
         requested = f"{request.scheme}://{request.host}"
+        if self.learns_origins and len(self.origins) < ORIGINS_MAX and _ORIGIN.fullmatch(requested):
+            self.origins.add(requested)
         return requested if requested in self.origins else min(self.origins, default=requested)
 
     @property

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from http import HTTPStatus
 from typing import Final, cast
 
 from aiohttp import web
@@ -22,11 +23,13 @@ from node.api.server.limits import (
     SMALL_RESPONSE_BYTES,
     URL_BYTES_MAX,
 )
+from node.api.server.lost_response import LOST_RESPONSE, WRITES
 from node.api.server.problems import Problem
 from node.api.server.response_memory import RESPONSE, HeldResponse
 from node.api.server.routing import Route
 from node.backend import Recovering
 from node.health.condition import Freshness
+from p2p.listener import abort
 
 API: Final = web.AppKey("api", ApiState)
 _IS_BEHIND: Final = web.RequestKey("is behind", bool)
@@ -78,13 +81,24 @@ def endpoint(route: Route) -> Callable[[web.Request], Awaitable[web.StreamRespon
 
             call = Call(api, request, caller, arguments, recheck_access, freshness)
             try:
-                return await _within_budget(route, call, client)
+                response = await _within_budget(route, call, client)
             except MedlockError as error:
                 if not is_judged or _takes_any_answer(request):
                     raise
                 raise call.doubted(error) from error.__cause__
+            if LOST_RESPONSE.is_pending and route.name in WRITES:
+                _lose(route, request, response)
+            return response
 
     return respond
+
+
+def _lose(route: Route, request: web.Request, response: web.StreamResponse) -> None:
+    """Closes the connection of a write that has succeeded, before its response is sent."""
+    if response.status >= HTTPStatus.MULTIPLE_CHOICES or request.transport is None:
+        return
+    if LOST_RESPONSE.take(route.name):
+        abort(request.transport)
 
 
 def _refuse_or_mark(request: web.Request, freshness: Freshness) -> None:

@@ -132,7 +132,9 @@ async def serve(
     without TLS, or if the TLS certificate is unusable.
     """
     host, port = _split(listen)
-    if tls is None and not _is_loopback(host):
+    is_exposed = tls is None and not _is_loopback(host)
+    # A development node's settings allow this only with `api.without_tls`.
+    if is_exposed and not app[API].development:
         raise TlsRequired(f"api.listen is {listen}, but TLS is not configured")
     certificate = None if tls is None else load_certificate(tls)
     # aiohttp applies this timeout twice before it cancels a request.
@@ -147,6 +149,7 @@ async def serve(
     names = (host, *_LOOPBACK_NAMES) if certificate is None else certificate.names
     scheme = "http" if certificate is None else "https"
     app[API].origins = _origins(scheme, names, bound_port)
+    app[API].learns_origins = is_exposed
     web_server = web_runner.server
     assert web_server is not None, "the aiohttp runner must be set up before listening"
     limiter = ConnectionLimiter(
