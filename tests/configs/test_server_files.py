@@ -1,13 +1,15 @@
-"""Checks the alert rules, the systemd unit and the container file, with the real tools if any."""
+"""Checks the alert rules, the systemd unit and the container files, with the real tools if any."""
 
+import json
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from node.operator.config import OTHER_VARIABLES
+from node.operator.config import OTHER_VARIABLES, load_file
 from node.operator.errors import Exit
 from tests.support.programs import require_program
 
@@ -59,3 +61,21 @@ def test_container_is_not_root_and_keeps_the_node_in_its_only_volume() -> None:
     assert int(user) > 0
     assert Path(variables["MEDLOCK_DIR"]).parent == Path(volume)
     assert variables.keys() <= OTHER_VARIABLES, "a node rejects unknown variables"
+
+
+@pytest.mark.long
+def test_compose_file_is_valid_and_configures_the_node() -> None:
+    compose = shutil.which("docker-compose")
+    if compose is None:
+        pytest.skip("docker-compose is missing: micromamba install -c conda-forge docker-compose")
+    production = CONFIGS / "production"
+    printed = output_of(compose, "-f", production / "compose.yaml", "config", "--format", "json")
+    services = json.loads(printed)["services"]
+    node, database = services["node"], services["database"]
+    config = load_file(production / "node.toml", {}, node["environment"]).config
+    (secret,) = node["secrets"]
+    assert config.keys_passphrase_file == Path("/run/secrets", secret["target"])
+    mounts = {volume["source"]: volume["target"] for volume in node["volumes"]}
+    assert f"\nVOLUME {mounts['node']}\n" in (CONFIGS / "Containerfile").read_text()
+    assert config.gateway_database.whole.endswith(f"?host={mounts['socket']}")
+    assert database["network_mode"] == "none", "it trusts everyone who can connect"
