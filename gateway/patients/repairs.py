@@ -18,7 +18,7 @@ from functools import partial
 from itertools import accumulate, pairwise
 from typing import Final, NamedTuple, TypeAlias
 
-from chain.errors import Rejected
+from chain.errors import Kind, MedlockError, Rejected
 from client.fhir_json import Value
 from gateway.core.chain import Chain, NoQuorum
 from gateway.core.contents import WHOLE_BYTES_MAX
@@ -26,6 +26,7 @@ from gateway.core.errors import Denied, TooLarge, Unavailable
 from gateway.core.follower import FollowedBlock
 from gateway.core.turns import Turns
 from gateway.fhir.demographics import proof_of, unproven
+from gateway.fhir.identity import instant
 from gateway.fhir.separation import (
     StoredRecord,
     resource_in,
@@ -89,6 +90,13 @@ _Contents: TypeAlias = dict[tuple[bytes, int], Opened]
 
 class MergePending(Exception):  # noqa: N818 - what it is
     """Raised if another proposal to merge the same two patients has yet to be decided."""
+
+
+class JoinTooEarly(MedlockError):  # noqa: N818 - what it is
+    """The ledger's rejection of a join to a card with provisional keys, with the time to retry."""
+
+    code, kind, field = "patient.join_not_permitted", Kind.REJECTED, "into"
+    cause = "the first keys on the patient's card are still in their waiting period"
 
 
 class Separation(NamedTuple):
@@ -212,15 +220,20 @@ class PatientRepairs:
         pseudonym from another hospital. Returns the ID of the identity change.
 
         Raises `AnotherPerson` if the two hospitals' Patient records do not match, or `ReadError` if
-        the proposer, `actor`, cannot read the records. Can also raise `Rejected`, `NoQuorum` or
-        `Busy`.
+        the proposer, `actor`, cannot read the records. Can also raise `JoinTooEarly`, `Rejected`,
+        `NoQuorum` or `Busy`.
         """
         in_thread, member = self._chain.in_thread, self._chain.member
         now_ms = self._chain.next_block_ms()
 
         def find() -> tuple[list[_Record], list[_Record]]:
             state = decoded(self._chain.state)
-            check_join(state, Actor(actor, member), patient, into, now_ms)
+            try:
+                check_join(state, Actor(actor, member), patient, into, now_ms)
+            except Rejected as rejected:
+                if rejected.code == JoinTooEarly.code:
+                    self._check_waiting_period(into)
+                raise
             # Any hospital can write a Patient, so trust only the hospital that issued the card.
             home = check_registered(state, into, "into").organization
             theirs = self._records(into, {home, acting_for(state, home) or home})
@@ -248,6 +261,15 @@ class PatientRepairs:
             proposal = PatientJoin(change, actor, into, corrections)
             await self._writer.write([], lambda draft: draft.builder.add(proposal), token=token)
         return change
+
+    def _check_waiting_period(self, card: bytes) -> None:
+        """Raises `JoinTooEarly` if the first keys of the pseudonym `card` are provisional."""
+        for _, entry in self._changes(card, "first_keys"):
+            if entry.status == "waiting":
+                due = instant(entry.due_ms)
+                raise JoinTooEarly(
+                    fix=f"propose the join again after {due}, with the patient's permission to read"
+                )
 
     async def _patients(
         self, actor: bytes, records: Sequence[_Record], *, required: bool

@@ -4,18 +4,22 @@ from itertools import permutations, product
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from client.builder import Provision, ProxyScope
 from client.fhir_json import canonical
 from client.wallets.wallet import Wallet, new_wallet, recipient
 from client.wallets.wallet import card as wallet_card
 from gateway.core.contents import ciphertexts
+from gateway.fhir.identity import instant
 from gateway.repository.client_ids import ledger_id
 from ledger import queries
 from ledger.access.patient_queries import erasure
 from ledger.schema.care import ERASURE, ErasureApprove, ErasureRequest
 from ledger.schema.fields import Period
+from ledger.schema.identity_change import IdentityComplete
 from ledger.schema.record import RECORD
+from ledger.schema.recovery import PatientActivate
 from tests.gateway.http.exports import allow, exported, manifest
 from tests.gateway.http.harness import Harness, Hospital, patient
 from tests.gateway.http.joins import (
@@ -30,6 +34,7 @@ from tests.gateway.http.joins import (
     written,
 )
 from tests.gateway.http.patients import change_of, repair, repaired, rewrite
+from tests.support.randomness import random_bytes
 
 NUMBERED = BY_NUMBER.replace("Patient?", "patient.")
 WITHHELD = b"under a linked id"
@@ -277,6 +282,31 @@ async def test_join_rejects_a_relative_and_a_revoked_consent(
         assert await rejection(relative) == (409, "patient.another_person", f"body.{field}")
     await harness.revoke(wallet, consent)
     assert (await rejection(await admitted(harness)))[:2] == (422, "patient.join_not_permitted")
+
+
+async def test_join_to_first_keys_says_when_it_will_work(harness: Harness) -> None:
+    liz = bytes.fromhex(
+        (await harness.a.post("/Patient", patient("Liz"), **NO_KEYS)).document["id"]
+    )
+    phone = replace(new_wallet("patient", None, random_bytes), principal=liz[:16])
+    clinician, keys = harness.a.staff["clinician"], wallet_card(phone)
+    builder = harness.builder(clinician)
+    change = builder.new_case(phone.principal)
+    builder.add(PatientActivate(change, clinician.principal, keys.signing_key, keys.encryption_key))
+    builder.approve_by(phone.principal, phone.signing_key)
+    builder.approve_change(change, harness.a.staff["auditor"])
+    await harness.finish(builder)
+    await harness.grant(phone)
+    pair = {"patient": (await admitted(harness))[:32], "into": phone.principal.hex()}
+
+    early = await repair(harness, "join", pair, hospital=harness.b)
+    assert (early.status, early.document["code"]) == (422, "patient.join_not_permitted")
+    assert f"after {instant(change_of(harness, change.hex()).due_ms)}" in early.document["fix"]
+
+    wait_out(harness)
+    await harness.submit(harness.a.staff["service"], IdentityComplete(change))
+    await harness.settled()
+    assert (await repair(harness, "join", pair, hospital=harness.b)).status == 200
 
 
 @pytest.mark.guarantee("P50")
