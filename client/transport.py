@@ -15,7 +15,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cached_property, partial
 from http import HTTPStatus
 from ipaddress import ip_address
 from typing import Any, Final, TypeAlias, TypeVar
@@ -30,6 +30,7 @@ from chain.keys import SigningKey, without_suite
 from chain.lineage import PROOF_BYTES_MAX
 from client.crypto.content import CONTENT_BYTES_MAX, sealed_size
 from client.errors import ApiError
+from client.proxy import DIRECT, ProxyFailed, proxy_from_environment
 from client.transfers import PIECE_BYTES, REPLICATING, TRANSFER_S_MAX, Upload, arriving
 from client.wire import (
     ASSERTION_TYPE,
@@ -302,6 +303,7 @@ class Transport:
                         headers={**call.headers, **bearer},
                         allow_redirects=False,
                         ssl=self._tls,
+                        middlewares=self._middlewares,
                     )
                 finally:
                     if upload:
@@ -316,6 +318,13 @@ class Transport:
                 return await _read_response(
                     response, chunks, PROOF_BYTES_MAX if call.has_proof else RESPONSE_BYTES_MAX
                 )
+        except ProxyFailed as error:
+            fix = "check HTTPS_PROXY and the proxy's rules, or add the node's host to NO_PROXY"
+            failure = ApiError("api.proxy", str(error), fix)
+            # With these statuses, the proxy is busy or cannot reach the node yet.
+            if error.status in _RETRY_STATUSES and not call.once:
+                raise _Retry(failure) from None
+            raise failure from None
         except aiohttp.ClientConnectorCertificateError as error:
             reason = getattr(error.certificate_error, "verify_message", "verification failed")
             raise ApiError(
@@ -338,6 +347,15 @@ class Transport:
                 failure = _stalled("upload", policy.deadline_s)
             await self._check_scheme(failure, deadline_s)
             raise failure if call.once else _Retry(failure) from None
+
+    @cached_property
+    def _middlewares(self) -> tuple[aiohttp.ClientMiddlewareType, ...] | None:
+        """What sends requests through the environment's proxy, or None if they go directly."""
+        # A pinned certificate comes from the node's directory, so the node is on this machine.
+        if isinstance(self._tls, aiohttp.Fingerprint):
+            return None
+        proxy = proxy_from_environment(self._base)
+        return None if proxy is DIRECT else (proxy.route,)
 
     async def _check_scheme(self, failure: ApiError, deadline_s: float) -> None:
         """Raises `ApiError` if the cause of `failure` is that the port expects TLS. Such a port
